@@ -77,7 +77,7 @@ def read(cluster, options, flags, inherit=True):
             )
         if option not in _LITERAL:
             value = _unquoted(_COMMENT.sub("", value).strip() if option in _STRUCTURED else value)
-        found[option] = _truth(path, name, value) if option in flags else value
+        found[option] = _parse_boolean(path, name, value) if option in flags else value
     return {option: value for option, value in found.items() if value != ""}
 
 
@@ -123,7 +123,7 @@ def _parse(path, lines):
     raise ConfigurationError("%s: line %d %s" % (path, number, problem))
 
 
-def _truth(path, name, value):
+def _parse_boolean(path, name, value):
     # type: (str, str, str) -> bool
     words = {"yes": True, "true": True, "on": True, "1": True, "no": False, "false": False, "off": False, "0": False}
     if value.lower() not in words:

@@ -20,7 +20,7 @@ _TEXT = PropertyFile.take
 _NUMBER = PropertyFile.take_number
 
 # About 25 days. This replaces a disabled timeout or interval.
-_LONGEST_MS = 2**31 - 1
+_MAX_MS = 2**31 - 1
 
 # The consumers' default prefetch_bytes, which no property sets.
 _PREFETCH_BYTES = 16 * 1024 * 1024
@@ -31,16 +31,16 @@ def _choice(*same, **others):
     return lambda source, *names: source.take_choice(dict(zip(same, same), **others), *names)
 
 
-def _limit(least=1, disabled=()):
+def _limit(minimum=1, disabled=()):
     # type: (int, Tuple[int, ...]) -> Callable[..., Optional[float]]
-    """Return a reader of a number for which other clients accept less than `least`, or have `disabled` values."""
+    """Return a reader of a number for which other clients accept less than `minimum`, or have `disabled` values."""
 
     def read(source, *names):
         # type: (PropertyFile, *str) -> Optional[float]
         value = source.take_number(*names)
         if value in disabled:
-            return _LONGEST_MS
-        return least if value is not None and 0 <= value < least else value
+            return _MAX_MS
+        return minimum if value is not None and 0 <= value < minimum else value
 
     return read
 
@@ -170,9 +170,9 @@ def _convert(source, client, overrides):
 def _cap_fetch_size(size, client, overrides):
     # type: (int, Optional[type], Dict[str, Any]) -> int
     """Return the largest max_bytes up to `size` that `client` accepts. Larger records are still delivered."""
-    most = constants.MAX_FRAME_BYTES // 2
+    limit = constants.MAX_FRAME_BYTES // 2
     if "prefetch_bytes" in settings.names(client):
-        most = min(most, settings.whole("prefetch_bytes", overrides.get("prefetch_bytes", _PREFETCH_BYTES), 1))
-    if size > most:
-        log.info("reduced the fetch size per partition from %d to %d bytes; larger records are still read", size, most)
-    return min(size, most)
+        limit = min(limit, settings.whole("prefetch_bytes", overrides.get("prefetch_bytes", _PREFETCH_BYTES), 1))
+    if size > limit:
+        log.info("reduced the fetch size per partition from %d to %d bytes; larger records are still read", size, limit)
+    return min(size, limit)

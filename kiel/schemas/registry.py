@@ -126,7 +126,7 @@ class SchemaStore:
             if isinstance(schema_id, int):
                 path = f"/schemas/ids/{schema_id}" + (f"?subject={quote(subject, safe='')}" if subject else "")
             try:
-                answer = await self._transport.request(url, path, {"schema": str})
+                response = await self._transport.request(url, path, {"schema": str})
             except NotRegistered as error:
                 if self._checks_permission and not await self._is_readable(url, lookup):
                     whose = f"subject {subject}" if lookup.is_only_subject else "the schema's subject"
@@ -139,8 +139,8 @@ class SchemaStore:
                 if self._missing_seconds == math.inf:
                     self._warn("waiting for schema id %s (missing_ms=None): %s", schema_id, error)
                 raise UnknownSchemaId(str(error)) from None
-            schema = await self._resolve(url, _source(answer, subject))
-            if not _context(answer, subject):
+            schema = await self._resolve(url, _source(response, subject))
+            if not _context(response, subject):
                 self._default_context.setdefault(schema_id, schema)
             return schema
 
@@ -173,8 +173,10 @@ class SchemaStore:
 
     def latest(self, subject: str) -> Tuple[int, ResolvedSchema]:
         async def fetch(url: str) -> Tuple[int, ResolvedSchema]:
-            answer = await self._transport.request(url, _path(subject, "/versions/latest"), {"id": int, "schema": str})
-            return answer["id"], await self._resolve(url, _source(answer, subject))
+            response = await self._transport.request(
+                url, _path(subject, "/versions/latest"), {"id": int, "schema": str}
+            )
+            return response["id"], await self._resolve(url, _source(response, subject))
 
         return self._get(subject, f"the latest schema of subject {subject}", fetch)
 
@@ -242,18 +244,18 @@ def _path(subject: str, rest: str) -> str:
     return "/subjects/" + quote(subject, safe="") + rest
 
 
-def _context(answer: Dict[str, Any], subject: Optional[str]) -> str:
+def _context(response: Dict[str, Any], subject: Optional[str]) -> str:
     """Return the prefix of a response's context, such as ":.staging:". That of the default context is empty."""
-    found = re.match(r":\.[^:]+:", answer.get("subject") or subject or "")
+    found = re.match(r":\.[^:]+:", response.get("subject") or subject or "")
     return found.group() if found else ""
 
 
-def _source(answer: Dict[str, Any], subject: Optional[str]) -> SchemaSource:
+def _source(response: Dict[str, Any], subject: Optional[str]) -> SchemaSource:
     """Return the schema in a response. An unqualified reference belongs to the context of the schema's subject."""
 
     def qualified(name: str) -> str:
-        return name if name.startswith(":.") else _context(answer, subject) + name
+        return name if name.startswith(":.") else _context(response, subject) + name
 
-    listed = answer.get("references") or ()
+    listed = response.get("references") or ()
     references = tuple(SchemaReference(each["name"], qualified(each["subject"]), each["version"]) for each in listed)
-    return SchemaSource(answer.get("schemaType") or "AVRO", answer["schema"], references)
+    return SchemaSource(response.get("schemaType") or "AVRO", response["schema"], references)

@@ -76,19 +76,19 @@ class RegistryTransport:
         """GET `path`, or POST `body` to it. Return a response that has the `expected` fields."""
         response = await self._fetch(url, path, body)
         status = response.code
-        answer = _parse_object(response.body)
-        if status == 200 and all(isinstance(answer.get(name), kind) for name, kind in expected.items()):
+        document = _parse_object(response.body)
+        if status == 200 and all(isinstance(document.get(name), kind) for name, kind in expected.items()):
             self._succeeded(url)
-            return answer
+            return document
         if status in (401, 403):
             if self._token_provider is not None:
                 self._authorization = None
             text = f"denied access (HTTP {status}); check the credentials and their permissions"
             raise self._failed(url, text, logging.ERROR)
-        message = repr(str(answer.get("message"))[:1000])
-        if status == 404 and answer.get("error_code") in NOT_FOUND_CODES:
+        message = repr(str(document.get("message"))[:1000])
+        if status == 404 and document.get("error_code") in NOT_FOUND_CODES:
             raise NotRegistered(f"the registry at {url} answered {message}; check that it is the right registry")
-        if status in (409, 422) and body is not None and "error_code" in answer:
+        if status in (409, 422) and body is not None and "error_code" in document:
             reason = "incompatible" if status == 409 else "invalid"
             raise SchemaError(f"the registry at {url} rejected the schema for {path} as {reason}: {message}")
         if status >= 500 or status == 429:

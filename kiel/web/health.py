@@ -127,9 +127,9 @@ def problems(client: AnyClient, stuck_ms: float = STUCK_MS) -> List[Problem]:
         _stall_trackers.pop(client, None)
         return [Problem("no broker is reachable")]
     if isinstance(client, MEMBERS):
-        return list(_of_member(client, stuck_ms))
+        return list(_member_problems(client, stuck_ms))
     if isinstance(client, BaseConsumer):
-        return list(_stalls(client, _consuming_at(client, client.health()), stuck_ms))
+        return list(_stalls(client, _consumer_positions(client, client.health()), stuck_ms))
     if isinstance(client, Producer) and internal_api.is_fenced(client):
         return [Problem("fenced by another producer with the same transactional_id", is_fatal=True)]
     if isinstance(client, Producer) and internal_api.is_buffer_full(client):
@@ -137,7 +137,7 @@ def problems(client: AnyClient, stuck_ms: float = STUCK_MS) -> List[Problem]:
     return []
 
 
-def _of_member(consumer: Member, stuck_ms: float) -> Iterable[Problem]:
+def _member_problems(consumer: Member, stuck_ms: float) -> Iterable[Problem]:
     health = consumer.health()
     age_ms = health.get("heartbeat_age_ms")
     if not (health["is_member"] or internal_api.is_rebalancing(consumer)):
@@ -152,11 +152,11 @@ def _of_member(consumer: Member, stuck_ms: float) -> Iterable[Problem]:
     for record in processing["stuck_at"] if processing is not None else ():
         yield Problem("the handler for %s is still running after cancellation" % record, is_fatal=True)
     if processing is not None:
-        positions = _processing_at(processing)
+        positions = _processing_positions(processing)
     elif isinstance(consumer, ShareConsumer):
         positions = _oldest_locks(health)
     else:
-        positions = _consuming_at(consumer, health, internal_api.group_context(consumer).member.in_doubt)
+        positions = _consumer_positions(consumer, health, internal_api.group_context(consumer).member.in_doubt)
     yield from _stalls(consumer, positions, stuck_ms)
 
 
@@ -182,7 +182,9 @@ def _stalls(consumer: Client, positions: Dict[TP, object], stuck_ms: float) -> I
             yield Problem(text % (topic, partition, each), is_fatal=True)
 
 
-def _consuming_at(consumer: BaseConsumer, health: Dict[str, Any], in_doubt: Iterable[TP] = ()) -> Dict[TP, object]:
+def _consumer_positions(
+    consumer: BaseConsumer, health: Dict[str, Any], in_doubt: Iterable[TP] = ()
+) -> Dict[TP, object]:
     """The position of each partition with pending records that the application could consume."""
     excluded = _deserializer_outages(health).union(in_doubt)
     readers = internal_api.assignment(consumer).fetcher.readers
@@ -216,7 +218,7 @@ def _deserializer_outages(health: Dict[str, Any]) -> Set[TP]:
     }
 
 
-def _processing_at(processing: Dict[str, Any]) -> Dict[TP, object]:
+def _processing_positions(processing: Dict[str, Any]) -> Dict[TP, object]:
     """Return each partition's (offset, attempts), except during a retry backoff or with the circuit breaker open.
 
     A partition's oldest record can wait for its key only behind a record from a retry topic, whose partition is

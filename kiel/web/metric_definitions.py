@@ -128,7 +128,9 @@ OPERATION_TYPE = "messaging.operation.type"
 
 def end_offset_lookups(clients: Iterable[AnyClient]) -> List[EndOffsets]:
     """Return the EndOffsets of the consumers that are running on this event loop."""
-    consumers = [each for each in map(own_client, clients) if isinstance(each, BaseConsumer) and not each.closing]
+    consumers = [
+        each for each in map(underlying_client, clients) if isinstance(each, BaseConsumer) and not each.closing
+    ]
     running = [each for each in consumers if internal_api.is_connected(each) and internal_api.is_on_loop(each)]
     return [internal_api.assignment(each).fetcher.end_offsets for each in running]
 
@@ -149,7 +151,7 @@ def gather(named: Mapping[str, AnyClient], by_partition: bool = True) -> Iterato
     for name, client in named.items():
         snapshot = client.metrics()
         yield found
-        for instrument, attributes, value in _of_client(name, snapshot if by_partition else _summed(snapshot)):
+        for instrument, attributes, value in _client_samples(name, snapshot if by_partition else _summed(snapshot)):
             found.setdefault(instrument, []).append((attributes, value))
             yield found
         if "loop_delay" in snapshot:
@@ -162,27 +164,27 @@ def add_names(named: Dict[str, AnyClient], clients: Iterable[AnyClient]) -> None
     """Add clients to `named` by client_id, numbering duplicates: "kiel", "kiel-2"."""
     for client in clients:
         # Brokers accept a null client id.
-        client_id = own_client(client).client_id or ""
+        client_id = underlying_client(client).client_id or ""
         names = itertools.chain([client_id], ("%s-%d" % (client_id, number) for number in itertools.count(2)))
         named[next(name for name in names if name not in named)] = client
 
 
-def own_client(client: AnyClient) -> Client:
+def underlying_client(client: AnyClient) -> Client:
     """Return a Table's or TopicStream's consumer, or the client itself."""
     return client.client if isinstance(client, (Table, TopicStream)) else client
 
 
-def own_attributes(name: str, group: Optional[str]) -> Attributes:
+def client_attributes(name: str, group: Optional[str]) -> Attributes:
     """Return the attributes common to all metrics of a client."""
-    own: Attributes = {SYSTEM: "kafka", CLIENT: name}
-    return own if group is None else dict(own, **{GROUP: group})
+    common: Attributes = {SYSTEM: "kafka", CLIENT: name}
+    return common if group is None else dict(common, **{GROUP: group})
 
 
-def of_operation(
-    own: Attributes, brokers: Mapping[int, Tuple[str, int]], what: str, which: Any, error: Optional[str]
+def operation_metric(
+    common: Attributes, brokers: Mapping[int, Tuple[str, int]], what: str, which: Any, error: Optional[str]
 ) -> Tuple[Instrument, Attributes]:
     """Return the Instrument and attributes for a Durations key. `brokers` maps ids to addresses."""
-    attributes = dict(own)
+    attributes = dict(common)
     if error is not None:
         attributes[ERROR] = error
     if what == REQUEST:
@@ -201,64 +203,64 @@ def of_operation(
     return COMMITS, attributes
 
 
-def _of_client(name: str, snapshot: Mapping[str, Any]) -> Iterator[Tuple[Instrument, Attributes, Any]]:
+def _client_samples(name: str, snapshot: Mapping[str, Any]) -> Iterator[Tuple[Instrument, Attributes, Any]]:
     group = snapshot.get("group")
-    own = own_attributes(name, None if group is None else group["name"])
+    common = client_attributes(name, None if group is None else group["name"])
     operations = [(REQUEST, which, times) for which, times in _by_address(snapshot).items()]
     if group is not None:
-        yield MEMBER, own, int(group["is_member"])
-        yield REBALANCES, own, group["rebalances"]
+        yield MEMBER, common, int(group["is_member"])
+        yield REBALANCES, common, group["rebalances"]
         operations += [(COMMIT, group["name"], group["commits"])] if group["commits"] else []
     for outcome, count in snapshot.get("acknowledgements", {}).items():
-        yield ACKNOWLEDGED, dict(own, outcome=outcome), count
+        yield ACKNOWLEDGED, dict(common, outcome=outcome), count
     if "processing" in snapshot:
-        yield HANDLERS, own, snapshot["processing"]["running"]
+        yield HANDLERS, common, snapshot["processing"]["running"]
         for outcome, count in snapshot["processing"]["events"].items():
-            yield OUTCOMES, dict(own, outcome=outcome), count
+            yield OUTCOMES, dict(common, outcome=outcome), count
         operations += [(HANDLER, topic, times) for topic, times in snapshot["processing"]["handlers"].items()]
     errors = dict.fromkeys([REQUEST] if group is None else [REQUEST, COMMIT], 0)
     for what, which, times in operations:
-        yield (*of_operation(own, snapshot["brokers"], what, which, None), times["duration"])
+        yield (*operation_metric(common, snapshot["brokers"], what, which, None), times["duration"])
         for error, histogram in times["errors"].items():
-            yield (*of_operation(own, snapshot["brokers"], what, which, error), histogram)
+            yield (*operation_metric(common, snapshot["brokers"], what, which, error), histogram)
             if what in errors:
                 errors[what] += histogram["count"]
     for what, count in errors.items():
-        yield ERRORS, dict(own, operation=what), count
-    for labels, numbers in _by_partition(snapshot.get("consumed", {}), own):
+        yield ERRORS, dict(common, operation=what), count
+    for labels, numbers in _by_partition(snapshot.get("consumed", {}), common):
         for instrument, key in CONSUMED_NAMES.items():
             # The lag may be unknown.
             if numbers.get(key) is not None:
-                yield instrument, _named(labels, instrument), numbers[key]
+                yield instrument, _with_operation(labels, instrument), numbers[key]
     if "produced" in snapshot:
-        yield from _of_producer(own, snapshot)
+        yield from _producer_samples(common, snapshot)
     if "browsers" in snapshot:
-        yield BROWSERS, dict(own, **{TOPIC: snapshot["topic"]}), snapshot["browsers"]
+        yield BROWSERS, dict(common, **{TOPIC: snapshot["topic"]}), snapshot["browsers"]
     if "table" in snapshot:
         table = snapshot["table"]
-        labels = dict(own, **{TOPIC: table["topic"]})
+        labels = dict(common, **{TOPIC: table["topic"]})
         yield TABLE_SKIPPED, labels, table["skipped"]
         if table["loaded"]:
             yield TABLE_KEYS, labels, table["keys"]
             yield TABLE_STALENESS, labels, table["stale_ms"] / 1000
 
 
-def _of_producer(own: Attributes, snapshot: Mapping[str, Any]) -> Iterator[Tuple[Instrument, Attributes, Any]]:
+def _producer_samples(common: Attributes, snapshot: Mapping[str, Any]) -> Iterator[Tuple[Instrument, Attributes, Any]]:
     failed = sum(snapshot["refused"].values())
-    for labels, numbers in _by_partition(snapshot["produced"], own):
+    for labels, numbers in _by_partition(snapshot["produced"], common):
         for instrument, key in PRODUCED_NAMES.items():
-            yield instrument, _named(labels, instrument), numbers[key]
+            yield instrument, _with_operation(labels, instrument), numbers[key]
         for error, count in {**INITIAL_SEND_ERRORS, **numbers["errors"]}.items():
-            yield SENT, dict(_named(labels, SENT), **{ERROR: error}), count
+            yield SENT, dict(_with_operation(labels, SENT), **{ERROR: error}), count
             failed += count
     for error, count in {**INITIAL_REFUSALS, **snapshot["refused"]}.items():
-        yield REFUSED, dict(own, **{ERROR: error}), count
-    yield ERRORS, dict(own, operation="send"), failed
-    yield UNSENT, own, snapshot["unsent_records"]
-    yield BUFFERED, own, snapshot["buffered_bytes"]
+        yield REFUSED, dict(common, **{ERROR: error}), count
+    yield ERRORS, dict(common, operation="send"), failed
+    yield UNSENT, common, snapshot["unsent_records"]
+    yield BUFFERED, common, snapshot["buffered_bytes"]
 
 
-def _named(labels: Attributes, instrument: Instrument) -> Attributes:
+def _with_operation(labels: Attributes, instrument: Instrument) -> Attributes:
     """Add the operation name if the conventions require it."""
     name = OPERATION_NAMES.get(instrument)
     return labels if name is None else dict(labels, **{OPERATION: name})
@@ -272,19 +274,19 @@ def _by_address(snapshot: Mapping[str, Any]) -> Dict[Tuple[int, str], Mapping[st
         first = ids.setdefault(snapshot["brokers"].get(broker), broker)
         for api, times in apis.items():
             before = found.get((first, api))
-            found[first, api] = times if before is None else _both(before, times)
+            found[first, api] = times if before is None else _merge_durations(before, times)
     return found
 
 
-def _both(one: Mapping[str, Any], other: Mapping[str, Any]) -> Mapping[str, Any]:
+def _merge_durations(one: Mapping[str, Any], other: Mapping[str, Any]) -> Mapping[str, Any]:
     """Merge two entries of Durations.snapshot."""
     errors = dict(one["errors"])
     for name, histogram in other["errors"].items():
-        errors[name] = _added(errors[name], histogram) if name in errors else histogram
-    return {"duration": _added(one["duration"], other["duration"]), "errors": errors}
+        errors[name] = _merge_histograms(errors[name], histogram) if name in errors else histogram
+    return {"duration": _merge_histograms(one["duration"], other["duration"]), "errors": errors}
 
 
-def _added(one: Mapping[str, Any], other: Mapping[str, Any]) -> Mapping[str, Any]:
+def _merge_histograms(one: Mapping[str, Any], other: Mapping[str, Any]) -> Mapping[str, Any]:
     buckets = {bound: count + other["buckets"][bound] for bound, count in one["buckets"].items()}
     return {"count": one["count"] + other["count"], "seconds": one["seconds"] + other["seconds"], "buckets": buckets}
 
@@ -310,11 +312,11 @@ def _sum(partitions: Iterable[Mapping[str, Any]]) -> Dict[str, Any]:
 
 
 def _by_partition(
-    snapshot: Mapping[str, Mapping[Optional[int], Mapping[str, Any]]], own: Attributes
+    snapshot: Mapping[str, Mapping[Optional[int], Mapping[str, Any]]], common: Attributes
 ) -> Iterator[Tuple[Attributes, Mapping[str, Any]]]:
     for topic, partitions in snapshot.items():
         for partition, numbers in partitions.items():
-            labels = dict(own, **{TOPIC: topic})
+            labels = dict(common, **{TOPIC: topic})
             if partition is not None:
                 labels[PARTITION] = str(partition)
             yield labels, numbers

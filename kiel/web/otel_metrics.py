@@ -81,7 +81,7 @@ class _Instruments:
             loop_delay.of(ioloop.IOLoop.current()).listen(functools.partial(self._record_duration, LOOP_DELAY, {}))
         for name, client in self._groups[loop].add(clients).items():
             listen = functools.partial(self._listen, name)
-            listen(metric_definitions.own_client(client))
+            listen(metric_definitions.underlying_client(client))
             if isinstance(client, TopicStream):
                 client.on_new_client.append(listen)
 
@@ -95,9 +95,9 @@ class _Instruments:
         client = reference()
         if client is None:
             return
-        own = metric_definitions.own_attributes(name, getattr(client, "group_name", None))
-        found, attributes = metric_definitions.of_operation(
-            own, internal_api.broker_addresses(client), what, which, error
+        common = metric_definitions.client_attributes(name, getattr(client, "group_name", None))
+        found, attributes = metric_definitions.operation_metric(
+            common, internal_api.broker_addresses(client), what, which, error
         )
         self._record_duration(found, attributes, seconds)
 
@@ -122,8 +122,8 @@ class _Instruments:
             samples = self._totals[instrument].samples()
         else:
             # Among samples with equal attributes, the last one wins.
-            founds = [found for group in self._groups.values() for found in (group.last, group.found)]
-            samples = [sample for found in founds for sample in found.get(instrument, ())]
+            collected = [found for group in self._groups.values() for found in (group.last, group.found)]
+            samples = [sample for found in collected for sample in found.get(instrument, ())]
         return [observation(value, attributes) for attributes, value in samples]
 
 
@@ -202,19 +202,19 @@ class _LoopClients:
     def collect(self) -> None:
         """Collect the samples, on the clients' event loop if possible."""
         if loops.running() is not self._loop and self._loop.is_running():
-            asked = asyncio.run_coroutine_threadsafe(self._collect_on_loop(), self._loop)
+            collecting = asyncio.run_coroutine_threadsafe(self._collect_on_loop(), self._loop)
             try:
-                asked.result(COLLECT_SECONDS)
+                collecting.result(COLLECT_SECONDS)
                 return
             except concurrent.futures.TimeoutError:
-                asked.cancel()
-        self._take(*finish(self._counted()))
+                collecting.cancel()
+        self._take(*finish(self._gather()))
 
     async def _collect_on_loop(self) -> None:
         await metric_definitions.refresh_lag(self._named.values())
-        self._take(*await futures.in_slices(self._counted()))
+        self._take(*await futures.in_slices(self._gather()))
 
-    def _counted(self) -> Iterator[Tuple[Found, Found, int]]:
+    def _gather(self) -> Iterator[Tuple[Found, Found, int]]:
         """Compute (``found``, ``last``, the number of closed clients in ``last``) in short steps."""
         self._retire_closed()
         found: Found = {}
@@ -236,8 +236,8 @@ class _LoopClients:
 
     def _retire_closed(self) -> None:
         """Set closed clients aside for a final collection."""
-        self._closed += [(name, client) for name, client in self._named.items() if self._is_over(client)]
-        self._named = {name: client for name, client in self._named.items() if not self._is_over(client)}
+        self._closed += [(name, client) for name, client in self._named.items() if self._has_closed(client)]
+        self._named = {name: client for name, client in self._named.items() if not self._has_closed(client)}
 
-    def _is_over(self, client: AnyClient) -> bool:
-        return self._loop.is_closed() or internal_api.has_closed(metric_definitions.own_client(client))
+    def _has_closed(self, client: AnyClient) -> bool:
+        return self._loop.is_closed() or internal_api.has_closed(metric_definitions.underlying_client(client))

@@ -50,7 +50,7 @@ MOMENT_SECONDS = 0.5
 PARTS_SECONDS = 1.0
 
 # Poll interval for the parent process, which forwards no signal if it is killed.
-PARENT_SECONDS = 1.0
+PARENT_POLL_SECONDS = 1.0
 
 
 class RecordsLostError(KielError):
@@ -114,11 +114,11 @@ async def run_until_stopped(
 
 
 async def _wait_and_shut_down(shutdown: _Shutdown, awaited: List[asyncio.Future[Any]]) -> None:
-    why = await _Signals().wait(awaited)
+    reason = await _Signals().wait(awaited)
     first = [each for each in awaited if each.done()]
     # Python's own KeyboardInterrupt would have asyncio.run wait for clients that are being closed.
     signal.signal(signal.SIGINT, signal.SIG_DFL)
-    log.info("%s; shutting down with %d requests in flight", why, len(shutdown.requests or ()))
+    log.info("%s; shutting down with %d requests in flight", reason, len(shutdown.requests or ()))
     try:
         # A shutdown that has begun continues after cancellation: producers still have records to flush.
         errors = await futures.shielded(asyncio.ensure_future(shutdown.run()))
@@ -314,7 +314,9 @@ class _Signals:
 
     async def _wait(self, awaited: List[asyncio.Future[Any]]) -> str:
         while not self._stopped.done():
-            await asyncio.wait([self._stopped, *awaited], timeout=PARENT_SECONDS, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait(
+                [self._stopped, *awaited], timeout=PARENT_POLL_SECONDS, return_when=asyncio.FIRST_COMPLETED
+            )
             if any(each.done() for each in awaited):
                 return "an application task finished"
             if self._parent is not None and os.getppid() != self._parent:

@@ -29,16 +29,16 @@ def add_to(commands: running.Subparsers) -> None:
     running.add_yes(removed)
 
 
-def _run(run: Callable[[argparse.Namespace], int], chosen: argparse.Namespace) -> int:
+def _run(run: Callable[[argparse.Namespace], int], args: argparse.Namespace) -> int:
     """Interpret --principal, then run the action. With GSSAPI, a name without a type is the Kerberos principal."""
-    for principal in chosen.principals:
+    for principal in args.principals:
         if ":" in principal:
-            chosen.who = chosen.who + [principal]
-        elif chosen.sasl_mechanism == "GSSAPI":
-            chosen.principal = principal
+            args.who = args.who + [principal]
+        elif args.sasl_mechanism == "GSSAPI":
+            args.principal = principal
         else:
             raise ConfigurationError('--principal must start with its type, as in "User:ann"')
-    return run(chosen)
+    return run(args)
 
 
 def _add_filter(parser: argparse.ArgumentParser) -> None:
@@ -67,59 +67,59 @@ def _one_of(names: Iterable[str]) -> str:
     return "one of %s" % ", ".join(sorted(names))
 
 
-def _filters(chosen: argparse.Namespace) -> List[Dict[str, Any]]:
+def _filters(args: argparse.Namespace) -> List[Dict[str, Any]]:
     """Return the given Acl fields for each combination of principal and operation."""
-    shared = {name: getattr(chosen, name) for name in ("resource", "name", "pattern", "host", "permission")}
+    shared = {name: getattr(args, name) for name in ("resource", "name", "pattern", "host", "permission")}
     filters = [
         dict(shared, principal=principal, operation=operation)
-        for principal in dict.fromkeys(chosen.who or [None])
-        for operation in dict.fromkeys(chosen.operation or [None])
+        for principal in dict.fromkeys(args.who or [None])
+        for operation in dict.fromkeys(args.operation or [None])
     ]
     return [{name: value for name, value in each.items() if value is not None} for each in filters]
 
 
-def _exact_acls(chosen: argparse.Namespace) -> List[Acl]:
+def _exact_acls(args: argparse.Namespace) -> List[Acl]:
     """Return the ACLs that the options specify, with defaults for the pattern, host and permission."""
-    filters = _filters(chosen)
-    missing = [name for name in REQUIRED if name not in filters[0] and (name, chosen.resource) != ("name", "cluster")]
+    filters = _filters(args)
+    missing = [name for name in REQUIRED if name not in filters[0] and (name, args.resource) != ("name", "cluster")]
     if missing:
-        raise ConfigurationError("cannot %s the ACL; missing options: --%s" % (chosen.action, ", --".join(missing)))
-    if chosen.pattern == "match":
+        raise ConfigurationError("cannot %s the ACL; missing options: --%s" % (args.action, ", --".join(missing)))
+    if args.pattern == "match":
         raise ConfigurationError("--pattern match does not specify a single ACL; use literal or prefixed")
     return [Acl(**each) for each in filters]
 
 
-def _show(chosen: argparse.Namespace, acls: List[Acl]) -> None:
-    running.present(chosen, acls, [name.upper() for name in Acl._fields], acls)
+def _show(args: argparse.Namespace, acls: List[Acl]) -> None:
+    running.present(args, acls, [name.upper() for name in Acl._fields], acls)
 
 
-async def _list(chosen: argparse.Namespace, admin: Admin) -> None:
-    _show(chosen, [acl for each in _filters(chosen) for acl in await admin.list_acls(**each)])
+async def _list(args: argparse.Namespace, admin: Admin) -> None:
+    _show(args, [acl for each in _filters(args) for acl in await admin.list_acls(**each)])
 
 
-async def _add(chosen: argparse.Namespace, admin: Admin) -> None:
-    acls = _exact_acls(chosen)
+async def _add(args: argparse.Namespace, admin: Admin) -> None:
+    acls = _exact_acls(args)
     await admin.create_acls(acls)
-    _show(chosen, acls)
+    _show(args, acls)
 
 
-async def _remove(chosen: argparse.Namespace, admin: Admin) -> None:
-    filters = [acl._asdict() for acl in _exact_acls(chosen)] if chosen.exact else _filters(chosen)
+async def _remove(args: argparse.Namespace, admin: Admin) -> None:
+    filters = [acl._asdict() for acl in _exact_acls(args)] if args.exact else _filters(args)
     if not any(filters[0].values()):
         raise ConfigurationError("refusing to remove all ACLs; pass a filter such as --principal or --name")
     found = [acl for each in filters for acl in await admin.list_acls(**each)]
     if found:
-        if not chosen.json:
-            _show(chosen, found)
+        if not args.json:
+            _show(args, found)
         warnings = [text for acl in found for text in _side_effects(acl)]
         for text in warnings:
             output.warn(text)
-        if warnings and not chosen.exact:
+        if warnings and not args.exact:
             output.warn("to keep these rules, pass --exact, or --permission allow --pattern literal")
-        running.confirm(chosen, "Remove %d matching ACL(s)?" % len(found))
+        running.confirm(args, "Remove %d matching ACL(s)?" % len(found))
         found = [acl for each in filters for acl in await admin.delete_acls(**each)]
-    if chosen.json:
-        _show(chosen, found)
+    if args.json:
+        _show(args, found)
     elif not found:
         output.show("no ACLs match the filter")
 

@@ -15,26 +15,26 @@ from kiel.type_aliases import TP
 def add_to(commands: running.Subparsers) -> None:
     action = running.actions(commands, "cluster", "describe the cluster, elect leaders, reassign partitions")
     action("describe", _describe, "show brokers, the controller, and features")
-    elected = action("elect", _elect, "run a preferred leader election")
-    elected.add_argument("partitions", metavar="TOPIC[:N]", nargs="*", help="topics or partitions (default: all)")
-    elected.add_argument(
+    elect_parser = action("elect", _elect, "run a preferred leader election")
+    elect_parser.add_argument("partitions", metavar="TOPIC[:N]", nargs="*", help="topics or partitions (default: all)")
+    elect_parser.add_argument(
         "--unclean", action="store_true", help="elect out-of-sync replicas for leaderless partitions; may lose records"
     )
-    running.add_yes(elected)
-    moved = action("reassign", _reassign, "reassign partitions to other brokers")
-    moved.add_argument(
+    running.add_yes(elect_parser)
+    reassign_parser = action("reassign", _reassign, "reassign partitions to other brokers")
+    reassign_parser.add_argument(
         "moves",
         metavar="TOPIC:N=ID,ID",
         nargs="+",
         help="replica broker ids, preferred leader first; an empty list cancels the reassignment",
     )
-    running.add_yes(moved)
+    running.add_yes(reassign_parser)
     action("reassignments", _reassignments, "show the progress of partition reassignments")
 
 
-async def _describe(chosen: argparse.Namespace, admin: Admin) -> None:
+async def _describe(args: argparse.Namespace, admin: Admin) -> None:
     found = await admin.describe_cluster()
-    if chosen.json:
+    if args.json:
         output.show_json(found)
         return
     output.show("cluster %s" % output.plain(found.id or "(no id)"))
@@ -57,22 +57,22 @@ def _parse_partition(text: str) -> TP:
     return topic, int(number)
 
 
-async def _elect(chosen: argparse.Namespace, admin: Admin) -> None:
+async def _elect(args: argparse.Namespace, admin: Admin) -> None:
     wanted: Dict[str, Set[int]] = {}
-    for each in chosen.partitions:
+    for each in args.partitions:
         if ":" in each:
             topic, number = _parse_partition(each)
             wanted.setdefault(topic, set()).add(number)
         else:
             wanted.setdefault(each, set()).update((await admin.describe_topics(each))[each].partitions)
-    if chosen.unclean:
-        running.confirm(chosen, "An unclean leader election may lose records. Continue?")
-    async with running.successes(admin.elect_leaders(wanted or None, chosen.unclean)) as changed:
-        _show_election(chosen, changed)
+    if args.unclean:
+        running.confirm(args, "An unclean leader election may lose records. Continue?")
+    async with running.successes(admin.elect_leaders(wanted or None, args.unclean)) as changed:
+        _show_election(args, changed)
 
 
-def _show_election(chosen: argparse.Namespace, changed: Dict[str, Dict[int, bool]]) -> None:
-    if chosen.json:
+def _show_election(args: argparse.Namespace, changed: Dict[str, Dict[int, bool]]) -> None:
+    if args.json:
         output.show_json(changed)
         return
     rows = [(topic, number) for topic, each in changed.items() for number, is_new in each.items() if is_new]
@@ -81,31 +81,33 @@ def _show_election(chosen: argparse.Namespace, changed: Dict[str, Dict[int, bool
         output.show_table(("TOPIC", "PARTITION"), rows)
 
 
-async def _reassign(chosen: argparse.Namespace, admin: Admin) -> None:
+async def _reassign(args: argparse.Namespace, admin: Admin) -> None:
     moves: Dict[str, Dict[int, Optional[List[int]]]] = {}
-    for each in chosen.moves:
+    for each in args.moves:
         where, equals, ids = each.partition("=")
         topic, number = _parse_partition(where)
         brokers = [part for part in ids.split(",") if part]
         if not equals or not all(re.fullmatch("[0-9]+", part.strip()) for part in brokers):
             raise ConfigurationError("invalid replicas for %s; use TOPIC:N=ID,ID, such as events:0=1,2" % where)
         moves.setdefault(topic, {})[number] = [int(part) for part in brokers] or None
-    running.confirm(chosen, "Reassign %d partition(s)?" % sum(map(len, moves.values())))
-    await running.do(chosen, "begun", chosen.moves, admin.reassign_partitions(moves), "reassignment submitted", _moved)
+    running.confirm(args, "Reassign %d partition(s)?" % sum(map(len, moves.values())))
+    await running.do(
+        args, "begun", args.moves, admin.reassign_partitions(moves), "reassignment submitted", _partition_of_move
+    )
 
 
-def _moved(move: str) -> TP:
+def _partition_of_move(move: str) -> TP:
     return _parse_partition(move.partition("=")[0])
 
 
-async def _reassignments(chosen: argparse.Namespace, admin: Admin) -> None:
+async def _reassignments(args: argparse.Namespace, admin: Admin) -> None:
     found = await admin.reassignments()
     rows = [
         (topic, number, each.replicas, each.adding, each.removing, _percent(each.copied))
         for topic, parts in found.items()
         for number, each in parts.items()
     ]
-    running.present(chosen, found, ("TOPIC", "PARTITION", "REPLICAS", "ADDING", "REMOVING", "COPIED"), rows)
+    running.present(args, found, ("TOPIC", "PARTITION", "REPLICAS", "ADDING", "REMOVING", "COPIED"), rows)
 
 
 def _percent(fraction: Optional[float]) -> Optional[str]:

@@ -28,33 +28,33 @@ def add_to(commands: running.Subparsers) -> None:
     reset.add_argument("settings", metavar="CONFIG", nargs="+", help="such as retention.ms")
 
 
-async def _describe(chosen: argparse.Namespace, admin: Admin) -> None:
-    found = (await admin.describe_configs(chosen.kind, chosen.name))[chosen.name]
-    wanted = {name: each for name, each in found.items() if chosen.all or each.source in OWN}
+async def _describe(args: argparse.Namespace, admin: Admin) -> None:
+    found = (await admin.describe_configs(args.kind, args.name))[args.name]
+    wanted = {name: each for name, each in found.items() if args.all or each.source in OWN}
     rows = [(name, "(secret)" if each.is_secret else each.value, each.source) for name, each in wanted.items()]
-    running.present(chosen, wanted, ("CONFIG", "VALUE", "SOURCE"), rows)
+    running.present(args, wanted, ("CONFIG", "VALUE", "SOURCE"), rows)
 
 
-async def _set(chosen: argparse.Namespace, admin: Admin) -> None:
-    changes = running.settings_named(chosen.settings)
-    if chosen.action != "set" and len(changes) < len(chosen.settings):
+async def _set(args: argparse.Namespace, admin: Admin) -> None:
+    changes = running.parse_configs(args.settings)
+    if args.action != "set" and len(changes) < len(args.settings):
         raise ConfigurationError("name each config once, and separate its items with commas")
-    await admin.alter_configs(chosen.kind, {chosen.name: changes}, operation=chosen.action)
-    running.done(chosen, "set" if chosen.action == "set" else chosen.action + "ed", list(changes))
+    await admin.alter_configs(args.kind, {args.name: changes}, operation=args.action)
+    running.done(args, "set" if args.action == "set" else args.action + "ed", list(changes))
 
 
-async def _unset(chosen: argparse.Namespace, admin: Admin) -> None:
-    if any("=" in name for name in chosen.settings):
+async def _unset(args: argparse.Namespace, admin: Admin) -> None:
+    if any("=" in name for name in args.settings):
         raise ConfigurationError("unset requires config names without values; use `kiel configs set` for NAME=VALUE")
     # Kafka accepts any name here. It describes all of a topic's configs, but only some of a broker's.
-    current = (await admin.describe_configs(chosen.kind, chosen.name))[chosen.name]
-    for name in chosen.settings:
-        if chosen.kind == "topic" and name not in current:
+    current = (await admin.describe_configs(args.kind, args.name))[args.name]
+    for name in args.settings:
+        if args.kind == "topic" and name not in current:
             similar = difflib.get_close_matches(name, current, 1)
             hint = "did you mean %s?" % similar[0] if similar else "see `kiel configs describe --all`"
-            raise ConfigurationError("topic %s has no config %s; %s" % (chosen.name, output.plain(name), hint))
-    await admin.alter_configs(chosen.kind, {chosen.name: dict.fromkeys(chosen.settings)})
-    running.done(chosen, "unset", chosen.settings)
-    for name in chosen.settings:
-        if name not in current or current[name].source != (chosen.kind if chosen.name else "all brokers"):
-            output.warn("%s %s had no override for %s" % (chosen.kind, chosen.name or "defaults", name))
+            raise ConfigurationError("topic %s has no config %s; %s" % (args.name, output.plain(name), hint))
+    await admin.alter_configs(args.kind, {args.name: dict.fromkeys(args.settings)})
+    running.done(args, "unset", args.settings)
+    for name in args.settings:
+        if name not in current or current[name].source != (args.kind if args.name else "all brokers"):
+            output.warn("%s %s had no override for %s" % (args.kind, args.name or "defaults", name))

@@ -12,7 +12,7 @@ from kiel import Admin, Record, settings
 from kiel.cli import options
 from kiel.cli.commands import output, running, signals
 from kiel.cli.commands.records import filters, formats, offset_bounds, schema_options
-from kiel.cli.commands.records.range_reader import LOOK_MS, RangeReader, RangeResolver
+from kiel.cli.commands.records.range_reader import BOUNDED_WAIT_MS, RangeReader, RangeResolver
 from kiel.cli.commands.records.stdout_writer import Printer
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.managed import ManagedConsumer
@@ -55,56 +55,58 @@ def add_to(commands: running.Subparsers) -> None:
     parser.set_defaults(run=run)
 
 
-def run(chosen: argparse.Namespace) -> int:
+def run(args: argparse.Namespace) -> int:
     """Run the command and return its exit status."""
-    settings.check_topic(chosen.topic)
-    if chosen.count is not None:
-        settings.whole("--count", chosen.count, 1)
-    command = ConsumeCommand(chosen, options.client_settings(chosen))
-    return running.run(lambda: signals.until_stopped(command.run()), says_warnings=False)
+    settings.check_topic(args.topic)
+    if args.count is not None:
+        settings.whole("--count", args.count, 1)
+    command = ConsumeCommand(args, options.client_settings(args))
+    return running.run(lambda: signals.until_stopped(command.run()), logs_warnings=False)
 
 
 class ConsumeCommand:
     """One run of the command. The constructor validates the options before any client connects."""
 
-    def __init__(self, chosen: argparse.Namespace, client_settings: Dict[str, Any]) -> None:
-        self._topic = chosen.topic
-        self._left = chosen.count
-        self._numbers = chosen.partition or ()
+    def __init__(self, args: argparse.Namespace, client_settings: Dict[str, Any]) -> None:
+        self._topic = args.topic
+        self._remaining = args.count
+        self._partitions = args.partition or ()
         self._settings = client_settings
-        self._timeout_ms = chosen.timeout_ms
-        self._group = chosen.group
-        self._is_committed = chosen.isolation == "read_committed"
-        self._begin = offset_bounds.parse("--from", chosen.begin or "end")
-        self._until = None if chosen.until is None else offset_bounds.parse_until(chosen.until)
-        self._filters = filters.of(chosen)
+        self._timeout_ms = args.timeout_ms
+        self._group = args.group
+        self._is_read_committed = args.isolation == "read_committed"
+        self._begin = offset_bounds.parse("--from", args.begin or "end")
+        self._until = None if args.until is None else offset_bounds.parse_until(args.until)
+        self._filters = filters.of(args)
         self._show = formats.shown_on(sys.stdout.isatty())
-        self._rows = formats.rows(chosen.format, self._show)
-        self._takes_values = chosen.format == formats.VALUE and not self._filters
+        self._rows = formats.rows(args.format, self._show)
+        self._is_values_only = args.format == formats.VALUE and not self._filters
         # The records in the final batch that follow the last printed one.
         self._unhandled: List[Record] = []
         self._has_nothing_to_read = False
         common = dict(
             client_settings,
             deserializer=bytes,
-            isolation_level=chosen.isolation,
-            max_wait_time=1000 if self._until is None else LOOK_MS,
+            isolation_level=args.isolation,
+            max_wait_time=1000 if self._until is None else BOUNDED_WAIT_MS,
         )
         self._has_skipped = False
-        transcoder = schema_options.of(chosen)
+        transcoder = schema_options.of(args)
         if transcoder is not None:
             common.update(deserializer=transcoder.values, key_deserializer=transcoder.keys, on_error=self._skip)
-        self._consumer = self._single(common) if chosen.group is None else self._member(chosen, common)
+        self._consumer = (
+            self._create_single_consumer(common) if args.group is None else self._create_group_member(args, common)
+        )
 
     def _skip(self, record: Record, error: Exception) -> None:
         self._has_skipped = True
         output.warn("%s; the record is skipped" % error)
 
-    def _single(self, common: Dict[str, Any]) -> BaseConsumer:
-        return SingleConsumer(partitions={self._topic: self._numbers} if self._numbers else None, **common)
+    def _create_single_consumer(self, common: Dict[str, Any]) -> BaseConsumer:
+        return SingleConsumer(partitions={self._topic: self._partitions} if self._partitions else None, **common)
 
-    def _member(self, chosen: argparse.Namespace, common: Dict[str, Any]) -> BaseConsumer:
-        if self._numbers:
+    def _create_group_member(self, args: argparse.Namespace, common: Dict[str, Any]) -> BaseConsumer:
+        if self._partitions:
             raise ConfigurationError("cannot combine --partition with --group: the consumer group assigns partitions")
         if self._begin not in (
             offset_bounds.OffsetBound(offset_bounds.BEGINNING),
@@ -112,14 +114,14 @@ class ConsumeCommand:
         ):
             raise ConfigurationError(
                 "with --group, --from must be beginning or end, not %s; use `kiel groups reset` to change the "
-                "committed offsets" % chosen.begin
+                "committed offsets" % args.begin
             )
         common["auto_offset_reset"] = "earliest" if self._begin.time == offset_bounds.BEGINNING else "latest"
         return ManagedConsumer(
-            group=chosen.group, topics=[self._topic], post_rebalance_callback=self._assigned, **common
+            group=args.group, topics=[self._topic], post_rebalance_callback=self._on_assignment, **common
         )
 
-    def _assigned(self, consumer: ManagedConsumer, old: Set[TP], new: Set[TP]) -> None:
+    def _on_assignment(self, consumer: ManagedConsumer, old: Set[TP], new: Set[TP]) -> None:
         # A member that has lost its partitions also has none, but it rejoins.
         self._has_nothing_to_read = self._until is not None and not new and consumer.health()["is_member"]
 
@@ -137,7 +139,7 @@ class ConsumeCommand:
             reader = await self._open_range()
             with contextlib.closing(Printer(sys.stdout.fileno())) as printer:
                 await self._print(reader, printer)
-            if self._left != 0 and reader.unassigned:
+            if self._remaining != 0 and reader.unassigned:
                 text = "skipped partition %s of topic %s, assigned to other members of group %s"
                 output.warn(text % (offset_bounds.abridged(reader.unassigned), self._topic, self._group))
         finally:
@@ -147,20 +149,20 @@ class ConsumeCommand:
     async def _open_range(self) -> RangeReader:
         """Seek to the start of the range and return its reader."""
         topic = self._topic
-        numbers = await offset_bounds.partitions_of(self._consumer, topic, self._numbers)
+        partitions = await offset_bounds.partitions_of(self._consumer, topic, self._partitions)
         if self._until is None and self._begin.offsets is None:
             if self._group is None:
                 await self._consumer.determine_offsets(topic, self._begin.time)
             return RangeReader(self._consumer, topic)
-        async with RangeResolver(topic, numbers, self._is_committed, self._settings) as resolver:
+        async with RangeResolver(topic, partitions, self._is_read_committed, self._settings) as resolver:
             found = await resolver.resolve(self._begin, self._until)
         if self._group is None:
             return await found.open(self._consumer, topic)
         return RangeReader(self._consumer, topic, found.ends)
 
     async def _print(self, reader: RangeReader, printer: Printer) -> None:
-        while not (reader.is_over or self._has_nothing_to_read or self._left == 0):
-            data = await (self._values(reader) if self._takes_values else self._records(reader))
+        while not (reader.is_finished or self._has_nothing_to_read or self._remaining == 0):
+            data = await (self._values(reader) if self._is_values_only else self._records(reader))
             try:
                 if data:
                     await printer.write(data)
@@ -172,19 +174,19 @@ class ConsumeCommand:
                     reader.handled(self._unhandled)
 
     async def _values(self, reader: RangeReader) -> bytes:
-        values = await reader.values(self._left)
-        if self._left is not None:
-            self._left -= len(values)
+        values = await reader.values(self._remaining)
+        if self._remaining is not None:
+            self._remaining -= len(values)
         return formats.lines(values, self._show)
 
     async def _records(self, reader: RangeReader) -> bytes:
-        records = await reader.records(None if self._filters else self._left)
-        chosen = list(range(len(records)))
+        records = await reader.records(None if self._filters else self._remaining)
+        selected = list(range(len(records)))
         for matches in self._filters:
-            chosen = [index for index in chosen if matches(records[index])]
-        if self._left is not None:
-            if len(chosen) >= self._left:
-                self._unhandled = records[chosen[self._left - 1] + 1 :]
-                del chosen[self._left :]
-            self._left -= len(chosen)
-        return self._rows([records[index] for index in chosen])
+            selected = [index for index in selected if matches(records[index])]
+        if self._remaining is not None:
+            if len(selected) >= self._remaining:
+                self._unhandled = records[selected[self._remaining - 1] + 1 :]
+                del selected[self._remaining :]
+            self._remaining -= len(selected)
+        return self._rows([records[index] for index in selected])

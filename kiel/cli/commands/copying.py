@@ -13,7 +13,7 @@ from kiel import Record, RecordMetadata, clock, settings
 from kiel.cli import options
 from kiel.cli.commands import output, running, signals
 from kiel.cli.commands.records import offset_bounds, producer_options
-from kiel.cli.commands.records.range_reader import LOOK_MS, RangeReader, RangeResolver
+from kiel.cli.commands.records.range_reader import BOUNDED_WAIT_MS, RangeReader, RangeResolver
 from kiel.clients.single import SingleConsumer
 from kiel.exc import DeadlineError, KielError, UsageError
 from kiel.futures import shielded
@@ -23,7 +23,7 @@ Copy records to an existing topic, preserving keys, values, headers, timestamps,
 partition. By default, stop at the end offsets found when the command starts."""
 
 # Records per batch, and batches in flight. Each record has about 1 KB of memory overhead.
-AT_A_TIME = 2000
+BATCH_RECORDS = 2000
 BATCHES = 10
 
 
@@ -48,60 +48,62 @@ def add_to(commands: running.Subparsers) -> None:
     parser.set_defaults(run=run)
 
 
-def run(chosen: argparse.Namespace) -> int:
+def run(args: argparse.Namespace) -> int:
     """Run the command and return its exit status."""
-    for topic in (chosen.source, chosen.target):
+    for topic in (args.source, args.target):
         settings.check_topic(topic)
-    is_elsewhere = any(each is not None for each in (chosen.to_brokers, chosen.to_cluster, chosen.to_command_config))
-    if chosen.source == chosen.target and not is_elsewhere:
-        raise _onto_itself(chosen.source)
-    here = options.client_settings(chosen)
-    copy = Copy(chosen, here, _target_settings(chosen) if is_elsewhere else here)
-    return running.run(lambda: signals.until_stopped(copy.run()), says_warnings=False)
+    is_other_cluster = any(each is not None for each in (args.to_brokers, args.to_cluster, args.to_command_config))
+    if args.source == args.target and not is_other_cluster:
+        raise _same_topic_error(args.source)
+    source_settings = options.client_settings(args)
+    copy = Copy(args, source_settings, _target_settings(args) if is_other_cluster else source_settings)
+    return running.run(lambda: signals.until_stopped(copy.run()), logs_warnings=False)
 
 
-def _target_settings(chosen: argparse.Namespace) -> Dict[str, Any]:
+def _target_settings(args: argparse.Namespace) -> Dict[str, Any]:
     """Return the client settings for the target cluster."""
-    if chosen.to_brokers is not None:
-        settings.addresses("--to-brokers", chosen.to_brokers)
+    if args.to_brokers is not None:
+        settings.addresses("--to-brokers", args.to_brokers)
     return options.other_cluster(
-        chosen.to_cluster,
-        brokers=chosen.to_brokers,
-        command_config=chosen.to_command_config,
-        timeout_ms=chosen.timeout_ms if chosen.to_cluster is None else None,
+        args.to_cluster,
+        brokers=args.to_brokers,
+        command_config=args.to_command_config,
+        timeout_ms=args.timeout_ms if args.to_cluster is None else None,
     )
 
 
-def _onto_itself(topic: str) -> UsageError:
+def _same_topic_error(topic: str) -> UsageError:
     return UsageError("cannot copy topic %s onto itself; choose another target topic or cluster" % topic)
 
 
 class Copy:
     """One run of the command. The constructor validates the options before any client connects."""
 
-    def __init__(self, chosen: argparse.Namespace, here: Dict[str, Any], there: Dict[str, Any]) -> None:
-        self._source = chosen.source
-        self._target = chosen.target
-        self._source_settings = here
-        self._numbers = chosen.partition or ()
-        self._keeps_partitions = not chosen.any_partition
-        self._begin = offset_bounds.parse("--from", chosen.begin or "beginning")
-        self._until = offset_bounds.parse_until(chosen.until or "end")
-        self._is_committed = chosen.isolation == "read_committed"
-        self._is_json = chosen.json
-        self._timeout_ms = chosen.timeout_ms
+    def __init__(
+        self, args: argparse.Namespace, source_settings: Dict[str, Any], target_settings: Dict[str, Any]
+    ) -> None:
+        self._source = args.source
+        self._target = args.target
+        self._source_settings = source_settings
+        self._partitions = args.partition or ()
+        self._keeps_partitions = not args.any_partition
+        self._begin = offset_bounds.parse("--from", args.begin or "beginning")
+        self._until = offset_bounds.parse_until(args.until or "end")
+        self._is_read_committed = args.isolation == "read_committed"
+        self._is_json = args.json
+        self._timeout_ms = args.timeout_ms
         self._consumer = SingleConsumer(
             deserializer=bytes,
-            partitions={self._source: self._numbers} if self._numbers else None,
-            isolation_level=chosen.isolation,
-            max_wait_time=LOOK_MS,
-            **here,
+            partitions={self._source: self._partitions} if self._partitions else None,
+            isolation_level=args.isolation,
+            max_wait_time=BOUNDED_WAIT_MS,
+            **source_settings,
         )
-        self._producer = producer_options.create_producer(chosen, there, is_copy=True)
+        self._producer = producer_options.create_producer(args, target_settings, is_copy=True)
         # {partition: offset after the last copied record}, and the number of records copied.
         self._copied: Dict[int, int] = {}
         self._count = 0
-        self._left_behind: Dict[int, int] = {}
+        self._unstable: Dict[int, int] = {}
 
     async def run(self) -> None:
         try:
@@ -121,37 +123,37 @@ class Copy:
         self._show()
 
     def _show(self) -> None:
-        if self._left_behind:
+        if self._unstable:
             output.warn("the copy is incomplete until the open transaction ends. " + self._resume_hint(False))
         if self._is_json:
-            incomplete = {"left_behind": self._left_behind} if self._left_behind else {}
+            incomplete = {"left_behind": self._unstable} if self._unstable else {}
             output.show_json({"records": self._count, "copied_up_to": self._copied, **incomplete})
         else:
             output.show("%s: %d records copied to %s" % (self._source, self._count, self._target))
 
     async def _open_range(self) -> Tuple[RangeReader, int]:
         """Seek to the start of the range, and return (reader, number of offsets in the range)."""
-        numbers = await offset_bounds.partitions_of(self._consumer, self._source, self._numbers)
-        await self._check_target(numbers)
-        async with RangeResolver(self._source, numbers, self._is_committed, self._source_settings) as resolver:
+        partitions = await offset_bounds.partitions_of(self._consumer, self._source, self._partitions)
+        await self._check_target(partitions)
+        async with RangeResolver(self._source, partitions, self._is_read_committed, self._source_settings) as resolver:
             found = await resolver.resolve(self._begin, self._until)
         self._copied = dict(found.starts)
-        self._left_behind = found.unstable
+        self._unstable = found.unstable
         return await found.open(self._consumer, self._source), found.size
 
-    async def _check_target(self, numbers: List[int]) -> None:
+    async def _check_target(self, partitions: List[int]) -> None:
         """Raise UsageError unless the target is a different topic with all the required partitions."""
         ids = {client.cluster.cluster_id for client in (self._consumer, self._producer)}
         if self._source == self._target and len(ids) == 1 and None not in ids:
-            raise _onto_itself(self._source)
+            raise _same_topic_error(self._source)
         # The target must exist: an auto-created topic would get the default partition count.
         self._producer.cluster.auto_create = False
-        there = await offset_bounds.partitions_of(self._producer, self._target)
-        if self._keeps_partitions and not set(numbers) <= set(there):
+        existing = await offset_bounds.partitions_of(self._producer, self._target)
+        if self._keeps_partitions and not set(partitions) <= set(existing):
             raise UsageError(
                 "target topic %s has too few partitions (%d): copying %s requires %d; run `kiel topics "
                 "add-partitions %s %d`, or use --any-partition to partition by key"
-                % (self._target, len(there), self._source, numbers[-1] + 1, self._target, numbers[-1] + 1)
+                % (self._target, len(existing), self._source, partitions[-1] + 1, self._target, partitions[-1] + 1)
             )
 
     # -- copying
@@ -162,8 +164,8 @@ class Copy:
         reported_at = clock.now()
         sent: Deque[_Sent] = collections.deque()
         try:
-            while not reader.is_over:
-                records = await reader.records(AT_A_TIME)
+            while not reader.is_finished:
+                records = await reader.records(BATCH_RECORDS)
                 sent.append(self._send(records))
                 reader.handled()
                 if len(sent) == BATCHES:

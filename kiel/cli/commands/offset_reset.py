@@ -42,24 +42,24 @@ def add_to(parser: argparse.ArgumentParser) -> None:
     running.add_yes(parser)
 
 
-async def reset(chosen: argparse.Namespace, admin: Admin) -> None:
-    if [chosen.to, chosen.by, chosen.offsets].count(None) != 2:
+async def reset(args: argparse.Namespace, admin: Admin) -> None:
+    if [args.to, args.by, args.offsets].count(None) != 2:
         raise ConfigurationError("resetting offsets requires exactly one of --to POSITION, --by N and --offsets")
-    committed = await admin.committed(chosen.group, metadata=True)
-    planned = await (_exact_offsets(chosen, admin) if chosen.offsets else _resolved_offsets(chosen, admin, committed))
+    committed = await admin.committed(args.group, metadata=True)
+    planned = await (_exact_offsets(args, admin) if args.offsets else _resolved_offsets(args, admin, committed))
     if not committed:
-        output.warn("group %s has no committed offsets yet" % chosen.group)
+        output.warn("group %s has no committed offsets yet" % args.group)
     before = {topic: {n: committed.get(topic, {}).get(n) for n in each} for topic, each in planned.items()}
-    if not chosen.dry_run:
+    if not args.dry_run:
         question = "Reset the offsets of group %s for %d partition(s) of %s?"
-        running.confirm(chosen, question % (chosen.group, sum(map(len, planned.values())), ", ".join(planned)))
+        running.confirm(args, question % (args.group, sum(map(len, planned.values())), ", ".join(planned)))
         # This comes first, because the commit may fail for only some partitions.
-        show_undo(chosen.group, before)
-        await admin.set_offsets(chosen.group, planned)
+        show_undo(args.group, before)
+        await admin.set_offsets(args.group, planned)
     old = _without_metadata(before)
     new = _without_metadata(planned)
     rows = [(topic, n, old[topic][n], offset) for topic, each in new.items() for n, offset in each.items()]
-    running.present(chosen, new, ("TOPIC", "PARTITION", "BEFORE", "OFFSET"), rows)
+    running.present(args, new, ("TOPIC", "PARTITION", "BEFORE", "OFFSET"), rows)
 
 
 def _without_metadata(offsets: Offsets) -> Dict[str, Dict[int, Optional[int]]]:
@@ -82,13 +82,13 @@ def show_undo(group: str, offsets: Mapping[str, Mapping[int, Optional[OffsetAndM
     sys.stderr.write("To undo, run with the same connection options: %s\n" % output.plain(shlex.join(words)))
 
 
-def _default_topics(chosen: argparse.Namespace, names: List[str]) -> List[str]:
+def _default_topics(args: argparse.Namespace, names: List[str]) -> List[str]:
     """Omit retry topics unless the reset skips to the end. Rewinding them would redeliver finished retries."""
     # The processing package is slow to import, and most commands do not need it.
     from kiel.processing.topic_names import is_retry_topic
 
     retries = [name for name in names if is_retry_topic(name)]
-    is_to_end = chosen.to is not None and offset_bounds.parse("--to", chosen.to).time == offset_bounds.END
+    is_to_end = args.to is not None and offset_bounds.parse("--to", args.to).time == offset_bounds.END
     if is_to_end or retries in ([], names):
         return names
     output.warn("skipping retry topics %s; pass --topic to reset them" % offset_bounds.abridged(retries))
@@ -96,39 +96,39 @@ def _default_topics(chosen: argparse.Namespace, names: List[str]) -> List[str]:
 
 
 async def _resolved_offsets(
-    chosen: argparse.Namespace, admin: Admin, committed: Mapping[str, Mapping[int, OffsetAndMetadata]]
+    args: argparse.Namespace, admin: Admin, committed: Mapping[str, Mapping[int, OffsetAndMetadata]]
 ) -> Offsets:
     """Resolve --to or --by, and warn about offsets outside the log."""
-    names = chosen.topic or _default_topics(chosen, list(committed))
+    names = args.topic or _default_topics(args, list(committed))
     if not names:
-        raise ConfigurationError("group %s has no committed offsets; pass --topic" % chosen.group)
-    topics = {name: chosen.partition for name in names} if chosen.partition else names
-    if chosen.by is not None:
-        planned = await admin.reset_offsets(chosen.group, topics, by=chosen.by, dry_run=True)
+        raise ConfigurationError("group %s has no committed offsets; pass --topic" % args.group)
+    topics = {name: args.partition for name in names} if args.partition else names
+    if args.by is not None:
+        planned = await admin.reset_offsets(args.group, topics, by=args.by, dry_run=True)
         skipped = [name for name in names if name not in planned]
         if skipped:
             output.warn("skipping topics without committed offsets: %s; use --to" % offset_bounds.abridged(skipped))
         for topic, each in planned.items():
-            offset_bounds.warn_if_clamped(topic, {n: committed[topic][n].offset + chosen.by for n in each}, each)
+            offset_bounds.warn_if_clamped(topic, {n: committed[topic][n].offset + args.by for n in each}, each)
         return planned
-    time, offset = offset_bounds.parse("--to", chosen.to)
+    time, offset = offset_bounds.parse("--to", args.to)
     if offset is None:
-        return await admin.reset_offsets(chosen.group, topics, time, dry_run=True)
+        return await admin.reset_offsets(args.group, topics, time, dry_run=True)
     if not isinstance(offset, int) or offset < 0:
         raise ConfigurationError("--to must be %s; see also --by and --offsets" % offset_bounds.FORMS)
-    planned = await admin.reset_offsets(chosen.group, topics, offset, dry_run=True)
+    planned = await admin.reset_offsets(args.group, topics, offset, dry_run=True)
     offset_bounds.refuse_timestamp("--to", offset, [max(each.values()) for each in planned.values()])
     for topic, each in planned.items():
         offset_bounds.warn_if_clamped(topic, dict.fromkeys(each, offset), each)
     return planned
 
 
-async def _exact_offsets(chosen: argparse.Namespace, admin: Admin) -> Offsets:
+async def _exact_offsets(args: argparse.Namespace, admin: Admin) -> Offsets:
     """Parse --offsets, and warn about offsets outside the log."""
-    if chosen.topic or chosen.partition:
+    if args.topic or args.partition:
         raise ConfigurationError("--offsets names its topics and partitions; omit --topic and --partition")
     planned: Dict[str, Dict[int, Union[int, OffsetAndMetadata, None]]] = {}
-    for item in chosen.offsets:
+    for item in args.offsets:
         topic, _, pairs = item.partition(":")
         for match in map(_PARTITION_OFFSET.fullmatch, pairs.split(",")):
             if not (topic and match):

@@ -12,7 +12,7 @@ from typing import Iterable, List, Optional, Sequence
 from kiel.escaping import plain as plain
 
 # Columns are not truncated below this width.
-LEAST_WIDTH = 8
+MIN_WIDTH = 8
 
 # The interval between progress updates.
 PROGRESS_SECONDS = 0.5
@@ -100,7 +100,7 @@ def _cell(value: object) -> str:
 
 def _fit(widths: List[int], available: int) -> None:
     """Shrink the widest columns until the total width fits."""
-    while sum(widths) > available and max(widths) > LEAST_WIDTH:
+    while sum(widths) > available and max(widths) > MIN_WIDTH:
         widths[widths.index(max(widths))] -= 1
 
 

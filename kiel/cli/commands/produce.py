@@ -99,26 +99,26 @@ def add_to(commands: running.Subparsers) -> None:
     parser.set_defaults(run=run)
 
 
-def run(chosen: argparse.Namespace) -> int:
+def run(args: argparse.Namespace) -> int:
     """Run the command and return its exit status."""
-    settings.check_topic(chosen.topic)
-    if chosen.partition is not None:
-        settings.whole("--partition", chosen.partition)
-    if chosen.header_line is not None:
-        settings.whole("--header-line", chosen.header_line, 1)
-    known = format_detection.Settings(
-        chosen.format,
-        chosen.field,
-        _unescaped(chosen.delimiter),
-        chosen.header_line,
-        chosen.encoding,
-        chosen.null_marker,
-        chosen.restore,
+    settings.check_topic(args.topic)
+    if args.partition is not None:
+        settings.whole("--partition", args.partition)
+    if args.header_line is not None:
+        settings.whole("--header-line", args.header_line, 1)
+    input_settings = format_detection.Settings(
+        args.format,
+        args.field,
+        _unescaped(args.delimiter),
+        args.header_line,
+        args.encoding,
+        args.null_marker,
+        args.restore,
     )
-    format_detection.check(known)
-    reader = format_detection.Reader(chosen.file or STDIN, known)
-    command = ProduceCommand(chosen, reader, schema_options.of(chosen), source(chosen.file))
-    return running.run(lambda: signals.until_stopped(command.run()), says_warnings=False)
+    format_detection.check(input_settings)
+    reader = format_detection.Reader(args.file or STDIN, input_settings)
+    command = ProduceCommand(args, reader, schema_options.of(args), source(args.file))
+    return running.run(lambda: signals.until_stopped(command.run()), logs_warnings=False)
 
 
 def _unescaped(text: Optional[str]) -> Optional[str]:
@@ -136,25 +136,25 @@ class ProduceCommand:
 
     def __init__(
         self,
-        chosen: argparse.Namespace,
+        args: argparse.Namespace,
         reader: format_detection.Reader,
         transcoder: Optional[schema_options.RecordTranscoder],
         file: BinaryIO,
     ) -> None:
-        self._chosen = chosen
+        self._args = args
         self._reader = reader
         self._file = file
-        self._headers: Sequence[Tuple[str, str]] = running.pairs(chosen.headers, "--headers must be NAME=VALUE")
+        self._headers: Sequence[Tuple[str, str]] = running.pairs(args.headers, "--headers must be NAME=VALUE")
         if transcoder is not None:
             self._headers = transcoder.without_id_headers(self._headers)
-        self._producer = producer_options.create_producer(chosen, options.client_settings(chosen), chosen.restore)
+        self._producer = producer_options.create_producer(args, options.client_settings(args), args.restore)
         self._partition_count = 0
         self._transcoder = transcoder
 
     async def run(self) -> int:
         """Send the input and return the exit status. Raise KielError if reading or sending fails."""
-        topic = self._chosen.topic
-        number = self._chosen.partition
+        topic = self._args.topic
+        number = self._args.partition
         with self._file:
             try:
                 await self._producer.connect()
@@ -170,7 +170,7 @@ class ProduceCommand:
                 await self._producer.close()
 
     async def _send(self, topic: str, number: Optional[int]) -> int:
-        report = Report(topic, self._chosen.json)
+        report = Report(topic, self._args.json)
         chunks = BackgroundReader(self._file, self._reader)
         sender = RecordSender(self._producer, topic, number, self._headers, report.refuse, chunks.stop)
         if self._file.isatty():
@@ -182,7 +182,7 @@ class ProduceCommand:
         except asyncio.CancelledError:
             chunks.stop()
             try:
-                await self._close_in_time(sender)
+                await self._close_with_timeout(sender)
             finally:
                 report.end(sender, self._reader.kind, None, is_stopped=True)
             raise
@@ -195,10 +195,10 @@ class ProduceCommand:
             raise error
         return 1 if report.refused else 0
 
-    async def _close_in_time(self, sender: RecordSender) -> None:
+    async def _close_with_timeout(self, sender: RecordSender) -> None:
         """Close the producer, waiting up to the timeout for outstanding acknowledgements."""
         try:
-            await self._producer.close(self._chosen.timeout_ms)
+            await self._producer.close(self._args.timeout_ms)
         except DeadlineError:
             # The summary reports the number of unacknowledged records.
             pass
@@ -223,14 +223,14 @@ class ProduceCommand:
 
     def _with_target_partitions(self, records: Records) -> Records:
         """Apply --any-partition to restored records, or raise UsageError if the topic lacks a record's partition."""
-        if not records.attributes or self._chosen.partition is not None:
+        if not records.attributes or self._args.partition is not None:
             return records
-        if self._chosen.any_partition:
+        if self._args.any_partition:
             return records._replace(attributes=[each._replace(partition=None) for each in records.attributes])
         highest = max(each.partition or 0 for each in records.attributes)
         if highest >= self._partition_count:
             raise UsageError(
                 "topic %s has no partition %d, so nothing was sent from line %d on; run `kiel topics add-partitions`, "
-                "or use --any-partition to partition by key" % (self._chosen.topic, highest, records.lines[0])
+                "or use --any-partition to partition by key" % (self._args.topic, highest, records.lines[0])
             )
         return records

@@ -27,39 +27,39 @@ def add_to(commands: running.Subparsers) -> None:
     removed.add_argument("quotas", metavar="QUOTA", nargs="+", help=QUOTAS)
 
 
-def _entity(chosen: argparse.Namespace) -> QuotaEntity:
-    if (chosen.ip is None) == (chosen.user is None and chosen.client_id is None):
+def _entity(args: argparse.Namespace) -> QuotaEntity:
+    if (args.ip is None) == (args.user is None and args.client_id is None):
         raise ConfigurationError("a quota requires --user, --client-id or both, or else --ip")
-    return QuotaEntity(chosen.user, chosen.client_id, chosen.ip)
+    return QuotaEntity(args.user, args.client_id, args.ip)
 
 
-async def _list(chosen: argparse.Namespace, admin: Admin) -> None:
-    found = await admin.describe_quotas(chosen.user, chosen.client_id, chosen.ip)
+async def _list(args: argparse.Namespace, admin: Admin) -> None:
+    found = await admin.describe_quotas(args.user, args.client_id, args.ip)
     rows = [
         (*entity, name, int(value) if value.is_integer() else value)
         for entity, quotas in found.items()
         for name, value in sorted(quotas.items())
     ]
     document = [dict(entity._asdict(), quotas=quotas) for entity, quotas in found.items()]
-    running.present(chosen, document, ("USER", "CLIENT ID", "IP", "QUOTA", "VALUE"), rows)
+    running.present(args, document, ("USER", "CLIENT ID", "IP", "QUOTA", "VALUE"), rows)
 
 
-async def _set(chosen: argparse.Namespace, admin: Admin) -> None:
+async def _set(args: argparse.Namespace, admin: Admin) -> None:
     message = "a quota must be NAME=NUMBER, such as producer_byte_rate=1048576"
     try:
-        quotas = {name: settings.number(name, float(text)) for name, text in running.pairs(chosen.quotas, message)}
+        quotas = {name: settings.number(name, float(text)) for name, text in running.pairs(args.quotas, message)}
     except ValueError:
         raise ConfigurationError(message) from None
-    await admin.alter_quotas({_entity(chosen): quotas})
-    running.done(chosen, "set", list(quotas))
+    await admin.alter_quotas({_entity(args): quotas})
+    running.done(args, "set", list(quotas))
 
 
-async def _unset(chosen: argparse.Namespace, admin: Admin) -> None:
-    if any("=" in name for name in chosen.quotas):
+async def _unset(args: argparse.Namespace, admin: Admin) -> None:
+    if any("=" in name for name in args.quotas):
         raise ConfigurationError("unset requires quota names without values")
-    entity = _entity(chosen)
+    entity = _entity(args)
     current = (await admin.describe_quotas(*entity)).get(entity, {})
-    await admin.alter_quotas({entity: dict.fromkeys(chosen.quotas)})
-    running.done(chosen, "unset", chosen.quotas)
-    for name in sorted(set(chosen.quotas).difference(current)):
+    await admin.alter_quotas({entity: dict.fromkeys(args.quotas)})
+    running.done(args, "unset", args.quotas)
+    for name in sorted(set(args.quotas).difference(current)):
         output.warn("quota %s was not set for this entity; see `kiel quotas list`" % name)

@@ -31,11 +31,11 @@ def add_to(commands: running.Subparsers) -> None:
     parser.set_defaults(run=run)
 
 
-def run(chosen: argparse.Namespace) -> int:
+def run(args: argparse.Namespace) -> int:
     """Run the command and return its exit status."""
-    settings.check_topic(chosen.topic)
+    settings.check_topic(args.topic)
     # The processing package is slow to import, and no other command needs it.
     from kiel.cli.commands.records.dead_letter_replay import Replay
 
-    replay = Replay(chosen, options.client_settings(chosen))
-    return running.run(lambda: signals.until_stopped(replay.run()), says_warnings=False)
+    replay = Replay(args, options.client_settings(args))
+    return running.run(lambda: signals.until_stopped(replay.run()), logs_warnings=False)

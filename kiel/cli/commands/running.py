@@ -48,11 +48,11 @@ class Subparsers(Protocol):
     def add_parser(self, name: str, **options: Any) -> argparse.ArgumentParser: ...
 
 
-def run(work: Callable[[], Coroutine[Any, Any, Optional[int]]], says_warnings: bool = True) -> int:
+def run(work: Callable[[], Coroutine[Any, Any, Optional[int]]], logs_warnings: bool = True) -> int:
     """Run an async function that returns the exit status, or None for 0."""
     handler = logging.StreamHandler()
     handler.setFormatter(error_rewriting.FlagFormatter())
-    logging.basicConfig(handlers=[handler], level=logging.WARNING if says_warnings else logging.CRITICAL)
+    logging.basicConfig(handlers=[handler], level=logging.WARNING if logs_warnings else logging.CRITICAL)
     try:
         status = asyncio.run(work())
         sys.stdout.flush()
@@ -70,40 +70,42 @@ def actions(
 ) -> Callable[[str, Action, str], argparse.ArgumentParser]:
     """Add a command with subcommands. Return a function that adds a subcommand and returns its parser.
 
-    That function takes the name, ``async def work(chosen, admin)`` and the help text. `reserved` lists connection
+    That function takes the name, ``async def work(args, admin)`` and the help text. `reserved` lists connection
     flags that the subcommands define differently.
     """
     parser = commands.add_parser(name, help=text, description=text[0].upper() + text[1:] + ".")
-    added = parser.add_subparsers(metavar="ACTION", dest="action", required=True)
+    subparsers = parser.add_subparsers(metavar="ACTION", dest="action", required=True)
     connection = argparse.ArgumentParser(add_help=False)
     options.add_to(connection, reserved)
 
     def add(name: str, work: Action, text: str) -> argparse.ArgumentParser:
-        made = added.add_parser(name, help=text, description=text[0].upper() + text[1:] + ".", parents=[connection])
-        made.add_argument("--json", action="store_true", help="print the result as JSON")
-        made.set_defaults(run=lambda chosen: administer(chosen, lambda admin: work(chosen, admin)))
-        return made
+        subparser = subparsers.add_parser(
+            name, help=text, description=text[0].upper() + text[1:] + ".", parents=[connection]
+        )
+        subparser.add_argument("--json", action="store_true", help="print the result as JSON")
+        subparser.set_defaults(run=lambda args: administer(args, lambda admin: work(args, admin)))
+        return subparser
 
     return add
 
 
-def administer(chosen: argparse.Namespace, work: Callable[[Admin], Awaitable[None]]) -> int:
+def administer(args: argparse.Namespace, work: Callable[[Admin], Awaitable[None]]) -> int:
     """Run an async function with a connected Admin."""
 
     # This may prompt for a password.
-    given = options.client_settings(chosen)
-    if getattr(chosen, "zookeeper", None):
-        given["zk_hosts"] = chosen.zookeeper
+    client_settings = options.client_settings(args)
+    if getattr(args, "zookeeper", None):
+        client_settings["zk_hosts"] = args.zookeeper
 
-    async def administered() -> None:
-        async with Admin(**given) as admin:
+    async def run_with_admin() -> None:
+        async with Admin(**client_settings) as admin:
             await work(admin)
 
     # Failures are raised, so warnings would be redundant.
-    return run(administered, says_warnings=False)
+    return run(run_with_admin, logs_warnings=False)
 
 
-def typed(read: Callable[[], str]) -> str:
+def interruptible(read: Callable[[], str]) -> str:
     """Call a blocking input function, and let Ctrl-C interrupt it. asyncio's handler would defer the signal."""
     before = signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
@@ -112,15 +114,15 @@ def typed(read: Callable[[], str]) -> str:
         signal.signal(signal.SIGINT, before)
 
 
-def confirm(chosen: argparse.Namespace, question: str) -> None:
+def confirm(args: argparse.Namespace, question: str) -> None:
     """Ask for confirmation unless --yes was passed. Raise UsageError if it is not given."""
-    if chosen.yes:
+    if args.yes:
         return
     if not sys.stdin.isatty():
         raise UsageError("%s Cannot prompt because stdin is not a terminal; pass --yes to confirm." % question)
     sys.stderr.write("%s [y/N] " % question)
     sys.stderr.flush()
-    if typed(sys.stdin.readline).strip().lower() not in ("y", "yes"):
+    if interruptible(sys.stdin.readline).strip().lower() not in ("y", "yes"):
         raise UsageError("cancelled; nothing was changed")
 
 
@@ -129,24 +131,24 @@ def add_yes(parser: argparse.ArgumentParser) -> None:
 
 
 async def do(
-    chosen: argparse.Namespace,
+    args: argparse.Namespace,
     what: str,
-    things: List[str],
+    resources: List[str],
     work: Awaitable[object],
     label: str = "",
     key: Callable[[str], Hashable] = str,
 ) -> None:
     """Await an Admin call for several resources, and report those that succeeded even if others failed.
 
-    `key` converts each of `things` to its key in ``AdminError.results``.
+    `key` converts each of `resources` to its key in ``AdminError.results``.
     """
     try:
         await work
     except AdminError as error:
         if len(error.results) > 1:
-            done(chosen, what, [each for each in things if not isinstance(error.results[key(each)], KielError)], label)
+            done(args, what, [each for each in resources if not isinstance(error.results[key(each)], KielError)], label)
         raise
-    done(chosen, what, things, label)
+    done(args, what, resources, label)
 
 
 @contextlib.asynccontextmanager
@@ -167,34 +169,34 @@ async def successes(work: Awaitable[Dict[str, T]]) -> AsyncIterator[Dict[str, T]
     yield found
 
 
-def present(chosen: argparse.Namespace, found: object, names: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
+def present(args: argparse.Namespace, found: object, names: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
     """Print a result as a table, or as JSON with --json."""
-    if chosen.json:
+    if args.json:
         output.show_json(found)
     else:
         output.show_table(names, rows)
 
 
-def done(chosen: argparse.Namespace, what: str, things: List[str], label: str = "") -> None:
-    """Report the outcome for each thing. `what` is the JSON key, and also the text unless there is a `label`."""
-    if chosen.json:
-        output.show_json({what: things})
-    for thing in () if chosen.json else things:
-        output.show("%s: %s" % (output.plain(thing), label or what))
+def done(args: argparse.Namespace, what: str, resources: List[str], label: str = "") -> None:
+    """Report the outcome for each resource. `what` is the JSON key, and also the text unless there is a `label`."""
+    if args.json:
+        output.show_json({what: resources})
+    for resource in () if args.json else resources:
+        output.show("%s: %s" % (output.plain(resource), label or what))
 
 
-def settings_named(given: List[str]) -> Dict[str, str]:
+def parse_configs(items: List[str]) -> Dict[str, str]:
     """Parse "NAME=VALUE" configs into a dict."""
-    return dict(pairs(given, "a config must be NAME=VALUE, such as retention.ms=60000"))
+    return dict(pairs(items, "a config must be NAME=VALUE, such as retention.ms=60000"))
 
 
-def pairs(given: List[str], message: str) -> List[Tuple[str, str]]:
+def pairs(items: List[str], message: str) -> List[Tuple[str, str]]:
     """Parse "NAME=VALUE" items into [(name, value)]. An invalid item raises ConfigurationError with `message`."""
-    found = [each.partition("=") for each in given]
+    found = [each.partition("=") for each in items]
     for number, (name, equals, _) in enumerate(found, 1):
         if not (name and equals):
             # Configs and headers can hold credentials, so the error gives the position instead of the text.
-            hint = "; check item %d of %d" % (number, len(given)) if len(given) > 1 else ""
+            hint = "; check item %d of %d" % (number, len(items)) if len(items) > 1 else ""
             raise ConfigurationError(message + hint)
     return [(name, value) for name, _, value in found]
 

@@ -18,17 +18,17 @@ def add_to(commands: running.Subparsers) -> None:
     described.add_argument("ids", metavar="TRANSACTIONAL_ID", nargs="+")
 
 
-async def _list(chosen: argparse.Namespace, admin: Admin) -> None:
-    if chosen.min_duration_ms is not None:
-        settings.offset("--min-duration-ms", chosen.min_duration_ms)
-    for producer_id in chosen.producer_id or ():
+async def _list(args: argparse.Namespace, admin: Admin) -> None:
+    if args.min_duration_ms is not None:
+        settings.offset("--min-duration-ms", args.min_duration_ms)
+    for producer_id in args.producer_id or ():
         settings.offset("--producer-id", producer_id)
-    found = await admin.list_transactions(chosen.state, chosen.producer_id, chosen.min_duration_ms)
-    running.present(chosen, found, ("TRANSACTIONAL ID", "STATE", "PRODUCER", "COORDINATOR"), found.values())
+    found = await admin.list_transactions(args.state, args.producer_id, args.min_duration_ms)
+    running.present(args, found, ("TRANSACTIONAL ID", "STATE", "PRODUCER", "COORDINATOR"), found.values())
 
 
-async def _describe(chosen: argparse.Namespace, admin: Admin) -> None:
-    async with running.successes(admin.describe_transactions(chosen.ids)) as found:
+async def _describe(args: argparse.Namespace, admin: Admin) -> None:
+    async with running.successes(admin.describe_transactions(args.ids)) as found:
         rows = [
             (
                 each.id,
@@ -42,4 +42,4 @@ async def _describe(chosen: argparse.Namespace, admin: Admin) -> None:
             for each in found.values()
         ]
         names = "TRANSACTIONAL ID", "STATE", "PRODUCER", "EPOCH", "TIMEOUT MS", "STARTED", "PARTITIONS"
-        running.present(chosen, found, names, rows)
+        running.present(args, found, names, rows)

@@ -23,7 +23,7 @@ FIRST = 100
 GROWTH = 4
 
 # Records per consume call, to avoid blocking the event loop.
-AT_A_TIME = 500
+BATCH_RECORDS = 500
 
 # The time limit for reading records older than those that a new browser receives.
 MORE_SECONDS = 5.0
@@ -35,18 +35,23 @@ MAX_WAIT_MS = 20
 class Backfill:
     """Reads backwards until either limit is reached, and discards surplus records as it goes.
 
-    :param most: the record limit
-    :param most_bytes: the size limit
+    :param max_records: the record limit
+    :param max_bytes: the size limit
     :param measure: converts a consumed record to (record, size)
     """
 
     def __init__(
-        self, consumer: SingleConsumer, topic: str, most: int, most_bytes: int, measure: Callable[[Record], SizedRecord]
+        self,
+        consumer: SingleConsumer,
+        topic: str,
+        max_records: int,
+        max_bytes: int,
+        measure: Callable[[Record], SizedRecord],
     ) -> None:
         self._consumer = consumer
         self._topic = topic
-        self._most = most
-        self._most_bytes = most_bytes
+        self._max_records = max_records
+        self._max_bytes = max_bytes
         self._measure = measure
         # {partition: records read} and {partition: the offset at which they start}
         self._found: Dict[int, List[SizedRecord]] = {}
@@ -79,7 +84,7 @@ class Backfill:
         self._starts = dict(ends)
         self._found = {each: [] for each in ends}
         began = clock.now()
-        count = min(max(latest, FIRST), self._most)
+        count = min(max(latest, FIRST), self._max_records)
         begin = {each: max(first[each], end - count) for each, end in ends.items()}
         await self._read_older(begin, began + consumer.api_timeout_ms / 1000.0)
         while True:
@@ -89,7 +94,7 @@ class Backfill:
             wanted = {
                 each: max(first[each], start - self._step(ends[each] - start, older[each], len(older)))
                 for each, start in starts.items()
-                if start > max(first[each], ends[each] - self._most)
+                if start > max(first[each], ends[each] - self._max_records)
             }
             if not wanted:
                 break
@@ -111,9 +116,9 @@ class Backfill:
         return older
 
     @staticmethod
-    def _step(has: int, more: int, partitions: int) -> int:
+    def _step(loaded: int, more: int, partitions: int) -> int:
         """Return how many offsets to go back in one of `partitions` partitions that may have `more` records."""
-        return min(max(more // partitions, has // GROWTH, 1), has * GROWTH)
+        return min(max(more // partitions, loaded // GROWTH, 1), loaded * GROWTH)
 
     def _compare(self) -> Iterator[Tuple[Dict[int, int], Dict[int, int]]]:
         """Scan the records newest first, in short steps, until a limit is reached.
@@ -129,11 +134,11 @@ class Backfill:
             partition = each[0].partition
             newest[partition] += 1
             size += each[1]
-            share = max(count / self._most, size / self._most_bytes)
-            if share >= 1:
+            fraction = max(count / self._max_records, size / self._max_bytes)
+            if fraction >= 1:
                 return
             if newest[partition] == len(self._found[partition]):
-                older[partition] = int(count / share) - count
+                older[partition] = int(count / fraction) - count
             yield older, newest
 
     def _keep(self, partition: int, count: int) -> None:
@@ -166,8 +171,8 @@ class Backfill:
             while True:
                 positions = consumer.offsets[topic]
                 # A missing position is still being looked up.
-                left = {each: self._starts[each] - positions.get(each, 0) for each in older}
-                for partition in [each for each in older if left[each] <= 0]:
+                remaining = {each: self._starts[each] - positions.get(each, 0) for each in older}
+                for partition in [each for each in older if remaining[each] <= 0]:
                     consumer.seek(topic, partition, resume_at[partition])
                     self._found[partition][:0] = older.pop(partition)
                     self._starts[partition] = starts[partition]
@@ -175,9 +180,9 @@ class Backfill:
                     return
                 if clock.now() > deadline:
                     raise self._timeout_error()
-                for each in await self._consume(min(AT_A_TIME, sum(left[number] for number in older))):
+                for each in await self._consume(min(BATCH_RECORDS, sum(remaining[number] for number in older))):
                     record = each[0]
-                    added += max(1 / self._most, each[1] / self._most_bytes)
+                    added += max(1 / self._max_records, each[1] / self._max_bytes)
                     if record.partition not in older:
                         self._found.setdefault(record.partition, []).append(each)
                     elif record.offset < self._starts[record.partition]:
@@ -197,9 +202,9 @@ class Backfill:
             return DeadlineError("timed out deserializing the latest records of topic %s: %s" % (self._topic, reason))
         return DeadlineError("timed out fetching the latest records of topic %s" % self._topic)
 
-    async def _consume(self, most: int) -> List[SizedRecord]:
+    async def _consume(self, max_records: int) -> List[SizedRecord]:
         try:
-            return list(map(self._measure, await self._consumer.consume_records(self._topic, max_records=most)))
+            return list(map(self._measure, await self._consumer.consume_records(self._topic, max_records=max_records)))
         except DeserializationError as error:
             # The next call retries the record after an outage, and otherwise resumes after it.
             if classify(error.cause) != OUTAGE:

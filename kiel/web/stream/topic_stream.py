@@ -51,7 +51,7 @@ class TopicStream:
         keys, or None for no key. A browser then receives only the records for its handler's ``routing_keys()``
     """
 
-    # The latest end offset lookup, sent at _ends_asked_at
+    # The latest end offset lookup, sent at _ends_requested_at
     _ends: asyncio.Future[Dict[TP, Any]]
 
     @settings.hints_required
@@ -91,10 +91,10 @@ class TopicStream:
         self._fanout = Fanout(topic, self.slow)
         self._jobs: List[asyncio.Future[None]] = []
         self._log_once = LogOnce(log)
-        self._rounds = 0  # incremented once all records consumed so far are in the buffer
+        self._consume_count = 0  # incremented once all records consumed so far are in the buffer
         self._waiting = 0  # browsers in `catch_up`
-        self._ends_asked_at = float("-inf")
-        self._was_asked_to_connect = False
+        self._ends_requested_at = float("-inf")
+        self._connect_was_called = False
         self._connecting = asyncio.Lock()
         self.problem: Optional[str] = None  # why the stream is stalled
         self.failure: Optional[str] = None  # why it has stopped permanently
@@ -111,14 +111,14 @@ class TopicStream:
 
         After an error or cancellation nothing stays open, and you can call it again.
         """
-        self._was_asked_to_connect = True
+        self._connect_was_called = True
         async with self._connecting:
             if not self._jobs or self._consumer.closing:
                 await self._connect()
 
     async def _connect(self) -> None:
         try:
-            await self._begin()
+            await self._backfill()
         except BaseException as error:
             failed = self._consumer
             was_closed = self._consumer.closing
@@ -130,24 +130,24 @@ class TopicStream:
             if was_closed and isinstance(error, KielError):
                 raise ClosedError("the TopicStream for topic %s is closed" % self.topic) from error
             raise
-        for job in self._read(), self._fanout.write(), self._fanout.send_heartbeats():
-            self._jobs.append(asyncio.ensure_future(job))
-            self._jobs[-1].add_done_callback(self._job_ended)
+        for task in self._read(), self._fanout.write(), self._fanout.send_heartbeats():
+            self._jobs.append(asyncio.ensure_future(task))
+            self._jobs[-1].add_done_callback(self._on_task_done)
 
-    def _job_ended(self, job: asyncio.Future[None]) -> None:
+    def _on_task_done(self, task: asyncio.Future[None]) -> None:
         """Report a task that ended without close(), and send the browsers to another process."""
-        error = asyncio.CancelledError() if job.cancelled() else job.exception()
+        error = asyncio.CancelledError() if task.cancelled() else task.exception()
         if self.failure is None and not self._consumer.closing:
             self.failure = "the stream of topic %s stopped with %s" % (self.topic, type(error).__name__)
             log.error("%s; restart the process", self.failure, exc_info=error)
         self._stop()
 
     def _stop(self) -> None:
-        for job in self._jobs:
-            job.cancel()
+        for task in self._jobs:
+            task.cancel()
         self._fanout.disconnect_all()
 
-    async def _begin(self) -> None:
+    async def _backfill(self) -> None:
         """Connect and backfill the buffer."""
         consumer = self._consumer
         await consumer.connect()
@@ -157,7 +157,7 @@ class TopicStream:
         self.window = StreamBuffer(self._kept, self._kept_bytes)
         # Marks must include empty partitions, or their first records could not be reported as missed.
         self.window.begin(backfill.positions())
-        await self._take(backfill.records())
+        await self._publish(backfill.records())
         consumer.check_usable()
 
     async def close(self) -> None:
@@ -170,7 +170,7 @@ class TopicStream:
 
     async def _read(self) -> None:
         while not self._consumer.closing:
-            self._rounds += 1
+            self._consume_count += 1
             try:
                 records = await self._consumer.consume_records(self.topic)
             except Exception as error:  # the application's `on_error` may raise anything
@@ -180,9 +180,9 @@ class TopicStream:
                 continue
             self.problem = None
             if records:
-                await self._take(map(_sized, records))
+                await self._publish(map(_sized, records))
 
-    async def _take(self, records: Iterable[SizedRecord]) -> None:
+    async def _publish(self, records: Iterable[SizedRecord]) -> None:
         """Buffer and publish records. Nothing is awaited in between, or a new subscriber would receive them twice."""
         entries: List[Entry] = []
         slice_end = clock.now() + SLICE_SECONDS
@@ -242,7 +242,7 @@ class TopicStream:
 
         Return the mark to resume at, or None if the wait timed out and the browser must reconnect.
         """
-        if not self._was_asked_to_connect:
+        if not self._connect_was_called:
             raise UsageError("the TopicStream for topic %s is not connected; await its connect() first" % self.topic)
         async with self._connecting:
             # Wait for the backfill.
@@ -251,7 +251,7 @@ class TopicStream:
         began = clock.now()
         while self.window.ahead(seen) and not (self._consumer.closing or self.failure):
             if clock.now() >= began + BEHIND_SECONDS:
-                return await self._wait_on(seen, began)
+                return await self._catch_up_to_end_offsets(seen, began)
             await self._until_next_poll(POLL_SECONDS / 10)
         return mark
 
@@ -264,33 +264,33 @@ class TopicStream:
 
     def _end_offsets(self, since: float) -> asyncio.Future[Dict[TP, Any]]:
         """Return a Future of end offsets that were requested after `since`. Waiting browsers share the request."""
-        if self._ends_asked_at <= since:
+        if self._ends_requested_at <= since:
             wanted = {(self.topic, partition): self._consumer.END for partition in self.window.offsets}
-            self._ends_asked_at = clock.now()
+            self._ends_requested_at = clock.now()
             self._ends = futures.keep_quiet(internal_api.find_offsets(self._consumer, wanted))
         return self._ends
 
-    async def _wait_on(self, seen: Dict[int, int], began: float) -> Optional[str]:
+    async def _catch_up_to_end_offsets(self, seen: Dict[int, int], began: float) -> Optional[str]:
         """Continue `catch_up` after BEHIND_SECONDS, comparing the mark with the end offsets."""
         consumer = self._consumer
         topic = self.topic
         ahead = self.window.ahead(seen)
-        looking = self._end_offsets(began)
+        lookup = self._end_offsets(began)
         deadline = began + MOST_BEHIND_SECONDS
         while ahead and not consumer.closing:
-            error = looking.exception() if looking.done() else None
+            error = lookup.exception() if lookup.done() else None
             if error is not None or clock.now() >= deadline:
                 text = "a browser is ahead of this process on topic %s and must reconnect: %s"
                 log.warning(text, topic, error or "timed out catching up")
                 return None
-            rounds = self._rounds
+            consume_count = self._consume_count
             positions = consumer.offsets.get(topic, {})
             await self._until_next_poll(POLL_SECONDS)
-            if self._rounds > rounds:
+            if self._consume_count > consume_count:
                 # Transaction markers may follow the last buffered record; they never enter the buffer.
                 passed = [partition for partition, offset in ahead.items() if positions.get(partition, 0) >= offset]
                 seen = self.window.at_most(seen, passed)
-            ends = looking.result() if looking.done() and looking.exception() is None else {}
+            ends = lookup.result() if lookup.done() and lookup.exception() is None else {}
             ahead = {
                 partition: offset
                 for partition, offset in self.window.ahead(seen).items()

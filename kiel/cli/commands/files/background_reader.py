@@ -18,7 +18,7 @@ from kiel.exc import UsageError
 READ_BYTES = 256 * 1024
 
 # The number of chunks to read ahead of the sender.
-AHEAD = 2
+READ_AHEAD_CHUNKS = 2
 
 STDIN = "standard input"
 
@@ -51,8 +51,8 @@ class BackgroundReader:
         self._reader = reader
         self._loop = asyncio.get_running_loop()
         self._parsed: asyncio.Queue[Union[Records, Exception, None]] = asyncio.Queue()
-        self._slots = threading.Semaphore(AHEAD)
-        self._is_over = False
+        self._slots = threading.Semaphore(READ_AHEAD_CHUNKS)
+        self._is_stopped = False
         self.position = 0
         self.size = os.fstat(file.fileno()).st_size
         # Python joins executor threads at exit, and this thread may block on a pipe indefinitely.
@@ -60,7 +60,7 @@ class BackgroundReader:
 
     def stop(self) -> None:
         """End the iteration and wake a waiting caller."""
-        self._is_over = True
+        self._is_stopped = True
         self._slots.release()
         self._parsed.put_nowait(None)
 
@@ -68,8 +68,8 @@ class BackgroundReader:
         return self
 
     async def __anext__(self) -> Records:
-        parsed = None if self._is_over else await self._parsed.get()
-        if parsed is None or self._is_over:
+        parsed = None if self._is_stopped else await self._parsed.get()
+        if parsed is None or self._is_stopped:
             raise StopAsyncIteration
         self._slots.release()
         if isinstance(parsed, Exception):
@@ -86,7 +86,7 @@ class BackgroundReader:
 
     def _read(self) -> None:
         is_last = False
-        while not (is_last or self._is_over):
+        while not (is_last or self._is_stopped):
             data = self._file.read(READ_BYTES)
             if data is None:
                 # Another process that shares the descriptor may have made it non-blocking.
@@ -105,4 +105,4 @@ class BackgroundReader:
             self._loop.call_soon_threadsafe(self._parsed.put_nowait, parsed)
         except RuntimeError:
             # The event loop is closed, so nothing awaits the result.
-            self._is_over = True
+            self._is_stopped = True

@@ -26,7 +26,7 @@ SAMPLE = 200
 LONGEST_CELL = 1024 * 1024
 
 # A cell with only these characters is a number or a date, not a column name.
-_OF_NUMBERS = "0123456789 +-.,:/%"
+_NUMERIC_CHARACTERS = "0123456789 +-.,:/%"
 _HINT = re.compile(r'"?sep=(.)"?\n')
 
 # Encodes a string as JSON without the type checks of json.dumps.
@@ -144,7 +144,7 @@ class CsvParser:
         self._first = 1
         # (line number, row) of an invalid row that continues beyond the lines read so far
         self._unfinished: Optional[Tuple[int, RowParts]] = None
-        self._is_begun = False
+        self._has_header = False
         self._is_spaced = False
         self._width = 0
         self._key_at = 0
@@ -158,9 +158,9 @@ class CsvParser:
             self._first = first
         # Unlike str.splitlines, StringIO splits only at \n.
         self._lines += io.StringIO(text)
-        if not self._is_begun:
-            self._is_begun = self._begin(is_last)
-            if not self._is_begun:
+        if not self._has_header:
+            self._has_header = self._read_header(is_last)
+            if not self._has_header:
                 return NOTHING
         return records_of(self._take_rows(is_last), self._make, self._key is not None)
 
@@ -204,7 +204,7 @@ class CsvParser:
 
     # -- header detection
 
-    def _begin(self, is_last: bool) -> bool:
+    def _read_header(self, is_last: bool) -> bool:
         """Find the header and discard the lines above it. Return False if more input is needed."""
         if self._header is not None:
             above = max(self._header - self._first, 0)
@@ -299,8 +299,8 @@ class CsvParser:
                 raise UsageError("duplicate column %s in the header on line %d" % (shown(name), number))
         if self._key is not None:
             if self._key not in names:
-                there = ", ".join(map(shown, names))
-                raise UsageError("--key column not found; available columns: %s" % there)
+                available = ", ".join(map(shown, names))
+                raise UsageError("--key column not found; available columns: %s" % available)
             self._key_at = names.index(self._key)
         try:
             parts = [to_bytes(_to_json(name), self._encoding).decode("utf-8") for name in names]
@@ -354,7 +354,7 @@ def _is_clear(header: _Header, table: List[CsvRow]) -> bool:
     """Whether the candidate is certainly the header."""
     row = header.row
     above = table[: table.index(row)]
-    is_numbers = [not cell.strip(_OF_NUMBERS) for cell in row.cells if cell.strip()]
+    is_numbers = [not cell.strip(_NUMERIC_CHARACTERS) for cell in row.cells if cell.strip()]
     if above:
         # A title is either the only value in a full-width row, or separated from the table by a blank line.
         is_apart = len(above[-1].cells) == len(row.cells) or above[-1].end < row.begin
@@ -362,7 +362,7 @@ def _is_clear(header: _Header, table: List[CsvRow]) -> bool:
         is_clear = is_apart and not any(is_numbers) and (header.is_followed or len(above) == 1)
     elif row.filled == 1:
         # Unless index numbers or dates follow, this may be a title above the last column.
-        is_clear = not any(cell.strip(_OF_NUMBERS) for each in table[1:2] for cell in each.cells[:1])
+        is_clear = not any(cell.strip(_NUMERIC_CHARACTERS) for each in table[1:2] for cell in each.cells[:1])
     else:
         # pandas numbers the columns of a DataFrame that has no column names.
         is_clear = not all(is_numbers) or row.cells == ["", *map(str, range(len(row.cells) - 1))]

@@ -8,7 +8,7 @@ from typing import List, NamedTuple, Optional, Union
 
 from kiel.cli.commands import output
 from kiel.cli.commands.files import csv_to_json, dump_parser, text_decoding
-from kiel.cli.commands.files.line_formats import NOTHING, JsonLines, PlainLines, Records, nature
+from kiel.cli.commands.files.line_formats import NOTHING, JsonLines, PlainLines, Records, classify_line
 from kiel.cli.commands.files.text_decoding import BINARY
 from kiel.exc import ConfigurationError, UsageError
 
@@ -22,7 +22,7 @@ LineParser = Union[PlainLines, JsonLines, csv_to_json.CsvParser, dump_parser.Dum
 
 _FIRST_LINE = re.compile(r"\S[^\r\n]*")
 
-_NO_LINES = {
+_NOT_JSON_LINES = {
     "begun": "the JSON document spans several lines; use `jq -c .` for one record, `jq -c '.[]'` for one record per "
     "array element, or --format lines to send the lines unchanged",
     "list": "the first line is a JSON array; use `jq -c '.[]'` for one record per element, or --format json to send "
@@ -160,7 +160,7 @@ class Reader:
             return form
         if form is None and (self._settings.delimiter or self._settings.encoding == BINARY):
             return PLAIN
-        found = nature(line)
-        if found in _NO_LINES:
-            raise UsageError(_NO_LINES[found])
+        found = classify_line(line)
+        if found in _NOT_JSON_LINES:
+            raise UsageError(_NOT_JSON_LINES[found])
         return form or (JSON if found == "object" else PLAIN)

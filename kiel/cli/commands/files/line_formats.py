@@ -11,7 +11,7 @@ from kiel.clients.json_values import from_json
 T = TypeVar("T")
 
 # The maximum number of input characters quoted in an error.
-SHOWN = 60
+MAX_QUOTED_CHARACTERS = 60
 
 
 class Attributes(NamedTuple):
@@ -53,7 +53,7 @@ class Refused(Exception):
 
 def shown(text: str) -> str:
     """Truncate and quote input for safe display on a terminal."""
-    return repr(text if len(text) <= SHOWN else text[:SHOWN] + "...")
+    return repr(text if len(text) <= MAX_QUOTED_CHARACTERS else text[:MAX_QUOTED_CHARACTERS] + "...")
 
 
 def to_bytes(text: str, encoding: str) -> bytes:
@@ -64,21 +64,21 @@ def to_bytes(text: str, encoding: str) -> bytes:
         raise Refused(unreadable(error, encoding))
 
 
-def records_of(items: Iterable[Tuple[int, T]], make: Callable[[T], Optional[Pair]], has_keys: bool) -> Records:
-    """Build Records by applying `make` to the item in each (line number, item). A None result is skipped."""
+def records_of(items: Iterable[Tuple[int, T]], parse: Callable[[T], Optional[Pair]], has_keys: bool) -> Records:
+    """Build Records by applying `parse` to the item in each (line number, item). A None result is skipped."""
     values: List[Optional[bytes]] = []
     keys: List[Optional[bytes]] = []
     lines: List[int] = []
     refused: List[Tuple[int, str]] = []
     for number, item in items:
         try:
-            made = make(item)
+            pair = parse(item)
         except Refused as error:
             refused.append((number, str(error)))
             continue
-        if made is not None:
-            keys.append(made[0])
-            values.append(made[1])
+        if pair is not None:
+            keys.append(pair[0])
+            values.append(pair[1])
             lines.append(number)
     return Records(values, keys if has_keys else None, lines, refused)
 
@@ -112,9 +112,9 @@ class PlainLines:
                     lines = [number for number, value in zip(lines, values) if value]
                     values = [value for value in values if value]
                 return Records(values, None, lines, ())
-        return records_of(enumerate(text.split("\n"), first), self._make, self._delimiter is not None)
+        return records_of(enumerate(text.split("\n"), first), self._parse_line, self._delimiter is not None)
 
-    def _make(self, line: str) -> Optional[Pair]:
+    def _parse_line(self, line: str) -> Optional[Pair]:
         if not line:
             return None
         if self._delimiter is None:
@@ -147,9 +147,9 @@ class JsonLines:
 
     def read(self, text: str, first: int, is_last: bool) -> Records:
         """Parse complete lines into records. `first` is the number of the first line."""
-        return records_of(enumerate(text.split("\n"), first), self._make, self._key is not None)
+        return records_of(enumerate(text.split("\n"), first), self._parse_line, self._key is not None)
 
-    def _make(self, line: str) -> Optional[Pair]:
+    def _parse_line(self, line: str) -> Optional[Pair]:
         line = line.strip(" \t")
         if not line:
             return None
@@ -187,7 +187,7 @@ def _refuse_constant(name: str) -> None:
     raise ValueError("%s is not a JSON number" % name)
 
 
-def nature(line: str) -> str:
+def classify_line(line: str) -> str:
     """Classify a first line as a JSON "object", a "list", an incomplete document ("begun"), or neither ("")."""
     line = line.strip()
     if line[:1] not in ("{", "["):

@@ -12,7 +12,7 @@ from kiel.cli.commands.files.background_reader import BackgroundReader
 from kiel.cli.commands.files.record_sender import RecordSender
 
 # The maximum number of rejected lines in the JSON summary. stderr lists all of them.
-MOST_LISTED = 10000
+MAX_LISTED = 10000
 
 
 class Report:
@@ -36,7 +36,7 @@ class Report:
         """Report a rejected line."""
         self.say("line %d: %s" % (line, cause))
         self.refused += 1
-        if self._is_json and len(self._listed) < MOST_LISTED:
+        if self._is_json and len(self._listed) < MAX_LISTED:
             self._listed.append({"line": line, "error": cause})
 
     def show_progress(self, sender: RecordSender, reader: BackgroundReader) -> None:

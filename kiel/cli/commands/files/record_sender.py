@@ -16,8 +16,8 @@ from kiel.exc import BrokerError, ProduceError, RecordTooLargeError, text_of
 T = TypeVar("T")
 
 # The maximum number of chunks in flight. A chunk holds some or all of the records from one read.
-MOST_PIECES = 16
-PIECE_RECORDS = 500
+MAX_CHUNKS_IN_FLIGHT = 16
+CHUNK_RECORDS = 500
 
 # Many small records share one Future. Records above this size get their own, so that a rejection identifies the line.
 # Smaller ones are rejected together if at all, for example by a topic that requires keys.
@@ -52,9 +52,9 @@ class RecordSender:
         self._headers = headers
         self._refuse = refuse
         self._fail = fail
-        self._slots = asyncio.Semaphore(MOST_PIECES)
+        self._slots = asyncio.Semaphore(MAX_CHUNKS_IN_FLIGHT)
         self._in_flight: Set[asyncio.Future[Any]] = set()
-        self._singly = False
+        self._sends_individually = False
         self.taken = 0
         self.sent = 0
         self.refused = 0
@@ -67,13 +67,17 @@ class RecordSender:
         keys = records.keys
         lines = records.lines
         is_small = max(map(len, filter(None, values)), default=0) <= SMALL_BYTES
-        if is_small and len(values) >= PIECE_RECORDS and not (self._singly or self._headers or records.attributes):
+        if (
+            is_small
+            and len(values) >= CHUNK_RECORDS
+            and not (self._sends_individually or self._headers or records.attributes)
+        ):
             await self._slots.acquire()
             await self._send_many(values, keys, lines)
             return
-        for begin in range(0, len(values), PIECE_RECORDS):
+        for begin in range(0, len(values), CHUNK_RECORDS):
             await self._slots.acquire()
-            self._send_each(records, slice(begin, begin + PIECE_RECORDS))
+            self._send_each(records, slice(begin, begin + CHUNK_RECORDS))
 
     async def _send_many(
         self, values: Sequence[Optional[bytes]], keys: Optional[Sequence[Optional[bytes]]], lines: Sequence[int]
@@ -82,12 +86,12 @@ class RecordSender:
         # To preserve order, wait until the producer has read this chunk before submitting the next.
         chunk = _Chunk(values)
         sent = self._producer.produce_many(self._topic, chunk, key=next_key, partition=self._partition)
-        self._track(sent, self._many_ended, lines)
+        self._track(sent, self._handle_many, lines)
         await asyncio.wait([chunk.read, sent], return_when=asyncio.FIRST_COMPLETED)
 
-    def _send_each(self, records: Records, piece: slice) -> None:
-        keys = records.keys[piece] if records.keys else itertools.repeat(None)
-        attributes = records.attributes[piece] if records.attributes else itertools.repeat(Attributes())
+    def _send_each(self, records: Records, span: slice) -> None:
+        keys = records.keys[span] if records.keys else itertools.repeat(None)
+        attributes = records.attributes[span] if records.attributes else itertools.repeat(Attributes())
         futures = [
             self._producer.produce(
                 self._topic,
@@ -97,24 +101,30 @@ class RecordSender:
                 timestamp=timestamp,
                 headers=[*headers, *self._headers] or None,
             )
-            for value, key, (partition, timestamp, headers, _, _) in zip(records.values[piece], keys, attributes)
+            for value, key, (partition, timestamp, headers, _, _) in zip(records.values[span], keys, attributes)
         ]
-        self._track(asyncio.gather(*futures, return_exceptions=True), self._each_ended, records.lines[piece])
+        self._track(asyncio.gather(*futures, return_exceptions=True), self._handle_each, records.lines[span])
 
     def _track(
-        self, ended: asyncio.Future[T], take: Callable[[Sequence[int], asyncio.Future[T]], None], lines: Sequence[int]
+        self,
+        future: asyncio.Future[T],
+        handle_result: Callable[[Sequence[int], asyncio.Future[T]], None],
+        lines: Sequence[int],
     ) -> None:
         self.taken += len(lines)
         self.last_line = lines[-1]
-        self._in_flight.add(ended)
-        ended.add_done_callback(functools.partial(self._ended, take, lines))
+        self._in_flight.add(future)
+        future.add_done_callback(functools.partial(self._on_done, handle_result, lines))
 
-    def _ended(
-        self, take: Callable[[Sequence[int], asyncio.Future[T]], None], lines: Sequence[int], ended: asyncio.Future[T]
+    def _on_done(
+        self,
+        handle_result: Callable[[Sequence[int], asyncio.Future[T]], None],
+        lines: Sequence[int],
+        future: asyncio.Future[T],
     ) -> None:
-        self._in_flight.discard(ended)
+        self._in_flight.discard(future)
         self._slots.release()
-        take(lines, ended)
+        handle_result(lines, future)
 
     async def finish(self) -> None:
         """Wait until every submitted record is acknowledged or has failed."""
@@ -123,10 +133,10 @@ class RecordSender:
 
     # -- delivery results
 
-    def _each_ended(
-        self, lines: Sequence[int], ended: asyncio.Future[List[Union[RecordMetadata, BaseException]]]
+    def _handle_each(
+        self, lines: Sequence[int], future: asyncio.Future[List[Union[RecordMetadata, BaseException]]]
     ) -> None:
-        for line, result in zip(lines, ended.result()):
+        for line, result in zip(lines, future.result()):
             if isinstance(result, ProduceError) and _is_record_error(result):
                 self.refused += 1
                 self._refuse(line, error_rewriting.with_flags(text_of(result.cause)))
@@ -135,10 +145,10 @@ class RecordSender:
             else:
                 self.sent += 1
 
-    def _many_ended(self, lines: Sequence[int], ended: asyncio.Future[int]) -> None:
-        error = ended.exception()
+    def _handle_many(self, lines: Sequence[int], future: asyncio.Future[int]) -> None:
+        error = future.exception()
         if error is None:
-            self.sent += ended.result()
+            self.sent += future.result()
             return
         if not isinstance(error, ProduceError):
             self._record_failure(lines[0], error)
@@ -154,7 +164,7 @@ class RecordSender:
                 self._refuse(line, cause)
             return
         # Send records individually from now on, to identify the rejected lines.
-        self._singly = True
+        self._sends_individually = True
         self._refuse(
             lines[0], "between this line and line %d, %d records were rejected: %s" % (lines[-1], error.failed, cause)
         )

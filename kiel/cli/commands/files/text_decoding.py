@@ -15,7 +15,7 @@ BINARY = "binary"
 # Input with a longer line is not treated as text. No record can be that large.
 LONGEST_LINE = 32 * 1024 * 1024
 
-_MARKED = "utf-8-sig", "utf-16", "utf-32"
+_BOM_ENCODINGS = "utf-8-sig", "utf-16", "utf-32"
 _NOT_TEXT = {
     b"\x1f\x8b": "the input is compressed; use gzip -dc FILE | kiel produce ...",
     b"\x28\xb5\x2f\xfd": "the input is compressed; use zstd -dc FILE | kiel produce ...",
@@ -33,8 +33,8 @@ codecs.register_error("kiel.surrogate", _surrogate)
 
 def unreadable(error: UnicodeEncodeError, encoding: str) -> str:
     """Describe the undecodable byte whose surrogate caused `error`."""
-    place = "byte 0x%02x after %r" % (ord(error.object[error.start]) & 0xFF, error.object[: error.start][-20:])
-    return "%s is not valid %s; set --encoding, such as cp1252" % (place, encoding)
+    location = "byte 0x%02x after %r" % (ord(error.object[error.start]) & 0xFF, error.object[: error.start][-20:])
+    return "%s is not valid %s; set --encoding, such as cp1252" % (location, encoding)
 
 
 def check_encoding(name: Optional[str]) -> None:
@@ -51,13 +51,13 @@ class Decoder:
     def __init__(self, encoding: Optional[str]) -> None:
         self.encoding = encoding or ""
         self._decoder: Optional[codecs.IncrementalDecoder] = None
-        self._begin = b""
+        self._prefix = b""
         self._is_at_start = True
 
     def decode(self, data: bytes, is_last: bool) -> str:
         if self._decoder is None:
-            data = self._begin + data
-            self._begin = data
+            data = self._prefix + data
+            self._prefix = data
             if len(data) < 4 and not is_last and not _is_plain(data):
                 return ""
             self._decoder = self._decoder_for(data)
@@ -71,11 +71,11 @@ class Decoder:
         if self.encoding == BINARY:
             # Latin-1 maps every byte to one character.
             return codecs.getincrementaldecoder("latin-1")()
-        for begin, text in _NOT_TEXT.items():
-            if data.startswith(begin):
+        for magic, text in _NOT_TEXT.items():
+            if data.startswith(magic):
                 raise UsageError(text)
         found = json.detect_encoding(data)
-        if self.encoding and found in _MARKED and codecs.lookup(self.encoding).name[:5] != found[:5]:
+        if self.encoding and found in _BOM_ENCODINGS and codecs.lookup(self.encoding).name[:5] != found[:5]:
             raise UsageError(
                 "the input has a %s byte-order mark; omit --encoding %s" % (found.replace("-sig", ""), self.encoding)
             )
@@ -91,13 +91,13 @@ def _is_plain(data: bytes) -> bool:
 class LineSplitter:
     """Splits text at line endings and buffers an incomplete final line.
 
-    Lines end in ``\\n`` or ``\\r\\n``, or in a lone ``\\r`` if `has_old_ends`. If `is_binary`, every ``\\r`` is data.
+    Lines end in ``\\n`` or ``\\r\\n``, or in a lone ``\\r`` if `splits_at_cr`. If `is_binary`, every ``\\r`` is data.
     ``next`` is the next line number.
     """
 
-    def __init__(self, has_old_ends: bool, is_binary: bool) -> None:
+    def __init__(self, splits_at_cr: bool, is_binary: bool) -> None:
         self._is_binary = is_binary
-        self._ends = io.IncrementalNewlineDecoder(None, True) if has_old_ends and not is_binary else None
+        self._ends = io.IncrementalNewlineDecoder(None, True) if splits_at_cr and not is_binary else None
         self._rest: List[str] = []
         self._size = 0
         self.next = 1

@@ -11,7 +11,7 @@ from typing import Any, Dict, List, Optional, Set
 from kiel import Record, settings
 from kiel.cli.commands import output
 from kiel.cli.commands.records import filters, offset_bounds
-from kiel.cli.commands.records.range_reader import LOOK_MS, begin
+from kiel.cli.commands.records.range_reader import BOUNDED_WAIT_MS, open_range
 from kiel.clients import processing
 from kiel.clients.single import SingleConsumer
 from kiel.exc import ConfigurationError, UsageError
@@ -21,46 +21,48 @@ from kiel.processing.topic_admin import TopicSpec
 from kiel.processing.topic_names import REPLAY_DELAY, TopicNames, check_template, split_dead_letter_topic
 
 # The maximum number of records in flight.
-AT_A_TIME = 500
+BATCH_RECORDS = 500
 
 
 class Replay:
     """One run of the command. The constructor validates the options before any client connects."""
 
-    def __init__(self, chosen: argparse.Namespace, client_settings: Dict[str, Any]) -> None:
-        self._topic = chosen.topic
-        self._numbers = chosen.partition or ()
-        self._is_dry = chosen.dry_run
-        self._is_json = chosen.json
-        self._template = check_template("--retry-topic", chosen.retry_topic, has_delay=True)
-        self._begin = offset_bounds.parse("--from", chosen.begin or "beginning")
-        self._until = offset_bounds.parse_until(chosen.until or "end")
-        self._filters = filters.of(chosen) + [_has_failed_with(text) for text in chosen.error]
+    def __init__(self, args: argparse.Namespace, client_settings: Dict[str, Any]) -> None:
+        self._topic = args.topic
+        self._partitions = args.partition or ()
+        self._is_dry_run = args.dry_run
+        self._is_json = args.json
+        self._template = check_template("--retry-topic", args.retry_topic, has_delay=True)
+        self._begin = offset_bounds.parse("--from", args.begin or "beginning")
+        self._until = offset_bounds.parse_until(args.until or "end")
+        self._filters = filters.of(args) + [_has_failed_with(text) for text in args.error]
         self._settings = client_settings
         # {retry topic: the dead letters that earlier runs replayed to it}
         self._replayed: Dict[str, Set[Optional[bytes]]] = {}
         self._sent = 0
         self._sent_before = 0
-        self._others = 0
+        self._skipped = 0
 
     async def run(self) -> None:
         self._topics = processing.failure_topics(self._settings)
         consumer = SingleConsumer(
             deserializer=bytes,
             isolation_level="read_committed",
-            partitions={self._topic: self._numbers} if self._numbers else None,
-            max_wait_time=LOOK_MS,
+            partitions={self._topic: self._partitions} if self._partitions else None,
+            max_wait_time=BOUNDED_WAIT_MS,
             **self._settings,
         )
         try:
             await consumer.connect()
-            numbers = await offset_bounds.partitions_of(consumer, self._topic, self._numbers)
+            partitions = await offset_bounds.partitions_of(consumer, self._topic, self._partitions)
             await self._topics.connect()
             # Until now, warnings would only have repeated the error that ends the command.
             logging.getLogger().setLevel(logging.WARNING)
-            dead, _, _ = await begin(consumer, self._topic, numbers, self._begin, self._until, True, self._settings)
-            while not dead.is_over:
-                await self._send(await dead.records(AT_A_TIME))
+            dead, _, _ = await open_range(
+                consumer, self._topic, partitions, self._begin, self._until, True, self._settings
+            )
+            while not dead.is_finished:
+                await self._send(await dead.records(BATCH_RECORDS))
                 dead.handled()
         finally:
             await consumer.close()
@@ -72,11 +74,14 @@ class Replay:
         found: Set[Optional[bytes]] = set()
         if target not in await self._topics.admin.list():
             return found
-        async with SingleConsumer(deserializer=bytes, max_wait_time=LOOK_MS, **self._settings) as consumer:
-            numbers = await offset_bounds.partitions_of(consumer, target)
-            all_of_it = offset_bounds.OffsetBound(offset_bounds.BEGINNING), offset_bounds.OffsetBound(offset_bounds.END)
-            sent, _, _ = await begin(consumer, target, numbers, *all_of_it, False, self._settings)
-            while not sent.is_over:
+        async with SingleConsumer(deserializer=bytes, max_wait_time=BOUNDED_WAIT_MS, **self._settings) as consumer:
+            partitions = await offset_bounds.partitions_of(consumer, target)
+            whole_topic = (
+                offset_bounds.OffsetBound(offset_bounds.BEGINNING),
+                offset_bounds.OffsetBound(offset_bounds.END),
+            )
+            sent, _, _ = await open_range(consumer, target, partitions, *whole_topic, False, self._settings)
+            while not sent.is_finished:
                 for record in await sent.records():
                     found.update(value for name, value in record.headers if name == retry_topics.SENT_FROM)
                 sent.handled()
@@ -107,7 +112,7 @@ class Replay:
                 record, headers = dead_letters.for_replay(dead)
                 target = self._target(dead, record.topic)
             except ValueError:
-                self._others += 1
+                self._skipped += 1
                 continue
             if target not in self._replayed:
                 self._replayed[target] = await self._find_sent(target)
@@ -115,7 +120,7 @@ class Replay:
                 self._sent_before += 1
                 continue
             self._sent += 1
-            if not self._is_dry:
+            if not self._is_dry_run:
                 await self._topics.admin.prepare([TopicSpec(target, record.topic, REPLAY_DELAY)])
                 writes.append(functools.partial(self._topics.put, target, record, headers, partition=record.partition))
             if writes and self._sent == 1:
@@ -128,20 +133,20 @@ class Replay:
         default = split_dead_letter_topic(self._topic)
         if not targets and default is not None:
             targets = [TopicNames(default[0], self._template).retry(default[1], REPLAY_DELAY)]
-        elif not targets and self._others:
+        elif not targets and self._skipped:
             raise UsageError("%s is not a dead-letter topic: its records have no __dlq.errors headers" % self._topic)
         target = ", ".join(targets)
         if self._is_json:
-            fields = {"sent": self._sent, "sent_before": self._sent_before, "no_dead_letters": self._others}
-            output.show_json(dict(fields, topic=target or None, dry_run=self._is_dry))
+            fields = {"sent": self._sent, "sent_before": self._sent_before, "no_dead_letters": self._skipped}
+            output.show_json(dict(fields, topic=target or None, dry_run=self._is_dry_run))
             return
-        text = "%s: %d records %s" % (self._topic, self._sent, "would be replayed" if self._is_dry else "replayed")
+        text = "%s: %d records %s" % (self._topic, self._sent, "would be replayed" if self._is_dry_run else "replayed")
         if target:
             text += " to %s" % output.plain(target)
         if self._sent_before:
             text += "; %d already replayed" % self._sent_before
-        if self._others:
-            text += "; %d skipped (not dead-letter records)" % self._others
+        if self._skipped:
+            text += "; %d skipped (not dead-letter records)" % self._skipped
         output.show(text)
 
 

@@ -28,9 +28,9 @@ def add_to(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def of(chosen: argparse.Namespace) -> List[Filter]:
+def of(args: argparse.Namespace) -> List[Filter]:
     """Build the filters from the parsed options."""
-    return [_contains(text) for text in chosen.filter] + [_where(text) for text in chosen.where]
+    return [_contains(text) for text in args.filter] + [_where(text) for text in args.where]
 
 
 def _contains(text: str) -> Filter:

@@ -14,7 +14,7 @@ from kiel import Record
 from kiel.cli.commands import output
 from kiel.exc import ConfigurationError
 
-Shown = Callable[[Optional[bytes]], bytes]
+Render = Callable[[Optional[bytes]], bytes]
 Rows = Callable[[Sequence[Record]], bytes]
 
 VALUE = "value"
@@ -27,24 +27,24 @@ _PARTS = re.compile(r"(\{\{|\}\})|\{(\w*)\}|\\(x[0-9a-fA-F]{2}|.)|([{}])", re.DO
 _ESCAPES = {"n": b"\n", "t": b"\t", "r": b"\r", "0": b"\0", "\\": b"\\"}
 
 
-def _as_it_is(data: Optional[bytes]) -> bytes:
+def _raw(data: Optional[bytes]) -> bytes:
     return NULL if data is None else data
 
 
-def _safe(data: Optional[bytes]) -> bytes:
+def _escaped(data: Optional[bytes]) -> bytes:
     return NULL if data is None else output.plain(data.decode("utf-8", "backslashreplace")).encode("utf-8")
 
 
-def shown_on(is_terminal: bool) -> Shown:
+def shown_on(is_terminal: bool) -> Render:
     """Return the function that renders a key, value or header for output."""
-    return _safe if is_terminal else _as_it_is
+    return _escaped if is_terminal else _raw
 
 
-def lines(values: Sequence[Optional[bytes]], show: Shown) -> bytes:
+def lines(values: Sequence[Optional[bytes]], show: Render) -> bytes:
     """Render the values, one per line."""
     if not values:
         return b""
-    if show is _as_it_is:
+    if show is _raw:
         try:
             return b"\n".join([*values, b""])  # type: ignore[list-item]
         except TypeError:
@@ -53,7 +53,7 @@ def lines(values: Sequence[Optional[bytes]], show: Shown) -> bytes:
     return b"".join([show(value) + b"\n" for value in values])
 
 
-def rows(form: str, show: Shown) -> Rows:
+def rows(form: str, show: Render) -> Rows:
     """Return the record formatter for a ``--format`` value. Raise ConfigurationError if the value is invalid."""
     if form == VALUE:
         return lambda records: lines([record.value for record in records], show)
@@ -104,7 +104,7 @@ def _data(name: str, data: Optional[bytes]) -> str:
 # -- templates
 
 
-def _fields(show: Shown) -> Dict[str, Callable[[Record], bytes]]:
+def _fields(show: Render) -> Dict[str, Callable[[Record], bytes]]:
     def headers(record: Record) -> bytes:
         return b",".join([show(name.encode("utf-8")) + b"=" + show(value) for name, value in record.headers])
 
@@ -119,9 +119,9 @@ def _fields(show: Shown) -> Dict[str, Callable[[Record], bytes]]:
     }
 
 
-def _template(form: str, show: Shown) -> Rows:
+def _template(form: str, show: Render) -> Rows:
     fields = _fields(show)
-    makers = []
+    renderers = []
     position = 0
     text: List[bytes] = []
 
@@ -138,17 +138,17 @@ def _template(form: str, show: Shown) -> Rows:
                 % (found.group(), ", ".join("{%s}" % each for each in fields))
             )
         if name is not None:
-            makers.append(fields[name])
+            renderers.append(fields[name])
             text.append(b"%b")
         elif doubled:
             add(doubled[:1].encode())
         else:
             add(_unescaped(escape))
     add(form[position:].encode("utf-8"))
-    if not makers:
+    if not renderers:
         raise ConfigurationError("--format must be value, json, or a template such as '{offset} {key}: {value}\\n'")
-    whole = b"".join(text)
-    return lambda records: b"".join([whole % tuple([make(record) for make in makers]) for record in records])
+    template = b"".join(text)
+    return lambda records: b"".join([template % tuple([render(record) for render in renderers]) for record in records])
 
 
 def _unescaped(escape: str) -> bytes:

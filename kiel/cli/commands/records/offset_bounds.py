@@ -17,8 +17,8 @@ END = SingleConsumer.END
 
 _UNITS = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days", "w": "weeks"}
 _DURATION = re.compile(r"([0-9]+(?:\.[0-9]+)?)([%s])" % "".join(_UNITS))
-_WHOLE = re.compile(r"-?[0-9]+")
-_EACH = re.compile(r"[0-9]+=[0-9]+(,[0-9]+=[0-9]+)*")
+_INTEGER = re.compile(r"-?[0-9]+")
+_PARTITION_OFFSETS = re.compile(r"[0-9]+=[0-9]+(,[0-9]+=[0-9]+)*")
 
 # kcat writes s@ for a start time and e@ for an end time.
 _EPOCH = re.compile(r"[se]?@([0-9]+)")
@@ -31,10 +31,10 @@ _EPOCH_MS = range(10**12, 5 * 10**12)
 FORMS = "beginning, end, earliest, latest, a time (2024-05-01T12:00 or @EPOCH_MS), an age (2h), or an offset"
 
 # The maximum number of partitions that a warning lists.
-MOST_LISTED = 10
+MAX_LISTED = 10
 
 # How long to retry for a topic that the first broker does not know.
-TOPIC_MS = 3000
+UNKNOWN_TOPIC_MS = 3000
 
 
 class OffsetBound(NamedTuple):
@@ -80,10 +80,10 @@ def parse(option: str, text: str, forms: str = FORMS) -> OffsetBound:
     epoch = _EPOCH.fullmatch(text)
     if epoch is not None and int(epoch.group(1)) in _EPOCH_SECONDS:
         raise ConfigurationError("%s takes milliseconds, not seconds; use %s000" % (option, text))
-    if _WHOLE.fullmatch(text):
+    if _INTEGER.fullmatch(text):
         settings.offset(option, abs(int(text)))
         return OffsetBound(offsets=int(text))
-    if _EACH.fullmatch(text):
+    if _PARTITION_OFFSETS.fullmatch(text):
         pairs = [each.split("=") for each in text.split(",")]
         return OffsetBound(offsets={int(number): settings.offset(option, int(offset)) for number, offset in pairs})
     try:
@@ -124,32 +124,32 @@ def refuse_timestamp(option: str, offset: int, ends: Iterable[int]) -> None:
 
 def warn_if_clamped(topic: str, wanted: Mapping[int, int], actual: Mapping[int, int]) -> None:
     """Warn about the partitions whose `wanted` offset was outside the log."""
-    moved = [
+    clamped = [
         "%d instead of %d for partition %d" % (offset, wanted[number], number)
         for number, offset in actual.items()
         if offset != wanted[number]
     ]
-    if moved:
-        output.warn("offset out of range in topic %s; using %s" % (topic, abridged(moved)))
+    if clamped:
+        output.warn("offset out of range in topic %s; using %s" % (topic, abridged(clamped)))
 
 
 def abridged(items: Sequence[object]) -> str:
     """Join the first few items for a message."""
-    rest = " and %d more" % (len(items) - MOST_LISTED) if len(items) > MOST_LISTED else ""
-    return ", ".join(map(str, items[:MOST_LISTED])) + rest
+    rest = " and %d more" % (len(items) - MAX_LISTED) if len(items) > MAX_LISTED else ""
+    return ", ".join(map(str, items[:MAX_LISTED])) + rest
 
 
-async def partitions_of(client: Client, topic: str, chosen: Collection[int] = ()) -> List[int]:
-    """Return the `chosen` partitions, or all by default. Raise UsageError for an unknown topic or partition."""
+async def partitions_of(client: Client, topic: str, requested: Collection[int] = ()) -> List[int]:
+    """Return the `requested` partitions, or all by default. Raise UsageError for an unknown topic or partition."""
     try:
-        there = sorted(await client.cluster.topic(topic, TOPIC_MS))
+        existing = sorted(await client.cluster.topic(topic, UNKNOWN_TOPIC_MS))
     except UnknownTopicError as error:
         raise UsageError(
             "%s; check the name with `kiel topics list`, or run `kiel topics create %s`" % (error, topic)
         ) from None
-    missing = sorted(set(chosen).difference(there))
+    missing = sorted(set(requested).difference(existing))
     if missing:
         raise UsageError(
-            "topic %s has no partition %s; its partitions are %d to %d" % (topic, missing[0], there[0], there[-1])
+            "topic %s has no partition %s; its partitions are %d to %d" % (topic, missing[0], existing[0], existing[-1])
         )
-    return sorted(set(chosen)) or there
+    return sorted(set(requested)) or existing

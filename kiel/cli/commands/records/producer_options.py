@@ -33,15 +33,17 @@ def add_to(parser: OptionGroup) -> None:
     )
 
 
-def create_producer(chosen: argparse.Namespace, client_settings: Dict[str, Any], is_copy: bool) -> Producer:
+def create_producer(args: argparse.Namespace, client_settings: Dict[str, Any], is_copy: bool) -> Producer:
     """Return a Producer of raw bytes. `is_copy` means that the records come from a topic or its dump."""
-    given = dict(client_settings)
-    given["compression"] = None if chosen.compression == "none" else chosen.compression
+    producer_settings = dict(client_settings)
+    producer_settings["compression"] = None if args.compression == "none" else args.compression
     if is_copy:
         # Leave the record size limit to the target broker.
-        given.update(max_request_bytes=constants.MAX_FRAME_BYTES, buffer_bytes=2 * constants.MAX_FRAME_BYTES)
-    if chosen.partitioner is not None:
-        if is_copy and not chosen.any_partition:
+        producer_settings.update(
+            max_request_bytes=constants.MAX_FRAME_BYTES, buffer_bytes=2 * constants.MAX_FRAME_BYTES
+        )
+    if args.partitioner is not None:
+        if is_copy and not args.any_partition:
             raise ConfigurationError("--partitioner requires --any-partition; otherwise records keep their partition")
-        given["partitioner"] = PARTITIONERS[chosen.partitioner]
-    return Producer(serializer=bytes, **given)
+        producer_settings["partitioner"] = PARTITIONERS[args.partitioner]
+    return Producer(serializer=bytes, **producer_settings)

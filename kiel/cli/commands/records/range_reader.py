@@ -19,7 +19,7 @@ from kiel.consuming.delivery import as_values
 from kiel.exc import UsageError
 
 # The max_wait_time of a bounded read, which keeps its last fetch and its shutdown short.
-LOOK_MS = 100
+BOUNDED_WAIT_MS = 100
 
 
 class OffsetRange(NamedTuple):
@@ -45,42 +45,44 @@ class OffsetRange(NamedTuple):
         return RangeReader(consumer, topic, self.ends or None)
 
 
-async def begin(
+async def open_range(
     consumer: BaseConsumer,
     topic: str,
-    numbers: List[int],
+    partitions: List[int],
     start: OffsetBound,
     until: OffsetBound,
-    is_committed: bool,
+    is_read_committed: bool,
     client_settings: Dict[str, Any],
 ) -> Tuple[RangeReader, Dict[int, int], int]:
     """Seek a SingleConsumer to the start of a range.
 
     Return (reader, {partition: start offset}, number of offsets in the range).
     """
-    async with RangeResolver(topic, numbers, is_committed, client_settings) as resolver:
+    async with RangeResolver(topic, partitions, is_read_committed, client_settings) as resolver:
         found = await resolver.resolve(start, until)
     return await found.open(consumer, topic), found.starts, found.size
 
 
 class RangeResolver(OffsetLookup):
-    """Resolves ``--from`` and ``--until`` to offsets. With `is_committed`, the end is the last stable offset."""
+    """Resolves ``--from`` and ``--until`` to offsets. With `is_read_committed`, the end is the last stable offset."""
 
-    def __init__(self, topic: str, numbers: List[int], is_committed: bool, client_settings: Dict[str, Any]) -> None:
+    def __init__(
+        self, topic: str, partitions: List[int], is_read_committed: bool, client_settings: Dict[str, Any]
+    ) -> None:
         super().__init__(**client_settings)
         self._topic = topic
-        self._numbers = numbers
-        self._is_committed = is_committed
+        self._partitions = partitions
+        self._is_read_committed = is_read_committed
         self._consumer_settings = client_settings
 
     async def resolve(self, start: OffsetBound, until: Optional[OffsetBound]) -> OffsetRange:
         """Return the range, and warn where it differs from the request."""
         requested: Dict[int, int] = {}
-        if self._is_committed and until is not None and until.offsets is None:
+        if self._is_read_committed and until is not None and until.offsets is None:
             # This lookup comes first, so that records appended in between do not look like an open transaction.
             self.read_committed = False
             requested = await self._at_time(until.time, await self._lookup(END))
-        self.read_committed = self._is_committed
+        self.read_committed = self._is_read_committed
         log = OffsetRange(await self._lookup(BEGINNING), await self._lookup(END), {})
         ends = {} if until is None else await self._offsets("--until", until, log)
         wanted = await self._offsets("--from", start, log)
@@ -104,11 +106,11 @@ class RangeResolver(OffsetLookup):
             if bound.offsets < 0:
                 return await self._before_last(-bound.offsets, log)
             offset_bounds.refuse_timestamp(option, bound.offsets, log.ends.values())
-            return dict.fromkeys(self._numbers, bound.offsets)
-        if set(bound.offsets) != set(self._numbers):
+            return dict.fromkeys(self._partitions, bound.offsets)
+        if set(bound.offsets) != set(self._partitions):
             raise UsageError(
                 "offsets were given for partitions %r, but the command reads partitions %r; give one offset for "
-                "each, or use --partition" % (sorted(bound.offsets), self._numbers)
+                "each, or use --partition" % (sorted(bound.offsets), self._partitions)
             )
         return bound.offsets
 
@@ -119,8 +121,8 @@ class RangeResolver(OffsetLookup):
         return {number: offset if 0 <= offset < ends[number] else ends[number] for number, offset in found.items()}
 
     async def _lookup(self, time: int) -> Dict[int, int]:
-        found = await self._find_offsets({(self._topic, number): time for number in self._numbers})
-        return {number: found[self._topic, number].offset for number in self._numbers}
+        found = await self._find_offsets({(self._topic, number): time for number in self._partitions})
+        return {number: found[self._topic, number].offset for number in self._partitions}
 
     async def _before_last(self, count: int, log: OffsetRange) -> Dict[int, int]:
         """Return the offset at which each partition's last `count` records start.
@@ -145,12 +147,12 @@ class RangeResolver(OffsetLookup):
         async with SingleConsumer(
             deserializer=bytes,
             partitions={self._topic: list(found)},
-            isolation_level="read_committed" if self._is_committed else "read_uncommitted",
-            max_wait_time=LOOK_MS,
+            isolation_level="read_committed" if self._is_read_committed else "read_uncommitted",
+            max_wait_time=BOUNDED_WAIT_MS,
             **self._consumer_settings,
         ) as consumer:
             reader = await window.open(consumer, self._topic)
-            while not reader.is_over:
+            while not reader.is_finished:
                 for record in await reader.records():
                     found[record.partition].append(record.offset)
                 reader.handled()
@@ -173,7 +175,7 @@ class RangeReader:
         self._until = None if ends is None else internal_api.until_offsets(consumer, topic, dict(ends))
 
     @property
-    def is_over(self) -> bool:
+    def is_finished(self) -> bool:
         """Whether all partitions have reached their end. A group member first waits for its assignment."""
         return self._until is not None and self._until.is_reached and bool(self._assigned())
 
@@ -185,19 +187,19 @@ class RangeReader:
     def _assigned(self) -> Sequence[int]:
         return self._consumer.allocation.get(self._topic, ())
 
-    async def values(self, most: Optional[int] = None) -> List[Optional[bytes]]:
+    async def values(self, max_records: Optional[int] = None) -> List[Optional[bytes]]:
         """Like ``records``, but return only the values, in half the time."""
-        return await internal_api.consume_until(self._consumer, self._topic, self._until, most, as_values)
+        return await internal_api.consume_until(self._consumer, self._topic, self._until, max_records, as_values)
 
-    async def records(self, most: Optional[int] = None) -> List[Record]:
-        """Return up to `most` records, or an empty list if none arrive in time."""
-        return await internal_api.consume_until(self._consumer, self._topic, self._until, most)
+    async def records(self, max_records: Optional[int] = None) -> List[Record]:
+        """Return up to `max_records` records, or an empty list if none arrive in time."""
+        return await internal_api.consume_until(self._consumer, self._topic, self._until, max_records)
 
     def handled(self, unhandled: Sequence[Record] = ()) -> None:
         """Acknowledge the last batch, rewinding to any records that are `unhandled`."""
-        again: Dict[int, int] = {}
+        rewind_to: Dict[int, int] = {}
         for record in unhandled:
-            again[record.partition] = min(again.get(record.partition, record.offset), record.offset)
-        for number in set(again).intersection(self._assigned() if again else ()):
-            self._consumer.seek(self._topic, number, again[number])
+            rewind_to[record.partition] = min(rewind_to.get(record.partition, record.offset), record.offset)
+        for number in set(rewind_to).intersection(self._assigned() if rewind_to else ()):
+            self._consumer.seek(self._topic, number, rewind_to[number])
         self._consumer.acknowledge(self._topic)

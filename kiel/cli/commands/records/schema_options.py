@@ -39,11 +39,11 @@ def add_to(parser: argparse.ArgumentParser, is_producer: bool) -> None:
     parser.set_defaults(schema_file=None)
 
 
-def of(chosen: argparse.Namespace) -> Optional[RecordTranscoder]:
+def of(args: argparse.Namespace) -> Optional[RecordTranscoder]:
     """Return the RecordTranscoder, or None without ``--schema-registry``."""
-    if chosen.schema_registry is not None:
-        return RecordTranscoder(chosen)
-    if any(value for name, value in vars(chosen).items() if name.startswith("schema_")):
+    if args.schema_registry is not None:
+        return RecordTranscoder(args)
+    if any(value for name, value in vars(args).items() if name.startswith("schema_")):
         raise ConfigurationError("the other --schema options require --schema-registry URL")
     return None
 
@@ -51,27 +51,27 @@ def of(chosen: argparse.Namespace) -> Optional[RecordTranscoder]:
 class RecordTranscoder:
     """``values`` and ``keys`` are formats whose values are JSON text. ``keys`` is None for raw keys."""
 
-    def __init__(self, chosen: argparse.Namespace) -> None:
+    def __init__(self, args: argparse.Namespace) -> None:
         # Most commands run without a registry, and need not import its client.
         from kiel.schemas import Registry, base_format, json_transcoder
 
-        ssl_options = {"ca_certs": chosen.schema_ca} if chosen.schema_ca else None
+        ssl_options = {"ca_certs": args.schema_ca} if args.schema_ca else None
         # A header may hold a secret, so the error does not quote it.
-        if not all("=" in each for each in chosen.schema_header):
+        if not all("=" in each for each in args.schema_header):
             raise ConfigurationError("--schema-header must be NAME=VALUE")
-        headers = dict(each.split("=", 1) for each in chosen.schema_header)
-        registry = Registry(chosen.schema_registry, _auth(), ssl_options, headers=headers)
-        path = chosen.schema_file
+        headers = dict(each.split("=", 1) for each in args.schema_header)
+        registry = Registry(args.schema_registry, _auth(), ssl_options, headers=headers)
+        path = args.schema_file
         source = None
-        legacy_bytes = chosen.schema_legacy_bytes
+        legacy_bytes = args.schema_legacy_bytes
         if path:
             text = _read(path)
             is_avro = path.endswith(".avsc") or json_transcoder.is_avro_text(text)
             source = base_format.json_source("AVRO" if is_avro else "JSON", text, None)
         self.values = json_transcoder.JsonTranscoder(registry, source, legacy_bytes)
-        self.keys = json_transcoder.JsonTranscoder(registry, None, legacy_bytes) if chosen.schema_keys else None
-        self._topic = chosen.topic
-        self._timeout_ms = chosen.timeout_ms
+        self.keys = json_transcoder.JsonTranscoder(registry, None, legacy_bytes) if args.schema_keys else None
+        self._topic = args.topic
+        self._timeout_ms = args.timeout_ms
         self._json_text = json_transcoder.json_text
 
     def without_id_headers(self, headers: Sequence[Tuple[str, T]]) -> Sequence[Tuple[str, T]]:

@@ -13,7 +13,7 @@ from kiel.exc import KielError
 from kiel.futures import shielded
 
 # How long shutdown waits for a write in progress. The pipe's reader may have stalled.
-LAST_SECONDS = 1.0
+SHUTDOWN_SECONDS = 1.0
 
 # (data, a callback that receives the error or None)
 Write = Tuple[bytes, Callable[[Optional[OSError]], object]]
@@ -28,14 +28,14 @@ class Printer:
     def __init__(self, target: int) -> None:
         self._target = target
         self.is_done = True
-        self._waiting: queue.SimpleQueue[Optional[Write]] = queue.SimpleQueue()
+        self._writes: queue.SimpleQueue[Optional[Write]] = queue.SimpleQueue()
         # Python joins executor threads at exit, and this thread may block on a pipe indefinitely.
         threading.Thread(target=self._run, daemon=True).start()
 
     async def write(self, data: bytes) -> None:
         """Write all of `data`. Raise BrokenPipeError if the pipe is closed, and KielError for other I/O errors.
 
-        After cancellation, the write still has LAST_SECONDS to finish.
+        After cancellation, the write still has SHUTDOWN_SECONDS to finish.
         """
         loop = asyncio.get_running_loop()
         ended: asyncio.Future[None] = loop.create_future()
@@ -46,11 +46,11 @@ class Printer:
                 ended.set_result(None) if error is None else ended.set_exception(error)
 
         self.is_done = False
-        self._waiting.put((data, lambda error: loop.call_soon_threadsafe(end, error)))
+        self._writes.put((data, lambda error: loop.call_soon_threadsafe(end, error)))
         try:
             await shielded(ended)
         except asyncio.CancelledError:
-            await asyncio.wait([ended], timeout=LAST_SECONDS)
+            await asyncio.wait([ended], timeout=SHUTDOWN_SECONDS)
             raise
         except BrokenPipeError:
             raise
@@ -59,15 +59,15 @@ class Printer:
 
     def close(self) -> None:
         """End the thread after its current write."""
-        self._waiting.put(None)
+        self._writes.put(None)
 
     def _run(self) -> None:
-        for data, on_done in iter(self._waiting.get, None):
-            left = memoryview(data)
+        for data, on_done in iter(self._writes.get, None):
+            remaining = memoryview(data)
             error = None
             try:
-                while left:
-                    left = left[os.write(self._target, left) :]
+                while remaining:
+                    remaining = remaining[os.write(self._target, remaining) :]
             except OSError as raised:
                 error = raised
             try:
