@@ -10,11 +10,11 @@ from kiel.clients.table import Table
 from kiel.exc import ConfigurationError
 from kiel.web.stream.topic_stream import TopicStream
 
-AnyClient = Union[Client, Table[Any, Any], TopicStream]
+ClientOrStream = Union[Client, Table[Any, Any], TopicStream]
 
 
 class ClientLike(Protocol):
-    """An AnyClient in a public signature.
+    """A ClientOrStream in a public signature.
 
     Type checkers know an application's clients from ``kiel/__init__.pyi``, whose classes do not derive from Client.
     """
@@ -22,7 +22,7 @@ class ClientLike(Protocol):
     def metrics(self) -> Dict[str, Any]: ...
 
 
-def client_list(clients: Iterable[Any], requirement: str = "clients must be a list of") -> List[AnyClient]:
+def client_list(clients: Iterable[Any], requirement: str = "clients must be a list of") -> List[ClientOrStream]:
     """Return `clients` as a list, or raise a ConfigurationError that starts with `requirement`."""
     text = "%s kiel clients and TopicStreams, " % requirement
     # Tornado passes the same object to every request, and the first one would exhaust an iterator.

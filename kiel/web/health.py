@@ -22,7 +22,7 @@ from kiel.metrics.latency_histograms import REQUEST
 from kiel.processing.partition import RUNNING, WAITING
 from kiel.share.member import SESSION_SECONDS
 from kiel.type_aliases import TP
-from kiel.web.arguments import AnyClient, ClientLike, client_list
+from kiel.web.arguments import ClientLike, ClientOrStream, client_list
 from kiel.web.shutdown import is_shutting_down
 from kiel.web.stream.topic_stream import TopicStream
 
@@ -96,7 +96,7 @@ _broker_checks: MutableMapping[Client, BrokerCheck] = weakref.WeakKeyDictionary(
 _stall_trackers: MutableMapping[Client, StallTracker] = weakref.WeakKeyDictionary()
 
 
-def problems(client: AnyClient, stuck_ms: float = STUCK_MS) -> List[Problem]:
+def problems(client: ClientOrStream, stuck_ms: float = STUCK_MS) -> List[Problem]:
     """Return the current problems of a client, Table or TopicStream."""
     if isinstance(client, Table):
         if not (client.health()["loaded"] or client.client.closing):

@@ -18,7 +18,7 @@ from kiel.clients.table import Table
 from kiel.consuming.end_offsets import EndOffsets
 from kiel.metrics.latency_histograms import COMMIT, HANDLER, REQUEST
 from kiel.tracing import PARTITION, TOPIC
-from kiel.web.arguments import AnyClient
+from kiel.web.arguments import ClientOrStream
 from kiel.web.stream.topic_stream import TopicStream
 
 Attributes = Dict[str, Union[str, int]]
@@ -126,7 +126,7 @@ OPERATION = "messaging.operation.name"
 OPERATION_TYPE = "messaging.operation.type"
 
 
-def end_offset_lookups(clients: Iterable[AnyClient]) -> List[EndOffsets]:
+def end_offset_lookups(clients: Iterable[ClientOrStream]) -> List[EndOffsets]:
     """Return the EndOffsets of the consumers that are running on this event loop."""
     consumers = [
         each for each in map(underlying_client, clients) if isinstance(each, BaseConsumer) and not each.closing
@@ -135,14 +135,14 @@ def end_offset_lookups(clients: Iterable[AnyClient]) -> List[EndOffsets]:
     return [internal_api.assignment(each).fetcher.end_offsets for each in running]
 
 
-async def refresh_lag(clients: Iterable[AnyClient]) -> None:
+async def refresh_lag(clients: Iterable[ClientOrStream]) -> None:
     """Look up the end offsets of paused and backlogged partitions, which no fetch reports."""
     lookups = [each.refresh() for each in end_offset_lookups(clients)]
     if lookups:
         await asyncio.wait(lookups, timeout=LAG_SECONDS)
 
 
-def gather(named: Mapping[str, AnyClient], by_partition: bool = True) -> Iterator[Dict[Instrument, List[Sample]]]:
+def gather(named: Mapping[str, ClientOrStream], by_partition: bool = True) -> Iterator[Dict[Instrument, List[Sample]]]:
     """Collect {Instrument: [Sample]} from {unique name: client or TopicStream}, in short steps.
 
     Without `by_partition`, values are summed per topic.
@@ -160,7 +160,7 @@ def gather(named: Mapping[str, AnyClient], by_partition: bool = True) -> Iterato
     yield found
 
 
-def add_names(named: Dict[str, AnyClient], clients: Iterable[AnyClient]) -> None:
+def add_names(named: Dict[str, ClientOrStream], clients: Iterable[ClientOrStream]) -> None:
     """Add clients to `named` by client_id, numbering duplicates: "kiel", "kiel-2"."""
     for client in clients:
         # Brokers accept a null client id.
@@ -169,7 +169,7 @@ def add_names(named: Dict[str, AnyClient], clients: Iterable[AnyClient]) -> None
         named[next(name for name in names if name not in named)] = client
 
 
-def underlying_client(client: AnyClient) -> Client:
+def underlying_client(client: ClientOrStream) -> Client:
     """Return a Table's or TopicStream's consumer, or the client itself."""
     return client.client if isinstance(client, (Table, TopicStream)) else client
 

@@ -18,7 +18,7 @@ from kiel.metrics import loop_delay
 from kiel.metrics.latency_histograms import BOUNDS
 from kiel.protocol.chunked_codec import finish
 from kiel.web import metric_definitions
-from kiel.web.arguments import AnyClient, ClientLike, client_list
+from kiel.web.arguments import ClientLike, ClientOrStream, client_list
 from kiel.web.metric_definitions import COUNTER, HISTOGRAM, INSTRUMENTS, LOOP_DELAY, Attributes, Instrument, Sample
 from kiel.web.stream.topic_stream import TopicStream
 
@@ -73,7 +73,7 @@ class _Instruments:
                 create = meter.create_observable_counter if each.kind == COUNTER else meter.create_observable_gauge
                 create(each.name, [functools.partial(self._observe, each, library.Observation)], **details)
 
-    def add(self, clients: Iterable[AnyClient]) -> None:
+    def add(self, clients: Iterable[ClientOrStream]) -> None:
         """Start exporting these clients' metrics."""
         loop = asyncio.get_running_loop()
         if loop not in self._groups:
@@ -179,8 +179,8 @@ class _LoopClients:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
-        self._named: Dict[str, AnyClient] = {}
-        self._closed: List[Tuple[str, AnyClient]] = []
+        self._named: Dict[str, ClientOrStream] = {}
+        self._closed: List[Tuple[str, ClientOrStream]] = []
         self.found: Found = {}
         self.last: Found = {}
         loop.call_soon(self._track_lag)
@@ -191,7 +191,7 @@ class _LoopClients:
             each.keep_refreshing()
         self._loop.call_later(LAG_POLL_SECONDS, self._track_lag)
 
-    def add(self, clients: Iterable[AnyClient]) -> Dict[str, AnyClient]:
+    def add(self, clients: Iterable[ClientOrStream]) -> Dict[str, ClientOrStream]:
         """Add clients, and return the new ones by name."""
         self._retire_closed()
         known = {id(client) for client in self._named.values()}
@@ -239,5 +239,5 @@ class _LoopClients:
         self._closed += [(name, client) for name, client in self._named.items() if self._has_closed(client)]
         self._named = {name: client for name, client in self._named.items() if not self._has_closed(client)}
 
-    def _has_closed(self, client: AnyClient) -> bool:
+    def _has_closed(self, client: ClientOrStream) -> bool:
         return self._loop.is_closed() or internal_api.has_closed(metric_definitions.underlying_client(client))

@@ -9,7 +9,7 @@ from tornado import iostream, web
 
 from kiel import clock, constants, futures, libraries
 from kiel.web import metric_definitions
-from kiel.web.arguments import AnyClient, ClientLike, client_list
+from kiel.web.arguments import ClientLike, ClientOrStream, client_list
 from kiel.web.metric_definitions import COUNTER, HISTOGRAM, Instrument, Sample
 
 SUFFIXES = {"s": "_seconds", "By": "_bytes"}
@@ -44,7 +44,7 @@ class MetricsHandler(web.RequestHandler):
         self.write(library.generate_latest(registry))
         await metric_definitions.refresh_lag(self._clients)
         since = clock.now()
-        named: Dict[str, AnyClient] = {}
+        named: Dict[str, ClientOrStream] = {}
         metric_definitions.add_names(named, self._clients)
         for text in texts(library, await futures.in_slices(metric_definitions.gather(named, self._by_partition))):
             self.write(text)

@@ -21,7 +21,7 @@ from kiel.clients.table import Table
 from kiel.exc import ClosedError, ConfigurationError, KielError
 from kiel.process import original_parent_id
 from kiel.web.active_requests import ActiveRequests
-from kiel.web.arguments import AnyClient, ClientLike
+from kiel.web.arguments import ClientLike, ClientOrStream
 from kiel.web.stream.topic_stream import TopicStream
 
 log = escaping.logger(__name__)
@@ -161,7 +161,7 @@ class _Shutdown:
         self._producers = [each for each in clients if isinstance(each, Producer)]
         self._delay = delay
         self._timeout = timeout
-        self._closing: Dict[asyncio.Future[None], AnyClient] = {}  # {task: what it closes}
+        self._closing: Dict[asyncio.Future[None], ClientOrStream] = {}  # {task: what it closes}
         self._errors: List[Exception] = []
         self._has_finished_task = False  # when the shutdown began
         self.requests = ActiveRequests(server) if server is not None else None
@@ -233,12 +233,12 @@ class _Shutdown:
             await _finish_records(consumer, self._tasks, ack_end)
         await consumer.close(timeout_ms=_seconds_until(end) * 1000)
 
-    def _start_closing(self, client: AnyClient, closing: Awaitable[None]) -> asyncio.Future[None]:
+    def _start_closing(self, client: ClientOrStream, closing: Awaitable[None]) -> asyncio.Future[None]:
         task = asyncio.ensure_future(self._report(client, closing))
         self._closing[task] = client
         return task
 
-    async def _report(self, client: AnyClient, closing: Awaitable[None]) -> None:
+    async def _report(self, client: ClientOrStream, closing: Awaitable[None]) -> None:
         name = type(client).__name__
         try:
             await closing
