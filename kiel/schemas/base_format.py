@@ -203,8 +203,8 @@ class RegistryFormat(Format[T]):
 
     def prefetch(
         self, upcoming: Iterable[Tuple[Optional[bytes], Optional[Headers]]], is_key: bool, topic: Optional[str] = None
-    ) -> List[asyncio.Task[None]]:
-        requests: List[asyncio.Task[None]] = []
+    ) -> List[asyncio.Future[Any]]:
+        requests: List[asyncio.Future[Any]] = []
         found = [wire_format.locate(data, headers, is_key)[0] for data, headers in upcoming if data is not None]
         for encoded_id in dict.fromkeys(found):
             # An invalid id is reported when its record is decoded.

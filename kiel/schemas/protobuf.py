@@ -98,7 +98,7 @@ class Protobuf(RegistryFormat[T]):
 
     def prefetch(
         self, upcoming: Iterable[Tuple[Optional[bytes], Optional[Headers]]], is_key: bool, topic: Optional[str] = None
-    ) -> List[asyncio.Task[None]]:
+    ) -> List[asyncio.Future[Any]]:
         """Decoding needs no schemas."""
         return []
 

@@ -161,7 +161,7 @@ class SchemaStore:
             self._warn_at = clock.now() + WARNING_SECONDS
             log.warning(*message)
 
-    def prefetch(self, lookup: IdLookup) -> Sequence[asyncio.Task[None]]:
+    def prefetch(self, lookup: IdLookup) -> Sequence[asyncio.Future[Any]]:
         """Request a schema early, and return the new Tasks. Any error is raised when its record is decoded."""
         try:
             if self._cache.has_capacity(lookup):

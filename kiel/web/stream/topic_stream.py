@@ -360,7 +360,7 @@ class SizingSerde(Serde):
 
     def prefetch(
         self, upcoming: Iterable[Tuple[Optional[bytes], Any]], is_key: bool, topic: Optional[str] = None
-    ) -> Sequence[asyncio.Task[None]]:
+    ) -> Sequence[asyncio.Future[Any]]:
         return self._inner.prefetch(upcoming, is_key, topic)
 
 
