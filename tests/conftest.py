@@ -10,7 +10,7 @@ import pytest
 import six
 
 from tests.support import kafka as kafka_servers
-from tests.support import kerberos, needs, relayed, scheduling, secrets, virtual_time
+from tests.support import kerberos, needs, relayed_servers, scheduling, secrets, virtual_time
 from tests.support.clients import GROUP_OPTIONS
 from tests.support.zookeeper import ZooKeeperServer
 
@@ -163,7 +163,7 @@ def kafka():
 @pytest.fixture(scope="session")
 def three_brokers():
     needs.kafka()
-    with relayed.shared_cluster() as servers:
+    with relayed_servers.shared_cluster() as servers:
         yield servers
 
 

@@ -49,7 +49,7 @@ def start(kiel_cluster, tmp_path):
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.PIPE,
-                preexec_fn=commands.hears_of_ctrl_c,
+                preexec_fn=commands.restore_default_sigint,
                 env=commands.environment(tmp_path, KIEL_BROKERS=kiel_cluster.brokers[0]),
             )
         )
@@ -84,6 +84,6 @@ def test_cli_produce_and_consume_stop_gracefully_on_signal(start, number):
 
 
 def test_cli_consume_with_no_output_works_without_select_poll(start, kiel_cluster):
-    commands.fill(kiel_cluster, "orders", [{"message": b"first"}])
+    commands.produce_raw_records(kiel_cluster, "orders", [{"message": b"first"}])
     process = start(COMMAND, "consume", "orders", "--from", "beginning", "--until", "end", "--filter", "other")
     assert process.communicate(timeout=60) == (b"", b"") and process.returncode == 0

@@ -4,7 +4,7 @@ import ssl
 
 import aiokafka
 
-from benchmarks.clients import singly
+from benchmarks.clients import single_records
 from benchmarks.clients.batches import flat
 
 # It is fastest with so many at a time, and holds the loop for less.
@@ -69,7 +69,7 @@ async def transactions(job, meter):
 
 async def produce_paced(job, meter):
     producer = await _producer(job)
-    await singly.paced(meter, lambda value: producer.send_and_wait(job.topics[0], value))
+    await single_records.paced(meter, lambda value: producer.send_and_wait(job.topics[0], value))
     await producer.stop()
 
 
@@ -84,7 +84,7 @@ async def echo(job, meter):
         return len(flat(await consumer.getmany(timeout_ms=1000)))
 
     # (send() is a coroutine, which gives the record's Future.)
-    await singly.echo(meter, lambda value: asyncio.ensure_future(producer.send(topic, value)), take)
+    await single_records.echo(meter, lambda value: asyncio.ensure_future(producer.send(topic, value)), take)
     await consumer.stop()
     await producer.stop()
 
@@ -92,5 +92,5 @@ async def echo(job, meter):
 async def quiet(job, meter):
     consumer = aiokafka.AIOKafkaConsumer(*job.topics, bootstrap_servers=job.brokers, group_id=job.group)
     await consumer.start()
-    await singly.quiet(meter, lambda: consumer.getmany(timeout_ms=1000))
+    await single_records.quiet(meter, lambda: consumer.getmany(timeout_ms=1000))
     await consumer.stop()

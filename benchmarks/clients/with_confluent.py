@@ -6,7 +6,7 @@ from concurrent import futures
 
 import confluent_kafka
 
-from benchmarks.clients import singly
+from benchmarks.clients import single_records
 
 # Without it fetching rests for a second whenever 100,000 records are waiting.
 TUNED_CONSUMER = {"fetch.queue.backoff.ms": 1}
@@ -123,7 +123,7 @@ def produce_paced(job, meter):
     due = time.perf_counter()
     for value in meter.values():
         producer.produce(job.topics[0], value, on_delivery=functools.partial(delivered, time.perf_counter()))
-        due += singly.PACED_SECONDS
+        due += single_records.PACED_SECONDS
         while time.perf_counter() < due:
             producer.poll(0.001)
     producer.flush()

@@ -4,7 +4,7 @@ import asyncio
 
 from confluent_kafka import aio
 
-from benchmarks.clients import singly
+from benchmarks.clients import single_records
 
 # With the default settings, a record is buffered for one second.
 TUNED = {"batch_size": 1, "buffer_timeout": 0.01}
@@ -36,12 +36,14 @@ async def echo(job, meter):
     async def poll():
         return 0 if await consumer.poll(1) is None else 1
 
-    await singly.echo(meter, lambda value: asyncio.ensure_future(_produce(producer, job.topics[0], value)), poll)
+    await single_records.echo(
+        meter, lambda value: asyncio.ensure_future(_produce(producer, job.topics[0], value)), poll
+    )
     await consumer.close()
     await producer.close()
 
 
 async def quiet(job, meter):
     consumer = await _consumer(job)
-    await singly.quiet(meter, lambda: consumer.poll(1))
+    await single_records.quiet(meter, lambda: consumer.poll(1))
     await consumer.close()

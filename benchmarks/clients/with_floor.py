@@ -9,7 +9,7 @@ import time
 
 from tornado import tcpclient
 
-from benchmarks.clients import singly
+from benchmarks.clients import single_records
 from kiel.protocol import records
 from kiel.protocol.conversation import Conversation
 from kiel.protocol.fetch import FetchPartition, FetchRequest, FetchTopic
@@ -128,7 +128,7 @@ async def _consumer(job):
 async def echo(job, meter):
     producer = await _producer(job)
     consumer = await _consumer(job)
-    await singly.echo(meter, producer.produce, consumer.poll)
+    await single_records.echo(meter, producer.produce, consumer.poll)
 
 
 async def quiet(job, meter):
@@ -143,5 +143,5 @@ async def quiet(job, meter):
             await asyncio.sleep(HEARTBEAT_SECONDS)
 
     heartbeat_task = asyncio.ensure_future(send_heartbeats())
-    await singly.quiet(meter, consumer.poll)
+    await single_records.quiet(meter, consumer.poll)
     heartbeat_task.cancel()

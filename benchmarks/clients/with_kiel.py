@@ -2,7 +2,7 @@
 import asyncio
 
 import kiel
-from benchmarks.clients import handling, singly
+from benchmarks.clients import handling, single_records
 from kiel.groups import machine
 
 
@@ -65,7 +65,7 @@ async def transactions(job, meter):
 
 async def produce_paced(job, meter):
     producer = await _producer(job)
-    await singly.paced(meter, lambda value: producer.produce(job.topics[0], value))
+    await single_records.paced(meter, lambda value: producer.produce(job.topics[0], value))
     await producer.close()
 
 
@@ -79,7 +79,7 @@ async def echo(job, meter):
     async def take():
         return len(await consumer.consume(topic))
 
-    await singly.echo(meter, lambda value: producer.produce(topic, value), take)
+    await single_records.echo(meter, lambda value: producer.produce(topic, value), take)
     await consumer.close()
     await producer.close()
 
@@ -89,5 +89,5 @@ async def quiet(job, meter):
     machine.RESTLESS_SECONDS = 1.0
     consumer = kiel.ManagedConsumer(job.brokers, job.group, job.topics)
     await consumer.connect()
-    await singly.quiet(meter, lambda: consumer.consume(job.topics[0]))
+    await single_records.quiet(meter, lambda: consumer.consume(job.topics[0]))
     await consumer.close()

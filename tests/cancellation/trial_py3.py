@@ -13,7 +13,7 @@ import kiel.web
 from kiel.testing import apis
 from tests.cancellation.interruptions_py3 import CANCELLATIONS
 from tests.support.batches import batch, batch_of
-from tests.support.transactional import scripted
+from tests.support.transactional import scripted_cluster
 
 CLOSE = "close"
 INTERRUPTED = object()
@@ -62,7 +62,7 @@ class Trial:
         self.method = method
         self.iterations = iterations
         self.servers = servers
-        self.cluster = scripted()
+        self.cluster = scripted_cluster()
         self.group = "cancel-" + uuid.uuid4().hex
         self.chroot = "/cancellation/" + self.group
         self.cluster.topics = {name: {0: 1} for name in ("in", "out", "dlq.%s.in" % self.group)}

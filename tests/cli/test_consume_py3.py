@@ -27,7 +27,7 @@ def cluster():
         running.create_topic("orders", 2)
         records = [dict(message=b"%d" % number, key=b"k%d" % number, partition=number % 2) for number in range(6)]
         records[5]["message"] = None
-        commands.fill(running, "orders", records)
+        commands.produce_raw_records(running, "orders", records)
         yield running
 
 
@@ -103,9 +103,9 @@ def test_prints_template_or_json_format_and_applies_filter(cluster, kiel_cli):
 @pytest.mark.embedded
 def test_control_characters_are_escaped_only_on_terminal(cluster, kiel_cli, tmpdir):
     cluster.create_topic("nasty")
-    commands.fill(cluster, "nasty", [{"message": b"\x1b[2J\xff\n"}])
+    commands.produce_raw_records(cluster, "nasty", [{"message": b"\x1b[2J\xff\n"}])
     master_fd, slave_fd = pty.openpty()
-    line = commands.line_of(cluster, "consume", "nasty", *FROM_START)
+    line = commands.command_line(cluster, "consume", "nasty", *FROM_START)
     status = subprocess.call(line, stdout=slave_fd, env=commands.environment(tmpdir), timeout=60)
     os.close(slave_fd)
     assert (status, os.read(master_fd, 1000)) == (0, b"\\x1b[2J\\xff\\n\r\n")
@@ -126,7 +126,7 @@ def test_start_offset_outside_log_is_reported(cluster, kiel_cli):
 @pytest.mark.parametrize("start, reader, printed", [("beginning", "head -1", b"0\n"), ("end", "true", b"")])
 def test_closed_output_pipe_exits_with_141(cluster, start, reader, printed, tmpdir):
     """The command also exits if there are no records to write."""
-    line = commands.line_of(cluster, "consume", "orders", "--from", start, "--partition", 0)
+    line = commands.command_line(cluster, "consume", "orders", "--from", start, "--partition", 0)
     script = '"$@" | %s; echo "${PIPESTATUS[0]}"' % reader
     assert commands.run(tmpdir, ["bash", "-c", script, "bash"] + line) == (0, printed + b"141\n", "")
 
@@ -135,8 +135,8 @@ def test_closed_output_pipe_exits_with_141(cluster, start, reader, printed, tmpd
 @pytest.mark.parametrize("signal_number, status", [(signal.SIGINT, 130), (signal.SIGTERM, 143)])
 def test_sigint_and_sigterm_commit_printed_records(cluster, signal_number, status, tmpdir):
     group = "stopped-%d" % status
-    process = commands.begin(
-        tmpdir, commands.line_of(cluster, "consume", "orders", "--from", "beginning", "--group", group)
+    process = commands.start(
+        tmpdir, commands.command_line(cluster, "consume", "orders", "--from", "beginning", "--group", group)
     )
     printed = [process.stdout.readline() for _ in range(6)]
     process.send_signal(signal_number)
@@ -148,9 +148,11 @@ def test_sigint_and_sigterm_commit_printed_records(cluster, signal_number, statu
 @pytest.mark.embedded
 def test_stalled_pipe_does_not_block_shutdown(cluster, tmpdir):
     cluster.create_topic("much", 8)
-    commands.fill(cluster, "much", [{"message": b"x" * 100000, "partition": number % 8} for number in range(32)])
-    line = commands.line_of(cluster, "consume", "much", "--from", "beginning", "--group", "slow")
-    process = commands.begin(tmpdir, line)
+    commands.produce_raw_records(
+        cluster, "much", [{"message": b"x" * 100000, "partition": number % 8} for number in range(32)]
+    )
+    line = commands.command_line(cluster, "consume", "much", "--from", "beginning", "--group", "slow")
+    process = commands.start(tmpdir, line)
     assert os.read(process.stdout.fileno(), 1) == b"x"
     process.send_signal(signal.SIGINT)
     assert process.wait(60) == 130
@@ -195,7 +197,7 @@ def test_unreachable_broker_error_names_address_and_suggests_doctor(kiel_cli):
 
 @pytest.mark.embedded
 def test_full_disk_exits_with_write_error(cluster, tmpdir):
-    line = commands.line_of(cluster, "consume", "orders", *FROM_START)
+    line = commands.command_line(cluster, "consume", "orders", *FROM_START)
     with open("/dev/full", "wb") as full:
         result = subprocess.run(line, stdout=full, stderr=subprocess.PIPE, env=commands.environment(tmpdir), timeout=60)
     assert (result.returncode, result.stderr) == (
@@ -212,13 +214,13 @@ def test_duration_bounds_select_by_timestamp_and_new_records_are_printed(kafka, 
     day = 86400000
     now = int(time.time() * 1000)
     records = [{"message": b"%d" % days, "timestamp": now - days * day} for days in (9, 5, 1)]
-    commands.fill(kafka, "cli-times", records)
+    commands.produce_raw_records(kafka, "cli-times", records)
     assert consume_output(kafka, kiel_cli, "cli-times", "--from", "6d", "--until", "2d") == b"5\n"
     assert consume_output(kafka, kiel_cli, "cli-times", "--from", "1h", "--until", "end") == b""
-    process = commands.begin(tmpdir, commands.line_of(kafka, "consume", "cli-times", "--from", "2d"))
+    process = commands.start(tmpdir, commands.command_line(kafka, "consume", "cli-times", "--from", "2d"))
     assert process.stdout.readline() == b"1\n"
     for number in range(3):
-        commands.fill(kafka, "cli-times", [{"message": b"new %d" % number}])
+        commands.produce_raw_records(kafka, "cli-times", [{"message": b"new %d" % number}])
         assert process.stdout.readline() == b"new %d\n" % number
     process.send_signal(signal.SIGINT)
     assert process.communicate(timeout=60) == (b"", b"") and process.returncode == 130
@@ -226,7 +228,7 @@ def test_duration_bounds_select_by_timestamp_and_new_records_are_printed(kafka, 
 
 def test_group_commits_only_up_to_last_printed_record(kafka, kiel_cli):
     kafka.create_topic("cli-jobs")
-    commands.fill(kafka, "cli-jobs", [{"message": b"%d" % number} for number in range(10)])
+    commands.produce_raw_records(kafka, "cli-jobs", [{"message": b"%d" % number} for number in range(10)])
     arguments = ("cli-jobs", "--group", "workers", "--from", "beginning")
     assert consume_output(kafka, kiel_cli, *arguments, "--count", 3) == b"0\n1\n2\n"
     assert committed(kafka, "workers", "cli-jobs") == {0: 3}
@@ -241,10 +243,12 @@ def test_group_commits_only_up_to_last_printed_record(kafka, kiel_cli):
 
 def test_resumed_group_prints_new_records_of_previously_empty_partitions(kafka, kiel_cli):
     kafka.create_topic("cli-empty", 3)
-    commands.fill(kafka, "cli-empty", [{"message": b"first", "partition": 1}])
+    commands.produce_raw_records(kafka, "cli-empty", [{"message": b"first", "partition": 1}])
     arguments = ("cli-empty", "--group", "late", "--until", "end")
     assert consume_output(kafka, kiel_cli, *arguments, "--from-beginning") == b"first\n"
-    commands.fill(kafka, "cli-empty", [{"message": b"%d" % number, "partition": number} for number in range(3)])
+    commands.produce_raw_records(
+        kafka, "cli-empty", [{"message": b"%d" % number, "partition": number} for number in range(3)]
+    )
     assert sorted(consume_output(kafka, kiel_cli, *arguments).splitlines()) == [b"0", b"1", b"2"]
 
 

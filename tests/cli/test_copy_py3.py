@@ -25,7 +25,7 @@ RECORDS = [
 def cluster():
     with embedded_cluster() as running:
         running.create_topic("source", 3)
-        commands.fill(running, "source", RECORDS)
+        commands.produce_raw_records(running, "source", RECORDS)
         yield running
 
 
@@ -108,7 +108,9 @@ def test_failed_copy_resumes_from_reported_offsets(cluster, logbook, kiel_cli, m
     """After a produce error, the message reports the offsets reached. Passing them to --from copies the rest."""
     cluster.create_topic("numbers", 2)
     values = [b"%05d" % number for number in range(20000)]
-    commands.fill(cluster, "numbers", [{"message": each, "partition": index % 2} for index, each in enumerate(values)])
+    commands.produce_raw_records(
+        cluster, "numbers", [{"message": each, "partition": index % 2} for index, each in enumerate(values)]
+    )
     with embedded_cluster() as other:
         other.create_topic("whole", 2)
         reported = copy_output(kiel_cli, cluster, "numbers", "whole", "--to-brokers", other.bootstrap)
@@ -170,7 +172,7 @@ def test_restore_reproduces_dump(kafka, kiel_cli):
     for topic in ("cli-dumped", "cli-restored"):
         kafka.create_topic(topic, 3, config={"retention.ms": -1})
     binary = {"message": "\u2028é\r".encode(), "key": b"\x80", "headers": [("é", b"\xfe"), ("", b"")]}
-    commands.fill(kafka, "cli-dumped", (RECORDS + [binary]) * 120)
+    commands.produce_raw_records(kafka, "cli-dumped", (RECORDS + [binary]) * 120)
     result = kiel_cli(kafka, "produce", "cli-restored", "--restore", data=dump(kiel_cli, kafka, "cli-dumped"))
     assert result == (0, "600 records sent to cli-restored (restored from JSON)\n", "")
     assert topic_contents(kiel_cli, kafka, "cli-restored") == topic_contents(kiel_cli, kafka, "cli-dumped")

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.support.commands import eventually, fill
+from tests.support.commands import eventually, produce_raw_records
 
 confluent_kafka = pytest.importorskip("confluent_kafka")
 
@@ -59,9 +59,9 @@ def test_copy_reports_open_transaction_and_resumes(kafka, kiel_cli, run):
     for topic in ("cli-open", "cli-open-copy"):
         kafka.create_topic(topic)
     producer = transactional_producer(kafka, "cli-open")
-    fill(kafka, "cli-open", [{"message": b"before"}])
+    produce_raw_records(kafka, "cli-open", [{"message": b"before"}])
     begin(producer, "cli-open", ["open"])
-    fill(kafka, "cli-open", [{"message": b"after"}])
+    produce_raw_records(kafka, "cli-open", [{"message": b"after"}])
     assert "cli-open" in run("transactions list --state ongoing")
     assert run("transactions describe cli-open")[-1] == "cli-open:0"
 
@@ -84,9 +84,9 @@ def test_consume_and_copy_handle_offset_gaps_in_compacted_topic(kafka, run):
     kafka.create_topic("cli-states", config=config)
     kafka.create_topic("cli-states-copy", config={"retention.ms": -1})
     records = [{"message": b"%d" % n, "key": key, "timestamp": 1000} for n, key in enumerate("ab" + "a" * 20)]
-    fill(kafka, "cli-states", records)
+    produce_raw_records(kafka, "cli-states", records)
     # A much later timestamp starts a new segment, which lets Kafka compact the first.
-    fill(kafka, "cli-states", [{"message": b"22", "key": "c"}])
+    produce_raw_records(kafka, "cli-states", [{"message": b"22", "key": "c"}])
     eventually(lambda: run("consume cli-states --from earliest -e") == ["1", "21", "22"])
     assert run("consume cli-states --from -3 -e") == ["1", "21", "22"]
     assert run("consume cli-states --from 5 --until 10") == []

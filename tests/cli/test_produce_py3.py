@@ -37,9 +37,9 @@ def create_topic(cluster, request, partitions=1):
 def start_produce(cluster, home, *arguments, **pipes):
     """Start ``kiel produce`` and return its Popen. Standard streams are pipes unless `pipes` overrides them."""
     pipes = dict({"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}, **pipes)
-    line = commands.line_of(cluster, "produce", *arguments)
+    line = commands.command_line(cluster, "produce", *arguments)
     return subprocess.Popen(
-        line, env=commands.environment(home), bufsize=0, preexec_fn=commands.hears_of_ctrl_c, **pipes
+        line, env=commands.environment(home), bufsize=0, preexec_fn=commands.restore_default_sigint, **pipes
     )
 
 
@@ -327,7 +327,7 @@ def test_unreachable_broker_exits_with_one_line_error(kiel_cli):
 
 
 def test_closed_stdin_exits_with_read_error(cluster, tmpdir):
-    line = commands.line_of(cluster, "produce", "events")
+    line = commands.command_line(cluster, "produce", "events")
     assert commands.run(tmpdir, ["sh", "-c", '"$@" <&-', "sh"] + line) == (
         1,
         b"",

@@ -9,11 +9,11 @@ import kiel
 from kiel.processing import retry_consumer
 from tests.support import commands
 from tests.support.embedded import embedded_cluster
-from tests.support.handling import REAL_TIMES, until
+from tests.support.processing_helpers import REAL_CONSUMER_DEFAULTS, until
 
 
 def replay_output(home, cluster, *arguments):
-    status, out, err = commands.run(home, commands.line_of(cluster, "replay", "dlq.shop.baskets", *arguments))
+    status, out, err = commands.run(home, commands.command_line(cluster, "replay", "dlq.shop.baskets", *arguments))
     assert (status, err) == (0, "")
     return out.decode()
 
@@ -37,7 +37,7 @@ def test_dead_letter_records_are_replayed_only_once(kafka, tmpdir, logbook, monk
         async with kiel.Producer(kafka.bootstrap) as producer:
             for number in range(40):
                 producer.produce("baskets", number, key="k", partition=number % 3, headers={"from": "test"})
-        consumer = kiel.ManagedConsumer(kafka.bootstrap, "shop", ["baskets"], **REAL_TIMES)
+        consumer = kiel.ManagedConsumer(kafka.bootstrap, "shop", ["baskets"], **REAL_CONSUMER_DEFAULTS)
         processing = consumer.process(handle, max_attempts=1)
         await until(lambda: len(seen) == 40 and consumer.health()["processing"]["events"]["dead_lettered"] == 4)
         first = {record.value: record for record in seen}
@@ -63,13 +63,13 @@ def test_replay_skips_non_dead_letter_records_and_rejects_invalid_topic(tmpdir):
     with embedded_cluster() as cluster:
         cluster.create_topic("dlq.shop.baskets")
         cluster.create_topic("retry.shop.baskets.0s")
-        commands.fill(cluster, "dlq.shop.baskets", [{"message": b"\x1b[31m"}])
+        commands.produce_raw_records(cluster, "dlq.shop.baskets", [{"message": b"\x1b[31m"}])
         cluster.create_topic("orders")
-        commands.fill(cluster, "orders", [{"message": b"1"}])
+        commands.produce_raw_records(cluster, "orders", [{"message": b"1"}])
         expected = (
             "dlq.shop.baskets: 0 records replayed to retry.shop.baskets.0s; 1 skipped (not dead-letter records)\n"
         )
         assert replay_output(tmpdir, cluster) == expected
         for topic, problem in (("orders", "not a dead-letter topic"), ("dlq.shop.none", "topic dlq.shop.none")):
-            status, _, err = commands.run(tmpdir, commands.line_of(cluster, "replay", topic))
+            status, _, err = commands.run(tmpdir, commands.command_line(cluster, "replay", topic))
             assert status == 1 and problem in err and "Traceback" not in err

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from kiel.exc import ClosedError
-from tests.clients.test_consumer_deserializers import single, take
+from tests.clients.test_consumer_deserializers import single_consumer, take
 from tests.clients.test_consumer_py3 import run
 from tests.support.clients import member_of
 from tests.support.group_scripts import append, committed, scripted_group
@@ -55,7 +55,7 @@ def test_cancelled_gather_neither_loses_nor_repeats_records(call, return_excepti
 def test_cancel_after_completion_leaves_the_result_with_the_caller():
     async def main():
         with scripted_group(1) as cluster:
-            consumer = await single(cluster)
+            consumer = await single_consumer(cluster)
             seen = []
             while len(seen) < 5:
                 call = consumer.consume("t", max_records=1)
@@ -103,7 +103,7 @@ def test_iterator_awaits_each_record_once_and_in_order():
 
     async def main():
         with scripted_group(1) as cluster:
-            consumer = await single(cluster, partitions={"t": [0]}, deserializer=deserialize)
+            consumer = await single_consumer(cluster, partitions={"t": [0]}, deserializer=deserialize)
             iterator = consumer.records("t")
             assert [(await iterator.__anext__()).value for _ in range(3)] == [1, 2, 3]
             await consumer.close()
@@ -127,7 +127,7 @@ def test_interrupted_callback_keeps_record_undelivered_and_leaks_no_task(callbac
 
         with scripted_group(1) as cluster:
             options = {"deserializer": {b"2": b"2", b"3": b"3"}.__getitem__, callback: block}
-            consumer = await single(cluster, partitions={"t": [0]}, max_wait_time=5000, **options)
+            consumer = await single_consumer(cluster, partitions={"t": [0]}, max_wait_time=5000, **options)
             call = consumer.consume("t")
             await started.wait()
             if action == "cancel":
@@ -149,7 +149,7 @@ def test_interrupted_callback_keeps_record_undelivered_and_leaks_no_task(callbac
 def test_cancelled_determine_offsets_does_not_seek():
     async def main():
         with scripted_group(1) as cluster:
-            consumer = await single(cluster)
+            consumer = await single_consumer(cluster)
             assert consumer.determine_offsets("t", consumer.END).cancel()
             # Responses arrive in order, so the cancelled lookup has finished once these have.
             for _ in range(2):

@@ -28,11 +28,11 @@ def connect(request):
     if request.param == "grouped":
         zookeeper = request.getfixturevalue("zookeeper")
         return lambda cluster, **options: grouped_member_of(cluster, zookeeper, group, **options)
-    return single if request.param == "single" else member_of
+    return single_consumer if request.param == "single" else member_of
 
 
 @gen.coroutine
-def single(cluster, **options):
+def single_consumer(cluster, **options):
     consumer = yield consumer_of(cluster, **dict({"max_wait_time": 50}, **options))
     yield consumer.determine_offsets("t", consumer.BEGINNING)
     raise gen.Return(consumer)
@@ -121,7 +121,9 @@ def test_pending_deserializer_future_holds_only_its_partition(connect):
 def test_executor_deserializer_passes_tombstones_and_skips_invalid_values(logbook):
     with scripted_group(1) as cluster, concurrent.futures.ThreadPoolExecutor(2) as pool:
         cluster.append("t", 0, batch([None, b"invalid", b"6"]))
-        consumer = yield single(cluster, partitions={"t": [0]}, deserializer=lambda data: pool.submit(int, data))
+        consumer = yield single_consumer(
+            cluster, partitions={"t": [0]}, deserializer=lambda data: pool.submit(int, data)
+        )
         assert (yield take(consumer, 5)) == [1, 2, 3, None, 6]
         assert consumer.skipped == {"t": 1}
         yield consumer.close()
@@ -133,7 +135,7 @@ def test_executor_deserializer_passes_tombstones_and_skips_invalid_values(logboo
 def test_transient_error_with_on_error_raise_retries_record_after_backoff(error, logbook):
     with scripted_group(1) as cluster:
         registry = Registry(error)
-        consumer = yield single(cluster, partitions={"t": [0]}, deserializer=registry.plain, on_error="raise")
+        consumer = yield single_consumer(cluster, partitions={"t": [0]}, deserializer=registry.plain, on_error="raise")
         assert (yield take(consumer, 1)) == [1]
         raised = yield failure(take(consumer, 1))
         assert isinstance(raised, DeserializationError) and raised.cause is error
@@ -148,7 +150,7 @@ def test_transient_error_with_on_error_raise_retries_record_after_backoff(error,
 def test_on_error_callback_receives_transient_error_and_record_is_skipped():
     with scripted_group(1) as cluster:
         causes = []
-        consumer = yield single(
+        consumer = yield single_consumer(
             cluster, deserializer=Registry().plain, on_error=lambda record, error: causes.append(error.cause)
         )
         assert sorted((yield take(consumer, 4))) == [1, 3, 4, 5]
@@ -162,7 +164,7 @@ def test_generator_as_on_error_is_rejected_without_skipping_record(logbook):
         yield gen.moment
 
     with scripted_group(1) as cluster:
-        consumer = yield single(cluster, deserializer=Registry(ValueError()).plain, on_error=undecorated)
+        consumer = yield single_consumer(cluster, deserializer=Registry(ValueError()).plain, on_error=undecorated)
         assert isinstance((yield failure(take(consumer, 5))), ConfigurationError)
         assert consumer.position("t", 0) == 1
         yield consumer.close()
@@ -173,7 +175,7 @@ def test_generator_as_on_error_is_rejected_without_skipping_record(logbook):
 def test_seek_releases_held_partition_but_resume_does_not(logbook):
     with scripted_group(1) as cluster:
         registry = Registry(Retry(after_ms=3600000))
-        consumer = yield single(cluster, deserializer=registry.plain)
+        consumer = yield single_consumer(cluster, deserializer=registry.plain)
         yield reach_hold(consumer)
         consumer.resume("t")
         assert (yield consumer.consume("t")) == [] and len(registry.attempts) == 1
@@ -218,7 +220,7 @@ def test_held_partitions_leave_buffer_space_for_others(logbook):
         for partition in range(2, 12):
             cluster.append("t", partition, batch([b"2".ljust(900)]))
         registry = Registry()
-        consumer = yield single(cluster, deserializer=registry.plain, max_bytes=1000, prefetch_bytes=4000)
+        consumer = yield single_consumer(cluster, deserializer=registry.plain, max_bytes=1000, prefetch_bytes=4000)
         yield consume_until(consumer, lambda values: len(values) == 3 and len(held(consumer)) == 11)
         append(cluster, 1, 6)
         assert (yield take(consumer, 1)) == [6]

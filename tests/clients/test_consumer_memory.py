@@ -3,7 +3,7 @@
 import pytest
 
 from kiel.protocol import records
-from tests.clients.test_consumer_deserializers import single
+from tests.clients.test_consumer_deserializers import single_consumer
 from tests.consuming.test_delivery import delivery, gather
 from tests.consuming.test_partition import at, fed, reader_at
 from tests.support.batches import batch
@@ -36,7 +36,7 @@ def test_partly_delivered_batches_stay_within_prefetch_bytes(pauses):
         cluster.topics = {"t": dict.fromkeys(range(10), 1)}
         for partition in list(range(10)) * 3:
             cluster.append("t", partition, batch([VALUE] * 4, codec=GZIP))
-        consumer = yield single(cluster, deserializer=bytes, max_bytes=50000, prefetch_bytes=150000)
+        consumer = yield single_consumer(cluster, deserializer=bytes, max_bytes=50000, prefetch_bytes=150000)
         readers = list(consumer._fetcher.readers["t"].values())
         seen = []
         yield until(lambda: all(reader.buffered for reader in readers))

@@ -5,7 +5,7 @@ What is asked next is the right thing, at a bounded rate; nothing is lost; the a
 import pytest
 
 from kiel.exc import AuthorizationError, RebalanceError
-from tests.support.clients import PAUSE, member_of
+from tests.support.clients import REBALANCE_BACKOFF_MS, member_of
 from tests.support.group_scripts import (
     APIS,
     Bearing,
@@ -103,7 +103,7 @@ def check_next(meaning, failed, following):
         assert member_id_of(following[1]) == member_id_of(failed)
     elif meaning == SAME:
         assert first.api == again and member_id_of(first) == member_id_of(failed)
-        least = PAUSE / 1000.0 / 2 if again == "join_group" else 0.05 / 2
+        least = REBALANCE_BACKOFF_MS / 1000.0 / 2 if again == "join_group" else 0.05 / 2
         assert first.time - failed.time >= least
     elif meaning == REJOIN:
         assert rejoined[0].api == "join_group" and rejoined[0].body.member_id == "member-1"

@@ -10,7 +10,7 @@ import kiel
 from kiel import settings
 from kiel.metrics import loop_delay
 from tests.support.clients import QUICK
-from tests.support.handling import TIMES, member, until
+from tests.support.processing_helpers import CONSUMER_DEFAULTS, member, until
 
 pytestmark = pytest.mark.embedded
 
@@ -187,7 +187,7 @@ def test_batch_handler_is_timed_once_per_batch(kiel_cluster, logbook):
     async def main():
         async with kiel.Producer(brokers) as producer:
             await producer.produce_many("orders", range(10))
-            consumer = kiel.ManagedConsumer(brokers, "billing", ["orders", "bills"], **TIMES)
+            consumer = kiel.ManagedConsumer(brokers, "billing", ["orders", "bills"], **CONSUMER_DEFAULTS)
             processing = consumer.process(handle, batch_size=10, batch_wait_ms=1000, on_failure="skip")
             await until(lambda: consumer.metrics()["processing"]["events"]["done"] == 10)
             await asyncio.gather(*[producer.produce(topic, 1) for topic in ("orders", "bills")])

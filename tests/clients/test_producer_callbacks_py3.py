@@ -7,7 +7,7 @@ import pytest
 
 from kiel import exc
 from tests.clients.test_transactions_py3 import on_asyncio
-from tests.support.transactional import producer_of, scripted
+from tests.support.transactional import producer_of, scripted_cluster
 
 
 @pytest.mark.parametrize(
@@ -19,7 +19,7 @@ from tests.support.transactional import producer_of, scripted
 @on_asyncio
 async def test_awaitable_callback_result_fails_record(name, awaitable, logbook):
     callback = {name: lambda *_: awaitable()}
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         async with producer_of(cluster, transactional_id=None, **({} if name == "key" else callback)) as producer:
             if name == "key":
                 calls = [producer.produce_many("t", [b"x"], **callback)]

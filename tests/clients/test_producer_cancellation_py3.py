@@ -8,11 +8,11 @@ import sys
 import pytest
 
 from kiel import exc
-from tests.clients.test_transaction_ends import close_and_check
+from tests.clients.test_transaction_completion import close_and_check
 from tests.clients.test_transactions import consume_singly, input_consumer
 from tests.clients.test_transactions_py3 import on_asyncio
 from tests.support.logs import values_in
-from tests.support.transactional import connected, ended, scripted, sent
+from tests.support.transactional import commit_values, completed_transactions, connected_producer, scripted_cluster
 from tests.support.waiting import until
 
 CANCEL_METHODS = ["cancel", "wait_for", "gather"] + (["timeout", "TaskGroup"] if sys.version_info >= (3, 11) else [])
@@ -67,8 +67,8 @@ async def test_cancelled_call_sends_accepted_records(name, method):
             return producer.flush()
         return getattr(producer, name)("t", (value() for _ in range(3)) if name == "produce_many" else value())
 
-    with scripted() as cluster:
-        producer = await connected(cluster, transactional_id=None)
+    with scripted_cluster() as cluster:
+        producer = await connected_producer(cluster, transactional_id=None)
         accepted = []
         for iterations in itertools.count():
             if await interrupt(method, iterations, call):
@@ -99,12 +99,12 @@ async def test_cancelled_transactions_process_each_record_once(style, method):
                 await transaction.abort()
 
     def output():
-        return [value for state, values in ended(cluster) if state == "committed" for value in values]
+        return [value for state, values in completed_transactions(cluster) if state == "committed" for value in values]
 
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         values = [b"%d" % n for n in range(100)]
         consumer = await input_consumer(cluster, *values)
-        producer = await connected(cluster)
+        producer = await connected_producer(cluster)
         consumer.max_wait_time = 10  # Each rewind waits for the fetch in flight.
         for iterations in range(45):
             await until(lambda: consumer._fetcher.has_buffered("in") or not iterations)
@@ -123,8 +123,8 @@ async def test_close_at_any_iteration_keeps_transaction_atomic():
             transaction.produce_many("t", [b"a", b"b"])
 
     for iterations in itertools.count():
-        with scripted() as cluster:
-            producer = await connected(cluster)
+        with scripted_cluster() as cluster:
+            producer = await connected_producer(cluster)
             task = asyncio.ensure_future(work())
             for _ in range(iterations):
                 await asyncio.sleep(0)
@@ -132,7 +132,7 @@ async def test_close_at_any_iteration_keeps_transaction_atomic():
             await close_and_check(producer, cluster)
             (error,) = await asyncio.gather(task, return_exceptions=True)
             assert error is None or isinstance(error, (exc.ClosedError, exc.TransactionAbortedError))
-            committed = [values for state, values in ended(cluster) if state == "committed"]
+            committed = [values for state, values in completed_transactions(cluster) if state == "committed"]
             assert committed == ([] if error else [[b"a", b"b"]])
         if is_committing:
             break
@@ -146,17 +146,17 @@ async def test_cancelled_transaction_block_does_not_wait_for_coordinator():
             asyncio.current_task().cancel()
             await asyncio.Future()
 
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         consumer = await input_consumer(cluster, b"a", b"b")
         response = asyncio.Future()
-        producer = await connected(cluster, request_timeout_ms=60000)
+        producer = await connected_producer(cluster, request_timeout_ms=60000)
         cluster.brokers[0].on("end_txn", [response])
         with pytest.raises(asyncio.CancelledError):
             await asyncio.ensure_future(work())
-        assert await consume_singly(consumer, 1) == [b"a"] and ended(cluster) == []
+        assert await consume_singly(consumer, 1) == [b"a"] and completed_transactions(cluster) == []
         response.set_result(None)
-        await sent(producer, b"next")
-        assert ended(cluster) == [("aborted", [b"a"]), ("committed", [b"next"])]
+        await commit_values(producer, b"next")
+        assert completed_transactions(cluster) == [("aborted", [b"a"]), ("committed", [b"next"])]
         assert await consume_singly(consumer, 1) == [b"b"]
         await consumer.close()
         await close_and_check(producer, cluster)

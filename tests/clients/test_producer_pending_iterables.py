@@ -7,7 +7,7 @@ import pytest
 from kiel import exc, futures
 from tests.support.logs import values_in
 from tests.support.loop import on_loop
-from tests.support.transactional import begun, connected, ended, scripted
+from tests.support.transactional import begin_transaction, completed_transactions, connected_producer, scripted_cluster
 from tests.support.waiting import failure
 
 VALUES = [b"%0100d" % number for number in range(200)]
@@ -15,7 +15,7 @@ VALUES = [b"%0100d" % number for number in range(200)]
 
 def small_producer(cluster, transactional_id=None):
     """Connect a producer whose buffer holds a fraction of VALUES. It sends only when the buffer is full or flushed."""
-    return connected(cluster, transactional_id=transactional_id, buffer_bytes=4096, linger_ms=60000)
+    return connected_producer(cluster, transactional_id=transactional_id, buffer_bytes=4096, linger_ms=60000)
 
 
 class Endless(object):
@@ -34,7 +34,7 @@ class Endless(object):
 @pytest.mark.parametrize("method", ["flush", "close"])
 @on_loop()
 def test_flush_and_close_wait_for_produce_many_of_sized_collection(method):
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         producer = yield small_producer(cluster)
         count = producer.produce_many("t", VALUES)
         yield getattr(producer, method)()
@@ -45,7 +45,7 @@ def test_flush_and_close_wait_for_produce_many_of_sized_collection(method):
 @pytest.mark.parametrize("messages", [itertools.cycle(VALUES), Endless(None)], ids=["iterator", "broken len"])
 @on_loop()
 def test_flush_does_not_wait_for_unsized_iterable(messages):
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         producer = yield small_producer(cluster)
         count = producer.produce_many("t", messages)
         yield producer.flush()
@@ -56,7 +56,7 @@ def test_flush_does_not_wait_for_unsized_iterable(messages):
 
 @on_loop()
 def test_flush_and_close_time_out_while_iterable_is_still_being_read(logbook):
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         producer = yield small_producer(cluster)
         count = producer.produce_many("t", Endless(10**9))
         error = yield failure(producer.flush(20))
@@ -69,7 +69,7 @@ def test_flush_and_close_time_out_while_iterable_is_still_being_read(logbook):
 
 @on_loop()
 def test_closing_producer_rejects_new_produce_many():
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         producer = yield small_producer(cluster)
         producer.produce_many("t", VALUES)
         closing = producer.close()
@@ -80,21 +80,21 @@ def test_closing_producer_rejects_new_produce_many():
 
 @on_loop()
 def test_close_aborts_transaction_without_reading_collection():
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         producer = yield small_producer(cluster, "id")
-        transaction = yield begun(producer)
+        transaction = yield begin_transaction(producer)
         transaction.produce_many("t", VALUES)
         yield producer.flush()
         count = transaction.produce_many("t", Endless(10**9))
         yield producer.close()
         yield futures.ended([count])
-        ((state, values),) = ended(cluster)
+        ((state, values),) = completed_transactions(cluster)
         assert state == "aborted" and values[: len(VALUES)] == VALUES
 
 
 @on_loop()
 def test_later_record_can_overtake_unread_messages():
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         producer = yield small_producer(cluster)
         producer.produce_many("t", VALUES)
         producer.produce("t", b"later")

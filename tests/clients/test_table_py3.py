@@ -8,7 +8,7 @@ import kiel
 from kiel.web import health, metric_definitions
 from tests.clients.test_consumer_py3 import run
 from tests.support.batches import batch_of
-from tests.support.transactional import scripted
+from tests.support.transactional import scripted_cluster
 from tests.support.waiting import until
 
 
@@ -83,7 +83,7 @@ def test_catch_up_passes_trailing_transaction_marker_without_waiting(cluster):
 
 def test_catch_up_finds_new_partitions():
     async def main():
-        with scripted() as cluster:
+        with scripted_cluster() as cluster:
             async with kiel.Table(cluster.addresses, "t") as table:
                 cluster.topics["t"] = {0: 1, 1: 1}
                 cluster.append("t", 1, batch_of([(1000, b"tea", b"1", None)]))

@@ -8,7 +8,15 @@ from kiel.protocol import errors
 from tests.clients.test_transactions import input_consumer
 from tests.support.loop import on_loop
 from tests.support.scripted import Error
-from tests.support.transactional import PROTOCOLS, begun, connected, ended, producer_of, scripted, sent
+from tests.support.transactional import (
+    TRANSACTION_VERSIONS,
+    begin_transaction,
+    commit_values,
+    completed_transactions,
+    connected_producer,
+    producer_of,
+    scripted_cluster,
+)
 from tests.support.waiting import failure, until
 
 # The expected outcomes: a retry, a retry after a coordinator lookup, an aborted transaction, a fenced producer,
@@ -84,7 +92,7 @@ def is_expected_error(error, name, outcome):
 @pytest.mark.parametrize("name, outcome", cases(COMMON_ERRORS))
 @on_loop(timeout=10)
 def test_init_producer_id_error_is_retried_or_raised_by_connect(name, outcome):
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         producer = producer_of(cluster)
         cluster.brokers[0].on("init_producer_id", [Error(code_of(name))])
         if outcome in (RETRIED, REDISCOVERED):
@@ -98,8 +106,8 @@ def test_init_producer_id_error_is_retried_or_raised_by_connect(name, outcome):
             yield until(lambda: not cluster.brokers[0].open_connections)
         if outcome != FENCED:
             yield producer.connect()
-            yield sent(producer, b"x")
-            assert ended(cluster) == [("committed", [b"x"])]
+            yield commit_values(producer, b"x")
+            assert completed_transactions(cluster) == [("committed", [b"x"])]
         yield producer.close()
 
 
@@ -112,7 +120,7 @@ def test_init_producer_id_error_is_retried_or_raised_by_connect(name, outcome):
 )
 @on_loop(timeout=10)
 def test_connect_raises_authorization_or_timeout_setting_error_and_can_retry(name, kind):
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         producer = producer_of(cluster, transaction_timeout_ms=4711)
         cluster.brokers[0].on("init_producer_id", [Error(code_of(name))])
         error = yield failure(producer.connect())
@@ -134,14 +142,14 @@ def test_connect_raises_authorization_or_timeout_setting_error_and_can_retry(nam
 )
 @on_loop(timeout=10)
 def test_find_coordinator_error_is_retried_or_raised_by_connect(name, outcome):
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         producer = producer_of(cluster)
         cluster.brokers[0].on("group_coordinator", [Error(code_of(name))])
         if outcome == ABORTED:
             error = yield failure(producer.connect())
             assert isinstance(error, exc.BrokerError) and error.name == name and "transactional id id" in str(error)
         yield producer.connect()
-        yield sent(producer, b"x")
+        yield commit_values(producer, b"x")
         assert len(cluster.seen("group_coordinator")) == 2
         yield producer.close()
 
@@ -152,10 +160,10 @@ def test_find_coordinator_error_is_retried_or_raised_by_connect(name, outcome):
 @pytest.mark.parametrize("name, outcome", cases(COMMON_ERRORS, PARTITION_ERRORS))
 @on_loop(timeout=10)
 def test_add_partitions_to_txn_error_retries_aborts_or_fences(name, outcome, logbook):
-    with scripted(1) as cluster:
-        producer = yield connected(cluster)
+    with scripted_cluster(1) as cluster:
+        producer = yield connected_producer(cluster)
         cluster.brokers[0].on("add_partitions_to_txn", [Error(code_of(name))])
-        transaction = yield begun(producer)
+        transaction = yield begin_transaction(producer)
         future = producer.produce("t", b"first")
         if outcome in (RETRIED, REDISCOVERED):
             yield transaction.commit()
@@ -173,11 +181,11 @@ def test_add_partitions_to_txn_error_retries_aborts_or_fences(name, outcome, log
             logbook.allow("TOPIC_AUTHORIZATION_FAILED")
         if outcome == FENCED:
             logbook.expect(name)
-            assert isinstance((yield failure(begun(producer))), exc.FencedError)
+            assert isinstance((yield failure(begin_transaction(producer))), exc.FencedError)
         else:
-            yield sent(producer, b"second")
+            yield commit_values(producer, b"second")
             committed = [b"second"] if outcome == ABORTED else [b"first", b"second"]
-            assert ended(cluster) == [("committed", [value]) for value in committed]
+            assert completed_transactions(cluster) == [("committed", [value]) for value in committed]
         needs_epoch = errors.named(name).reaction == errors.NEW_PRODUCER_ID and outcome == ABORTED
         assert len(cluster.seen("init_producer_id")) == (2 if needs_epoch else 1)
         yield producer.close()
@@ -185,10 +193,10 @@ def test_add_partitions_to_txn_error_retries_aborts_or_fences(name, outcome, log
 
 @on_loop(timeout=10)
 def test_add_partitions_to_txn_error_names_unauthorized_partition(logbook):
-    with scripted(1, partitions=3) as cluster:
-        producer = yield connected(cluster)
+    with scripted_cluster(1, partitions=3) as cluster:
+        producer = yield connected_producer(cluster)
         cluster.brokers[0].on("add_partitions_to_txn", [Error(code_of("TOPIC_AUTHORIZATION_FAILED"), [("t", 1)])])
-        transaction = yield begun(producer)
+        transaction = yield begin_transaction(producer)
         futures = [producer.produce("t", b"x", partition=number) for number in range(3)]
         error = yield failure(transaction.commit())
         assert isinstance(error.cause, exc.AuthorizationError) and error.cause.about == "t[1]"
@@ -225,15 +233,15 @@ PRODUCE_ERRORS = {
 }
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("protocol", TRANSACTION_VERSIONS)
 @pytest.mark.parametrize("name, outcome", cases(PRODUCE_ERRORS))
 @on_loop(timeout=10)
 def test_produce_error_is_retried_or_aborts_transaction(name, outcome, protocol, logbook):
-    with scripted(protocol) as cluster:
-        producer = yield connected(cluster)
-        yield sent(producer, b"before")
+    with scripted_cluster(protocol) as cluster:
+        producer = yield connected_producer(cluster)
+        yield commit_values(producer, b"before")
         cluster.brokers[0].on("produce", [Error(code_of(name))])
-        transaction = yield begun(producer)
+        transaction = yield begin_transaction(producer)
         future = producer.produce("t", b"first")
         if outcome == RETRIED:
             yield transaction.commit()
@@ -242,9 +250,9 @@ def test_produce_error_is_retried_or_aborts_transaction(name, outcome, protocol,
             assert is_expected_error((yield failure(transaction.commit())), name, outcome)
             assert name in str((yield failure(future)).cause)
             logbook.expect(name)
-        yield sent(producer, b"second")
-        states = [state for state, values in ended(cluster) if values != [b"before"]]
-        assert states[-1] == "committed" and ended(cluster)[-1] == ("committed", [b"second"])
+        yield commit_values(producer, b"second")
+        states = [state for state, values in completed_transactions(cluster) if values != [b"before"]]
+        assert states[-1] == "committed" and completed_transactions(cluster)[-1] == ("committed", [b"second"])
         assert "aborted" not in states or outcome == ABORTED
         yield producer.close()
 
@@ -255,15 +263,15 @@ def test_produce_error_is_retried_or_aborts_transaction(name, outcome, protocol,
 @pytest.mark.parametrize("name, outcome", cases(COMMON_ERRORS, {"GROUP_AUTHORIZATION_FAILED": ABORTED}))
 @on_loop(timeout=10)
 def test_add_offsets_to_txn_error_retries_aborts_or_fences(name, outcome):
-    with scripted(1) as cluster:
+    with scripted_cluster(1) as cluster:
         yield check_offsets(cluster, "add_offsets_to_txn", name, outcome)
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("protocol", TRANSACTION_VERSIONS)
 @pytest.mark.parametrize("name, outcome", cases(COMMON_ERRORS, OFFSET_ERRORS))
 @on_loop(timeout=10)
 def test_txn_offset_commit_error_retries_aborts_or_fences(name, outcome, protocol, logbook):
-    with scripted(protocol) as cluster:
+    with scripted_cluster(protocol) as cluster:
         yield check_offsets(cluster, "txn_offset_commit", name, outcome)
         if name in ("ILLEGAL_GENERATION", "UNKNOWN_MEMBER_ID"):
             # The consumer rejoins its group.
@@ -272,10 +280,10 @@ def test_txn_offset_commit_error_retries_aborts_or_fences(name, outcome, protoco
 
 @gen.coroutine
 def check_offsets(cluster, api, name, outcome):
-    consumer, producer = yield [input_consumer(cluster, b"a", b"b"), connected(cluster)]
+    consumer, producer = yield [input_consumer(cluster, b"a", b"b"), connected_producer(cluster)]
     before = len(cluster.seen("group_coordinator")) + 1
     cluster.brokers[0].on(api, [Error(code_of(name))])
-    transaction = yield begun(producer, consumer)
+    transaction = yield begin_transaction(producer, consumer)
     assert (yield consumer.consume("in")) == [b"a", b"b"]
     if outcome in (RETRIED, REDISCOVERED):
         yield transaction.commit()
@@ -283,12 +291,12 @@ def check_offsets(cluster, api, name, outcome):
     else:
         assert is_expected_error((yield failure(transaction.commit())), name, outcome)
     if outcome == FENCED:
-        assert isinstance((yield failure(begun(producer))), exc.FencedError)
+        assert isinstance((yield failure(begin_transaction(producer))), exc.FencedError)
     elif name == "FENCED_INSTANCE_ID":
         # The consumer is fenced too.
         assert (yield failure(consumer.consume("in"))).name == name
     elif outcome == ABORTED:
-        transaction = yield begun(producer, consumer)
+        transaction = yield begin_transaction(producer, consumer)
         redelivered = []
         while not redelivered:
             redelivered = yield consumer.consume("in")
@@ -302,48 +310,48 @@ def check_offsets(cluster, api, name, outcome):
 # -- commit and abort
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("protocol", TRANSACTION_VERSIONS)
 @pytest.mark.parametrize("name, outcome", cases(COMMIT_ERRORS))
 @on_loop(timeout=10)
 def test_commit_error_retries_aborts_fences_or_is_uncertain(name, outcome, protocol):
-    with scripted(protocol) as cluster:
-        producer = yield connected(cluster)
+    with scripted_cluster(protocol) as cluster:
+        producer = yield connected_producer(cluster)
         cluster.brokers[0].on("end_txn", [Error(code_of(name))])
-        transaction = yield begun(producer)
+        transaction = yield begin_transaction(producer)
         yield producer.produce("t", b"first")
         if outcome in (RETRIED, REDISCOVERED):
             yield transaction.commit()
             check_lookups(cluster, 1, outcome)
-            assert ended(cluster) == [("committed", [b"first"])]
+            assert completed_transactions(cluster) == [("committed", [b"first"])]
         elif outcome == IN_DOUBT:
             assert isinstance((yield failure(transaction.commit())), exc.UncertainError)
             yield transaction.commit()
         else:
             assert is_expected_error((yield failure(transaction.commit())), name, outcome)
         if outcome == FENCED:
-            assert isinstance((yield failure(begun(producer))), exc.FencedError)
+            assert isinstance((yield failure(begin_transaction(producer))), exc.FencedError)
         else:
-            yield sent(producer, b"second")
-            assert ended(cluster)[0][0] == ("aborted" if outcome == ABORTED else "committed")
-            assert ended(cluster)[1:] == [("committed", [b"second"])]
+            yield commit_values(producer, b"second")
+            assert completed_transactions(cluster)[0][0] == ("aborted" if outcome == ABORTED else "committed")
+            assert completed_transactions(cluster)[1:] == [("committed", [b"second"])]
         yield producer.close()
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("protocol", TRANSACTION_VERSIONS)
 @pytest.mark.parametrize("name, outcome", cases(COMMON_ERRORS))
 @on_loop(timeout=10)
 def test_abort_survives_end_txn_error_and_producer_stays_usable_unless_fenced(name, outcome, protocol, logbook):
-    with scripted(protocol) as cluster:
-        producer = yield connected(cluster)
+    with scripted_cluster(protocol) as cluster:
+        producer = yield connected_producer(cluster)
         cluster.brokers[0].on("end_txn", [Error(code_of(name))])
-        transaction = yield begun(producer)
+        transaction = yield begin_transaction(producer)
         yield producer.produce("t", b"first")
         yield transaction.abort()
         if outcome == FENCED:
-            assert isinstance((yield failure(begun(producer))), exc.FencedError)
+            assert isinstance((yield failure(begin_transaction(producer))), exc.FencedError)
         else:
-            yield sent(producer, b"second")
-            assert ended(cluster) == [("aborted", [b"first"]), ("committed", [b"second"])]
+            yield commit_values(producer, b"second")
+            assert completed_transactions(cluster) == [("aborted", [b"first"]), ("committed", [b"second"])]
         if outcome == ABORTED:
             assert name in logbook.expect("abort failed")[0]
         yield producer.close()

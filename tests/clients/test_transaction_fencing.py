@@ -4,28 +4,38 @@ import pytest
 
 from tests.support.loop import on_loop
 from tests.support.scripted import Error, HangUp
-from tests.support.transactional import KAFKA_2_4, PROTOCOLS, begun, connected, ended, scripted, sent
+from tests.support.transactional import (
+    KAFKA_2_4,
+    TRANSACTION_VERSIONS,
+    begin_transaction,
+    commit_values,
+    completed_transactions,
+    connected_producer,
+    scripted_cluster,
+)
 
 COORDINATOR_LOAD_IN_PROGRESS = 14
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("protocol", TRANSACTION_VERSIONS)
 @pytest.mark.parametrize("first, second", [("commit", "abort"), ("abort", "commit")])
 @on_loop()
 def test_delayed_end_txn_does_not_end_the_next_transaction(protocol, first, second):
-    with scripted(protocol) as cluster:
+    with scripted_cluster(protocol) as cluster:
         (broker,) = cluster.brokers
-        producer = yield connected(cluster)
+        producer = yield connected_producer(cluster)
         broker.on("end_txn", [HangUp()])
-        transaction = yield begun(producer)
+        transaction = yield begin_transaction(producer)
         yield transaction.produce("t", b"first")
         yield getattr(transaction, first)()
-        transaction = yield begun(producer)
+        transaction = yield begin_transaction(producer)
         yield transaction.produce("t", b"debit")
         assert broker.usual(broker.seen("end_txn")[0]).error_code
         yield transaction.produce("t", b"credit")
         yield getattr(transaction, second)()
-        assert ended(cluster)[1:] == [("committed" if second == "commit" else "aborted", [b"debit", b"credit"])]
+        assert completed_transactions(cluster)[1:] == [
+            ("committed" if second == "commit" else "aborted", [b"debit", b"credit"])
+        ]
         yield producer.close()
 
 
@@ -40,22 +50,22 @@ def test_delayed_end_txn_does_not_end_the_next_transaction(protocol, first, seco
 )
 @on_loop()
 def test_epoch_is_bumped_once_after_an_unanswered_request(protocol, api, response, bumps):
-    with scripted(protocol) as cluster:
-        producer = yield connected(cluster)
+    with scripted_cluster(protocol) as cluster:
+        producer = yield connected_producer(cluster)
         cluster.brokers[0].on(api, [response])
         for _ in range(3):
-            yield sent(producer, b"value")
+            yield commit_values(producer, b"value")
         assert len(cluster.seen("init_producer_id")) == 1 + bumps
         yield producer.close()
 
 
 @on_loop()
 def test_unanswered_end_txn_does_not_bump_epoch_before_kafka_2_5():
-    with scripted(0, KAFKA_2_4) as cluster:
-        producer = yield connected(cluster)
+    with scripted_cluster(0, KAFKA_2_4) as cluster:
+        producer = yield connected_producer(cluster)
         cluster.brokers[0].on("end_txn", [HangUp()])
-        yield sent(producer, b"first")
-        yield sent(producer, b"second")
-        assert ended(cluster) == [("committed", [b"first"]), ("committed", [b"second"])]
+        yield commit_values(producer, b"first")
+        yield commit_values(producer, b"second")
+        assert completed_transactions(cluster) == [("committed", [b"first"]), ("committed", [b"second"])]
         assert len(cluster.seen("init_producer_id")) == 1
         yield producer.close()

@@ -7,7 +7,14 @@ from tests.clients.test_transactions import input_consumer
 from tests.support.clients import consumer_of, member_of
 from tests.support.loop import on_loop
 from tests.support.scripted import Late
-from tests.support.transactional import begun, connected, ended, producer_of, scripted, sent
+from tests.support.transactional import (
+    begin_transaction,
+    commit_values,
+    completed_transactions,
+    connected_producer,
+    producer_of,
+    scripted_cluster,
+)
 from tests.support.waiting import failure
 
 
@@ -37,7 +44,7 @@ def test_invalid_transaction_setting_raises_configuration_error(settings, messag
 
 @on_loop(timeout=10)
 def test_connect_rejects_transaction_timeout_above_broker_maximum():
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         producer = producer_of(cluster, transaction_timeout_ms=900001)
         error = yield failure(producer.connect())
         assert isinstance(error, exc.ConfigurationError)
@@ -47,8 +54,8 @@ def test_connect_rejects_transaction_timeout_above_broker_maximum():
 
 @on_loop(timeout=10)
 def test_transaction_requires_transactional_id():
-    with scripted() as cluster:
-        producer = yield connected(cluster, transactional_id=None)
+    with scripted_cluster() as cluster:
+        producer = yield connected_producer(cluster, transactional_id=None)
         error = raised_by(producer.transaction)
         assert isinstance(error, exc.UsageError) and "transactional_id" in str(error)
         yield producer.produce("t", b"x")
@@ -57,23 +64,23 @@ def test_transaction_requires_transactional_id():
 
 @on_loop(timeout=10)
 def test_produce_outside_transaction_raises_usage_error():
-    with scripted() as cluster:
-        producer = yield connected(cluster)
+    with scripted_cluster() as cluster:
+        producer = yield connected_producer(cluster)
         for _ in range(2):
             error = raised_by(producer.produce, "t", b"x")
             assert isinstance(error, exc.UsageError) and "producer.transaction()" in str(error)
             error = yield failure(producer.produce_many("t", [b"x"]))
             assert isinstance(error, exc.UsageError)
-            yield sent(producer, b"y")
-        assert ended(cluster) == [("committed", [b"y"])] * 2
+            yield commit_values(producer, b"y")
+        assert completed_transactions(cluster) == [("committed", [b"y"])] * 2
         yield producer.close()
 
 
 @on_loop(timeout=10)
 def test_begin_raises_while_a_transaction_is_open():
-    with scripted() as cluster:
-        producer = yield connected(cluster)
-        transaction = yield begun(producer)
+    with scripted_cluster() as cluster:
+        producer = yield connected_producer(cluster)
+        transaction = yield begin_transaction(producer)
         error = yield failure(transaction.begin())
         assert isinstance(error, exc.UsageError) and "twice" in str(error)
         for other in (producer.transaction(), producer.transaction()):
@@ -83,14 +90,14 @@ def test_begin_raises_while_a_transaction_is_open():
         yield transaction.commit()
         yield other.begin()
         yield other.abort()
-        assert ended(cluster) == [("committed", [b"x"])]
+        assert completed_transactions(cluster) == [("committed", [b"x"])]
         yield producer.close()
 
 
 @on_loop(timeout=10)
 def test_second_of_two_concurrent_begins_raises():
-    with scripted() as cluster:
-        producer = yield connected(cluster)
+    with scripted_cluster() as cluster:
+        producer = yield connected_producer(cluster)
         first = producer.transaction()
         second = producer.transaction()
         beginning = first.begin()
@@ -103,9 +110,9 @@ def test_second_of_two_concurrent_begins_raises():
 @pytest.mark.parametrize("end", ["commit", "abort"])
 @on_loop(timeout=10)
 def test_second_begin_waiting_for_previous_transaction_raises(end):
-    with scripted() as cluster:
-        producer = yield connected(cluster)
-        transaction = yield begun(producer)
+    with scripted_cluster() as cluster:
+        producer = yield connected_producer(cluster)
+        transaction = yield begin_transaction(producer)
         yield producer.produce("t", b"x")
         cluster.brokers[0].on("end_txn", [Late(0.05)])
         ending = getattr(transaction, end)()
@@ -119,20 +126,22 @@ def test_second_begin_waiting_for_previous_transaction_raises(end):
         yield first.commit()
         yield second.begin()
         yield second.commit()
-        assert [values for _, values in ended(cluster)] == [[b"x"], [b"y"]]
+        assert [values for _, values in completed_transactions(cluster)] == [[b"x"], [b"y"]]
         yield producer.close()
 
 
 @pytest.mark.parametrize("end", ["commit", "abort"])
 @on_loop(timeout=10)
 def test_finished_transaction_rejects_commit_send_offsets_and_begin(end):
-    with scripted() as cluster:
-        consumer, producer = yield [input_consumer(cluster, b"a"), connected(cluster)]
-        transaction = yield begun(producer)
+    with scripted_cluster() as cluster:
+        consumer, producer = yield [input_consumer(cluster, b"a"), connected_producer(cluster)]
+        transaction = yield begin_transaction(producer)
         yield producer.produce("t", b"x")
         yield getattr(transaction, end)()
         for error in (raised_by(transaction.commit), (yield failure(transaction.send_offsets(consumer)))):
-            assert isinstance(error, exc.UsageError) and "it is %s" % ended(cluster)[0][0] in str(error)
+            assert isinstance(error, exc.UsageError) and "it is %s" % completed_transactions(cluster)[0][0] in str(
+                error
+            )
         assert isinstance((yield failure(transaction.begin())), exc.UsageError)
         yield transaction.abort()
         assert len(cluster.seen("end_txn")) == 1
@@ -141,8 +150,8 @@ def test_finished_transaction_rejects_commit_send_offsets_and_begin(end):
 
 @on_loop(timeout=10)
 def test_commit_before_begin_raises_usage_error():
-    with scripted() as cluster:
-        producer = yield connected(cluster)
+    with scripted_cluster() as cluster:
+        producer = yield connected_producer(cluster)
         transaction = producer.transaction()
         error = raised_by(transaction.commit)
         assert isinstance(error, exc.UsageError) and "it is new" in str(error)
@@ -154,12 +163,12 @@ def test_commit_before_begin_raises_usage_error():
 
 @on_loop(timeout=10)
 def test_begin_raises_before_connect_and_after_close():
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         producer = producer_of(cluster)
         error = yield failure(producer.transaction().begin())
         assert isinstance(error, exc.UsageError) and "connect()" in str(error)
         yield producer.connect()
-        yield sent(producer, b"x")
+        yield commit_values(producer, b"x")
         yield producer.close()
         error = yield failure(producer.transaction().begin())
         assert isinstance(error, exc.ClosedError)
@@ -170,9 +179,9 @@ def test_begin_raises_before_connect_and_after_close():
 
 @on_loop(timeout=10)
 def test_transaction_rejects_autocommit_consumer():
-    with scripted() as cluster:
-        consumer, producer = yield [member_of(cluster), connected(cluster)]
-        transaction = yield begun(producer)
+    with scripted_cluster() as cluster:
+        consumer, producer = yield [member_of(cluster), connected_producer(cluster)]
+        transaction = yield begin_transaction(producer)
         for error in (raised_by(producer.transaction, consumer), (yield failure(transaction.send_offsets(consumer)))):
             assert isinstance(error, exc.UsageError) and "autocommit=False" in str(error)
         yield transaction.commit()
@@ -181,9 +190,9 @@ def test_transaction_rejects_autocommit_consumer():
 
 @on_loop(timeout=10)
 def test_transaction_rejects_consumer_without_group():
-    with scripted() as cluster:
-        consumer, producer = yield [consumer_of(cluster), connected(cluster)]
-        transaction = yield begun(producer)
+    with scripted_cluster() as cluster:
+        consumer, producer = yield [consumer_of(cluster), connected_producer(cluster)]
+        transaction = yield begin_transaction(producer)
         for error in (
             raised_by(producer.transaction, consumer),
             raised_by(producer.transaction, "t"),
@@ -196,18 +205,18 @@ def test_transaction_rejects_consumer_without_group():
 
 @on_loop(timeout=10)
 def test_consumer_cannot_join_two_open_transactions():
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         consumer, first, second = yield [
             input_consumer(cluster, b"a"),
-            connected(cluster),
-            connected(cluster, transactional_id="other"),
+            connected_producer(cluster),
+            connected_producer(cluster, transactional_id="other"),
         ]
-        transaction = yield begun(first, consumer)
+        transaction = yield begin_transaction(first, consumer)
         other = second.transaction(consumer)
         error = yield failure(other.begin())
         assert isinstance(error, exc.UsageError) and "another transaction" in str(error)
         yield transaction.commit()
-        yield sent(second, b"x")
+        yield commit_values(second, b"x")
         yield [consumer.close(), first.close(), second.close()]
 
 
@@ -223,12 +232,12 @@ def test_consumer_cannot_join_two_open_transactions():
 )
 @on_loop(timeout=10)
 def test_invalid_send_offsets_arguments_raise_without_aborting_transaction(offsets, metadata):
-    with scripted() as cluster:
-        consumer, producer = yield [input_consumer(cluster, b"a"), connected(cluster)]
-        transaction = yield begun(producer)
+    with scripted_cluster() as cluster:
+        consumer, producer = yield [input_consumer(cluster, b"a"), connected_producer(cluster)]
+        transaction = yield begin_transaction(producer)
         error = yield failure(transaction.send_offsets(consumer, offsets, metadata))
         assert isinstance(error, exc.ConfigurationError)
         yield producer.produce("t", b"x")
         yield transaction.commit()
-        assert ended(cluster) == [("committed", [b"x"])] and not cluster.seen("txn_offset_commit")
+        assert completed_transactions(cluster) == [("committed", [b"x"])] and not cluster.seen("txn_offset_commit")
         yield [consumer.close(), producer.close()]

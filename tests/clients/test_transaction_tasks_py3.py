@@ -10,7 +10,13 @@ from tornado import gen
 from kiel import exc
 from tests.clients.test_transaction_scope import committed_offsets, two_topic_consumer
 from tests.clients.test_transactions_py3 import on_asyncio
-from tests.support.transactional import connected, ended, producer_of, scripted, sent
+from tests.support.transactional import (
+    commit_values,
+    completed_transactions,
+    connected_producer,
+    producer_of,
+    scripted_cluster,
+)
 
 
 @pytest.mark.parametrize("call, message", [("produce", b"x"), ("try_produce", b"x"), ("produce_many", [b"x"])])
@@ -25,11 +31,11 @@ async def test_task_of_aborted_block_can_only_use_its_own_transactions(call, mes
         finally:
             tried.set()
         await finished.wait()
-        await sent(producer, b"begin")
+        await commit_values(producer, b"begin")
         async with producer.transaction():
             producer.produce("t", b"block")
 
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         opened = asyncio.Event()
         tried = asyncio.Event()
         finished = asyncio.Event()
@@ -43,7 +49,7 @@ async def test_task_of_aborted_block_can_only_use_its_own_transactions(call, mes
                 await tried.wait()
             finished.set()
             await task
-        assert ended(cluster) == [("committed", [value]) for value in (b"bound", b"begin", b"block")]
+        assert completed_transactions(cluster) == [("committed", [value]) for value in (b"bound", b"begin", b"block")]
 
 
 @on_asyncio
@@ -56,7 +62,7 @@ async def test_produce_from_task_outside_transaction_block_warns_once(logbook):
         await opened.wait()
         await send()
 
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         async with producer_of(cluster) as producer, producer_of(cluster, transactional_id="other") as other:
             opened = asyncio.Event()
             task = asyncio.ensure_future(outsider())
@@ -66,7 +72,7 @@ async def test_produce_from_task_outside_transaction_block_warns_once(logbook):
                 opened.set()
                 await task
         assert len(logbook.expect("outside the transaction block")) == 1
-        assert ended(cluster) == [("committed", [b"x"] * 4)]
+        assert completed_transactions(cluster) == [("committed", [b"x"] * 4)]
 
 
 @pytest.mark.parametrize("in_child_task", [False, True])
@@ -85,9 +91,9 @@ async def test_task_per_topic_commits_and_rewinds_only_its_batch(aborted, commit
             await event.wait()
         await (asyncio.ensure_future(handle(topic)) if in_child_task else handle(topic))
 
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         consumer = await two_topic_consumer(cluster)
-        producer = await connected(cluster)
+        producer = await connected_producer(cluster)
         lock = asyncio.Lock()
         ready = {topic: asyncio.Event() for topic in "ab"}
         await asyncio.gather(work("a"), work("b"))
@@ -108,9 +114,9 @@ async def test_one_transaction_commits_batches_of_several_topics(mode, logbook):
         queue.put_nowait(None)
         await queue.join()
 
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         consumer = await two_topic_consumer(cluster)
-        producer = await connected(cluster)
+        producer = await connected_producer(cluster)
         queue = asyncio.Queue()
         if mode == "reader task":
             task = asyncio.ensure_future(reader())
@@ -137,9 +143,9 @@ async def test_gen_coroutine_that_ran_a_transaction_keeps_its_batch():
         yield (yield producer.transaction().begin()).commit()
         assert (yield consumer.consume("b", max_records=1)) == [0]
 
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         consumer = await two_topic_consumer(cluster)
-        producer = await connected(cluster)
+        producer = await connected_producer(cluster)
         await other()
         async with producer.transaction(consumer):
             await consumer.consume("a", max_records=1)

@@ -10,19 +10,29 @@ from tests.support.clients import member_of
 from tests.support.logs import numbers_in, values_in
 from tests.support.loop import on_loop
 from tests.support.scripted import KAFKA_0_11, Error, Late
-from tests.support.transactional import ASKED, FEATURE, KAFKA_2_4, PROTOCOLS, begun, connected, ended, scripted, sent
+from tests.support.transactional import (
+    COORDINATOR_APIS,
+    FEATURE,
+    KAFKA_2_4,
+    TRANSACTION_VERSIONS,
+    begin_transaction,
+    commit_values,
+    completed_transactions,
+    connected_producer,
+    scripted_cluster,
+)
 from tests.support.waiting import failure, until
 
 
 def apis(cluster):
-    return [(call.api, call.version) for call in cluster.seen("produce", *ASKED)]
+    return [(call.api, call.version) for call in cluster.seen("produce", *COORDINATOR_APIS)]
 
 
 @on_loop(timeout=10)
 def test_transaction_sends_init_add_partitions_produce_and_end_txn_in_order():
-    with scripted(1, partitions=2) as cluster:
-        producer = yield connected(cluster, transaction_timeout_ms=12345)
-        transaction = yield begun(producer)
+    with scripted_cluster(1, partitions=2) as cluster:
+        producer = yield connected_producer(cluster, transaction_timeout_ms=12345)
+        transaction = yield begin_transaction(producer)
         yield [producer.produce("t", b"%d" % number, partition=number % 2) for number in range(4)]
         yield producer.produce("t", b"more", partition=0)
         yield transaction.commit()
@@ -42,17 +52,17 @@ def test_transaction_sends_init_add_partitions_produce_and_end_txn_in_order():
         assert (added.v3_and_below_producer_id, added.v3_and_below_producer_epoch) == (txn_state.producer_id, 0)
         assert (end.transactional_id, end.producer_id, end.producer_epoch) == ("id", txn_state.producer_id, 0)
         assert end.committed and {call.body.transactional_id for call in cluster.seen("produce")} == {"id"}
-        ((state, values),) = ended(cluster)
+        ((state, values),) = completed_transactions(cluster)
         assert state == "committed" and sorted(values) == [b"0", b"1", b"2", b"3", b"more"]
         yield producer.close()
 
 
 @on_loop(timeout=10)
 def test_kip_890_skips_add_partitions_and_bumps_epoch_per_transaction():
-    with scripted(2) as cluster:
-        producer = yield connected(cluster)
-        yield sent(producer, b"a", b"b")
-        yield sent(producer, b"c")
+    with scripted_cluster(2) as cluster:
+        producer = yield connected_producer(cluster)
+        yield commit_values(producer, b"a", b"b")
+        yield commit_values(producer, b"c")
         assert apis(cluster) == [
             ("group_coordinator", 6),
             ("init_producer_id", 5),
@@ -63,21 +73,21 @@ def test_kip_890_skips_add_partitions_and_bumps_epoch_per_transaction():
         ]
         producer_id = cluster.transactional("id").producer_id
         assert numbers_in(cluster.log("t")) == [(producer_id, 0, 0, 2), (producer_id, 1, 0, 1)]
-        assert ended(cluster) == [("committed", [b"a", b"b"]), ("committed", [b"c"])]
+        assert completed_transactions(cluster) == [("committed", [b"a", b"b"]), ("committed", [b"c"])]
         yield producer.close()
 
 
 @pytest.mark.parametrize("versions", [None, KAFKA_2_4, KAFKA_0_11], ids=["4.4", "2.4", "0.11"])
 @on_loop(timeout=10)
 def test_without_kip_890_transactions_share_epoch_and_sequence_numbers(versions):
-    with scripted(1, **({"versions": versions} if versions else {})) as cluster:
-        producer = yield connected(cluster)
+    with scripted_cluster(1, **({"versions": versions} if versions else {})) as cluster:
+        producer = yield connected_producer(cluster)
         for values in ([b"a", b"b"], [b"c"]):
-            yield sent(producer, *values)
-        transaction = yield begun(producer)
+            yield commit_values(producer, *values)
+        transaction = yield begin_transaction(producer)
         yield producer.produce("t", b"no")
         yield transaction.abort()
-        yield sent(producer, b"d")
+        yield commit_values(producer, b"d")
         producer_id = cluster.transactional("id").producer_id
         assert numbers_in(cluster.log("t")) == [
             (producer_id, 0, 0, 2),
@@ -85,47 +95,52 @@ def test_without_kip_890_transactions_share_epoch_and_sequence_numbers(versions)
             (producer_id, 0, 3, 1),
             (producer_id, 0, 4, 1),
         ]
-        assert [state for state, _ in ended(cluster)] == ["committed", "committed", "aborted", "committed"]
+        assert [state for state, _ in completed_transactions(cluster)] == [
+            "committed",
+            "committed",
+            "aborted",
+            "committed",
+        ]
         assert len(cluster.seen("init_producer_id")) == 1 and len(cluster.seen("add_partitions_to_txn")) == 4
         yield producer.close()
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("protocol", TRANSACTION_VERSIONS)
 @on_loop(timeout=10)
 def test_empty_transaction_sends_no_end_txn(protocol):
-    with scripted(protocol) as cluster:
-        producer = yield connected(cluster)
+    with scripted_cluster(protocol) as cluster:
+        producer = yield connected_producer(cluster)
         for end in ("commit", "abort", "commit"):
-            transaction = yield begun(producer)
+            transaction = yield begin_transaction(producer)
             yield getattr(transaction, end)()
         assert not cluster.seen("end_txn")
-        yield sent(producer, b"x")
-        assert ended(cluster) == [("committed", [b"x"])]
+        yield commit_values(producer, b"x")
+        assert completed_transactions(cluster) == [("committed", [b"x"])]
         yield producer.close()
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("protocol", TRANSACTION_VERSIONS)
 @on_loop(timeout=10)
 def test_commit_waits_for_unawaited_records(protocol):
-    with scripted(protocol) as cluster:
-        producer = yield connected(cluster, linger_ms=60000)
+    with scripted_cluster(protocol) as cluster:
+        producer = yield connected_producer(cluster, linger_ms=60000)
         cluster.brokers[0].on("produce", [Late(0.05)])
-        transaction = yield begun(producer)
+        transaction = yield begin_transaction(producer)
         futures = [producer.produce("t", b"%d" % number) for number in range(3)]
         yield transaction.commit()
         assert [future.result().offset for future in futures] == [0, 1, 2]
-        assert ended(cluster) == [("committed", [b"0", b"1", b"2"])]
+        assert completed_transactions(cluster) == [("committed", [b"0", b"1", b"2"])]
         yield producer.close()
 
 
 @on_loop(timeout=10)
 def test_partition_is_added_to_transaction_only_once():
     """A second AddPartitionsToTxn after EndTxn would begin another transaction, which would never end."""
-    with scripted(1) as cluster:
-        producer = yield connected(cluster)
+    with scripted_cluster(1) as cluster:
+        producer = yield connected_producer(cluster)
         cluster.brokers[0].on("add_partitions_to_txn", Late(0.05))
         for number in range(3):
-            transaction = yield begun(producer)
+            transaction = yield begin_transaction(producer)
             futures = []
             while len(cluster.seen("add_partitions_to_txn")) == number or len(futures) < 20:
                 futures.append(producer.produce("t", b"x"))
@@ -135,12 +150,12 @@ def test_partition_is_added_to_transaction_only_once():
         yield producer.close()
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("protocol", TRANSACTION_VERSIONS)
 @on_loop(timeout=10)
 def test_abort_drops_unsent_records_and_waits_for_records_in_flight(protocol):
-    with scripted(protocol) as cluster:
-        producer = yield connected(cluster)
-        transaction = yield begun(producer)
+    with scripted_cluster(protocol) as cluster:
+        producer = yield connected_producer(cluster)
+        transaction = yield begin_transaction(producer)
         yield producer.produce("t", b"0")
         cluster.brokers[0].on("produce", [Late(0.1)])
         in_flight = producer.produce("t", b"1")
@@ -149,23 +164,23 @@ def test_abort_drops_unsent_records_and_waits_for_records_in_flight(protocol):
         yield transaction.abort()
         assert in_flight.result().offset == 1 and values_in(cluster.log("t")) == [b"0", b"1"]
         assert isinstance((yield failure(unsent)).cause, exc.TransactionAbortedError)
-        assert ended(cluster) == [("aborted", [b"0", b"1"])]
-        yield sent(producer, b"3")
-        assert ended(cluster)[1:] == [("committed", [b"3"])]
+        assert completed_transactions(cluster) == [("aborted", [b"0", b"1"])]
+        yield commit_values(producer, b"3")
+        assert completed_transactions(cluster)[1:] == [("committed", [b"3"])]
         yield producer.close()
 
 
 @on_loop(timeout=10)
 def test_producer_switches_to_kip_890_after_cluster_upgrade():
-    with scripted(1) as cluster:
-        producer = yield connected(cluster)
-        yield sent(producer, b"1")
+    with scripted_cluster(1) as cluster:
+        producer = yield connected_producer(cluster)
+        yield commit_values(producer, b"1")
         cluster.features[FEATURE] = 2
         cluster.brokers[0].disconnect()
-        yield sent(producer, b"2")
-        yield sent(producer, b"3")
-        yield sent(producer, b"4")
-        assert [values for _, values in ended(cluster)] == [[b"1"], [b"2"], [b"3"], [b"4"]]
+        yield commit_values(producer, b"2")
+        yield commit_values(producer, b"3")
+        yield commit_values(producer, b"4")
+        assert [values for _, values in completed_transactions(cluster)] == [[b"1"], [b"2"], [b"3"], [b"4"]]
         assert cluster.seen("end_txn")[-1].version == 5 and cluster.seen("produce")[-1].version == 12
         yield producer.close()
 
@@ -173,24 +188,24 @@ def test_producer_switches_to_kip_890_after_cluster_upgrade():
 # -- one producer per transactional id
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("protocol", TRANSACTION_VERSIONS)
 @on_loop(timeout=10)
 def test_new_producer_aborts_open_transaction_and_fences_previous_producer(protocol):
-    with scripted(protocol) as cluster:
-        first = yield connected(cluster)
-        transaction = yield begun(first)
+    with scripted_cluster(protocol) as cluster:
+        first = yield connected_producer(cluster)
+        transaction = yield begin_transaction(first)
         yield first.produce("t", b"of the first")
-        second = yield connected(cluster)
-        assert ended(cluster) == [("aborted", [b"of the first"])]
-        yield sent(second, b"of the second")
+        second = yield connected_producer(cluster)
+        assert completed_transactions(cluster) == [("aborted", [b"of the first"])]
+        yield commit_values(second, b"of the second")
         error = yield failure(transaction.commit())
         assert isinstance(error, exc.FencedError) and error.cause.name == "PRODUCER_FENCED"
         for call in (first.transaction().begin, first.transaction().begin):
             assert isinstance((yield failure(call())), exc.FencedError)
         with pytest.raises(exc.FencedError):
             first.produce("t", b"x")
-        yield sent(second, b"more")
-        assert ended(cluster)[1:] == [("committed", [b"of the second"]), ("committed", [b"more"])]
+        yield commit_values(second, b"more")
+        assert completed_transactions(cluster)[1:] == [("committed", [b"of the second"]), ("committed", [b"more"])]
         yield [first.close(), second.close()]
 
 
@@ -206,12 +221,12 @@ def input_consumer(cluster, *values):
     raise gen.Return(consumer)
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("protocol", TRANSACTION_VERSIONS)
 @on_loop(timeout=10)
 def test_consumed_offsets_are_committed_with_produced_records(protocol):
-    with scripted(protocol) as cluster:
-        consumer, producer = yield [input_consumer(cluster, b"a", b"b"), connected(cluster)]
-        transaction = yield begun(producer, consumer)
+    with scripted_cluster(protocol) as cluster:
+        consumer, producer = yield [input_consumer(cluster, b"a", b"b"), connected_producer(cluster)]
+        transaction = yield begin_transaction(producer, consumer)
         values = yield consumer.consume("in")
         yield [producer.produce("t", value.upper()) for value in values]
         yield transaction.commit()
@@ -226,16 +241,16 @@ def test_consumed_offsets_are_committed_with_produced_records(protocol):
         yield [consumer.close(), producer.close()]
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("protocol", TRANSACTION_VERSIONS)
 @on_loop(timeout=10)
 def test_abort_redelivers_batch(protocol):
-    with scripted(protocol) as cluster:
-        consumer, producer = yield [input_consumer(cluster, b"a", b"b"), connected(cluster)]
-        transaction = yield begun(producer, consumer)
+    with scripted_cluster(protocol) as cluster:
+        consumer, producer = yield [input_consumer(cluster, b"a", b"b"), connected_producer(cluster)]
+        transaction = yield begin_transaction(producer, consumer)
         first = yield consumer.consume("in")
         redelivered = []
         yield transaction.abort()
-        transaction = yield begun(producer, consumer)
+        transaction = yield begin_transaction(producer, consumer)
         while not redelivered:
             redelivered = yield consumer.consume("in")
         assert first == redelivered == [b"a", b"b"]
@@ -253,16 +268,16 @@ def consume_singly(consumer, count):
     raise gen.Return(values)
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("protocol", TRANSACTION_VERSIONS)
 @on_loop(timeout=10)
 def test_abort_redelivers_all_batches_covered_by_send_offsets(protocol):
-    with scripted(protocol) as cluster:
-        consumer, producer = yield [input_consumer(cluster, b"a", b"b", b"c"), connected(cluster)]
-        transaction = yield begun(producer)
+    with scripted_cluster(protocol) as cluster:
+        consumer, producer = yield [input_consumer(cluster, b"a", b"b", b"c"), connected_producer(cluster)]
+        transaction = yield begin_transaction(producer)
         yield consume_singly(consumer, 2)
         yield transaction.send_offsets(consumer)
         yield transaction.abort()
-        transaction = yield begun(producer)
+        transaction = yield begin_transaction(producer)
         assert (yield consume_singly(consumer, 3)) == [b"a", b"b", b"c"]
         yield transaction.send_offsets(consumer)
         yield transaction.commit()
@@ -272,12 +287,12 @@ def test_abort_redelivers_all_batches_covered_by_send_offsets(protocol):
 
 @on_loop(timeout=10)
 def test_abort_redelivers_send_offsets_batches_after_an_earlier_abort():
-    with scripted() as cluster:
-        consumer, producer = yield [input_consumer(cluster, b"a", b"b"), connected(cluster)]
+    with scripted_cluster() as cluster:
+        consumer, producer = yield [input_consumer(cluster, b"a", b"b"), connected_producer(cluster)]
         yield consume_singly(consumer, 2)
-        transaction = yield begun(producer, consumer)
+        transaction = yield begin_transaction(producer, consumer)
         yield transaction.abort()
-        transaction = yield begun(producer)
+        transaction = yield begin_transaction(producer)
         yield transaction.send_offsets(consumer)
         yield transaction.abort()
         assert (yield consume_singly(consumer, 2)) == [b"a", b"b"]
@@ -287,15 +302,15 @@ def test_abort_redelivers_send_offsets_batches_after_an_earlier_abort():
 @pytest.mark.parametrize("committed, redelivered", [(1, [b"b", b"c"]), (2, [b"c"])], ids=["in part", "all of it"])
 @on_loop(timeout=10)
 def test_abort_does_not_redeliver_committed_part_of_unacknowledged_batch(committed, redelivered):
-    with scripted() as cluster:
-        consumer, producer = yield [input_consumer(cluster, b"a", b"b"), connected(cluster)]
-        transaction = yield begun(producer)
+    with scripted_cluster() as cluster:
+        consumer, producer = yield [input_consumer(cluster, b"a", b"b"), connected_producer(cluster)]
+        transaction = yield begin_transaction(producer)
         values = []
         while not values:
             values = yield consumer.consume("in", max_records=2)
         yield transaction.send_offsets(consumer, {"in": {0: committed}})
         yield transaction.commit()
-        transaction = yield begun(producer, consumer)
+        transaction = yield begin_transaction(producer, consumer)
         yield transaction.abort()
         cluster.put_messages("in", 0, [b"c"])
         assert values == [b"a", b"b"] and (yield consume_singly(consumer, len(redelivered))) == redelivered
@@ -305,17 +320,17 @@ def test_abort_does_not_redeliver_committed_part_of_unacknowledged_batch(committ
 @pytest.mark.parametrize("mode", ["by the consumer", "by a transaction", "with offsets"])
 @on_loop(timeout=10)
 def test_abort_does_not_redeliver_previously_committed_records(mode):
-    with scripted() as cluster:
-        consumer, producer = yield [input_consumer(cluster, b"a", b"b", b"c"), connected(cluster)]
+    with scripted_cluster() as cluster:
+        consumer, producer = yield [input_consumer(cluster, b"a", b"b", b"c"), connected_producer(cluster)]
         yield consume_singly(consumer, 1)
         if mode == "by the consumer":
             consumer.acknowledge()
             yield consumer.commit_offsets()
         else:
-            transaction = yield begun(producer)
+            transaction = yield begin_transaction(producer)
             yield transaction.send_offsets(consumer, {"in": {0: 1}} if mode == "with offsets" else None)
             yield transaction.commit()
-        transaction = yield begun(producer)
+        transaction = yield begin_transaction(producer)
         assert (yield consume_singly(consumer, 2)) == [b"b", b"c"]
         yield transaction.send_offsets(consumer)
         yield transaction.abort()
@@ -323,13 +338,13 @@ def test_abort_does_not_redeliver_previously_committed_records(mode):
         yield [consumer.close(), producer.close()]
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("protocol", TRANSACTION_VERSIONS)
 @on_loop(timeout=10)
 def test_send_offsets_fails_when_earlier_batch_is_from_lost_partition(protocol, logbook):
     """Another member may have processed that batch in the meantime."""
-    with scripted(protocol) as cluster:
-        consumer, producer = yield [input_consumer(cluster, b"a"), connected(cluster)]
-        transaction = yield begun(producer)
+    with scripted_cluster(protocol) as cluster:
+        consumer, producer = yield [input_consumer(cluster, b"a"), connected_producer(cluster)]
+        transaction = yield begin_transaction(producer)
         yield consume_singly(consumer, 1)
         consumer.acknowledge()
         cluster.brokers[0].on("heartbeat", [Error(25)])  # UNKNOWN_MEMBER_ID
@@ -338,7 +353,7 @@ def test_send_offsets_fails_when_earlier_batch_is_from_lost_partition(protocol, 
         error = yield failure(transaction.send_offsets(consumer))
         assert isinstance(error, exc.TransactionAbortedError) and isinstance(error.cause, exc.CommitFailedError)
         yield transaction.abort()
-        transaction = yield begun(producer)
+        transaction = yield begin_transaction(producer)
         assert (yield consume_singly(consumer, 1)) == [b"a"]
         yield transaction.send_offsets(consumer)
         yield transaction.commit()
@@ -346,13 +361,13 @@ def test_send_offsets_fails_when_earlier_batch_is_from_lost_partition(protocol, 
         yield [consumer.close(), producer.close()]
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("protocol", TRANSACTION_VERSIONS)
 @on_loop(timeout=10)
 def test_commit_waits_for_unawaited_send_offsets(protocol):
-    with scripted(protocol) as cluster:
-        consumer, producer = yield [input_consumer(cluster, b"a", b"b"), connected(cluster)]
+    with scripted_cluster(protocol) as cluster:
+        consumer, producer = yield [input_consumer(cluster, b"a", b"b"), connected_producer(cluster)]
         yield until(lambda: consumer.allocation)
-        transaction = yield begun(producer)
+        transaction = yield begin_transaction(producer)
         cluster.brokers[0].on("txn_offset_commit", [Error(14), Error(14)])  # COORDINATOR_LOAD_IN_PROGRESS
         sending = transaction.send_offsets(consumer, {"in": {0: 1}})
         yield until(lambda: cluster.seen("txn_offset_commit"))
@@ -362,7 +377,7 @@ def test_commit_waits_for_unawaited_send_offsets(protocol):
         yield [consumer.close(), producer.close()]
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("protocol", TRANSACTION_VERSIONS)
 @on_loop(timeout=10)
 def test_offset_commit_waits_while_consumer_assignment_is_in_doubt(protocol):
     """This happens to a GroupedConsumer that has had no response from ZooKeeper for some time."""
@@ -373,11 +388,11 @@ def test_offset_commit_waits_while_consumer_assignment_is_in_doubt(protocol):
             raise exc.DeadlineError("it isn't certain")
         return GroupMetadata(-1, "", None)
 
-    with scripted(protocol) as cluster:
+    with scripted_cluster(protocol) as cluster:
         cluster.topics["in"] = {0: 1}
-        producer = yield connected(cluster)
+        producer = yield connected_producer(cluster)
         attempts = []
-        transaction = yield begun(producer)
+        transaction = yield begin_transaction(producer)
         yield producer._transactor.commit_offsets("g", committer, {("in", 0): Committed(5, -1, "")}, lambda _: False)
         yield transaction.commit()
         assert cluster.transactional("id").ended == [("committed", [], {("in", 0): 5})]
@@ -389,9 +404,9 @@ def test_offset_commit_waits_while_consumer_assignment_is_in_doubt(protocol):
 
 @on_loop(timeout=10)
 def test_before_kafka_2_5_send_offsets_rejects_second_input_partition():
-    with scripted(1, KAFKA_2_4) as cluster:
-        consumer, producer = yield [input_consumer(cluster, b"a", b"b"), connected(cluster)]
-        transaction = yield begun(producer)
+    with scripted_cluster(1, KAFKA_2_4) as cluster:
+        consumer, producer = yield [input_consumer(cluster, b"a", b"b"), connected_producer(cluster)]
+        transaction = yield begin_transaction(producer)
         yield consumer.consume("in")
         yield transaction.send_offsets(consumer, {"in": {0: 1}})
         error = yield failure(transaction.send_offsets(consumer, {"in": {0: 2, 1: 5}}))
@@ -406,18 +421,18 @@ def test_before_kafka_2_5_send_offsets_rejects_second_input_partition():
 @on_loop(timeout=10)
 def test_before_kafka_2_5_unknown_produce_outcome_fences_producer(logbook):
     """A new epoch could fence a newer producer with the same transactional id."""
-    with scripted(1, KAFKA_2_4) as cluster:
-        producer = yield connected(cluster, delivery_timeout_ms=300)
-        transaction = yield begun(producer)
+    with scripted_cluster(1, KAFKA_2_4) as cluster:
+        producer = yield connected_producer(cluster, delivery_timeout_ms=300)
+        transaction = yield begin_transaction(producer)
         yield producer.produce("t", b"a")
         cluster.brokers[0].on("produce", Error(7))  # REQUEST_TIMED_OUT
         error = yield failure(producer.produce("t", b"b"))
         assert isinstance(error.cause, exc.DeadlineError)
         assert isinstance((yield failure(transaction.commit())), exc.TransactionAbortedError)
         cluster.brokers[0].on("produce", None)
-        error = yield failure(begun(producer))
+        error = yield failure(begin_transaction(producer))
         assert isinstance(error, exc.FencedError) and "Kafka before 2.5" in str(error)
-        assert ended(cluster) == [("aborted", [b"a"])] and len(cluster.seen("init_producer_id")) == 1
+        assert completed_transactions(cluster) == [("aborted", [b"a"])] and len(cluster.seen("init_producer_id")) == 1
         logbook.expect("not acknowledged")
         yield producer.close()
 
@@ -425,16 +440,16 @@ def test_before_kafka_2_5_unknown_produce_outcome_fences_producer(logbook):
 @pytest.mark.parametrize("code", [10, 29, 87], ids=["too large", "AUTHORIZATION_FAILED", "invalid"])
 @on_loop(timeout=10)
 def test_before_kafka_2_5_rejected_record_leaves_producer_usable(code, logbook):
-    with scripted(1, KAFKA_2_4) as cluster:
-        producer = yield connected(cluster)
-        transaction = yield begun(producer)
+    with scripted_cluster(1, KAFKA_2_4) as cluster:
+        producer = yield connected_producer(cluster)
+        transaction = yield begin_transaction(producer)
         yield producer.produce("t", b"a")
         cluster.brokers[0].on("produce", [Error(code)])
         yield failure(producer.produce("t", b"b"))
         assert isinstance((yield failure(transaction.commit())), exc.TransactionAbortedError)
         logbook.expect("not acknowledged")
-        yield sent(producer, b"c")
-        assert ended(cluster) == [("aborted", [b"a"]), ("committed", [b"c"])]
+        yield commit_values(producer, b"c")
+        assert completed_transactions(cluster) == [("aborted", [b"a"]), ("committed", [b"c"])]
         yield producer.close()
 
 
@@ -442,9 +457,9 @@ def test_before_kafka_2_5_rejected_record_leaves_producer_usable(code, logbook):
 @on_loop(timeout=10)
 def test_idle_topic_expiry_keeps_epoch_and_sequence_numbers(is_open):
     """Before Kafka 2.5, the producer cannot bump its epoch."""
-    with scripted(1, KAFKA_2_4) as cluster:
-        producer = yield connected(cluster, metadata_max_idle_ms=500, delivery_timeout_ms=500)
-        transaction = yield begun(producer)
+    with scripted_cluster(1, KAFKA_2_4) as cluster:
+        producer = yield connected_producer(cluster, metadata_max_idle_ms=500, delivery_timeout_ms=500)
+        transaction = yield begin_transaction(producer)
         yield [producer.produce("t", b"a"), producer.produce("t", b"b")]
         if not is_open:
             yield transaction.commit()
@@ -452,11 +467,11 @@ def test_idle_topic_expiry_keeps_epoch_and_sequence_numbers(is_open):
         yield producer.cluster.refresh()
         assert "t" not in producer.cluster.topics
         if not is_open:
-            transaction = yield begun(producer)
+            transaction = yield begin_transaction(producer)
         yield producer.produce("t", b"c")
         yield transaction.commit()
         producer_id = cluster.transactional("id").producer_id
         assert numbers_in(cluster.log("t")) == [(producer_id, 0, 0, 2), (producer_id, 0, 2, 1)]
         assert len(cluster.seen("init_producer_id")) == 1
-        assert b"".join(value for _, values in ended(cluster) for value in values) == b"abc"
+        assert b"".join(value for _, values in completed_transactions(cluster) for value in values) == b"abc"
         yield producer.close()

@@ -5,19 +5,25 @@ from tornado import gen
 from tornado.concurrent import Future
 
 from kiel import exc
-from tests.clients.test_transaction_ends import lost_after
+from tests.clients.test_transaction_completion import apply_and_disconnect
 from tests.clients.test_transactions import input_consumer
 from tests.support.loop import on_loop
 from tests.support.scripted import Never
-from tests.support.transactional import PROTOCOLS, begun, connected, ended, scripted
+from tests.support.transactional import (
+    TRANSACTION_VERSIONS,
+    begin_transaction,
+    completed_transactions,
+    connected_producer,
+    scripted_cluster,
+)
 from tests.support.waiting import failure, until
 
 
 @gen.coroutine
 def commit_in_doubt(cluster, response, consumer=None):
     """Return (producer, transaction) after a commit to which the coordinator only ever sends `response`."""
-    producer = yield connected(cluster, api_timeout_ms=300, request_timeout_ms=200)
-    transaction = yield begun(producer, consumer)
+    producer = yield connected_producer(cluster, api_timeout_ms=300, request_timeout_ms=200)
+    transaction = yield begin_transaction(producer, consumer)
     if consumer is not None:
         assert (yield consumer.consume("in")) == [b"a"]
     yield producer.produce("t", b"x")
@@ -29,9 +35,9 @@ def commit_in_doubt(cluster, response, consumer=None):
 @gen.coroutine
 def consume_with_new_producer(cluster, consumer):
     """Return the consumer's next values, consumed in a transaction of a new producer."""
-    other = yield connected(cluster)
+    other = yield connected_producer(cluster)
     values = []
-    transaction = yield begun(other, consumer)
+    transaction = yield begin_transaction(other, consumer)
     cluster.put_messages("in", 0, [b"b"])
     while not values:
         values = yield consumer.consume("in")
@@ -42,31 +48,31 @@ def consume_with_new_producer(cluster, consumer):
     raise gen.Return(values)
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("protocol", TRANSACTION_VERSIONS)
 @pytest.mark.parametrize("is_applied", [False, True], ids=["not applied", "applied"])
 @on_loop(timeout=10)
 def test_close_resolves_commit_in_doubt(is_applied, protocol):
-    with scripted(protocol) as cluster:
+    with scripted_cluster(protocol) as cluster:
         consumer = yield input_consumer(cluster, b"a")
-        response = lost_after(cluster.brokers[0]) if is_applied else Never()
+        response = apply_and_disconnect(cluster.brokers[0]) if is_applied else Never()
         producer, _ = yield commit_in_doubt(cluster, response, consumer)
         cluster.brokers[0].on("end_txn", None)
         yield producer.close()
-        assert ended(cluster) == [("committed", [b"x"])]
+        assert completed_transactions(cluster) == [("committed", [b"x"])]
         assert (yield consume_with_new_producer(cluster, consumer)) == [b"b"]
         assert cluster.transactional("id").ended[1:] == [("committed", [], {("in", 0): 2})]
         yield consumer.close()
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("protocol", TRANSACTION_VERSIONS)
 @pytest.mark.parametrize(
     "is_applied, expected", [(False, [b"a", b"b"]), (True, [b"b"])], ids=["not applied", "applied"]
 )
 @on_loop(timeout=10)
 def test_records_are_redelivered_only_if_commit_in_doubt_did_not_succeed(is_applied, expected, protocol, logbook):
-    with scripted(protocol) as cluster:
+    with scripted_cluster(protocol) as cluster:
         consumer = yield input_consumer(cluster, b"a")
-        response = lost_after(cluster.brokers[0]) if is_applied else Never()
+        response = apply_and_disconnect(cluster.brokers[0]) if is_applied else Never()
         producer, transaction = yield commit_in_doubt(cluster, response, consumer)
         started = producer.loop.time()
         yield producer.close(timeout_ms=100 if is_applied else 1000)
@@ -75,26 +81,26 @@ def test_records_are_redelivered_only_if_commit_in_doubt_did_not_succeed(is_appl
         assert isinstance((yield failure(transaction.commit())), exc.UncertainError)
         cluster.brokers[0].on("end_txn", None)
         assert (yield consume_with_new_producer(cluster, consumer)) == expected
-        assert ended(cluster)[0] == ("committed" if is_applied else "aborted", [b"x"])
+        assert completed_transactions(cluster)[0] == ("committed" if is_applied else "aborted", [b"x"])
         assert cluster.transactional("id").ended[1:] == [("committed", [], {("in", 0): 2})]
         yield consumer.close()
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("protocol", TRANSACTION_VERSIONS)
 @on_loop(timeout=10)
 def test_fencing_after_successful_commit_does_not_redeliver_records(protocol):
-    with scripted(protocol) as cluster:
-        (consumer, producer) = yield [input_consumer(cluster, b"a"), connected(cluster)]
+    with scripted_cluster(protocol) as cluster:
+        (consumer, producer) = yield [input_consumer(cluster, b"a"), connected_producer(cluster)]
         retry_response = Future()
-        transaction = yield begun(producer, consumer)
+        transaction = yield begin_transaction(producer, consumer)
         assert (yield consumer.consume("in")) == [b"a"]
         yield producer.produce("t", b"x")
-        cluster.brokers[0].on("end_txn", [lost_after(cluster.brokers[0]), lambda call: retry_response])
+        cluster.brokers[0].on("end_txn", [apply_and_disconnect(cluster.brokers[0]), lambda call: retry_response])
         committing = transaction.commit()
-        yield until(lambda: ended(cluster))
+        yield until(lambda: completed_transactions(cluster))
         for _ in range(2):
             # Two bumps are needed: after only one, the coordinator still repeats the lost response.
-            yield (yield connected(cluster)).close()
+            yield (yield connected_producer(cluster)).close()
         retry_response.set_result(None)
         assert isinstance((yield failure(committing)), exc.FencedError)
         yield producer.close()

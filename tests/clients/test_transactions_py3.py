@@ -5,10 +5,17 @@ import asyncio
 import pytest
 
 from kiel import exc
-from tests.clients.test_transaction_ends import Unserializable, close_and_check
+from tests.clients.test_transaction_completion import Unserializable, close_and_check
 from tests.support.clients import member_of
 from tests.support.scripted import Error, Late, Never
-from tests.support.transactional import PROTOCOLS, connected, ended, producer_of, scripted, sent
+from tests.support.transactional import (
+    TRANSACTION_VERSIONS,
+    commit_values,
+    completed_transactions,
+    connected_producer,
+    producer_of,
+    scripted_cluster,
+)
 from tests.support.waiting import until
 
 
@@ -38,10 +45,10 @@ async def with_cancelled_commit(producer, seconds):
     return transaction
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("protocol", TRANSACTION_VERSIONS)
 @on_asyncio
 async def test_block_commits_on_exit_and_aborts_on_exception(protocol):
-    with scripted(protocol) as cluster:
+    with scripted_cluster(protocol) as cluster:
         async with producer_of(cluster) as producer:
             async with producer.transaction():
                 producer.produce("t", b"yes")
@@ -55,7 +62,7 @@ async def test_block_commits_on_exit_and_aborts_on_exception(protocol):
             async with producer.transaction() as transaction:
                 producer.produce("t", b"once")
                 await transaction.commit()
-        assert ended(cluster) == [
+        assert completed_transactions(cluster) == [
             ("committed", [b"yes"]),
             ("aborted", [b"no"]),
             ("aborted", [b"neither"]),
@@ -65,7 +72,7 @@ async def test_block_commits_on_exit_and_aborts_on_exception(protocol):
 
 @on_asyncio
 async def test_failed_record_raises_at_end_of_block(logbook):
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         async with producer_of(cluster) as producer:
             with pytest.raises(exc.TransactionAbortedError) as caught:
                 async with producer.transaction():
@@ -73,13 +80,13 @@ async def test_failed_record_raises_at_end_of_block(logbook):
             assert isinstance(caught.value.cause, TypeError)
             async with producer.transaction():
                 producer.produce("t", b"x")
-        assert ended(cluster) == [("committed", [b"x"])]
+        assert completed_transactions(cluster) == [("committed", [b"x"])]
         logbook.expect("cannot be sent")
 
 
 @on_asyncio
 async def test_rejected_connect_in_async_with_closes_sockets():
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         cluster.brokers[0].on("init_producer_id", [Error(53)])
         producer = producer_of(cluster)
         with pytest.raises(exc.AuthorizationError):
@@ -87,40 +94,40 @@ async def test_rejected_connect_in_async_with_closes_sockets():
                 raise AssertionError("connect() must have failed")
         await until(lambda: not cluster.brokers[0].open_connections)
         async with producer:
-            await sent(producer, b"x")
-        assert ended(cluster) == [("committed", [b"x"])]
+            await commit_values(producer, b"x")
+        assert completed_transactions(cluster) == [("committed", [b"x"])]
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("protocol", TRANSACTION_VERSIONS)
 @on_asyncio
 async def test_cancelled_commit_continues_and_next_begin_waits_for_it(protocol):
-    with scripted(protocol) as cluster:
-        producer = await connected(cluster)
+    with scripted_cluster(protocol) as cluster:
+        producer = await connected_producer(cluster)
         cluster.brokers[0].on("end_txn", [Late(0.2)])
         await with_cancelled_commit(producer, 0.05)
-        await sent(producer, b"y")
-        assert ended(cluster) == [("committed", [b"x"]), ("committed", [b"y"])]
+        await commit_values(producer, b"y")
+        assert completed_transactions(cluster) == [("committed", [b"x"]), ("committed", [b"y"])]
         await close_and_check(producer, cluster)
 
 
 @pytest.mark.parametrize("delay", [0, 0.2], ids=["at once", "later"])
 @on_asyncio
 async def test_abort_after_cancelled_commit_raises_already_committed(delay):
-    with scripted() as cluster:
-        producer = await connected(cluster)
+    with scripted_cluster() as cluster:
+        producer = await connected_producer(cluster)
         cluster.brokers[0].on("end_txn", [Late(0.1)])
         transaction = await with_cancelled_commit(producer, 0.01)
         await asyncio.sleep(delay)
         with pytest.raises(exc.UsageError, match="already been committed"):
             await transaction.abort()
-        assert ended(cluster) == [("committed", [b"x"])]
+        assert completed_transactions(cluster) == [("committed", [b"x"])]
         await close_and_check(producer, cluster)
 
 
 @on_asyncio
 async def test_abort_after_cancelled_block_exit_raises_already_committed():
-    with scripted() as cluster:
-        producer = await connected(cluster)
+    with scripted_cluster() as cluster:
+        producer = await connected_producer(cluster)
         cluster.brokers[0].on("end_txn", [Late(0.2)])
         transaction = producer.transaction()
 
@@ -140,16 +147,16 @@ async def test_abort_after_cancelled_block_exit_raises_already_committed():
 
 @on_asyncio
 async def test_cancellation_just_after_begin_leaves_producer_usable():
-    with scripted() as cluster:
-        producer = await connected(cluster)
+    with scripted_cluster() as cluster:
+        producer = await connected_producer(cluster)
         for iterations in range(6):
             beginning = asyncio.ensure_future(_begin(producer))
             for _ in range(iterations):
                 await asyncio.sleep(0)
             beginning.cancel()
             await asyncio.wait([beginning])
-            await sent(producer, b"x")
-        assert ended(cluster) == [("committed", [b"x"])] * 6
+            await commit_values(producer, b"x")
+        assert completed_transactions(cluster) == [("committed", [b"x"])] * 6
         await close_and_check(producer, cluster)
 
 
@@ -162,10 +169,10 @@ async def _begin(producer):
 @on_asyncio
 async def test_batch_is_redelivered_when_its_transaction_never_begins(reason, logbook):
     """The transaction waits for the previous one, whose commit is slow or receives no response."""
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         cluster.topics["in"] = {0: 1}
         cluster.put_messages("in", 0, [b"%d" % number for number in range(4)])
-        producer = await connected(cluster, api_timeout_ms=300, request_timeout_ms=200)
+        producer = await connected_producer(cluster, api_timeout_ms=300, request_timeout_ms=200)
         consumer = await member_of(cluster, topics=["in"], autocommit=False)
         assert await consumer.consume("in", max_records=2) == [0, 1]
         first = producer.transaction(consumer)
@@ -208,8 +215,8 @@ async def test_block_cancelled_during_commit_raises_cancelled_error_and_still_co
             committing.append(transaction.commit())
             await asyncio.sleep(60)
 
-    with scripted() as cluster:
-        producer = await connected(cluster)
+    with scripted_cluster() as cluster:
+        producer = await connected_producer(cluster)
         committing = []
         cluster.brokers[0].on("end_txn", [Late(0.1)])
         task = asyncio.ensure_future(work())
@@ -217,35 +224,35 @@ async def test_block_cancelled_during_commit_raises_cancelled_error_and_still_co
         task.cancel()
         with pytest.raises(asyncio.CancelledError):
             await task
-        await sent(producer, b"y")
-        assert ended(cluster) == [("committed", [b"x"]), ("committed", [b"y"])]
+        await commit_values(producer, b"y")
+        assert completed_transactions(cluster) == [("committed", [b"x"]), ("committed", [b"y"])]
         await close_and_check(producer, cluster)
 
 
 @on_asyncio
 async def test_next_begin_resolves_cancelled_unanswered_commit(logbook):
-    with scripted() as cluster:
-        producer = await connected(cluster, api_timeout_ms=300, request_timeout_ms=200)
+    with scripted_cluster() as cluster:
+        producer = await connected_producer(cluster, api_timeout_ms=300, request_timeout_ms=200)
         cluster.brokers[0].on("end_txn", Never())
         transaction = await with_cancelled_commit(producer, 0.05)
         await until(lambda: logbook.lines())
         logbook.expect("caller was cancelled")
         cluster.brokers[0].on("end_txn", None)
-        await sent(producer, b"y")
+        await commit_values(producer, b"y")
         with pytest.raises(exc.UsageError, match="already been committed"):
             await transaction.abort()
-        assert ended(cluster) == [("committed", [b"x"]), ("committed", [b"y"])]
+        assert completed_transactions(cluster) == [("committed", [b"x"]), ("committed", [b"y"])]
         await close_and_check(producer, cluster)
 
 
 @on_asyncio
 async def test_failure_of_cancelled_commit_is_logged(logbook):
-    with scripted() as cluster:
-        producer = await connected(cluster)
+    with scripted_cluster() as cluster:
+        producer = await connected_producer(cluster)
         cluster.brokers[0].on("end_txn", [Late(0.1, Error(120))])
         await with_cancelled_commit(producer, 0.05)
-        await sent(producer, b"y")
-        assert ended(cluster) == [("aborted", [b"x"]), ("committed", [b"y"])]
+        await commit_values(producer, b"y")
+        assert completed_transactions(cluster) == [("aborted", [b"x"]), ("committed", [b"y"])]
         logbook.expect("caller was cancelled")
         await close_and_check(producer, cluster)
 
@@ -257,12 +264,12 @@ async def test_cancelled_block_aborts_transaction():
             await producer.produce("t", b"x")
             await asyncio.sleep(60)
 
-    with scripted() as cluster:
-        producer = await connected(cluster)
+    with scripted_cluster() as cluster:
+        producer = await connected_producer(cluster)
         with pytest.raises(asyncio.TimeoutError):
             await asyncio.wait_for(work(), 0.1)
-        await sent(producer, b"y")
-        assert ended(cluster) == [("aborted", [b"x"]), ("committed", [b"y"])]
+        await commit_values(producer, b"y")
+        assert completed_transactions(cluster) == [("aborted", [b"x"]), ("committed", [b"y"])]
         await close_and_check(producer, cluster)
 
 
@@ -272,8 +279,8 @@ async def test_transactions_under_a_lock_succeed_after_earlier_ones_time_out(log
         async with lock, producer.transaction():
             await producer.produce("t", value)
 
-    with scripted(1) as cluster:
-        producer = await connected(cluster)
+    with scripted_cluster(1) as cluster:
+        producer = await connected_producer(cluster)
         lock = asyncio.Lock()
         # One record fails, and its transaction is slow to abort.
         cluster.brokers[0].on("produce", [Error(-1)])
@@ -284,7 +291,7 @@ async def test_transactions_under_a_lock_succeed_after_earlier_ones_time_out(log
         logbook.expect("UNKNOWN_SERVER_ERROR")
         for value in (b"2", b"3"):
             await request(value)
-        assert ended(cluster)[1:] == [("committed", [b"2"]), ("committed", [b"3"])]
+        assert completed_transactions(cluster)[1:] == [("committed", [b"2"]), ("committed", [b"3"])]
         await close_and_check(producer, cluster)
 
 
@@ -295,8 +302,8 @@ async def test_cancelled_begin_leaves_producer_usable(delay, logbook):
         async with producer.transaction():
             raise AssertionError("the transaction must not have begun")
 
-    with scripted(1) as cluster:
-        producer = await connected(cluster)
+    with scripted_cluster(1) as cluster:
+        producer = await connected_producer(cluster)
         # After an error that leaves a record's outcome unknown, the next transaction bumps the epoch.
         cluster.brokers[0].on("produce", [Error(-1)])
         with pytest.raises(exc.TransactionAbortedError):
@@ -307,6 +314,6 @@ async def test_cancelled_begin_leaves_producer_usable(delay, logbook):
         with pytest.raises(asyncio.TimeoutError):
             await asyncio.wait_for(work(), 0.05)
         await asyncio.sleep(delay)
-        await sent(producer, b"y")
-        assert ended(cluster)[-1] == ("committed", [b"y"])
+        await commit_values(producer, b"y")
+        assert completed_transactions(cluster)[-1] == ("committed", [b"y"])
         await close_and_check(producer, cluster)

@@ -8,7 +8,7 @@ import pytest
 from tornado import httpclient, iostream, simple_httpclient, web
 
 from kiel.consuming.deserializing import is_transient
-from tests.clients.test_consumer_deserializers import single, take
+from tests.clients.test_consumer_deserializers import single_consumer, take
 from tests.support.group_scripts import scripted_group
 from tests.support.loop import on_loop
 
@@ -31,7 +31,7 @@ def test_transient_deserializer_error_skips_no_record(logbook, error):
         return int(value)
 
     with scripted_group(1) as cluster:
-        consumer = yield single(cluster, deserializer=deserializer, retry_backoff_ms=1)
+        consumer = yield single_consumer(cluster, deserializer=deserializer, retry_backoff_ms=1)
         yield take(consumer, 5)
         assert not consumer.skipped
         yield consumer.close()

@@ -14,7 +14,7 @@ from tests.docs import blocks
 from tests.docs.application import Application
 from tests.docs.web_application import WebApplication
 from tests.support.browser import browser
-from tests.support.handling import until
+from tests.support.processing_helpers import until
 from tests.support.stream_clients import Page as EventSource
 from tests.support.stream_clients import Site, run
 

@@ -513,7 +513,7 @@ def check_commands(cluster, run):
     wait_for_partitions([int(cluster.bootstrap[0].split(":")[1])], "typed", 2)
     check("topics list", "typed")
     check("topics describe typed", "typed 1 1 1 1 -")
-    commands.fill(cluster, "typed", [{"message": b"x"}] * 5)
+    commands.produce_raw_records(cluster, "typed", [{"message": b"x"}] * 5)
     check("topics delete-records typed --partition 0 --before 1 --yes", "typed 0 1")
     check("topics offsets typed", "typed 0 1 5 4")
 
@@ -566,7 +566,7 @@ def check_commands(cluster, run):
 def command_runner(monkeypatch, capsys, caplog):
     """A function that takes a cluster and returns a function that runs commands against it."""
     monkeypatch.setenv("KIEL_NEW_PASSWORD", "a long one")
-    return lambda cluster: commands.typist(cluster, monkeypatch, capsys, caplog)
+    return lambda cluster: commands.in_process_runner(cluster, monkeypatch, capsys, caplog)
 
 
 @ONLY_LATEST
@@ -723,7 +723,7 @@ def test_cli_produces_copies_and_consumes_on_older_kafka(old, tmpdir):
     def run(line):
         """Run a command and return its output. The second word may be a subcommand."""
         command, *arguments = line.split()
-        argv = commands.line_of(old, command)
+        argv = commands.command_line(old, command)
         if command in ("topics", "groups", "configs"):
             argv.insert(4, arguments.pop(0))
         status, out, stderr = commands.run(tmpdir, argv + arguments)
@@ -757,9 +757,9 @@ def test_cli_matches_kafka_console_producer_and_consumer(kafka, tmpdir):
     (tmpdir / "lines").write("one\ntwo words\n\u00fcber\n")
     lines = (tmpdir / "lines").read_binary()
     kafka.tool(TOOLS + "ConsoleProducer", ["--topic", "admin-console"], lines)
-    status, _, stderr = commands.run(tmpdir, commands.line_of(kafka, "produce", "admin-console", tmpdir / "lines"))
+    status, _, stderr = commands.run(tmpdir, commands.command_line(kafka, "produce", "admin-console", tmpdir / "lines"))
     assert status == 0, stderr
     arguments = ["--topic", "admin-console", "--from-beginning", "--max-messages", "6"]
     output = kafka.tool(TOOLS + "consumer.ConsoleConsumer", arguments)
-    line = commands.line_of(kafka, "consume", "admin-console", "--from", "beginning", "--until", "end")
+    line = commands.command_line(kafka, "consume", "admin-console", "--from", "beginning", "--until", "end")
     assert commands.run(tmpdir, line)[1] == output == lines * 2

@@ -6,9 +6,9 @@ from tornado import gen
 
 import kiel
 from tests.support import needs
-from tests.support.broker_deaths import aside, wait_until_in_sync
+from tests.support.broker_kills import run_in_thread, wait_until_in_sync
 from tests.support.loop import on_loop
-from tests.support.relayed import RelayedServers
+from tests.support.relayed_servers import RelayedServers
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.kafka, pytest.mark.slow]
@@ -76,8 +76,8 @@ def kill_and_restart(servers, victim, relay, traffic, topic):
 
     Those are retried on the restarted broker, while `traffic` is retried on new leaders.
     """
-    yield aside(servers.place_topic, topic, [[victim]], {"min.insync.replicas": "1"})
-    producer = kiel.Producer(servers.relayed, batch_size=1, delivery_timeout_ms=600000)
+    yield run_in_thread(servers.place_topic, topic, [[victim]], {"min.insync.replicas": "1"})
+    producer = kiel.Producer(servers.relayed_bootstrap, batch_size=1, delivery_timeout_ms=600000)
     yield producer.connect()
     yield producer.produce(topic, 0)
     relay.drops_responses = True
@@ -87,11 +87,11 @@ def kill_and_restart(servers, victim, relay, traffic, topic):
     relay.hang_up()
     relay.drops_responses = False
     yield traffic.progress()
-    yield aside(servers.start_broker, victim)
+    yield run_in_thread(servers.start_broker, victim)
     assert [each.offset for each in (yield futures)] == list(range(1, 10))
     yield producer.close()
     assert [each.value for each in (yield read_log(servers, topic, 10))] == list(range(10))
-    yield aside(wait_until_in_sync, servers, TOPIC, 3)
+    yield run_in_thread(wait_until_in_sync, servers, TOPIC, 3)
 
 
 def positions(records):
@@ -103,7 +103,7 @@ def positions(records):
 @on_loop(timeout=880)
 def test_no_record_is_lost_duplicated_or_reordered(servers, kills, logbook):
     servers.create_topic(TOPIC, partitions=PARTITIONS, replication=3)
-    chance, relays, traffic = random.Random(SEED), servers.relays(ONE_WAY_SECONDS), Traffic(servers.relayed)
+    chance, relays, traffic = random.Random(SEED), servers.relays(ONE_WAY_SECONDS), Traffic(servers.relayed_bootstrap)
     running = traffic.run()
     yield traffic.progress()
     for number in range(kills):

@@ -11,7 +11,7 @@ import kiel
 from kiel.processing import retry_consumer
 from tests.support import commands, secured
 from tests.support.admin_calls import grant
-from tests.support.handling import SOON, until
+from tests.support.processing_helpers import SHORT_BACKOFF, until
 
 SETTINGS = dict(auto_offset_reset="earliest", max_wait_time=100)
 
@@ -44,7 +44,9 @@ def process(kafka, name, handler, kind="done", count=1, client=None, **options):
 
     async def run():
         consumer = kiel.ManagedConsumer(group=name, topics=[name], **SETTINGS, **client or {"brokers": kafka.bootstrap})
-        running = consumer.process(handle, max_attempts=1, on_event=lambda e: kinds.append(e.kind), **SOON, **options)
+        running = consumer.process(
+            handle, max_attempts=1, on_event=lambda e: kinds.append(e.kind), **SHORT_BACKOFF, **options
+        )
         await until(lambda: running.done() or kinds.count(kind) >= count, 60)
         await consumer.close()
         await running
@@ -105,7 +107,7 @@ def test_replay_uses_custom_topic_names_when_source_has_maximum_limits(kafka, na
     fill(kafka, name, range(3), {"max.message.bytes": 2**31 - 1, "retention.ms": 2**63 - 1})
     options = dict(retry_later_ms=10, retry_topic="{topic}-retry-{delay}", dead_letter_topic="{group}.DLT")
     process(kafka, name, fail, "dead_lettered", 3, **options)
-    status, out, _ = commands.run(tmp_path, commands.line_of(kafka, "replay", name + ".DLT"))
+    status, out, _ = commands.run(tmp_path, commands.command_line(kafka, "replay", name + ".DLT"))
     assert status == 0 and "3 records replayed to %s-retry-0s" % name in out.decode()
     assert process(kafka, name, id, count=3, **options) == [0, 1, 2]
 

@@ -10,8 +10,8 @@ import kiel
 from kiel.processing import commit_metadata
 from tests.support import java, needs
 from tests.support.admin_calls import eventually
-from tests.support.handling import until
 from tests.support.kafka import KafkaServers
+from tests.support.processing_helpers import until
 
 POLICY = os.path.join(os.path.dirname(java.__file__), "TopicPolicy.java")
 CAPS = {"retention.ms": "86400000", "max.message.bytes": "2000000"}

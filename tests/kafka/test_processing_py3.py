@@ -12,7 +12,14 @@ import kiel
 from kiel.processing import retry_consumer
 from tests.support import earlier_version
 from tests.support.processor import is_bad
-from tests.support.processors import PARTITIONS, RECORDS, Members, fill, kill_until_done, overtaken
+from tests.support.processor_pool import (
+    PARTITIONS,
+    RECORDS,
+    ProcessorPool,
+    kill_until_done,
+    out_of_order_values,
+    produce_keyed_records,
+)
 from tests.support.zookeeper import LONG_SESSION_MS
 
 
@@ -157,17 +164,17 @@ def test_retry_topics_grow_and_are_recreated(kafka, logbook, monkeypatch):
         logbook.allow(text)
 
 
-class MixedMembers(Members):
+class MixedMembers(ProcessorPool):
     """Every second member runs the kiel in the directory `earlier`."""
 
     def __init__(self, earlier, *arguments):
         super().__init__(*arguments)
         # `python -m` imports from the working directory first.
-        self._next_line = ["sh", "-c", 'cd "$0" && exec "$@"', earlier, *self._line]
+        self._next_line = ["sh", "-c", 'cd "$0" && exec "$@"', earlier, *self._command]
 
-    def begin(self):
-        super().begin()
-        self._line, self._next_line = self._next_line, self._line
+    def start_member(self):
+        super().start_member()
+        self._command, self._next_line = self._next_line, self._command
 
 
 @pytest.fixture(scope="module", params=earlier_version.COMMITS)
@@ -181,7 +188,7 @@ def earlier(request, tmp_path_factory):
 def test_killed_members_of_two_kiel_versions_lose_no_records(kafka, earlier, tmp_path, record_property, count, kills):
     name = "trial-%d-%s" % (count, os.path.basename(earlier))
     kafka.create_topic(name, PARTITIONS)
-    asyncio.run(fill(kafka.bootstrap, name, count))
+    asyncio.run(produce_keyed_records(kafka.bootstrap, name, count))
     members = MixedMembers(earlier, tmp_path, ",".join(kafka.bootstrap), name, name)
     uncommitted, seconds = kill_until_done(members, kafka.bootstrap, name, 5, count, kills)
     handled = members.handled()
@@ -189,7 +196,7 @@ def test_killed_members_of_two_kiel_versions_lose_no_records(kafka, earlier, tmp
     assert asyncio.run(dead_letters(kafka.bootstrap, "dlq.%s.%s" % (name, name), len(bad))) == bad
     good = set(range(count)) - bad
     assert sorted(set(handled) ^ good)[:9] == []
-    assert overtaken(dict.fromkeys(handled)) == []
+    assert out_of_order_values(dict.fromkeys(handled)) == []
     duplicates = len(handled) - len(good)
     record_property("figures", "%d records, %d kills, %d handled twice, %d s" % (count, kills, duplicates, seconds))
     # The margin covers dead letters, and a survivor whose last commit fails during the rebalance.

@@ -9,9 +9,17 @@ import pytest
 
 import kiel
 from tests.support.clients import GROUP_OPTIONS
-from tests.support.handling import until
+from tests.support.processing_helpers import until
 from tests.support.processor import is_bad
-from tests.support.processors import MEMBERS, PARTITIONS, Members, fill, kill_until_done, left, overtaken
+from tests.support.processor_pool import (
+    MEMBERS,
+    PARTITIONS,
+    ProcessorPool,
+    kill_until_done,
+    out_of_order_values,
+    produce_keyed_records,
+    remaining_records,
+)
 
 
 async def read_committed_values(brokers, topic):
@@ -57,7 +65,7 @@ def test_exactly_once_despite_oversized_output(kafka, logbook):
         consumer = member(kafka.bootstrap, "once", "orders-in")
         deadline = time.monotonic() + 60
         processing = consumer.process(handle, max_attempts=1, retry_later_ms=100, transactional_id="once")
-        while await left(kafka.bootstrap, "once", "orders-in"):
+        while await remaining_records(kafka.bootstrap, "once", "orders-in"):
             assert time.monotonic() < deadline and not processing.done()
             await asyncio.sleep(0.1)
         await consumer.close()
@@ -106,9 +114,9 @@ def test_exactly_once_across_member_kills(kafka, count, kills, tmp_path, record_
     name = "exact%d" % count
     kafka.create_topic(name, PARTITIONS)
     kafka.create_topic(name + ".out", PARTITIONS)
-    asyncio.run(fill(kafka.bootstrap, name, count))
+    asyncio.run(produce_keyed_records(kafka.bootstrap, name, count))
     ids = ["exact-%d" % number for number in range(MEMBERS)]
-    members = Members(tmp_path, ",".join(kafka.bootstrap), name, name, ids=ids)
+    members = ProcessorPool(tmp_path, ",".join(kafka.bootstrap), name, name, ids=ids)
     _, seconds = kill_until_done(members, kafka.bootstrap, name, 6, count, kills)
     sent = asyncio.run(read_committed_values(kafka.bootstrap, name + ".out"))
     dead = asyncio.run(read_committed_values(kafka.bootstrap, "dlq.%s.%s" % (name, name)))
@@ -117,7 +125,7 @@ def test_exactly_once_across_member_kills(kafka, count, kills, tmp_path, record_
     record_property("figures", figures)
     assert [value for value in range(count) if counts[value] != 1][:9] == [], figures
     assert sorted(dead) == [value for value in range(count) if is_bad(value)]
-    assert overtaken(sent) == []
+    assert out_of_order_values(sent) == []
 
 
 @pytest.mark.parametrize("has_prefetched", [False, True])

@@ -14,8 +14,8 @@ import kiel
 from tests.docs import blocks
 from tests.support import needs, process
 from tests.support.browser import browser
-from tests.support.handling import until
 from tests.support.kafka import free_ports
+from tests.support.processing_helpers import until
 
 TOPIC = "rolling-restart"
 

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from tests.share.harness_py3 import KAFKA, batch, check_failure_is_reported, scenario
+from tests.share.job_queue_py3 import KAFKA, check_failed_acknowledgement, next_batch, scenario
 from tests.share.worker_pool_py3 import LOCK_SECONDS, WorkerPool
 from tests.support.waiting import until
 
@@ -14,7 +14,7 @@ from tests.support.waiting import until
 @scenario(KAFKA, brokers=3, partitions=2, record_lock_duration_ms=LOCK_SECONDS * 1000, delivery_count_limit=10)
 async def test_no_job_is_lost_when_workers_and_a_broker_are_killed(queue, rounds, tmp_path, logbook, record_property):
     pool = WorkerPool(queue, tmp_path)
-    await pool.until_all_work()
+    await pool.until_all_workers_active()
     for number in range(rounds):
         await pool.enqueue(500)
         for remaining in 450, 400:
@@ -34,12 +34,12 @@ async def test_no_job_is_lost_when_workers_and_a_broker_are_killed(queue, rounds
 async def test_leader_change_drops_locks_and_closes_old_share_session(queue, logbook):
     await queue.put([0])
     consumer = await queue.consumer()
-    await batch(consumer)
+    await next_batch(consumer)
     old = consumer.cluster.leader(queue.topic, 0)
     await queue.admin.reassign_partitions({queue.topic: {0: sorted({1, 2, 3} - {old})}})
     # The old leader refuses the next renewal.
     await until(lambda: not consumer.health()["locks"])
-    await check_failure_is_reported(queue, consumer, logbook)
+    await check_failed_acknowledgement(queue, consumer, logbook)
     await until(lambda: not consumer._fetcher.links[old].session.is_open)
 
 
@@ -48,9 +48,9 @@ async def test_leader_change_drops_locks_and_closes_old_share_session(queue, log
 async def test_restarted_leader_fails_acknowledgements(queue, logbook):
     await queue.put([0])
     consumer = await queue.consumer()
-    await batch(consumer)
+    await next_batch(consumer)
     queue.cluster.shut_down(1)
     queue.cluster.start_broker(1)
-    await check_failure_is_reported(queue, consumer, logbook)
+    await check_failed_acknowledgement(queue, consumer, logbook)
     logbook.allow("broker")
     logbook.allow("coordinator")

@@ -6,7 +6,7 @@ import pytest
 
 import kiel
 from kiel import Acl
-from tests.share.harness_py3 import JobQueue, batch, outcomes
+from tests.share.job_queue_py3 import JobQueue, next_batch, outcomes
 from tests.support import secured
 from tests.support.admin_calls import grant
 from tests.support.waiting import until
@@ -66,6 +66,6 @@ def test_authorization_error_names_denied_group_or_topic(secured_kafka, denied, 
     async def test(queue, settings):
         async with kiel.ShareConsumer(group=queue.group, topics=[queue.topic], **settings) as consumer:
             with pytest.raises(kiel.AuthorizationError, match=getattr(queue, denied)):
-                await batch(consumer)
+                await next_batch(consumer)
 
     run(secured_kafka, test, permissions)

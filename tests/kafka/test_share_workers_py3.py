@@ -4,14 +4,14 @@ import asyncio
 
 import pytest
 
-from tests.share.harness_py3 import KAFKA, batch, collect, scenario
+from tests.share.job_queue_py3 import KAFKA, collect, next_batch, scenario
 from tests.share.worker_pool_py3 import LOCK_SECONDS, WorkerPool
 
 
 @scenario(KAFKA, partitions=2, record_lock_duration_ms=LOCK_SECONDS * 1000)
 async def test_eight_workers_finish_each_job_exactly_once(queue, tmp_path):
     pool = WorkerPool(queue, tmp_path)
-    await pool.until_all_work()
+    await pool.until_all_workers_active()
     await pool.enqueue(4, LOCK_SECONDS * 1.25)
     await pool.enqueue(400)
     assert sorted(each[:2] for each in await pool.finish()) == [(job, 1) for job in range(pool.jobs)]
@@ -25,7 +25,7 @@ async def test_group_is_shared_with_confluent_kafka(queue):
     await queue.put(range(20))
     consumer = await queue.consumer()
     theirs = []
-    released, *ours = await batch(consumer, 5)
+    released, *ours = await next_batch(consumer, 5)
     consumer.release(released)
     other.subscribe([queue.topic])
     while len(theirs) + len(ours) < 20:

@@ -8,8 +8,8 @@ import pytest
 
 from tests.support import kafka as kafka_servers
 from tests.support import needs
-from tests.support.relayed import RelayedServers
-from tests.support.summing_trial import CONFIG, Trial
+from tests.support.relayed_servers import RelayedServers
+from tests.support.summing_trial import CONFIG, SummingTrial
 
 # A paused member's transaction is aborted after this timeout. Its session expires earlier.
 TRANSACTION_TIMEOUT_MS = 5000
@@ -48,7 +48,7 @@ def make_trial(tmp_path):
     trials = []
 
     def make(servers, name, **settings):
-        trials.append(Trial(servers, tmp_path, name, SEED, **settings))
+        trials.append(SummingTrial(servers, tmp_path, name, SEED, **settings))
         return trials[-1]
 
     yield make
@@ -58,18 +58,18 @@ def make_trial(tmp_path):
 
 @pytest.mark.parametrize("disconnects", [6, pytest.param(40, marks=pytest.mark.soak)])
 def test_exactly_once_across_disconnects(one_broker, disconnects, make_trial, record_property):
-    trial = make_trial(one_broker, "hung-up-%d" % disconnects, brokers=one_broker.relayed)
+    trial = make_trial(one_broker, "hung-up-%d" % disconnects, brokers=one_broker.relayed_bootstrap)
 
     async def scenario():
         relays = one_broker.relays()
         try:
-            await trial.hang_up(relays.values(), disconnects)
-            return await trial.faults()
+            await trial.run_with_disconnects(relays.values(), disconnects)
+            return await trial.violations()
         finally:
             await asyncio.gather(*[relay.close() for relay in relays.values()])
 
     faults = asyncio.run(scenario())
-    record_property("figures", trial.figures())
+    record_property("figures", trial.summary())
     assert not faults, faults
 
 
@@ -78,8 +78,8 @@ def check_kills(make_trial, broker_outage, record_property):
     async def check(servers, protocol, **kills):
         trial = make_trial(servers, "killed", group_protocol=protocol)
         await trial.run(**kills)
-        faults = await trial.faults()
-        record_property("figures", trial.figures())
+        faults = await trial.violations()
+        record_property("figures", trial.summary())
         assert not faults, faults
 
     return check
@@ -101,10 +101,10 @@ def check_pauses(make_trial, record_property):
         trial = make_trial(
             servers, "paused-" + protocol, group_protocol=protocol, transaction_timeout_ms=TRANSACTION_TIMEOUT_MS
         )
-        await trial.stop(*moments)
-        faults = await trial.faults()
-        (pending, written, committed) = await trial.stopped_with()
-        record_property("figures", trial.figures())
+        await trial.run_with_pauses(*moments)
+        faults = await trial.violations()
+        (pending, written, committed) = await trial.sums_at_pauses()
+        record_property("figures", trial.summary())
         assert not faults, faults
         assert pending and written == pending and committed == []
 

@@ -11,7 +11,7 @@ from tests.support import admin, group_log
 from tests.support.ensemble import NUMBERS, Ensemble
 from tests.support.group_trial import NEARLY, PARTITIONS, Flow, checkpoint
 from tests.support.loop import on_loop
-from tests.support.noting import NotingApp, Takings, have_come_to
+from tests.support.recording_app import AssignmentRecorder, RecordingApp, have_reached_offsets
 from tests.support.relay import Relay
 from tests.support.waiting import at_most, until
 
@@ -70,19 +70,19 @@ class Trial(object):
             yield gen.sleep(EXTRA_SECONDS)
             self._repair()
             repaired_at = time.time()
-            yield self._ensemble.until_whole(ELECTION_SECONDS)
+            yield self._ensemble.wait_for_all_peers(ELECTION_SECONDS)
             yield until(lambda: self._are_caught_up(self._apps))
             self.seconds_after_repair = time.time() - repaired_at
             yield gen.sleep(EXTRA_SECONDS)
         finally:
             self.flow.running = False
             yield producing
-        yield at_most(60, lambda: have_come_to(self.flow.ends, self._notes(self._apps)))
+        yield at_most(60, lambda: have_reached_offsets(self.flow.ends, self._notes(self._apps)))
 
     @gen.coroutine
     def _join(self, name, addresses):
         """Start a member that uses the first of `addresses` for as long as it can."""
-        self._assignment_logs[name] = Takings(name)
+        self._assignment_logs[name] = AssignmentRecorder(name)
         consumer = kiel.GroupedConsumer(
             self._kafka.bootstrap,
             self._topic,
@@ -92,20 +92,20 @@ class Trial(object):
             zk_session_timeout_ms=SESSION_SECONDS * 1000,
             zk_options={"randomize_hosts": False},
             auto_offset_reset="earliest",
-            post_rebalance_callback=self._assignment_logs[name].note,
+            post_rebalance_callback=self._assignment_logs[name].on_rebalance,
         )
         yield consumer.connect()
-        self._apps[name] = NotingApp(consumer, self._topic, name)
+        self._apps[name] = RecordingApp(consumer, self._topic, name)
 
     def _notes(self, names):
-        return [self._apps[name].notes for name in names]
+        return [self._apps[name].recorder for name in names]
 
     def _are_caught_up(self, names):
         """Whether these members own all partitions, each owns at least one, and they have caught up."""
         assignments = [[partition for _, partition in self._apps[name].share] for name in names]
         nearly = {partition: last - NEARLY for partition, last in self.flow.ends.items()}
         is_assigned = all(assignments) and sorted(sum(assignments, [])) == list(range(PARTITIONS))
-        return is_assigned and have_come_to(nearly, self._notes(names))
+        return is_assigned and have_reached_offsets(nearly, self._notes(names))
 
     @gen.coroutine
     def stop(self):
@@ -156,7 +156,7 @@ class IsolatedServerTrial(Trial):
 
     def _members(self):
         own = self._ensemble.peers[self.number].address
-        others = self._ensemble.addresses_but(self.number)
+        others = self._ensemble.addresses_except(self.number)
         return {
             "apart": ["127.0.0.1:%d" % self._relay.port],
             "near-1": others[:1],
@@ -169,15 +169,15 @@ class IsolatedServerTrial(Trial):
         # A follower reports active sessions to its leader twice per tick. Cut just after it has responded to the
         # member, so that it cannot report that activity.
         yield until(lambda: 0.01 < clock.now() - self._relay.passed_at < 0.03)
-        self._ensemble.cut(self.number)
+        self._ensemble.isolate(self.number)
         self._fault_at = time.time()
 
     def _repair(self):
-        self._ensemble.mend()
+        self._ensemble.rejoin()
 
     @gen.coroutine
     def stop(self):
-        self._ensemble.mend()
+        self._ensemble.rejoin()
         yield super(IsolatedServerTrial, self).stop()
         yield self._relay.close()
 
@@ -207,7 +207,7 @@ class KilledServerTrial(Trial):
 
     def _members(self):
         own = [self._ensemble.peers[self.number].address]
-        others = self._ensemble.addresses_but(self.number)
+        others = self._ensemble.addresses_except(self.number)
         return {"one": own + others, "two": own + others, "three": others + own, "four": others[::-1] + own}
 
     @gen.coroutine

@@ -6,7 +6,15 @@ import collections
 import pytest
 
 import kiel
-from tests.support.handling import REAL_TIMES, SOON, committed, dead_letters, member, sent, until
+from tests.support.processing_helpers import (
+    REAL_CONSUMER_DEFAULTS,
+    SHORT_BACKOFF,
+    dead_letters,
+    member,
+    produce_orders,
+    total_committed,
+    until,
+)
 
 
 @pytest.fixture
@@ -19,7 +27,7 @@ def brokers(kiel_cluster):
 @pytest.mark.parametrize("ordering", ["key", "partition", "unordered"])
 def test_batches_are_full_and_ordered(brokers, ordering):
     async def scenario():
-        await sent(brokers, 400, keys=40)
+        await produce_orders(brokers, 400, keys=40)
         sizes = []
         order = collections.defaultdict(list)
         active = collections.Counter()
@@ -44,7 +52,7 @@ def test_batches_are_full_and_ordered(brokers, ordering):
         await processing
         assert max(sizes) == 20 and len(sizes) < 60
         assert ordering == "unordered" or all(offsets == sorted(offsets) for offsets in order.values())
-        assert await committed(brokers) == 400
+        assert await total_committed(brokers) == 400
 
     asyncio.run(scenario())
 
@@ -52,7 +60,7 @@ def test_batches_are_full_and_ordered(brokers, ordering):
 @pytest.mark.parametrize("ordering", ["key", "partition"])
 def test_failing_record_is_dead_lettered_and_rest_of_batch_succeeds(brokers, logbook, ordering):
     async def scenario():
-        await sent(brokers, 60, keys=20)
+        await produce_orders(brokers, 60, keys=20)
         done = []
 
         def handle(records):
@@ -61,13 +69,13 @@ def test_failing_record_is_dead_lettered_and_rest_of_batch_succeeds(brokers, log
             done.extend(record.value for record in records)
 
         consumer = member(brokers)
-        processing = consumer.process(handle, 5, ordering, max_attempts=2, batch_size=10, **SOON)
+        processing = consumer.process(handle, 5, ordering, max_attempts=2, batch_size=10, **SHORT_BACKOFF)
         await until(lambda: len(done) == 59)
         await consumer.close()
         await processing
         assert sorted(done) == [number for number in range(60) if number != 33]
         assert [record.value for record in await dead_letters(brokers)] == [b"33"]
-        assert await committed(brokers) == 60
+        assert await total_committed(brokers) == 60
 
     asyncio.run(scenario())
     logbook.expect("one by one: ValueError: not this one")
@@ -112,11 +120,11 @@ def test_undecodable_record_keeps_partition_order(brokers, logbook):
             done.extend(record.value for record in records)
 
         consumer = member(brokers)
-        processing = consumer.process(handle, 10, "partition", batch_size=3, batch_wait_ms=50, **SOON)
+        processing = consumer.process(handle, 10, "partition", batch_size=3, batch_wait_ms=50, **SHORT_BACKOFF)
         await until(lambda: len(done) == 3)
         await consumer.close()
         await processing
-        assert done == [1, 2, 3] and await committed(brokers) == 4
+        assert done == [1, 2, 3] and await total_committed(brokers) == 4
 
     asyncio.run(scenario())
     logbook.expect("one by one: DeserializationError")
@@ -130,7 +138,7 @@ def test_partial_batch_starts_after_batch_wait(brokers):
         consumer = member(brokers)
         processing = consumer.process(lambda records: batches.append(len(records)), batch_size=100, batch_wait_ms=50)
         for first in range(3):
-            await sent(brokers, 1, first=first)
+            await produce_orders(brokers, 1, first=first)
             await until(lambda: len(batches) > first)
         await consumer.close()
         await processing
@@ -153,7 +161,9 @@ def test_batch_cancelled_by_rebalance_does_not_count_as_an_attempt(kafka, logboo
         handled.update(record.value for record in records)
 
     def start_consumer():
-        consumer = kiel.ManagedConsumer(kafka.bootstrap, "listing", ["listed"], rebalance_drain_ms=100, **REAL_TIMES)
+        consumer = kiel.ManagedConsumer(
+            kafka.bootstrap, "listing", ["listed"], rebalance_drain_ms=100, **REAL_CONSUMER_DEFAULTS
+        )
         return consumer, consumer.process(handle, 40, batch_size=30, batch_wait_ms=50, max_attempts=1)
 
     async def scenario():

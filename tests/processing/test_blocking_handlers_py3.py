@@ -9,7 +9,7 @@ import pytest
 
 import kiel
 from kiel.processing.time_slices import SLICE_SECONDS
-from tests.support.handling import SOON, committed, member, sent, until
+from tests.support.processing_helpers import SHORT_BACKOFF, member, produce_orders, total_committed, until
 
 pytestmark = pytest.mark.embedded
 
@@ -27,7 +27,7 @@ def test_event_loop_runs_between_blocking_calls(orders, is_async):
         block(record)
 
     async def scenario():
-        await sent(orders, 6, keys=None)
+        await produce_orders(orders, 6, keys=None)
         consumer = member(orders)
         processing = consumer.process(block_in_coroutine if is_async else block)
         await until(lambda: len(steps) == 12)
@@ -47,9 +47,9 @@ def test_retry_and_same_key_records_wait_for_a_timed_out_thread(orders, logbook)
         assert release.wait(60)
 
     async def scenario(pool):
-        await sent(orders, 2, keys=1)
+        await produce_orders(orders, 2, keys=1)
         consumer = member(orders)
-        processing = consumer.process(store, executor=pool, timeout_ms=200, **SOON)
+        processing = consumer.process(store, executor=pool, timeout_ms=200, **SHORT_BACKOFF)
         await until(lambda: consumer.health()["processing"]["stuck"])
         assert calls == [(0, 1)]
         release.set()
@@ -68,7 +68,7 @@ def test_queued_executor_calls_do_not_time_out_and_are_cancelled_on_close(orders
     calls = []
 
     async def scenario(pool):
-        await sent(orders, 5, keys=None)
+        await produce_orders(orders, 5, keys=None)
         consumer = member(orders, rebalance_drain_ms=0)
         processing = consumer.process(lambda record: release.wait(calls.append(1) or 60), executor=pool, timeout_ms=1)
         await until(lambda: consumer.health()["processing"]["stuck"])
@@ -85,13 +85,13 @@ def test_queued_executor_calls_do_not_time_out_and_are_cancelled_on_close(orders
 
 def test_unusable_executor_raises_configuration_error_and_commits_nothing(orders, logbook):
     async def scenario(pool):
-        await sent(orders, 3)
+        await produce_orders(orders, 3)
         async with member(orders) as consumer:
             with pytest.raises(kiel.ConfigurationError, match="plain functions"):
                 consumer.process(asyncio.sleep, executor=pool)
             with pytest.raises(kiel.ConfigurationError, match="keep it running"):
                 await consumer.process(print, executor=pool, max_attempts=1)
-        assert await committed(orders) == 0
+        assert await total_committed(orders) == 0
 
     pool = ThreadPoolExecutor(1)
     pool.shutdown()

@@ -10,7 +10,7 @@ from kiel.clients.serializing import serialized
 from kiel.processing import events
 from kiel.processing.callback_results import RefusedResultError, resolve
 from kiel.processing.output_records import to_messages
-from tests.support.handling import SOON, committed, member, sent, until
+from tests.support.processing_helpers import SHORT_BACKOFF, member, produce_orders, total_committed, until
 
 pytestmark = pytest.mark.embedded
 
@@ -40,12 +40,12 @@ def reject(record):
 @pytest.mark.parametrize("wrap", [lambda future: future, lambda future: [None, future], returning])
 def test_record_is_not_committed_when_the_returned_future_fails(orders, pool, logbook, wrap):
     async def scenario():
-        await sent(orders, 1)
+        await produce_orders(orders, 1)
         async with member(orders) as consumer:
             processing = consumer.process(lambda record: wrap(pool.submit(reject, record)), on_failure="raise")
             with pytest.raises(kiel.Reject):
                 await asyncio.wait_for(processing, 20)
-        assert await committed(orders) == 0
+        assert await total_committed(orders) == 0
 
     asyncio.run(scenario())
     logbook.expect("no total")
@@ -56,11 +56,11 @@ def test_record_is_not_committed_when_the_returned_future_fails(orders, pool, lo
 )
 def test_generator_callback_raises_configuration_error(orders, logbook, options):
     async def scenario():
-        await sent(orders, 3)
+        await produce_orders(orders, 3)
         async with member(orders) as consumer:
             with pytest.raises(kiel.ConfigurationError, match="generator"):
                 await asyncio.wait_for(consumer.process(**options), 20)
-        assert await committed(orders) == 0
+        assert await total_committed(orders) == 0
 
     asyncio.run(scenario())
     logbook.expect("generator")
@@ -75,18 +75,18 @@ def test_futures_from_on_failure_on_event_and_rebalance_callbacks_are_awaited(or
             raise OSError("disk full")
 
     async def scenario():
-        await sent(orders, 1)
+        await produce_orders(orders, 1)
         consumer = member(orders, post_rebalance_callback=lambda *_: pool.submit(int, "rebalance"))
         processing = consumer.process(
             reject,
             on_failure=lambda *arguments: pool.submit(archive, *arguments),
             on_event=lambda event: pool.submit(int, "event"),
-            **SOON,
+            **SHORT_BACKOFF,
         )
         await until(lambda: consumer.health()["processing"]["events"]["skipped"])
         await consumer.close()
         await processing
-        assert calls == [0, 0] and await committed(orders) == 1
+        assert calls == [0, 0] and await total_committed(orders) == 1
 
     asyncio.run(scenario())
     for text in "disk full", "on_event failed", "<lambda> failed":
@@ -97,7 +97,7 @@ def test_slow_async_on_event_applies_backpressure(orders, monkeypatch):
     monkeypatch.setattr(events, "MAX_PENDING_EVENTS", 3)
 
     async def scenario():
-        await sent(orders, 20)
+        await produce_orders(orders, 20)
         events = []
         release = asyncio.Event()
 

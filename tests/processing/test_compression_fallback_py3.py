@@ -6,9 +6,9 @@ import pytest
 
 import kiel
 from tests.support.clients import SCRIPTED
-from tests.support.handling import until
+from tests.support.processing_helpers import until
 from tests.support.scripted import Error
-from tests.support.transactional import scripted
+from tests.support.transactional import scripted_cluster
 
 ATTRIBUTES = 22
 CODEC_MASK = 7
@@ -31,7 +31,7 @@ def test_output_is_resent_uncompressed_when_broker_rejects_compression(logbook, 
         return transactional_id and kiel.Message("t", "output " * 100)
 
     async def scenario():
-        with scripted() as cluster:
+        with scripted_cluster() as cluster:
             cluster.topics["in"] = {0: 1}
             cluster.topics["dlq.g.in"] = {0: 1}
             cluster.put_messages("in", 0, [b"0", b"1", b"2"])

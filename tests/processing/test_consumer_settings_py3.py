@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 import kiel
-from tests.support.handling import member, sent, until
+from tests.support.processing_helpers import member, produce_orders, until
 
 pytestmark = pytest.mark.embedded
 
@@ -18,7 +18,7 @@ def test_process_keeps_consumer_settings_and_allows_changing_callbacks(orders):
         return [getattr(consumer, name) for name in names]
 
     async def scenario():
-        await sent(orders, 1)
+        await produce_orders(orders, 1)
         consumer = member(orders)
         seen = []
         revoked = []

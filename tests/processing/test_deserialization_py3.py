@@ -8,7 +8,7 @@ import pytest
 
 import kiel
 from kiel.web.health import problems
-from tests.support.handling import SOON, committed, dead_letters, member, sent, until
+from tests.support.processing_helpers import SHORT_BACKOFF, dead_letters, member, produce_orders, total_committed, until
 
 pytestmark = pytest.mark.embedded
 
@@ -46,9 +46,9 @@ def test_flaky_deserializer_keeps_records_and_key_order(orders, logbook, wrap, o
             handled[int(record.key)].append(record.value)
 
     async def scenario():
-        await sent(orders, 70)
+        await produce_orders(orders, 70)
         consumer = member(orders, deserializer=wrap(deserialize), retry_backoff_ms=1)
-        processing = consumer.process(handle, max_attempts=1, batch_wait_ms=1, **SOON, **options)
+        processing = consumer.process(handle, max_attempts=1, batch_wait_ms=1, **SHORT_BACKOFF, **options)
         await until(lambda: sum(map(len, handled.values())) == 69)
         assert consumer.health()["processing"]["held"] == {}
         await consumer.close()
@@ -89,7 +89,7 @@ def test_deserializer_outage_blocks_one_partition_and_no_concurrency_slot(orders
         assert problems(consumer, stuck_ms=-1) == []
         await consumer.close()
         await processing
-        assert await committed(orders) == 10
+        assert await total_committed(orders) == 10
 
     asyncio.run(scenario())
     logbook.expect("registry down")
@@ -97,12 +97,12 @@ def test_deserializer_outage_blocks_one_partition_and_no_concurrency_slot(orders
 
 def test_pending_deserializer_neither_times_out_nor_delays_close(orders, logbook):
     async def scenario():
-        await sent(orders, 2)
+        await produce_orders(orders, 2)
         lookup = asyncio.Future()
         events = []
         consumer = member(orders, deserializer=lambda raw: lookup if raw == b"0" else 1, rebalance_drain_ms=25000)
         processing = consumer.process(
-            lambda record: asyncio.Event().wait(), timeout_ms=1, max_attempts=2, on_event=events.append, **SOON
+            lambda record: asyncio.Event().wait(), timeout_ms=1, max_attempts=2, on_event=events.append, **SHORT_BACKOFF
         )
         await until(lambda: len(events) >= 3)
         assert [event.kind for event in events] == ["timed_out", "timed_out", "dead_lettered"]

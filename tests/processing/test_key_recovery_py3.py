@@ -10,7 +10,7 @@ from kiel import clock
 from kiel.processing import dead_letters, retry_topics
 from kiel.processing.delay_queue import DueTimes
 from kiel.web import health
-from tests.support.handling import member, until
+from tests.support.processing_helpers import member, until
 
 pytestmark = pytest.mark.embedded
 

@@ -7,7 +7,7 @@ import pytest
 from tornado.testing import bind_unused_port
 
 from kiel.processing.record_feeder import RecordFeeder
-from tests.support.handling import member, sent, until
+from tests.support.processing_helpers import member, produce_orders, until
 
 pytestmark = pytest.mark.embedded
 
@@ -20,7 +20,7 @@ async def run_iterations(count):
 @pytest.mark.parametrize("cancel", [False, True])
 def test_close_or_cancel_during_startup_leaks_no_task(orders, cancel):
     async def scenario():
-        await sent(orders, 1)
+        await produce_orders(orders, 1)
         before = asyncio.all_tasks()
         for count in [*range(10), *range(10, 400, 13)]:
             consumer = member(orders)
@@ -51,7 +51,7 @@ def test_close_does_not_wait_for_unresponsive_broker():
 
 def test_repeated_cancellation_redelivers_unfinished_records(orders):
     async def scenario():
-        await sent(orders, 10, keys=None)
+        await produce_orders(orders, 10, keys=None)
         async with member(orders, max_wait_time=20) as consumer:
             before = asyncio.all_tasks()
             for count in range(1, 4):

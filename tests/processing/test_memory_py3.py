@@ -6,7 +6,7 @@ import pytest
 
 import kiel
 from kiel.processing.retry_consumer import DelayQueue
-from tests.support.handling import member, until
+from tests.support.processing_helpers import member, until
 
 pytestmark = pytest.mark.embedded
 

@@ -9,9 +9,9 @@ import pytest
 import kiel
 from kiel.processing import committer, runner
 from tests.support.clients import SCRIPTED
-from tests.support.handling import until
+from tests.support.processing_helpers import until
 from tests.support.scripted import Error
-from tests.support.transactional import ended, scripted
+from tests.support.transactional import completed_transactions, scripted_cluster
 
 RECORDS = 300
 OFFSET_METADATA_TOO_LARGE = 12
@@ -38,7 +38,9 @@ class MetadataLimit:
 
 def committed_counts(cluster):
     """Count how often each output value appears in committed transactions."""
-    return collections.Counter(value for state, values in ended(cluster) if state == "committed" for value in values)
+    return collections.Counter(
+        value for state, values in completed_transactions(cluster) if state == "committed" for value in values
+    )
 
 
 def start_processing(cluster, handle):
@@ -55,7 +57,7 @@ def retry_some(record):
 
 def run(scenario):
     async def main():
-        with scripted() as cluster:
+        with scripted_cluster() as cluster:
             cluster.topics["in"] = {0: 1}
             log = cluster.log("in", 0)
             rng = random.Random(2)

@@ -11,14 +11,14 @@ import kiel
 from kiel import clock
 from kiel.coordination.subscription import Subscription
 from kiel.processing.topic_names import TopicNames
-from tests.support.handling import SOON, committed, member, sent, until
+from tests.support.processing_helpers import SHORT_BACKOFF, member, produce_orders, total_committed, until
 
 
 def run_process(brokers, handler, records, done, keys=None, **options):
     async def scenario():
-        await sent(brokers, records, keys)
+        await produce_orders(brokers, records, keys)
         consumer = member(brokers)
-        processing = consumer.process(handler, **SOON, **options)
+        processing = consumer.process(handler, **SHORT_BACKOFF, **options)
         await until(lambda: consumer.health()["processing"]["events"]["done"] == done)
         await consumer.close()
         await processing
@@ -52,7 +52,7 @@ def test_invalid_option_raises_configuration_error(name, value):
 )
 def test_new_group_cannot_reuse_another_groups_truncated_topic_name(orders, logbook, length, topics, options):
     async def run(suffix, **names):
-        await sent(orders, 1)
+        await produce_orders(orders, 1)
         handled = []
         group = "g" * length + suffix
         consumer = kiel.ManagedConsumer(orders, group, topics, auto_offset_reset="earliest")
@@ -152,11 +152,11 @@ def test_other_keys_overtake_a_failing_backlog_larger_than_the_buffer(orders, lo
             for key in (["hot"] * 99 + ["other"]) * 30:
                 producer.produce("orders", 0, key=key, partition=0)
         consumer = member(orders, max_bytes=50000, prefetch_bytes=200000)
-        processing = consumer.process(handle, max_attempts=10**6, **SOON)
+        processing = consumer.process(handle, max_attempts=10**6, **SHORT_BACKOFF)
         await until(lambda: len(handled[b"hot"]) >= 2970, 60)
         await consumer.close()
         await processing
-        assert await committed(orders) == 3000
+        assert await total_committed(orders) == 3000
 
     asyncio.run(scenario())
     assert handled[b"other"] == list(range(99, 3000, 100))
@@ -173,7 +173,7 @@ def test_max_records_per_second_paces_handler_calls(orders, options):
 
 
 def test_other_keys_overtake_a_failing_hot_key_with_transactions(orders, logbook):
-    asyncio.run(sent(orders, 2000, keys=1))
+    asyncio.run(produce_orders(orders, 2000, keys=1))
     options = dict(keys=21, transactional_id="id", max_attempts=10**6)
     run_process(orders, lambda record: None if int(record.key) else 1 / 0, 21, 20, **options)
     logbook.expect("ZeroDivisionError")

@@ -12,8 +12,17 @@ from tornado import gen
 import kiel
 from kiel.processing import commit_metadata
 from tests.support.clients import SCRIPTED
-from tests.support.handling import REAL_TIMES, SOON, committed, dead_letters, member, sent, until, used_partitions
-from tests.support.transactional import ended, scripted
+from tests.support.processing_helpers import (
+    REAL_CONSUMER_DEFAULTS,
+    SHORT_BACKOFF,
+    dead_letters,
+    member,
+    produce_orders,
+    total_committed,
+    until,
+    used_partitions,
+)
+from tests.support.transactional import completed_transactions, scripted_cluster
 
 # process() logs each handler error, and what it does with the failed record.
 EXPECTED_WARNINGS = ("retry", "failed and was", "require Kafka 0.11", "process()")
@@ -36,7 +45,7 @@ def brokers(kiel_cluster):
 @pytest.mark.usefixtures("both_group_protocols")
 def test_records_are_handled_concurrently_in_key_order(brokers):
     async def scenario():
-        await sent(brokers, 200)
+        await produce_orders(brokers, 200)
         handled = collections.defaultdict(list)
         active = collections.Counter()
         max_active = 0
@@ -59,7 +68,7 @@ def test_records_are_handled_concurrently_in_key_order(brokers):
         assert consumer.health()["processing"]["waiting"] == 0
         await consumer.close()
         assert await processing is None
-        assert await committed(brokers) == 200
+        assert await total_committed(brokers) == 200
 
     asyncio.run(scenario())
 
@@ -67,7 +76,7 @@ def test_records_are_handled_concurrently_in_key_order(brokers):
 @pytest.mark.usefixtures("both_group_protocols")
 def test_failure_is_retried_then_dead_lettered(brokers):
     async def scenario():
-        await sent(brokers, 30, keys=3)
+        await produce_orders(brokers, 30, keys=3)
         attempts = collections.Counter()
         done = set()
 
@@ -83,13 +92,13 @@ def test_failure_is_retried_then_dead_lettered(brokers):
 
         consumer = member(brokers)
         started_at = time.monotonic()
-        processing = consumer.process(handle, max_attempts=3, **SOON)
+        processing = consumer.process(handle, max_attempts=3, **SHORT_BACKOFF)
         await until(lambda: len(done) == 28)
         assert time.monotonic() - started_at > 0.3
         await consumer.close()
         await processing
         assert (attempts[7], attempts[8], attempts[9], attempts[10]) == (3, 3, 1, 2)
-        assert await committed(brokers) == 30
+        assert await total_committed(brokers) == 30
         by_value = {record.value: record for record in await dead_letters(brokers)}
         assert sorted(by_value) == [b"7", b"9"]
         headers = {name: value.decode() for name, value in by_value[b"7"].headers}
@@ -110,10 +119,12 @@ def price(order):
 @pytest.mark.usefixtures("both_group_protocols")
 def test_retry_log_names_the_source_line_that_raised(brokers, logbook):
     async def scenario():
-        await sent(brokers, 1)
+        await produce_orders(brokers, 1)
         async with member(brokers) as consumer:
             with pytest.raises(TypeError):
-                await consumer.process(lambda record: price(record.value), max_attempts=2, on_failure="raise", **SOON)
+                await consumer.process(
+                    lambda record: price(record.value), max_attempts=2, on_failure="raise", **SHORT_BACKOFF
+                )
 
     asyncio.run(scenario())
     (line,) = logbook.expect("retry")
@@ -123,7 +134,7 @@ def test_retry_log_names_the_source_line_that_raised(brokers, logbook):
 @pytest.mark.usefixtures("both_group_protocols")
 def test_handler_timeout_fails_the_attempt(brokers):
     async def scenario():
-        await sent(brokers, 3)
+        await produce_orders(brokers, 3)
         exhausted = []
         done = []
 
@@ -137,13 +148,13 @@ def test_handler_timeout_fails_the_attempt(brokers):
             timeout_ms=200,
             max_attempts=2,
             on_failure=lambda record, error: exhausted.append((record.value, str(error))),
-            **SOON,
+            **SHORT_BACKOFF,
         )
         await until(lambda: len(done) == 2 and exhausted)
         assert exhausted == [(b"1", "the handler took longer than 0.2 s (timeout_ms)")]
         await consumer.close()
         await processing
-        assert await committed(brokers) == 3
+        assert await total_committed(brokers) == 3
 
     asyncio.run(scenario())
 
@@ -167,7 +178,7 @@ def test_uncreatable_retry_or_dead_letter_topic_raises_configuration_error(kiel_
 
 def test_dead_letters_require_header_support(kiel_cluster, brokers):
     async def scenario():
-        await sent(brokers, 3)
+        await produce_orders(brokers, 3)
         kiel_cluster.set_api_versions(0, 0, 2)
         async with member(brokers) as consumer:
             with pytest.raises(kiel.KielError, match="Kafka 0.11"):
@@ -179,7 +190,7 @@ def test_dead_letters_require_header_support(kiel_cluster, brokers):
 @pytest.mark.usefixtures("both_group_protocols")
 def test_on_failure_raise_stops_and_commits_up_to_the_failed_record(brokers):
     async def scenario():
-        await sent(brokers, 5, keys=1)
+        await produce_orders(brokers, 5, keys=1)
         seen = []
 
         def handle(record):
@@ -190,7 +201,7 @@ def test_on_failure_raise_stops_and_commits_up_to_the_failed_record(brokers):
         async with member(brokers) as consumer:
             with pytest.raises(ValueError, match="stop"):
                 await consumer.process(handle, max_attempts=1, on_failure="raise")
-            assert seen == [0, 1, 2, 3] and await committed(brokers) == 3
+            assert seen == [0, 1, 2, 3] and await total_committed(brokers) == 3
             seen.clear()
             with pytest.raises(ValueError, match="stop"):
                 await consumer.process(handle, max_attempts=1, on_failure="raise")
@@ -216,7 +227,7 @@ def test_rebalances_redeliver_no_finished_record(kafka):
             await asyncio.gather(*[producer.produce("processed", number) for number in range(first, first + 300)])
 
     def start_consumer():
-        consumer = kiel.ManagedConsumer(brokers, "processing", ["processed"], **REAL_TIMES)
+        consumer = kiel.ManagedConsumer(brokers, "processing", ["processed"], **REAL_CONSUMER_DEFAULTS)
         return consumer, consumer.process(handle, concurrency=10)
 
     async def scenario():
@@ -241,7 +252,7 @@ def test_rebalances_redeliver_no_finished_record(kafka):
 @pytest.mark.usefixtures("both_group_protocols")
 def test_close_waits_for_handlers_and_cancelling_does_not(brokers):
     async def scenario():
-        await sent(brokers, 20, keys=None)
+        await produce_orders(brokers, 20, keys=None)
         started = []
         done = []
         cancelled = []
@@ -267,7 +278,7 @@ def test_close_waits_for_handlers_and_cancelling_does_not(brokers):
         await until(lambda: len(started) == 10)
         await consumer.close()
         await processing
-        assert len(done) == 5 and len(cancelled) == 5 and await committed(brokers) <= 5
+        assert len(done) == 5 and len(cancelled) == 5 and await total_committed(brokers) <= 5
 
     asyncio.run(scenario())
 
@@ -275,7 +286,7 @@ def test_close_waits_for_handlers_and_cancelling_does_not(brokers):
 @pytest.mark.usefixtures("both_group_protocols")
 def test_record_cancelled_by_close_is_not_committed(brokers):
     async def scenario():
-        await sent(brokers, 20, keys=None)
+        await produce_orders(brokers, 20, keys=None)
 
         async def on_revoke(consumer, revoked):
             await asyncio.sleep(0.3)
@@ -290,7 +301,7 @@ def test_record_cancelled_by_close_is_not_committed(brokers):
             await consumer.commit_offsets()
         await consumer.close()
         await processing
-        assert await committed(brokers) <= 3
+        assert await total_committed(brokers) <= 3
 
     asyncio.run(scenario())
 
@@ -298,7 +309,7 @@ def test_record_cancelled_by_close_is_not_committed(brokers):
 @pytest.mark.usefixtures("both_group_protocols")
 def test_suspected_poison_pill_and_finished_record_are_not_redelivered(brokers):
     async def scenario():
-        await sent(brokers, 6, keys=1)
+        await produce_orders(brokers, 6, keys=1)
         (partition,) = await used_partitions(brokers)
         text = commit_metadata.write(commit_metadata.CommitMetadata(0, 5, [(2, 3)], {1: 5}))
         async with member(brokers) as consumer:
@@ -311,7 +322,7 @@ def test_suspected_poison_pill_and_finished_record_are_not_redelivered(brokers):
         await consumer.close()
         await processing
         # According to the commit metadata, offset 2 is finished and offset 1 has exhausted its retries.
-        assert seen == [0, 3, 4, 5] and await committed(brokers) == 6
+        assert seen == [0, 3, 4, 5] and await total_committed(brokers) == 6
 
     asyncio.run(scenario())
 
@@ -319,7 +330,7 @@ def test_suspected_poison_pill_and_finished_record_are_not_redelivered(brokers):
 @pytest.mark.usefixtures("both_group_protocols")
 def test_rebalance_callback_sets_offsets_and_callback_errors_are_logged(brokers, logbook):
     async def scenario():
-        await sent(brokers, 6, keys=1)
+        await produce_orders(brokers, 6, keys=1)
         (partition,) = await used_partitions(brokers)
         seen = []
 
@@ -337,7 +348,7 @@ def test_rebalance_callback_sets_offsets_and_callback_errors_are_logged(brokers,
         await until(lambda: len(seen) == 7)
         await consumer.close()
         await processing
-        assert seen == [4, 5, 1, 2, 3, 4, 5] and await committed(brokers) == 6
+        assert seen == [4, 5, 1, 2, 3, 4, 5] and await total_committed(brokers) == 6
 
     asyncio.run(scenario())
     logbook.expect("part failed")
@@ -348,7 +359,7 @@ def test_process_redelivers_unacknowledged_batch_from_consume(brokers):
     """process() redelivers the batch from consume(). A seek past an unfinished record does not skip that record."""
 
     async def scenario():
-        await sent(brokers, 6, keys=1)
+        await produce_orders(brokers, 6, keys=1)
         (partition,) = await used_partitions(brokers)
         seen = []
         is_down = True
@@ -372,7 +383,7 @@ def test_process_redelivers_unacknowledged_batch_from_consume(brokers):
             consumer.seek("orders", partition, 3)
             await until(lambda: len(seen) == 11)
             processing.cancel()
-        assert seen == [0, 1, 2, 3, 4, 5, 1, 2, 3, 4, 5] and await committed(brokers) == 6
+        assert seen == [0, 1, 2, 3, 4, 5, 1, 2, 3, 4, 5] and await total_committed(brokers) == 6
 
     asyncio.run(scenario())
 
@@ -380,7 +391,7 @@ def test_process_redelivers_unacknowledged_batch_from_consume(brokers):
 @pytest.mark.usefixtures("both_group_protocols")
 def test_double_cancellation_loses_no_record(brokers):
     async def scenario():
-        await sent(brokers, 5, keys=1)
+        await produce_orders(brokers, 5, keys=1)
         seen = []
 
         async def handle(record):
@@ -407,7 +418,7 @@ def test_double_cancellation_loses_no_record(brokers):
 @pytest.mark.usefixtures("both_group_protocols")
 def test_cancelled_future_awaited_by_handler_fails_the_attempt(brokers):
     async def scenario():
-        await sent(brokers, 1)
+        await produce_orders(brokers, 1)
         exhausted = []
 
         async def handle(record):
@@ -416,7 +427,7 @@ def test_cancelled_future_awaited_by_handler_fails_the_attempt(brokers):
             await future
 
         consumer = member(brokers)
-        options = dict(SOON, max_attempts=2, on_failure=lambda record, error: exhausted.append(str(error)))
+        options = dict(SHORT_BACKOFF, max_attempts=2, on_failure=lambda record, error: exhausted.append(str(error)))
         processing = consumer.process(handle, **options)
         await until(lambda: exhausted)
         assert exhausted == ["a Future or task that the handler awaited was cancelled"]
@@ -428,7 +439,7 @@ def test_cancelled_future_awaited_by_handler_fails_the_attempt(brokers):
 
 def test_process_raises_when_stuck_handlers_fill_all_concurrency_slots(brokers):
     async def scenario():
-        await sent(brokers, 3, keys=None)
+        await produce_orders(brokers, 3, keys=None)
         started = []
 
         @gen.coroutine
@@ -438,8 +449,8 @@ def test_process_raises_when_stuck_handlers_fill_all_concurrency_slots(brokers):
 
         async with member(brokers) as consumer:
             with pytest.raises(kiel.KielError, match="all 2 handlers exceeded timeout_ms"):
-                await consumer.process(handle, concurrency=2, timeout_ms=100, **SOON)
-            assert len(started) == 2 and await committed(brokers) == 0
+                await consumer.process(handle, concurrency=2, timeout_ms=100, **SHORT_BACKOFF)
+            assert len(started) == 2 and await total_committed(brokers) == 0
 
     asyncio.run(scenario())
 
@@ -483,7 +494,7 @@ def test_each_handler_call_gets_its_own_contextvars_context(brokers):
     trace = contextvars.ContextVar("trace", default="none")
 
     async def scenario():
-        await sent(brokers, 20, keys=2)
+        await produce_orders(brokers, 20, keys=2)
         seen = []
 
         async def handle(record):
@@ -511,12 +522,12 @@ def test_transactions_require_managed_consumer():
 @pytest.mark.usefixtures("both_group_protocols")
 def test_returning_a_message_requires_transactional_id(brokers, logbook):
     async def scenario():
-        await sent(brokers, 3)
+        await produce_orders(brokers, 3)
         consumer = member(brokers)
         with pytest.raises(kiel.UsageError, match="needs a transactional_id"):
             await consumer.process(lambda record: kiel.Message("other", record.value))
         await consumer.close()
-        assert not await committed(brokers)
+        assert not await total_committed(brokers)
 
     asyncio.run(scenario())
     logbook.expect("process()")
@@ -524,7 +535,7 @@ def test_returning_a_message_requires_transactional_id(brokers, logbook):
 
 def test_output_after_an_unfinished_record_is_not_duplicated_on_restart():
     async def scenario():
-        with scripted() as cluster:
+        with scripted_cluster() as cluster:
             cluster.topics["orders"] = {0: 1}
             release = asyncio.Event()
             cluster.put_messages("orders", 0, [b"%d" % number for number in range(9)])
@@ -535,7 +546,12 @@ def test_output_after_an_unfinished_record_is_not_duplicated_on_restart():
                 return kiel.Message("t", record.value)
 
             def committed_output():
-                return [int(value) for state, values in ended(cluster) for value in values if state == "committed"]
+                return [
+                    int(value)
+                    for state, values in completed_transactions(cluster)
+                    for value in values
+                    if state == "committed"
+                ]
 
             options = dict(SCRIPTED, auto_offset_reset="earliest")
             consumer = kiel.ManagedConsumer(cluster.addresses, "g", ["orders"], **options)

@@ -6,9 +6,9 @@ import pytest
 
 from tests.support.clients import GROUP, member_of
 from tests.support.group_scripts import append, committed
-from tests.support.handling import until
+from tests.support.processing_helpers import until
 from tests.support.scripted import KAFKA_4_4
-from tests.support.transactional import scripted
+from tests.support.transactional import scripted_cluster
 
 # Before Kafka 4.1, offset commits identify topics by name. Transactional offset commits always do.
 COMMITS_BY_TOPIC_NAME = [(dict(KAFKA_4_4, offset_commit=(2, 9)), None), (KAFKA_4_4, "id")]
@@ -27,7 +27,7 @@ def test_next_member_handles_all_records_of_a_recreated_topic(refresh_metadata, 
         return consumer, processing
 
     async def scenario():
-        with scripted(versions=versions, partitions=2) as cluster:
+        with scripted_cluster(versions=versions, partitions=2) as cluster:
             append(cluster, 0, 1, 2, 3)
             consumer, processing = await process_until(cluster, 3)
             await until(lambda: committed(cluster) == {0: 3, 1: 0})
@@ -57,7 +57,7 @@ def test_recreated_retry_topic_ignores_old_offsets(logbook):
             raise ValueError("once")
 
     async def scenario():
-        with scripted() as cluster:
+        with scripted_cluster() as cluster:
             cluster.topics[retry] = {0: 1}
             append(cluster, 0, 1)
             consumer = await member_of(cluster)

@@ -9,7 +9,15 @@ import pytest
 import kiel
 from kiel.processing import retry_topics
 from kiel.processing.topic_names import TopicNames
-from tests.support.handling import SOON, committed, dead_letters, member, records_of, sent, until
+from tests.support.processing_helpers import (
+    SHORT_BACKOFF,
+    dead_letters,
+    member,
+    produce_orders,
+    read_raw_records,
+    total_committed,
+    until,
+)
 
 
 @pytest.fixture
@@ -28,7 +36,7 @@ def allow_expected_warnings(logbook):
 
 def test_record_is_retried_after_each_delay_and_blocks_its_key(brokers):
     async def scenario():
-        await sent(brokers, 40, keys=4)
+        await produce_orders(brokers, 40, keys=4)
         attempts = collections.defaultdict(list)
         done = []
         started_at = time.monotonic()
@@ -40,7 +48,7 @@ def test_record_is_retried_after_each_delay_and_blocks_its_key(brokers):
             done.append(record.value)
 
         consumer = member(brokers)
-        processing = consumer.process(handle, max_attempts=2, retry_later_ms=[1000, 2500], **SOON)
+        processing = consumer.process(handle, max_attempts=2, retry_later_ms=[1000, 2500], **SHORT_BACKOFF)
 
         def events():
             return consumer.health()["processing"]["events"]
@@ -66,7 +74,7 @@ def test_record_is_retried_after_each_delay_and_blocks_its_key(brokers):
         headers = dict(dead_letter.headers)
         assert (dead_letter.value, headers["__dlq.errors.topic"]) == (b"6", b"orders")
         assert headers["__dlq.errors.delivery.count"] == b"6"
-        assert await committed(brokers) == 40
+        assert await total_committed(brokers) == 40
 
     asyncio.run(scenario())
 
@@ -76,7 +84,7 @@ def test_new_owner_handles_pending_retries_before_newer_records_of_the_key(broke
     """A key's records in the retry topic are handled before its newer records, and none is sent there twice."""
 
     async def scenario():
-        await sent(brokers, 6, keys=2)
+        await produce_orders(brokers, 6, keys=2)
         seen = []
         is_failing = True
 
@@ -85,7 +93,7 @@ def test_new_owner_handles_pending_retries_before_newer_records_of_the_key(broke
             if record.value == 1 and is_failing:
                 raise ValueError("not yet")
 
-        options = dict(max_attempts=1, retry_later_ms=2500, **SOON)
+        options = dict(max_attempts=1, retry_later_ms=2500, **SHORT_BACKOFF)
         consumer = member(brokers)
         processing = consumer.process(handle, **options)
         await until(lambda: consumer.health()["processing"]["events"]["put_off"] == 3)
@@ -93,13 +101,13 @@ def test_new_owner_handles_pending_retries_before_newer_records_of_the_key(broke
         await processing
         assert sorted(seen) == [0, 1, 2, 4]
         # Simulate a member that crashed after it wrote to the retry topic and before it committed.
-        partition = (await records_of(brokers, "retry.billing.orders.2500ms"))[0].partition
+        partition = (await read_raw_records(brokers, "retry.billing.orders.2500ms"))[0].partition
         async with member(brokers) as consumer:
             await consumer.determine_offsets("orders")
             await consumer.commit_offsets({"orders": {partition: 0}}, **commit)
         seen.clear()
         is_failing = False
-        await sent(brokers, 2, keys=2, first=6)
+        await produce_orders(brokers, 2, keys=2, first=6)
         consumer = member(brokers)
         processing = consumer.process(handle, **options)
         await until(lambda: {1, 3, 5, 7}.issubset(seen))
@@ -113,7 +121,7 @@ def test_new_owner_handles_pending_retries_before_newer_records_of_the_key(broke
 @pytest.mark.parametrize("on_failure", ["dead-letter", "skip"])
 def test_retry_topic_is_drained_after_its_delay_is_removed(brokers, on_failure):
     async def scenario():
-        await sent(brokers, 3, keys=None)
+        await produce_orders(brokers, 3, keys=None)
         seen = []
 
         def fail(record):
@@ -177,7 +185,7 @@ def test_new_owner_keeps_key_order_with_retry_topics_of_removed_delays(brokers):
     """The new owner starts no record of a partition until it has scanned all of the partition's retry topics."""
 
     async def scenario():
-        await sent(brokers, 60, keys=6)
+        await produce_orders(brokers, 60, keys=6)
         attempts = collections.Counter()
         done = []
 
@@ -191,7 +199,7 @@ def test_new_owner_keeps_key_order_with_retry_topics_of_removed_delays(brokers):
         consumer = member(brokers)
         processing = consumer.process(handle, max_attempts=1, retry_later_ms=[1000, 2500])
         await until(lambda: consumer.health()["processing"]["events"]["put_off"] >= 60 and min(attempts.values()) == 2)
-        await sent(brokers, 60, keys=6, first=60)
+        await produce_orders(brokers, 60, keys=6, first=60)
         await consumer.close()
         await processing
         consumer = member(brokers)

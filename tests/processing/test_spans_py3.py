@@ -11,7 +11,7 @@ import kiel
 from kiel import tracing
 from kiel.log_once import LogOnce
 from kiel.processing.dead_letters import for_replay
-from tests.support.handling import SOON, dead_letters, member, sent, until
+from tests.support.processing_helpers import SHORT_BACKOFF, dead_letters, member, produce_orders, until
 from tests.support.spans import links_of
 
 
@@ -35,7 +35,7 @@ async def produce_traced(brokers, spans, *values, **options):
 
 def test_handler_span_continues_the_producers_trace(brokers, spans):
     async def scenario():
-        await sent(brokers, 1)
+        await produce_orders(brokers, 1)
         requests, sends = await produce_traced(brokers, spans, "a", "b", key="k")
         seen = {}
 
@@ -78,7 +78,7 @@ def test_handler_span_continues_the_producers_trace(brokers, spans):
 
 def test_batch_span_links_each_record(brokers, spans):
     async def scenario():
-        await sent(brokers, 1)
+        await produce_orders(brokers, 1)
         _, sends = await produce_traced(brokers, spans, "a", "b")
         handler_spans = []
 
@@ -103,7 +103,7 @@ def test_batch_span_links_each_record(brokers, spans):
 
 def test_tornado_coroutines_keep_their_spans(brokers, spans):
     async def scenario():
-        await sent(brokers, 5)
+        await produce_orders(brokers, 5)
         handler_spans = {}
         exhausted = {}
 
@@ -158,7 +158,7 @@ def test_retries_and_dead_letters_continue_the_original_trace(brokers, spans, lo
             raise ValueError("not today")
 
         consumer = member(brokers)
-        processing = consumer.process(handle, max_attempts=2, retry_later_ms=[200], **SOON)
+        processing = consumer.process(handle, max_attempts=2, retry_later_ms=[200], **SHORT_BACKOFF)
         await until(lambda: spans.named("send dlq.billing.orders"))
         await consumer.close()
         await processing
@@ -197,7 +197,7 @@ def test_record_sent_to_retry_topic_for_key_order_keeps_its_own_trace(brokers, s
 
         with spans.tracer.start_as_current_span("startup"):
             consumer = member(brokers)
-            processing = consumer.process(handle, max_attempts=1, retry_later_ms=[200], **SOON)
+            processing = consumer.process(handle, max_attempts=1, retry_later_ms=[200], **SHORT_BACKOFF)
         await until(lambda: len(handled) == 4)
         await consumer.close()
         await processing
@@ -223,7 +223,7 @@ def test_record_without_a_trace_keeps_its_headers_through_a_retry_topic(brokers,
                 raise ValueError("not today")
 
         consumer = member(brokers)
-        processing = consumer.process(handle, max_attempts=1, retry_later_ms=[200], **SOON)
+        processing = consumer.process(handle, max_attempts=1, retry_later_ms=[200], **SHORT_BACKOFF)
         await until(lambda: len(seen) == 2)
         await consumer.close()
         await processing
@@ -291,7 +291,7 @@ def test_unprintable_error_ends_the_span_with_its_error_type(brokers, spans, log
             raise RuntimeError("no words")
 
     async def scenario():
-        await sent(brokers, 1)
+        await produce_orders(brokers, 1)
 
         def handle(record):
             raise Silent
@@ -310,7 +310,7 @@ def test_unprintable_error_ends_the_span_with_its_error_type(brokers, spans, log
 
 def test_system_exit_in_a_handler_ends_its_span(brokers, spans):
     async def scenario():
-        await sent(brokers, 1)
+        await produce_orders(brokers, 1)
 
         def handle(record):
             raise SystemExit(3)
@@ -329,7 +329,7 @@ def test_handlers_still_run_when_the_tracer_provider_fails(brokers, spans, logbo
             raise RuntimeError("no tracer today")
 
     async def scenario():
-        await sent(brokers, 3)
+        await produce_orders(brokers, 3)
         handled = []
         monkeypatch.setattr(trace, "_TRACER_PROVIDER", BrokenProvider())
         monkeypatch.setattr(tracing, "_log_once", LogOnce(tracing.log))

@@ -16,7 +16,7 @@ from kiel.processing.output_records import Message
 from kiel.processing.record_scheduler import Schedule
 from kiel.processing.transactional_output import Outbox
 from kiel.protocol import errors
-from tests.support.transactional_producer import Producer
+from tests.support.fake_transactional_producer import FakeTransactionalProducer
 
 TPS = ("t", 0), ("t", 1)
 RECORDS = 50
@@ -29,7 +29,7 @@ class Cluster:
         self.rng = random.Random(seed)
         self.output = []
         self.offsets = {}
-        self.producer = Producer(self.commit, self.rng, failing)
+        self.producer = FakeTransactionalProducer(self.commit, self.rng, failing)
         self.fatal_errors = []
 
     def commit(self, messages, offsets):

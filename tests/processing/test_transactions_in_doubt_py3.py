@@ -7,11 +7,11 @@ import pytest
 import kiel
 from kiel import clock
 from kiel.processing import committer, rebalance_listener, transactional_output
-from tests.clients.test_transaction_ends import lost_after
+from tests.clients.test_transaction_completion import apply_and_disconnect
 from tests.support.clients import SCRIPTED
-from tests.support.handling import until
+from tests.support.processing_helpers import until
 from tests.support.scripted import Never
-from tests.support.transactional import ended, scripted
+from tests.support.transactional import completed_transactions, scripted_cluster
 
 
 @pytest.mark.parametrize("is_done", [False, True], ids=["not done", "done"])
@@ -32,7 +32,7 @@ def test_in_doubt_record_is_redelivered_only_if_aborted(api_timeout_ms, is_done,
 
         processing = process()
         await until(lambda: offsets.get(("in", 0), (0, ""))[0] == 2)
-        cluster.brokers[0].on("end_txn", lost_after(cluster.brokers[0]) if is_done else Never())
+        cluster.brokers[0].on("end_txn", apply_and_disconnect(cluster.brokers[0]) if is_done else Never())
         before = len(cluster.seen("end_txn"))
         cluster.put_messages("in", 0, [b"3"])
         await until(lambda: len(cluster.seen("end_txn")) > before)
@@ -48,11 +48,13 @@ def test_in_doubt_record_is_redelivered_only_if_aborted(api_timeout_ms, is_done,
         await processing
 
     async def run():
-        with scripted() as cluster:
+        with scripted_cluster() as cluster:
             cluster.topics["in"] = {0: 1}
             cluster.put_messages("in", 0, [b"1", b"2"])
             await scenario(cluster)
-            return [value for state, values in ended(cluster) for value in values if state == "committed"]
+            return [
+                value for state, values in completed_transactions(cluster) for value in values if state == "committed"
+            ]
 
     assert asyncio.run(run()) == [b"1", b"2", b"3", b"4"]
     for text in "is unknown", "last commit is unknown":
@@ -65,7 +67,7 @@ def test_close_does_not_wait_for_stalled_coordinator(logbook, monkeypatch):
     monkeypatch.setattr(transactional_output, "CLOSE_SECONDS", 0.5)
 
     async def scenario():
-        with scripted() as cluster:
+        with scripted_cluster() as cluster:
             cluster.topics["in"] = {0: 1}
             handled = []
             settings = dict(SCRIPTED, api_timeout_ms=60000, request_timeout_ms=300, auto_offset_reset="earliest")
@@ -77,7 +79,7 @@ def test_close_does_not_wait_for_stalled_coordinator(logbook, monkeypatch):
 
             processing = consumer.process(handle, transactional_id="id", on_failure="skip")
             cluster.put_messages("in", 0, [b"1"])
-            await until(lambda: ended(cluster)[-1:] == [("committed", [b"1"])])
+            await until(lambda: completed_transactions(cluster)[-1:] == [("committed", [b"1"])])
             cluster.brokers[0].on("end_txn", Never())
             before = len(cluster.seen("end_txn"))
             cluster.put_messages("in", 0, [b"2"])

@@ -143,15 +143,15 @@ def test_small_batch_does_not_overtake_one_being_compressed():
         yield producer.close()
 
 
-@pytest.mark.parametrize("protocol", transactional.PROTOCOLS)
+@pytest.mark.parametrize("protocol", transactional.TRANSACTION_VERSIONS)
 @pytest.mark.parametrize("response", [NOT_LEADER, TOO_LARGE, HangUp(), UNAUTHORIZED])
 @on_loop()
 def test_pipelined_transaction_retries_or_aborts_when_first_batch_fails(protocol, response, logbook):
-    with transactional.scripted(protocol) as cluster:
-        producer = yield transactional.connected(cluster, batch_size=2)
+    with transactional.scripted_cluster(protocol) as cluster:
+        producer = yield transactional.connected_producer(cluster, batch_size=2)
         held = Future()
         cluster.brokers[0].on("produce", [None, held])
-        transaction = yield transactional.begun(producer)
+        transaction = yield transactional.begin_transaction(producer)
         for value in VALUES:
             producer.produce("t", value)
         committing = transaction.commit()
@@ -160,7 +160,10 @@ def test_pipelined_transaction_retries_or_aborts_when_first_batch_fails(protocol
         if response is UNAUTHORIZED:
             assert isinstance((yield failure(committing)), TransactionAbortedError)
             logbook.expect("TOPIC_AUTHORIZATION_FAILED")
-            committing = transactional.sent(producer, *VALUES)
+            committing = transactional.commit_values(producer, *VALUES)
         yield committing
-        assert transactional.ended(cluster)[-1] == ("committed", VALUES) and len(cluster.seen("init_producer_id")) == 1
+        assert (
+            transactional.completed_transactions(cluster)[-1] == ("committed", VALUES)
+            and len(cluster.seen("init_producer_id")) == 1
+        )
         yield producer.close()

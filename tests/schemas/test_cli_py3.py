@@ -22,7 +22,7 @@ VALUE = {"id": 7, "at": "2024-05-06T12:00:00+00:00", "raw": "/w==", "price": "1.
 @pytest.mark.parametrize("name", sorted(SCHEMAS))
 def test_produce_and_consume_round_trip_and_report_invalid_records(kiel_cluster, tmp_path, name):
     def run(command, *arguments):
-        line = commands.line_of(kiel_cluster, command, "orders", *arguments, "--schema-registry", server.url)
+        line = commands.command_line(kiel_cluster, command, "orders", *arguments, "--schema-registry", server.url)
         return commands.run(tmp_path, line + ["--schema-keys"], KIEL_REGISTRY_AUTH="ada:a:b")
 
     kiel_cluster.create_topic("orders")
@@ -50,7 +50,7 @@ def shell(kiel_cluster, kiel_registry, tmp_path):
             arguments = (tmp_path / f"in.{extension}", *arguments)
         else:
             arguments = ("--from=beginning", "--until=end", *arguments)
-        line = commands.line_of(kiel_cluster, command, topic, *arguments, "--schema-registry", kiel_registry.url)
+        line = commands.command_line(kiel_cluster, command, topic, *arguments, "--schema-registry", kiel_registry.url)
         status, out, errors = commands.run(tmp_path, line)
         return status, out.decode(), errors
 

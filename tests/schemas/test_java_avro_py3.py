@@ -54,7 +54,7 @@ def cases():
         )
     return [
         Case(seed, resolved(request["writer"]), resolved(request["reader"]), bytes.fromhex(payload), java)
-        for seed, (request, responses) in enumerate(zip(requests, avro_peer.ask(requests)))
+        for seed, (request, responses) in enumerate(zip(requests, avro_peer.run_requests(requests)))
         for payload, java in zip(request["payloads"], responses)
     ]
 

@@ -9,7 +9,7 @@ from tornado import ioloop
 
 import kiel
 from kiel.testing import EmbeddedCluster
-from tests.share.harness_py3 import BOTH, EMBEDDED, JobQueue, batch, collect, outcomes, scenario
+from tests.share.job_queue_py3 import ALL_BACKENDS, EMBEDDED, JobQueue, collect, next_batch, outcomes, scenario
 from tests.support.waiting import until
 
 
@@ -19,7 +19,7 @@ async def test_released_record_is_redelivered_but_accepted_and_rejected_are_not(
     consumer = await queue.consumer()
     seen = []
     while len(seen) < 4:
-        for record in await batch(consumer):
+        for record in await next_batch(consumer):
             seen.append((record.value, record.delivery_count))
             if seen[-1] == (1, 1):
                 consumer.release(record)
@@ -32,12 +32,12 @@ async def test_released_record_is_redelivered_but_accepted_and_rejected_are_not(
     await queue.until_lag()
 
 
-@scenario(BOTH, delivery_count_limit=2)
+@scenario(ALL_BACKENDS, delivery_count_limit=2)
 async def test_broker_drops_record_at_delivery_limit(queue, logbook):
     await queue.put([0])
     consumer = await queue.consumer()
     for count in 1, 2:
-        assert (await batch(consumer))[0].delivery_count == count
+        assert (await next_batch(consumer))[0].delivery_count == count
         consumer.give_back()
     await queue.put([1])
     assert await collect(consumer, 1) == [(1, 1)]
@@ -55,18 +55,18 @@ async def test_give_back_and_close_release_unhandled_records(queue):
     with pytest.raises(kiel.ConfigurationError, match="timeout_ms=5000"):
         first.close(5000)
     await first.close()
-    assert [(each.value, each.delivery_count) for each in await batch(second)] == [(1, 3), (2, 3)]
+    assert [(each.value, each.delivery_count) for each in await next_batch(second)] == [(1, 3), (2, 3)]
     await second.close(acknowledge=True)
     await queue.cluster.caught_up(queue.group, [queue.topic])
 
 
-@scenario(BOTH, record_lock_duration_ms=1000, renew_acknowledge_enable="false")
+@scenario(ALL_BACKENDS, record_lock_duration_ms=1000, renew_acknowledge_enable="false")
 async def test_lock_expires_and_commit_fails_when_renewal_is_disabled(queue, logbook):
     await queue.put([0])
     slow = await queue.consumer()
-    await batch(slow)
+    await next_batch(slow)
     other = await queue.consumer()
-    assert (await batch(other))[0].delivery_count == 2
+    assert (await next_batch(other))[0].delivery_count == 2
     slow.acknowledge()
     with pytest.raises(kiel.CommitFailedError, match="redelivered"):
         await slow.commit()
@@ -80,7 +80,7 @@ async def test_disabled_lock_renewal_warns_once_and_keeps_the_lock(queue, logboo
     await queue.put(range(2))
     consumer = await queue.consumer()
     for _ in range(2):
-        await batch(consumer, 1)
+        await next_batch(consumer, 1)
         await asyncio.sleep(2)
     await consumer.close(acknowledge=True)
     assert outcomes(consumer) == {"accepted": 2}
@@ -91,7 +91,7 @@ async def test_disabled_lock_renewal_warns_once_and_keeps_the_lock(queue, logboo
 async def test_locks_outlast_connections_max_idle_ms(queue):
     await queue.put([0])
     consumer = await queue.consumer(connections_max_idle_ms=2000)
-    await batch(consumer)
+    await next_batch(consumer)
     await asyncio.sleep(5)
     await consumer.close(acknowledge=True)
     assert outcomes(consumer).keys() == {"accepted", "renewed"}
@@ -101,7 +101,7 @@ async def test_locks_outlast_connections_max_idle_ms(queue):
 async def test_concurrent_commits_all_raise_when_acknowledgement_fails(queue, logbook):
     await queue.put([0])
     consumer = await queue.consumer()
-    await batch(consumer)
+    await next_batch(consumer)
     queue.cluster.push_errors("share_acknowledge", ["SHARE_SESSION_NOT_FOUND"])
     consumer.acknowledge()
     results = await asyncio.gather(consumer.commit(), consumer.commit(), return_exceptions=True)
@@ -118,8 +118,8 @@ def test_acknowledgements_made_while_event_loop_is_stopped_are_committed():
             loop.run_sync(queue.create)
             loop.run_sync(lambda: queue.put(range(2)))
             consumer = loop.run_sync(queue.consumer)
-            consumer.reject(loop.run_sync(lambda: batch(consumer, 1))[0])
-            loop.run_sync(lambda: batch(consumer))
+            consumer.reject(loop.run_sync(lambda: next_batch(consumer, 1))[0])
+            loop.run_sync(lambda: next_batch(consumer))
             consumer.acknowledge()
             loop.run_sync(consumer.commit)
             assert outcomes(consumer) == {"accepted": 1, "rejected": 1}
@@ -132,7 +132,7 @@ async def test_exceeding_max_poll_interval_releases_the_batch(queue, logbook):
     await queue.put([0])
     slow = await queue.consumer(max_poll_interval_ms=2000)
     other = await queue.consumer()
-    await batch(slow)
+    await next_batch(slow)
     assert slow.health()["locks"][queue.topic][0]["oldest_offset"] == 0
     assert await collect(other, 1) == [(0, 2)]
     await other.close()
@@ -142,7 +142,7 @@ async def test_exceeding_max_poll_interval_releases_the_batch(queue, logbook):
     logbook.expect("could not acknowledge 1 records")
 
 
-@scenario(BOTH, isolation_level="read_committed")
+@scenario(ALL_BACKENDS, isolation_level="read_committed")
 async def test_read_committed_skips_transaction_markers_and_aborted_records(queue):
     async with kiel.Producer(queue.brokers, transactional_id=queue.group, compression="gzip") as producer:
         for value in range(5):
@@ -163,7 +163,7 @@ async def test_max_records_limits_acquired_records_across_all_leaders(queue, lim
     consumer = await queue.consumer(max_records=limit)
     seen = []
     while len(seen) < 24:
-        seen += await batch(consumer)
+        seen += await next_batch(consumer)
         await asyncio.sleep(0.2)
         assert sum(each["records"] for each in consumer.health()["locks"][queue.topic].values()) <= limit
     assert sorted(record.value for record in seen) == list(range(24))
@@ -190,7 +190,7 @@ async def test_on_error_raise_releases_only_the_undecodable_record(queue):
     await queue.put([0, "bad", 2])
     consumer = await queue.consumer(deserializer=int, on_error="raise")
     with pytest.raises(kiel.DeserializationError):
-        await batch(consumer)
+        await next_batch(consumer)
     assert await collect(consumer, 2) == [(0, 1), (2, 1)]
     await queue.until_lag(1)
 
@@ -220,7 +220,7 @@ async def test_corrupt_batch_is_released_and_others_are_delivered(queue):
     stored[1] = stored[1]._replace(data=stored[1].data[:-2] + b"9\0")
     consumer = await queue.consumer()
     with pytest.raises(kiel.CorruptRecordError, match="offset 1"):
-        await batch(consumer)
+        await next_batch(consumer)
     assert await collect(consumer, 2) == [(0, 1), (2, 1)]
     await queue.until_lag(1)
 
@@ -235,7 +235,7 @@ async def test_batch_over_max_decompressed_bytes_stops_fetching(queue, codec, si
     consumer = await queue.consumer(max_decompressed_bytes=1000)
     for _ in range(6):  # more than the delivery limit
         with pytest.raises(kiel.ConfigurationError, match="raise max_decompressed_bytes"):
-            await batch(consumer)
+            await next_batch(consumer)
     await consumer.commit()
     assert outcomes(consumer) == {"released": 2}
     assert await collect(await queue.consumer(), 2) == [("small", 2), ("x" * size, 2)]
@@ -245,7 +245,7 @@ async def test_batch_over_max_decompressed_bytes_stops_fetching(queue, codec, si
 async def test_empty_rack_is_sent_as_null_in_heartbeats(queue):
     await queue.put([0])
     proxy, consumer = await queue.proxied(rack="")
-    await batch(consumer)
+    await next_batch(consumer)
     assert {request.rack_id for request in proxy.seen["share_group_heartbeat"]} == {None}
 
 
@@ -256,7 +256,7 @@ async def test_authorization_error_is_raised_and_the_next_call_recovers(queue, a
     queue.cluster.push_errors(api, ["GROUP_AUTHORIZATION_FAILED"])
     consumer = await queue.consumer()
     with pytest.raises(kiel.AuthorizationError):
-        await batch(consumer)
+        await next_batch(consumer)
     assert await collect(consumer, 1) == [(0, 1)]
 
 
@@ -264,7 +264,7 @@ async def test_authorization_error_is_raised_and_the_next_call_recovers(queue, a
 async def test_invalid_topic_error_is_raised_to_the_caller(queue):
     queue.cluster.topic_error(queue.topic, "INVALID_TOPIC_EXCEPTION")
     with pytest.raises(kiel.InvalidTopicError):
-        await batch(await queue.consumer())
+        await next_batch(await queue.consumer())
 
 
 @scenario()
@@ -282,7 +282,7 @@ async def test_recreated_topic_is_consumed(queue):
 async def test_concurrent_call_stale_release_and_wrong_topic_raise_usage_error(queue):
     await queue.put([0])
     consumer = await queue.consumer()
-    (record,) = await batch(consumer)
+    (record,) = await next_batch(consumer)
     pending = consumer.consume()
     for call in consumer.consume, lambda: consumer.process(print), lambda: consumer.release(record):
         with pytest.raises(kiel.UsageError):
@@ -317,15 +317,15 @@ async def test_broker_without_share_groups_raises_unsupported_version_error(queu
         await queue.consumer()
 
 
-@scenario(BOTH)
+@scenario(ALL_BACKENDS)
 async def test_group_id_of_a_consumer_group_raises_configuration_error(queue):
     await queue.put([0])
     await queue.admin.set_offsets(queue.group, {queue.topic: {0: 0}})
     with pytest.raises(kiel.ConfigurationError, match="not a share group"):
-        await batch(await queue.consumer())
+        await next_batch(await queue.consumer())
 
 
-@scenario(BOTH)
+@scenario(ALL_BACKENDS)
 async def test_admin_describes_resets_and_deletes_a_share_group(queue):
     admin = queue.admin
     group = queue.group
@@ -333,7 +333,7 @@ async def test_admin_describes_resets_and_deletes_a_share_group(queue):
     await queue.put(range(3))
     holder = await queue.consumer()
     other = await queue.consumer()
-    await batch(holder, 1)
+    await next_batch(holder, 1)
     await collect(other, 2)
     await queue.until_lag(1)
     described = (await admin.describe_groups(group))[group]

@@ -10,7 +10,7 @@ from kiel.clients.admin import QuotaEntity
 from kiel.protocol import errors
 from kiel.protocol.share_acknowledge import ShareLeader
 from kiel.protocol.share_fetch import ShareFetchableTopicResponse, ShareFetchPartitionData
-from tests.share.harness_py3 import KAFKA, batch, collect, outcomes, scenario
+from tests.share.job_queue_py3 import KAFKA, collect, next_batch, outcomes, scenario
 from tests.support.waiting import until
 
 
@@ -73,7 +73,7 @@ async def test_overfetching_of_large_record_batches_is_logged_once(queue, batch_
         await producer.produce_many(queue.topic, ["x" * 100] * 100)
     consumer = await queue.consumer()
     for _ in range(100):
-        await batch(consumer, 1)
+        await next_batch(consumer, 1)
     assert len(logbook.lines()) == warnings
     logbook.allow("lower the producer's batch_size")
 
@@ -151,5 +151,5 @@ async def test_unknown_server_error_is_raised_only_if_it_persists(queue):
             assert await consumer.consume() == []
     failures += ["UNKNOWN_SERVER_ERROR"] * 100
     with pytest.raises(kiel.BrokerError, match="UNKNOWN_SERVER_ERROR"):
-        await batch(consumer)
+        await next_batch(consumer)
     failures.clear()

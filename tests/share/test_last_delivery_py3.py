@@ -13,7 +13,7 @@ from kiel import clock
 from kiel.protocol import errors
 from kiel.protocol.describe_configs import DescribeConfigsResourceResult, DescribeConfigsResult
 from kiel.share.delivery_limit import BROKER, BROKER_CONFIG
-from tests.share.harness_py3 import BOTH, batch, collect, outcomes, scenario
+from tests.share.job_queue_py3 import ALL_BACKENDS, collect, next_batch, outcomes, scenario
 from tests.support.waiting import until
 
 
@@ -21,7 +21,7 @@ async def raise_delivery_count(queue, deliveries, count):
     """Acquire and release the first `count` records `deliveries` times."""
     consumer = await queue.consumer()
     for _ in range(deliveries):
-        assert len(await batch(consumer, count)) == count
+        assert len(await next_batch(consumer, count)) == count
         consumer.give_back()
         await consumer.commit()
     await consumer.close()
@@ -77,7 +77,7 @@ async def test_last_two_deliveries_of_a_batch_run_serially_in_opposite_orders(qu
     await queue.put(range(3))
     await raise_delivery_count(queue, used - 1, 3)
     other = await queue.consumer()
-    await batch(other)
+    await next_batch(other)
     await queue.put([3])
     consumer = await queue.consumer()
     calls = RecordingHandler(3)
@@ -107,7 +107,7 @@ async def test_retry_of_a_last_delivery_runs_without_concurrent_handlers(queue, 
 async def test_last_delivery_does_not_wait_for_a_stuck_handler(queue, logbook):
     await queue.put([0])
     other = await queue.consumer()
-    await batch(other)
+    await next_batch(other)
     await queue.put([1])
     consumer = await queue.consumer()
     started = []
@@ -150,7 +150,7 @@ async def test_last_delivery_is_dead_lettered_when_process_ends(queue, state, en
     logbook.allow("circuit breaker open")
 
 
-@scenario(BOTH, delivery_count_limit=2)
+@scenario(ALL_BACKENDS, delivery_count_limit=2)
 async def test_last_delivery_is_dead_lettered_after_a_fatal_error(queue, logbook):
     await queue.put([7])
     await raise_delivery_count(queue, 1, 1)
@@ -221,7 +221,7 @@ async def test_consume_logs_a_last_delivery_whose_lock_is_lost(queue, logbook):
     await queue.put(range(3))
     await raise_delivery_count(queue, 1, 3)
     consumer = await queue.consumer()
-    consumer.reject((await batch(consumer))[0])
+    consumer.reject((await next_batch(consumer))[0])
     queue.cluster.broker_down()
     queue.cluster.broker_up()
     await until(lambda: not consumer.health()["locks"])
@@ -248,7 +248,7 @@ async def test_delivery_limit_falls_back_to_broker_config_then_default(queue, re
     proxy.hooks["describe_configs"] = describe
     consumer = await queue.consumer(address_map=proxy.address_map)
     while not logbook.records:
-        (record,) = await batch(consumer)
+        (record,) = await next_batch(consumer)
         consumer.release(record)
     assert record.delivery_count == limit
     logbook.expect("ended unfinished")
@@ -258,11 +258,11 @@ async def test_delivery_limit_falls_back_to_broker_config_then_default(queue, re
 async def test_changed_delivery_limit_is_read_after_metadata_max_age(queue, logbook):
     await queue.put([0])
     consumer = await queue.consumer(metadata_max_age_ms=1000)
-    await batch(consumer)
+    await next_batch(consumer)
     await queue.admin.alter_configs("group", {queue.group: {"share.delivery.count.limit": 2}})
     await asyncio.sleep(2)
     consumer.give_back()
-    consumer.release((await batch(consumer))[0])
+    consumer.release((await next_batch(consumer))[0])
     logbook.expect("the last delivery (2)")
 
 

@@ -11,7 +11,7 @@ from kiel import clock
 from kiel.schemas import Avro, Registry
 from kiel.testing import EmbeddedRegistry
 from kiel.web import health, metric_definitions
-from tests.share.harness_py3 import BOTH, batch, collect, outcomes, scenario
+from tests.share.job_queue_py3 import ALL_BACKENDS, collect, next_batch, outcomes, scenario
 from tests.support.waiting import until
 
 
@@ -44,7 +44,7 @@ async def test_process_acquires_records_only_for_free_slots_and_renews_locks(que
     assert max(lock_counts) == 4 * (batch_size or 1) and outcomes(consumer)["accepted"] == 24
 
 
-@scenario(BOTH)
+@scenario(ALL_BACKENDS)
 async def test_failed_record_is_dead_lettered_then_accepted(queue, logbook):
     await queue.put([7])
     consumer = await queue.consumer()
@@ -214,7 +214,7 @@ async def test_avro_deserializer_decodes_keys_and_values(queue):
             await producer.produce(queue.topic, "value", key="key")
         reader = Avro(Registry(server.url))
         consumer = await queue.consumer(deserializer=reader, key_deserializer=reader)
-        seen = await batch(consumer)
+        seen = await next_batch(consumer)
         processing = consumer.process(seen.append)
         await until(lambda: len(seen) == 2)
         await asyncio.gather(consumer.close(), processing)
@@ -225,7 +225,7 @@ async def test_avro_deserializer_decodes_keys_and_values(queue):
 async def test_health_detects_a_stall_and_metrics_count_records_and_outcomes(queue):
     await queue.put(range(2))
     consumer = await queue.consumer()
-    consumer.reject((await batch(consumer))[0])
+    consumer.reject((await next_batch(consumer))[0])
     assert health.problems(consumer, 1000) == []
     await asyncio.sleep(2)
     assert [each.is_fatal for each in health.problems(consumer, 1000)] == [True]
@@ -255,7 +255,7 @@ async def test_shutdown_waits_for_the_delivered_batch(queue):
 
     async def work():
         while True:
-            await batch(consumer, 1)
+            await next_batch(consumer, 1)
             await asyncio.sleep(0.5)
 
     await kiel.run_until_stopped(consumer, work(), until(lambda: locked_count(consumer)))

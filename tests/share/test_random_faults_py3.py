@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from tests.share.harness_py3 import scenario
+from tests.share.job_queue_py3 import scenario
 from tests.support.waiting import until
 
 JOBS = 60

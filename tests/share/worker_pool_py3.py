@@ -39,7 +39,7 @@ class WorkerPool:
         for partition in range(2):
             await self._queue.put([(job, seconds) for job in range(first + partition, self.jobs, 2)], partition)
 
-    async def until_all_work(self):
+    async def until_all_workers_active(self):
         while not {each.pid for each in self.workers} <= {pid for _, _, pid in self.finished()}:
             await self.enqueue(32)
             await until(lambda: len(self.finished()) >= self.jobs)

@@ -9,7 +9,7 @@ VERSION = "1.12.1"
 SOURCE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "AvroPeer.java")
 
 
-def ask(requests):
+def run_requests(requests):
     """Return the peer's response to each request."""
     name = "avro-" + VERSION
     artifacts = [("org.apache.avro", "avro", VERSION)]

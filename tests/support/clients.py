@@ -47,7 +47,7 @@ GROUP = "g"
 GROUP_OPTIONS = {}
 
 # The backoff before a JoinGroup request is retried, in milliseconds.
-PAUSE = 200
+REBALANCE_BACKOFF_MS = 200
 
 
 def addresses_of(cluster):
@@ -68,7 +68,9 @@ def consumer_of(cluster, **options):
 
 def member_of(cluster, group=GROUP, topics=("t",), **options):
     """Return a Future of a connected ManagedConsumer."""
-    defaults = dict(heartbeat_interval_ms=200, session_timeout_ms=6000, rebalance_backoff_ms=PAUSE, **GROUP_OPTIONS)
+    defaults = dict(
+        heartbeat_interval_ms=200, session_timeout_ms=6000, rebalance_backoff_ms=REBALANCE_BACKOFF_MS, **GROUP_OPTIONS
+    )
     if isinstance(cluster, ScriptedCluster):
         defaults.update(SCRIPTED, session_timeout_ms=3000)
     else:

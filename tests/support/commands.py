@@ -17,12 +17,12 @@ from tests.support.embedded import ROOT
 _KIEL_VARIABLES = ("KIEL_BROKERS", "KIEL_CONFIG", "KIEL_PASSWORD")
 
 
-def hears_of_ctrl_c():
+def restore_default_sigint():
     """Restore the default SIGINT handler in a child. A shell's background jobs and their children ignore SIGINT."""
     signal.signal(signal.SIGINT, signal.SIG_DFL)
 
 
-def line_of(cluster, command, *arguments):
+def command_line(cluster, command, *arguments):
     """Return the command line, with the cluster's brokers in ``--brokers``."""
     brokers = addresses_of(cluster)
     broker_list = brokers if isinstance(brokers, str) else ",".join(brokers)
@@ -48,7 +48,7 @@ def run(home, argv, **variables):
     return completed.returncode, completed.stdout, completed.stderr.decode()
 
 
-def typist(cluster, monkeypatch, capsys, caplog):
+def in_process_runner(cluster, monkeypatch, capsys, caplog):
     """Return a function that runs a command line in this process and returns (exit status, stdout, stderr)."""
     monkeypatch.setenv("KIEL_BROKERS", cluster.bootstrap[0])
     monkeypatch.setattr("sys.stdin", io.StringIO(""))
@@ -63,7 +63,7 @@ def typist(cluster, monkeypatch, capsys, caplog):
     return run
 
 
-def begin(home, argv):
+def start(home, argv):
     """Start the command, and return a Popen with pipes for stdout and stderr."""
     return subprocess.Popen(
         argv,
@@ -71,11 +71,11 @@ def begin(home, argv):
         stderr=subprocess.PIPE,
         stdin=subprocess.DEVNULL,
         env=environment(home),
-        preexec_fn=hears_of_ctrl_c,
+        preexec_fn=restore_default_sigint,
     )
 
 
-def fill(cluster, topic, records):
+def produce_raw_records(cluster, topic, records):
     """Produce `records` in order. Each is a dict of produce() arguments, with the raw value under "message"."""
 
     async def main():

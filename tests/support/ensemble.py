@@ -68,11 +68,11 @@ class Ensemble(object):
         with Ensemble(tick_ms=800) as ensemble:  # needs no event loop, so tests can share it
             yield ensemble.connect()  # on the test's event loop
             number = ensemble.leader
-            ensemble.cut(number)  # its clients still reach it
-            ensemble.mend()
+            ensemble.isolate(number)  # its clients still reach it
+            ensemble.rejoin()
             ensemble.kill(number)
             ensemble.start(number)
-            yield ensemble.until_whole(10)
+            yield ensemble.wait_for_all_peers(10)
             yield ensemble.disconnect()
 
     The network partition is silent: traffic stops, but no connection is closed.
@@ -118,7 +118,7 @@ class Ensemble(object):
         for (source, destination), ports in self._relay_ports.items():
             specs = zip((Relay, ElectionRelay), self._server_ports[destination], ports)
             self._relays[source, destination] = [relay_class(target, port) for relay_class, target, port in specs]
-        yield self.until_whole(seconds)
+        yield self.wait_for_all_peers(seconds)
 
     @gen.coroutine
     def disconnect(self):
@@ -127,7 +127,7 @@ class Ensemble(object):
         self._relays = {}
         yield [relay.close() for pair in relays.values() for relay in pair]
 
-    def addresses_but(self, number):
+    def addresses_except(self, number):
         """Return the "host:port" addresses of the other two servers."""
         return [peer.address for each, peer in sorted(self.peers.items()) if each != number]
 
@@ -143,20 +143,20 @@ class Ensemble(object):
         return leaders[0] if len(leaders) == 1 else None
 
     @gen.coroutine
-    def until_whole(self, seconds):
+    def wait_for_all_peers(self, seconds):
         """Wait until one server is the leader and the other two are followers."""
         deadline = clock.now() + seconds
         while sorted(map(str, self.modes.values())) != ["follower", "follower", "leader"]:
             assert clock.now() < deadline, "after %g s the modes are %r" % (seconds, self.modes)
             yield gen.sleep(POLL_SECONDS)
 
-    def cut(self, number):
+    def isolate(self, number):
         """Block all traffic between this server and the others."""
         for pair, relays in self._relays.items():
             for relay in relays if number in pair else ():
                 relay.cut()
 
-    def mend(self):
+    def rejoin(self):
         """End the network partition."""
         for relays in self._relays.values():
             for relay in relays:

@@ -66,7 +66,7 @@ class JavaTransactions(object):
         offset, metadata = self._request("committed", group, topic).split(" ", 1)
         return int(offset), metadata
 
-    def work(self, group, topic, count, metadata):
+    def consume_in_txn(self, group, topic, count, metadata):
         """Join the group, consume and return the next `count` values, and commit their offsets in a transaction."""
         return [int(value) for value in self._request("work", group, topic, count, metadata).split()]
 
@@ -129,7 +129,7 @@ class LibrdkafkaTransactions(object):
             consumer.close()
         return result.offset, result.metadata
 
-    def work(self, group, topic, count, metadata):
+    def consume_in_txn(self, group, topic, count, metadata):
         consumer = self._consumer(group)
         producer = self._producer(group + "-librdkafka")
         try:

@@ -16,8 +16,8 @@ from tornado import httpclient
 
 import kiel
 from tests.support import process
-from tests.support.handling import until
 from tests.support.kafka import free_ports
+from tests.support.processing_helpers import until
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 REQUEST = b"GET /events%s HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n"

@@ -8,7 +8,7 @@ import time
 
 import kiel
 from tests.support import sums
-from tests.support.broker_deaths import one_after_another
+from tests.support.broker_kills import kill_brokers_in_turn
 from tests.support.group_trial import Flow, MemberProcess
 
 MEMBERS = 3
@@ -79,7 +79,7 @@ async def read_all_sums(brokers, topic, isolation_level="read_committed"):
                 return found
 
 
-class Trial:
+class SummingTrial:
     """Produces numbers continuously while members sum them. ``events`` are the members' log entries.
 
     Each member occupies a slot, and its replacement inherits the slot's transactional id. `settings` override the
@@ -179,7 +179,7 @@ class Trial:
         """Kill the given numbers of members and brokers, and shut down gracefully once all numbers are summed."""
         async with self._pipeline():
             victims = [1 + self.rng.randrange(3) for _ in range(broker_kills)]
-            killing_brokers = _awaited(one_after_another(self._servers, victims, self.rng, self._output_topic))
+            killing_brokers = _awaited(kill_brokers_in_turn(self._servers, victims, self.rng, self._output_topic))
             _, self.killed_brokers = await asyncio.gather(self._kill_members(member_kills), killing_brokers)
 
     async def _kill_members(self, count):
@@ -191,7 +191,7 @@ class Trial:
             self.killed.append(self.slots[slot].name)
             self.start_member(slot)
 
-    async def hang_up(self, relays, times):
+    async def run_with_disconnects(self, relays, times):
         """Close all connections through these relays, `times` times."""
         async with self._pipeline():
             for _ in range(times):
@@ -202,7 +202,7 @@ class Trial:
     def _has_logged(self, member, *kinds):
         return not self._event_kinds.get(member.name, set()).isdisjoint(kinds)
 
-    async def stop(self, *points):
+    async def run_with_pauses(self, *points):
         """Pause one member at each of these points (see summing_member.py), and resume it after others take over."""
         async with self._pipeline():
             for point in points:
@@ -223,14 +223,14 @@ class Trial:
         member.resume()
         await self._until(lambda: self._has_logged(member, "told", "anew"), "the resumed member has logged an error")
 
-    async def stopped_with(self):
+    async def sums_at_pauses(self):
         """Return the sums that members produced just before pausing: (all, those in the log, those committed)."""
         paused = [each for event in self.events if event["kind"] == "stops" for each in event["sums"]]
         written = await read_all_sums(self._servers.bootstrap, self._output_topic, "read_uncommitted")
         committed_sums = await read_all_sums(self._servers.bootstrap, self._output_topic)
         return paused, [each for each in paused if each in written], [each for each in paused if each in committed_sums]
 
-    async def faults(self):
+    async def violations(self):
         """Return a description of all violations, or an empty string if there are none."""
         committed_sums = await read_all_sums(self._servers.bootstrap, self._output_topic)
         violations = sums.find_violations(committed_sums, self.flow.ends)
@@ -254,7 +254,7 @@ class Trial:
         ]
         return sums.format_violations(violations)
 
-    def figures(self):
+    def summary(self):
         """Return a one-line summary of the measurements."""
         error_counts = collections.Counter(
             "%s: %s" % (each["kind"], _error_name(each)) for each in self.events if "error" in each

@@ -7,7 +7,7 @@ from tests.support.clients import SCRIPTED
 from tests.support.scripted import KAFKA_2_0, KAFKA_4_4, ScriptedCluster
 
 # The levels of the transaction.version feature that change the protocol, and the feature's name
-PROTOCOLS = [1, 2]
+TRANSACTION_VERSIONS = [1, 2]
 FEATURE = "transaction.version"
 
 # The last Kafka version without epoch bumps (KIP-360) and without member fencing in TxnOffsetCommit (KIP-447)
@@ -18,11 +18,17 @@ KAFKA_2_4 = dict(
 ID = "id"
 
 # The APIs that a producer uses to find and call its coordinators
-ASKED = "group_coordinator", "init_producer_id", "add_partitions_to_txn", "add_offsets_to_txn", "txn_offset_commit"
-ASKED += ("end_txn",)
+COORDINATOR_APIS = (
+    "group_coordinator",
+    "init_producer_id",
+    "add_partitions_to_txn",
+    "add_offsets_to_txn",
+    "txn_offset_commit",
+)
+COORDINATOR_APIS += ("end_txn",)
 
 
-def scripted(protocol=2, versions=KAFKA_4_4, brokers=1, partitions=1):
+def scripted_cluster(protocol=2, versions=KAFKA_4_4, brokers=1, partitions=1):
     """Return a ScriptedCluster with the topic "t"."""
     cluster = ScriptedCluster(brokers=brokers, versions=versions)
     cluster.topics = {"t": {number: number % brokers + 1 for number in range(partitions)}}
@@ -44,14 +50,14 @@ def producer_of(cluster, **options):
 
 
 @gen.coroutine
-def connected(cluster, **options):
+def connected_producer(cluster, **options):
     producer = producer_of(cluster, **options)
     yield producer.connect()
     raise gen.Return(producer)
 
 
 @gen.coroutine
-def begun(producer, consumer=None):
+def begin_transaction(producer, consumer=None):
     """Begin a transaction and return it."""
     transaction = producer.transaction(consumer)
     yield transaction.begin()
@@ -59,13 +65,13 @@ def begun(producer, consumer=None):
 
 
 @gen.coroutine
-def sent(producer, *values):
+def commit_values(producer, *values):
     """Produce the values to the topic "t" in a new transaction, and commit it."""
-    transaction = yield begun(producer)
+    transaction = yield begin_transaction(producer)
     yield [producer.produce("t", value) for value in values]
     yield transaction.commit()
 
 
-def ended(cluster, name=ID):
+def completed_transactions(cluster, name=ID):
     """Return [("committed" or "aborted", [values])] for all completed transactions, in order."""
     return [(state, values) for state, values, _ in cluster.transactional(name).ended]

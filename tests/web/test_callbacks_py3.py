@@ -10,7 +10,7 @@ from tornado import gen
 import kiel
 from kiel.web import TopicStream
 from kiel.web.health import problems
-from tests.support.handling import member, sent, until
+from tests.support.processing_helpers import member, produce_orders, until
 from tests.support.stream_clients import UPGRADE, Page, Site, run
 
 
@@ -88,7 +88,7 @@ def test_awaitable_filter_or_render_result_hides_record(brokers, logbook, caplog
         return coroutine("4") if record.value == 4 else str(record.value)
 
     async def scenario():
-        await sent(brokers, 6)
+        await produce_orders(brokers, 6)
         async with TopicStream(brokers, "orders", render=render) as stream:
             page = Page(Site(stream, accepts=lambda self, record: wrappers[record.value](True)))
             await until(lambda: "5" in page.data)
@@ -108,7 +108,7 @@ def test_filter_set_on_open_connection_applies(brokers):
             page = Page(Site(stream, prepare=lambda self: handlers.append(self)))
             await until(lambda: stream.spectator_count)
             handlers[0].accepts = lambda record: record.value % 2
-            await sent(brokers, 4)
+            await produce_orders(brokers, 4)
             await until(lambda: "3" in page.data)
         await page.ended
         assert page.data == ["1", "3"]
@@ -127,11 +127,11 @@ def test_stream_survives_deserializer_outage(brokers, logbook, on_error):
         return int(raw)
 
     async def scenario():
-        await sent(brokers, 3)
+        await produce_orders(brokers, 3)
         options = dict(deserializer=deserialize, on_error=on_error, retry_backoff_ms=1, max_wait_time=50)
         async with TopicStream(brokers, "orders", **options) as stream:
             page = Page(Site(stream))
-            await sent(brokers, 3, first=3)
+            await produce_orders(brokers, 3, first=3)
             await until(lambda: problems(stream))
             assert not any(problem.is_fatal for problem in problems(stream))
             failures.clear()
@@ -149,7 +149,7 @@ def test_deserializer_outage_does_not_fail_liveness(brokers, logbook):
         raise ConnectionError("registry down")
 
     async def scenario():
-        await sent(brokers, 1)
+        await produce_orders(brokers, 1)
         async with member(brokers, deserializer=deserialize) as consumer:
             while not consumer.health()["held"]:
                 await consumer.consume("orders")
@@ -179,7 +179,7 @@ def test_cancelled_close_still_closes_stream(brokers):
 @pytest.mark.parametrize("cancel", [False, True])
 def test_interrupted_connect_leaves_nothing_open(brokers, cancel):
     async def scenario():
-        await sent(brokers, 3)
+        await produce_orders(brokers, 3)
         before = asyncio.all_tasks()
         for count in [*range(10), *range(10, 200, 7)]:
             stream = TopicStream(brokers, "orders")

@@ -12,7 +12,7 @@ from kiel.web import TopicStream, TopicStreamHandler
 from kiel.web.health import problems
 from kiel.web.stream import event_ids, fanout, subscriber
 from tests.support import batches
-from tests.support.handling import until
+from tests.support.processing_helpers import until
 from tests.support.scripted import ScriptedCluster
 from tests.support.stream_clients import UPGRADE, Page, Site, WebSocketPage, open_websocket, run
 

@@ -12,7 +12,7 @@ import kiel
 from kiel.web import HealthHandler, MetricsHandler, TopicStream, health
 from tests.support import batches
 from tests.support.clients import grouped_consumer_of
-from tests.support.handling import member, sent, until
+from tests.support.processing_helpers import member, produce_orders, until
 from tests.support.scripted import Never, ScriptedCluster
 
 
@@ -128,7 +128,7 @@ def test_stalled_partition_fails_liveness(brokers, logbook):
     async def scenario():
         async with member(brokers) as consumer:
             prober = HealthProber(consumer, stuck_ms=200)
-            await sent(brokers, 3)
+            await produce_orders(brokers, 3)
             while not await consumer.consume("orders", max_records=1):
                 pass
             # Two records remain, and the application does not consume them.
@@ -151,7 +151,7 @@ def test_paused_partition_is_not_a_stall(brokers):
     async def scenario():
         async with member(brokers) as consumer:
             prober = HealthProber(consumer, stuck_ms=-1)
-            await sent(brokers, 3)
+            await produce_orders(brokers, 3)
             while not await consumer.consume("orders", max_records=1):
                 pass
             consumer.pause("orders")
@@ -173,7 +173,7 @@ def test_slow_progress_is_not_a_stall(brokers):
 
         async with member(brokers) as consumer:
             processing = consumer.process(handle, ordering="partition")
-            await sent(brokers, 20)
+            await produce_orders(brokers, 20)
             await until(lambda: len(found) == 20)
             assert not any(found)
         await processing
@@ -190,7 +190,7 @@ def test_open_circuit_breaker_is_not_a_stall(brokers, logbook):
         async with member(brokers) as consumer:
             prober = HealthProber(consumer, stuck_ms=-1)
             processing = consumer.process(handle, max_attempts=1000, backoff_ms=100)
-            await sent(brokers, 50, keys=None)
+            await produce_orders(brokers, 50, keys=None)
             await until(lambda: consumer.health()["processing"]["is_outage"])
             for _ in range(5):
                 assert await prober.probe("alive") == (200, [])
@@ -209,7 +209,7 @@ def test_failed_process_call_fails_readiness_then_liveness(brokers, logbook):
         async with member(brokers) as consumer:
             prober = HealthProber(consumer, stuck_ms=300)
             default_prober = HealthProber(consumer)
-            await sent(brokers, 1)
+            await produce_orders(brokers, 1)
             with pytest.raises(ZeroDivisionError):
                 await consumer.process(lambda record: 1 / 0, max_attempts=1, on_failure="raise")
             failed = 503, ["ManagedConsumer: process() failed with ZeroDivisionError; see the log"]
@@ -242,7 +242,7 @@ def test_uncancellable_handler_fails_liveness(brokers, logbook):
                         continue
 
             processing = consumer.process(ignore_cancellation, timeout_ms=100)
-            await sent(brokers, 1)
+            await produce_orders(brokers, 1)
             while (await prober.probe("alive"))[0] == 200:
                 await asyncio.sleep(0.05)
             assert await prober.probe("ready") == (

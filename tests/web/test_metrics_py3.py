@@ -25,7 +25,7 @@ from kiel.consuming import end_offsets
 from kiel.exc import ConfigurationError
 from kiel.web import MetricsHandler, TopicStream, instrument, metric_definitions, otel_metrics, prometheus
 from tests.support import batches
-from tests.support.handling import until
+from tests.support.processing_helpers import until
 from tests.support.scripted import ScriptedCluster
 
 

@@ -20,8 +20,8 @@ from kiel import clock
 from kiel.web import HealthHandler, RecordsLostError, shutdown
 from kiel.web.active_requests import ActiveRequests
 from tests.support import commands
-from tests.support.handling import committed, member, until
 from tests.support.kafka import free_ports
+from tests.support.processing_helpers import member, total_committed, until
 from tests.support.scripted import Never, ScriptedCluster
 
 
@@ -249,7 +249,7 @@ def test_consuming_task_finishes_delivered_records(kiel_cluster, brokers, monkey
             await send(brokers, 10)
             await kiel.run_until_stopped(consumer, producer, bill(), timeout_ms=10**6)
         assert len(billed) == 4 and billed[-1] == "that is all"
-        assert await committed(brokers) == 3
+        assert await total_committed(brokers) == 3
 
     asyncio.run(scenario())
 
@@ -275,7 +275,7 @@ def test_shutdown_waits_for_record_acknowledgement_or_timeout(brokers, caplog, m
 
             await kiel.run_until_stopped(consumer, work(), timeout_ms=10**6)
         if acknowledges:
-            assert await committed(brokers) == 1
+            assert await total_committed(brokers) == 1
 
     asyncio.run(scenario())
 

@@ -15,7 +15,7 @@ from kiel.web import TopicStream, TopicStreamHandler
 from kiel.web.stream import backfill
 from kiel.web.stream import topic_stream as web_stream
 from tests.support import batches
-from tests.support.handling import until
+from tests.support.processing_helpers import until
 from tests.support.scripted import Late, ScriptedCluster
 from tests.support.stream_clients import UPGRADE, Page, Site, WebSocketPage, open_websocket, run
 

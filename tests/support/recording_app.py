@@ -9,7 +9,7 @@ from tests.support.group_member import ranges
 from tests.support.managing import App
 
 
-class Notes(object):
+class DeliveryRecorder(object):
     """Records deliveries to `member`.
 
     ``events`` has the format of group_log.py. ``ends`` is {partition: highest delivered offset}.
@@ -30,35 +30,35 @@ class Notes(object):
             self.ends[partition] = max(last, self.ends.get(partition, -1))
 
 
-class Takings(object):
+class AssignmentRecorder(object):
     """Records in ``events`` when `member` is assigned a partition or loses one, in the format of group_log.py.
 
-    Pass ``note`` as the consumer's post_rebalance_callback.
+    Pass ``on_rebalance`` as the consumer's post_rebalance_callback.
     """
 
     def __init__(self, member):
         self.events = []
         self._member = member
 
-    def note(self, consumer, old, new):
+    def on_rebalance(self, consumer, old, new):
         for kind, tps in ("lost", set(old) - set(new)), ("take", set(new) - set(old)):
             if tps:
                 partitions = sorted(partition for _, partition in tps)
                 self.events.append(dict(time=time.time(), member=self._member, kind=kind, partitions=partitions))
 
 
-def have_come_to(ends, recorders):
+def have_reached_offsets(ends, recorders):
     """Return whether each offset in `ends` ({partition: offset}) has been reached by at least one recorder."""
     return all(any(each.ends.get(partition, -1) >= last for each in recorders) for partition, last in ends.items())
 
 
-class NotingApp(App):
-    """An App that records its deliveries in ``notes``. It appends each KielError to ``errors`` and continues."""
+class RecordingApp(App):
+    """An App that records its deliveries in ``recorder``. It appends each KielError to ``errors`` and continues."""
 
     def __init__(self, consumer, topic, name):
-        self.notes = Notes(name)
+        self.recorder = DeliveryRecorder(name)
         self.errors = []
-        super(NotingApp, self).__init__(consumer, topic)
+        super(RecordingApp, self).__init__(consumer, topic)
 
     @gen.coroutine
     def _run(self, topic, start, max_records):
@@ -71,4 +71,4 @@ class NotingApp(App):
                 self.errors.append("%s: %s" % (type(error).__name__, error))
                 yield gen.sleep(0.1)
             else:
-                self.notes.add(ranges(batch))
+                self.recorder.add(ranges(batch))

@@ -16,7 +16,7 @@ MEMBERS = 3
 PARTITIONS = 6
 
 
-class Members:
+class ProcessorPool:
     """Worker processes that can be killed and replaced. All of them append the values they handle to one file.
 
     With `ids`, each worker uses one of them as its transactional id. A replacement reuses the killed worker's id.
@@ -25,18 +25,18 @@ class Members:
     def __init__(self, directory, *arguments, ids=()):
         self._directory = str(directory)
         self._path = os.path.join(str(directory), "handled.txt")
-        self._line = [sys.executable, "-m", "tests.support.processor", *arguments, self._path]
+        self._command = [sys.executable, "-m", "tests.support.processor", *arguments, self._path]
         self.running = []
         self._free_ids = list(ids)
         self._ids = {}
         open(self._path, "a").close()
 
-    def begin(self):
+    def start_member(self):
         id_argument = [self._free_ids.pop(0)] if self._free_ids else []
         with open(os.path.join(self._directory, "members.log"), "ab") as log:
             self.running.append(
                 subprocess.Popen(
-                    self._line + id_argument, stdout=log, stderr=log, env=commands.environment(self._directory)
+                    self._command + id_argument, stdout=log, stderr=log, env=commands.environment(self._directory)
                 )
             )
         self._ids[self.running[-1]] = id_argument
@@ -47,7 +47,7 @@ class Members:
         killed.wait()
         self._free_ids += self._ids[killed]
 
-    def end(self):
+    def stop(self):
         """Send SIGTERM, so that the workers close their consumers, and wait until they exit."""
         for each in self.running:
             each.terminate()
@@ -60,12 +60,12 @@ class Members:
             return [int(line) for line in lines]
 
 
-async def fill(brokers, topic, count=RECORDS):
+async def produce_keyed_records(brokers, topic, count=RECORDS):
     async with kiel.Producer(brokers) as producer:
         await producer.produce_many(topic, range(count), key=lambda value: str(value % KEYS))
 
 
-async def left(brokers, group, topic, count=RECORDS):
+async def remaining_records(brokers, group, topic, count=RECORDS):
     """Return the group's total lag on the topic and its retry topics."""
     async with kiel.Admin(brokers) as admin:
         if topic not in await admin.committed(group):
@@ -93,21 +93,21 @@ def kill_until_done(members, brokers, name, seed, count=RECORDS, kills=3):
 
     try:
         for _ in range(MEMBERS):
-            members.begin()
+            members.start_member()
         for number in range(kills):
             progress = 0.6 * count * (number + rng.uniform(0.5, 1)) / kills
             wait_for(lambda: len(members.handled()) >= progress)
-            committed = count - asyncio.run(left(brokers, name, name, count))
+            committed = count - asyncio.run(remaining_records(brokers, name, name, count))
             members.kill(rng)
             uncommitted += max(0, len(set(members.handled())) - committed)
-            members.begin()
-        wait_for(lambda: not asyncio.run(left(brokers, name, name, count)))
+            members.start_member()
+        wait_for(lambda: not asyncio.run(remaining_records(brokers, name, name, count)))
     finally:
-        members.end()
+        members.stop()
     return uncommitted, time.monotonic() - started_at
 
 
-def overtaken(values):
+def out_of_order_values(values):
     """Return the values that directly follow a newer value with the same key."""
     last = {}
     found = []

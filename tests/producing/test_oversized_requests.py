@@ -6,7 +6,14 @@ from kiel import exc
 from tests.support.logs import values_in
 from tests.support.loop import on_loop
 from tests.support.scripted import KAFKA_0_10, KAFKA_4_4, HangUp, Late
-from tests.support.transactional import PROTOCOLS, begun, connected, ended, scripted, sent
+from tests.support.transactional import (
+    TRANSACTION_VERSIONS,
+    begin_transaction,
+    commit_values,
+    completed_transactions,
+    connected_producer,
+    scripted_cluster,
+)
 from tests.support.waiting import failure
 
 LIMIT = 20000
@@ -20,13 +27,13 @@ def disconnect_if_oversized(call):
 
 
 def idempotent_producer(cluster, **options):
-    return connected(cluster, transactional_id=None, batch_bytes=BATCH_BYTES, **options)
+    return connected_producer(cluster, transactional_id=None, batch_bytes=BATCH_BYTES, **options)
 
 
 @pytest.mark.parametrize("versions", [KAFKA_4_4, KAFKA_0_10], ids=["4.4", "0.10"])
 @on_loop()
 def test_oversized_record_fails_alone_as_uncertain(versions, logbook):
-    with scripted(versions=versions) as cluster:
+    with scripted_cluster(versions=versions) as cluster:
         cluster.brokers[0].on("produce", disconnect_if_oversized)
         producer = yield idempotent_producer(cluster)
         before, large, after = [producer.produce("t", value) for value in (b"before", LARGE, b"after")]
@@ -41,7 +48,7 @@ def test_oversized_record_fails_alone_as_uncertain(versions, logbook):
 
 @on_loop()
 def test_small_records_are_not_pipelined_behind_an_oversized_one(logbook):
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         cluster.brokers[0].on("produce", lambda call: Late(0.01, disconnect_if_oversized(call)))
         producer = yield idempotent_producer(cluster, batch_size=1)
         yield producer.produce("t", b"first")
@@ -55,7 +62,7 @@ def test_small_records_are_not_pipelined_behind_an_oversized_one(logbook):
 
 @on_loop(timeout=30)
 def test_many_oversized_records_do_not_make_small_ones_expire(logbook):
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         cluster.brokers[0].on("produce", disconnect_if_oversized)
         producer = yield idempotent_producer(
             cluster, delivery_timeout_ms=4000, retry_backoff_ms=200, retry_backoff_max_ms=200
@@ -69,9 +76,9 @@ def test_many_oversized_records_do_not_make_small_ones_expire(logbook):
 @pytest.mark.parametrize("values, size", [([LARGE], "a record of 300"), ([b"x" * 3000] * 10, "a batch of 30")])
 @on_loop()
 def test_batch_that_blocks_no_smaller_record_is_retried_until_its_delivery_timeout(values, size, logbook):
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         cluster.brokers[0].on("produce", disconnect_if_oversized)
-        producer = yield connected(cluster, transactional_id=None, delivery_timeout_ms=1000)
+        producer = yield connected_producer(cluster, transactional_id=None, delivery_timeout_ms=1000)
         error = yield failure(producer.produce_many("t", values))
         assert isinstance(error.cause, exc.DeadlineError) and size in str(error)
         logbook.expect("set max_request_bytes below that limit")
@@ -80,7 +87,7 @@ def test_batch_that_blocks_no_smaller_record_is_retried_until_its_delivery_timeo
 
 @on_loop()
 def test_disconnects_are_not_blamed_on_the_size_of_a_small_batch(logbook):
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         cluster.brokers[0].on("produce", HangUp())
         producer = yield idempotent_producer(cluster, delivery_timeout_ms=1000)
         error = yield failure(producer.produce("t", b"small"))
@@ -91,7 +98,7 @@ def test_disconnects_are_not_blamed_on_the_size_of_a_small_batch(logbook):
 
 @on_loop()
 def test_multi_partition_requests_shrink_after_disconnects():
-    with scripted(partitions=8) as cluster:
+    with scripted_cluster(partitions=8) as cluster:
         cluster.brokers[0].on("produce", disconnect_if_oversized)
         producer = yield idempotent_producer(cluster)
         values = [b"%3000d" % number for number in range(16)]
@@ -103,9 +110,9 @@ def test_multi_partition_requests_shrink_after_disconnects():
 
 @on_loop()
 def test_max_request_bytes_limits_batches():
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         cluster.brokers[0].on("produce", disconnect_if_oversized)
-        producer = yield connected(cluster, transactional_id=None, max_request_bytes=LIMIT)
+        producer = yield connected_producer(cluster, transactional_id=None, max_request_bytes=LIMIT)
         values = [b"%3000d" % number for number in range(16)]
         yield [producer.produce("t", value) for value in values]
         assert values_in(cluster.log("t")) == values and cluster.brokers[0].accepted == 1
@@ -119,7 +126,7 @@ def test_repeated_disconnects_neither_fail_nor_duplicate_records(values):
         cluster.brokers[0].usual(call)
         return HangUp()
 
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         cluster.brokers[0].on("produce", append_and_disconnect, times=8)
         producer = yield idempotent_producer(cluster)
         yield [producer.produce("t", value) for value in values]
@@ -129,7 +136,7 @@ def test_repeated_disconnects_neither_fail_nor_duplicate_records(values):
 
 @on_loop()
 def test_record_of_an_accepted_size_survives_repeated_disconnects():
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         producer = yield idempotent_producer(cluster)
         yield producer.produce("t", LARGE)
         cluster.brokers[0].on("produce", HangUp(), times=8)
@@ -144,7 +151,7 @@ def test_record_wrongly_failed_as_oversized_does_not_lose_next_record(logbook):
         cluster.brokers[0].usual(call)
         return disconnect_if_oversized(call)
 
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         cluster.brokers[0].on("produce", append_and_disconnect)
         producer = yield idempotent_producer(cluster)
         large = producer.produce("t", LARGE)
@@ -155,18 +162,18 @@ def test_record_wrongly_failed_as_oversized_does_not_lose_next_record(logbook):
         yield producer.close()
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("protocol", TRANSACTION_VERSIONS)
 @on_loop()
 def test_oversized_record_aborts_only_its_transaction(protocol, logbook):
-    with scripted(protocol) as cluster:
+    with scripted_cluster(protocol) as cluster:
         cluster.brokers[0].on("produce", disconnect_if_oversized)
-        producer = yield connected(cluster, batch_bytes=BATCH_BYTES)
-        transaction = yield begun(producer)
+        producer = yield connected_producer(cluster, batch_bytes=BATCH_BYTES)
+        transaction = yield begin_transaction(producer)
         transaction.produce("t", LARGE)
         transaction.produce("t", b"small")
         error = yield failure(transaction.commit())
         assert isinstance(error, exc.TransactionAbortedError) and "a record of 300" in str(error)
         logbook.expect("socket.request.max.bytes")
-        yield sent(producer, b"next")
-        assert ended(cluster)[-1] == ("committed", [b"next"])
+        yield commit_values(producer, b"next")
+        assert completed_transactions(cluster)[-1] == ("committed", [b"next"])
         yield producer.close()

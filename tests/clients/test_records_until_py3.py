@@ -7,7 +7,7 @@ import pytest
 import kiel
 from tests.clients.test_consumer_py3 import run
 from tests.support.batches import batch, empty
-from tests.support.transactional import scripted
+from tests.support.transactional import scripted_cluster
 
 BEGINNING = kiel.SingleConsumer.BEGINNING
 END = kiel.SingleConsumer.END
@@ -94,7 +94,7 @@ def test_until_applies_to_records_that_an_earlier_loop_read_ahead(cluster):
 @pytest.mark.parametrize("until, rest", [({0: 3}, [2]), (END, [])])
 def test_iteration_ends_when_end_offset_is_in_compaction_gap(until, rest):
     async def main():
-        with scripted() as cluster:
+        with scripted_cluster() as cluster:
             for data in batch([b"1"]), empty(4), batch([b"2"]), empty(2):
                 cluster.append("t", 0, data)
             async with kiel.SingleConsumer(cluster.addresses, **LONG_WAIT) as consumer:

@@ -8,7 +8,7 @@ from kiel.exc import TransactionAbortedError, UnknownTopicError
 from tests.support import transactional
 from tests.support.loop import on_loop
 from tests.support.scripted import KAFKA_2_0, KAFKA_4_4, Error, ScriptedCluster
-from tests.support.transactional import begun, scripted
+from tests.support.transactional import begin_transaction, scripted_cluster
 from tests.support.waiting import failure
 
 UNKNOWN_TOPIC_OR_PARTITION = 3
@@ -123,19 +123,19 @@ def test_stale_broker_metadata_does_not_fail_records():
 @on_loop(timeout=10)
 def test_transaction_aborts_immediately_for_removed_partition(logbook):
     """The coordinator rejects the partition, so no Produce request is sent whose response could reveal the change."""
-    with scripted(protocol=1, partitions=4) as cluster:
-        producer = yield transactional.connected(cluster)
-        transaction = yield begun(producer)
+    with scripted_cluster(protocol=1, partitions=4) as cluster:
+        producer = yield transactional.connected_producer(cluster)
+        transaction = yield begin_transaction(producer)
         yield [producer.produce("t", b"old", partition=partition) for partition in (2, 3)]
         yield transaction.commit()
         recreate(cluster, "t", 2)
         cluster.brokers[0].on("add_partitions_to_txn", Error(UNKNOWN_TOPIC_OR_PARTITION, {("t", 2), ("t", 3)}))
-        transaction = yield begun(producer)
+        transaction = yield begin_transaction(producer)
         for partition in range(4):
             producer.produce("t", b"new", partition=partition)
         error = yield failure(transaction.commit())
         assert isinstance(error, TransactionAbortedError) and "the topic's partitions are [0, 1]" in str(error)
-        transaction = yield begun(producer)
+        transaction = yield begin_transaction(producer)
         assert (yield producer.produce_many("t", [b"newer"] * 100)) == 100
         yield transaction.commit()
         logbook.expect("topic t was recreated")

@@ -12,7 +12,7 @@ from kiel.exc import KielError
 from tests.clients import test_grouped
 from tests.support.batches import batch
 from tests.support.clients import grouped_member_of, member_of
-from tests.support.holdings import holdings
+from tests.support.container_sizes import container_sizes
 from tests.support.loop import on_loop
 from tests.support.scripted import ScriptedCluster
 from tests.support.waiting import until
@@ -72,7 +72,7 @@ def create_consume_delete(cluster, readers, names):
     for _ in range(6):
         yield [reader.consumer.cluster.refresh() for reader in readers]
         yield gen.sleep(0.4)
-    raise gen.Return([holdings(reader.consumer) for reader in readers])
+    raise gen.Return([container_sizes(reader.consumer) for reader in readers])
 
 
 @gen.coroutine

@@ -1,4 +1,4 @@
-"""Regenerates docs/dashboard.png: python -m tests.support.dashboard_picture"""
+"""Regenerates docs/dashboard.png: python -m tests.support.dashboard_screenshot"""
 
 import os
 import sys

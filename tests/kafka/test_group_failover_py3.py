@@ -8,7 +8,7 @@ import random
 import pytest
 
 from tests.support import admin, group_log
-from tests.support.broker_deaths import one_after_another
+from tests.support.broker_kills import kill_brokers_in_turn
 from tests.support.group_trial import PARTITIONS, Flow, MemberProcess, Standing
 from tests.support.loop import on_loop
 from tests.support.waiting import at_most, until
@@ -119,7 +119,7 @@ class GroupReport:
         # The delay behind the fastest group is more informative than the pause, which is mostly caused by the cluster.
         self.behind = group_log.longest(group_log.waits(events, handled))
         self.pause = group_log.longest(group_log.waits(events, flow.appended))
-        self.coordinator_deaths = sum(group.name in death.coordinated for death in deaths)
+        self.coordinator_deaths = sum(group.name in death.coordinated_groups for death in deaths)
         repeats = group_log.repeats(events)
         disorders = group_log.disorders(events)
         # {fault kind: (count, descriptions)}
@@ -158,7 +158,7 @@ async def run_trial(servers, groups, flow, count, rng):
     victims = rng.sample([1, 2, 3] * 2, count)
     if count == 1:
         victims = [admin.coordinator_of(servers.port(1), "ManagedConsumer, session of %d s" % SESSION_SECONDS[0])]
-    deaths = await one_after_another(servers, victims, rng, groups[0].topic, [group.name for group in groups])
+    deaths = await kill_brokers_in_turn(servers, victims, rng, groups[0].topic, [group.name for group in groups])
     flow.running = False
     await producing
     await at_most(STALL_SECONDS, lambda: all([group.has_reached(flow.ends) for group in groups]))

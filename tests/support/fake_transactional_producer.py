@@ -65,7 +65,7 @@ class FakeTransaction:
             self.producer.current = None
 
 
-class Producer:
+class FakeTransactionalProducer:
     """Calls ``on_commit(messages, offsets)`` for each committed transaction. Each message in `failing` fails once."""
 
     api_timeout_ms = 1000

@@ -6,16 +6,18 @@ import time
 import kiel
 from tests.support.clients import GROUP_OPTIONS, QUICK, REAL, REAL_SESSION_MS
 
-TIMES = dict(QUICK, auto_offset_reset="earliest", heartbeat_interval_ms=200, session_timeout_ms=6000, max_wait_time=300)
-REAL_TIMES = {**TIMES, **REAL, "session_timeout_ms": REAL_SESSION_MS}
-SOON = dict(backoff_ms=10, backoff_max_ms=50)
+CONSUMER_DEFAULTS = dict(
+    QUICK, auto_offset_reset="earliest", heartbeat_interval_ms=200, session_timeout_ms=6000, max_wait_time=300
+)
+REAL_CONSUMER_DEFAULTS = {**CONSUMER_DEFAULTS, **REAL, "session_timeout_ms": REAL_SESSION_MS}
+SHORT_BACKOFF = dict(backoff_ms=10, backoff_max_ms=50)
 
 
 def member(brokers, **options):
-    return kiel.ManagedConsumer(brokers, "billing", ["orders"], **dict(TIMES, **GROUP_OPTIONS, **options))
+    return kiel.ManagedConsumer(brokers, "billing", ["orders"], **dict(CONSUMER_DEFAULTS, **GROUP_OPTIONS, **options))
 
 
-async def sent(brokers, count, keys=7, first=0):
+async def produce_orders(brokers, count, keys=7, first=0):
     async with kiel.Producer(brokers) as producer:
         for number in range(first, first + count):
             producer.produce("orders", number, key=None if keys is None else str(number % keys))
@@ -29,13 +31,13 @@ async def until(condition, seconds=60):
         await asyncio.sleep(0.01)
 
 
-async def committed(brokers):
+async def total_committed(brokers):
     """Return the sum of the group's committed offsets."""
     async with kiel.Admin(brokers) as admin:
         return sum((await admin.committed("billing", "orders"))["orders"].values())
 
 
-async def records_of(brokers, topic):
+async def read_raw_records(brokers, topic):
     """Return all raw records of a topic."""
     async with kiel.Admin(brokers) as admin:
         offset_ranges = (await admin.list_offsets(topic))[topic]
@@ -49,8 +51,8 @@ async def records_of(brokers, topic):
 
 async def used_partitions(brokers):
     """Return the partitions of "orders" that have records."""
-    return {record.partition for record in await records_of(brokers, "orders")}
+    return {record.partition for record in await read_raw_records(brokers, "orders")}
 
 
 async def dead_letters(brokers):
-    return await records_of(brokers, "dlq.billing.orders")
+    return await read_raw_records(brokers, "dlq.billing.orders")

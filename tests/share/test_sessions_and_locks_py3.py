@@ -10,7 +10,15 @@ import pytest
 import kiel
 from kiel.protocol import errors
 from kiel.protocol.share_group_heartbeat import ShareGroupHeartbeatRequest
-from tests.share.harness_py3 import BOTH, KAFKA, batch, check_failure_is_reported, collect, outcomes, scenario
+from tests.share.job_queue_py3 import (
+    ALL_BACKENDS,
+    KAFKA,
+    check_failed_acknowledgement,
+    collect,
+    next_batch,
+    outcomes,
+    scenario,
+)
 from tests.support.waiting import until
 
 
@@ -18,7 +26,7 @@ def partitions_of(request):
     return [each for topic in request.topics for each in topic.partitions]
 
 
-@scenario(BOTH)
+@scenario(ALL_BACKENDS)
 async def test_member_rejoins_a_deleted_group(queue, logbook):
     proxy, consumer = await queue.proxied()
     await until(lambda: consumer.allocation)
@@ -40,11 +48,11 @@ async def test_member_rejoins_a_deleted_group(queue, logbook):
 
 
 @pytest.mark.parametrize("error", ["INVALID_SHARE_SESSION_EPOCH", "SHARE_SESSION_LIMIT_REACHED"])
-@scenario(BOTH)
+@scenario(ALL_BACKENDS)
 async def test_acknowledgements_are_resent_after_the_share_session_is_reopened(queue, error):
     await queue.put(range(2))
     proxy, consumer = await queue.proxied()
-    await batch(consumer, 1)
+    await next_batch(consumer, 1)
 
     async def return_error(request, forward):
         proxy.hooks.clear()
@@ -64,36 +72,36 @@ async def test_acknowledgements_are_resent_after_the_share_session_is_reopened(q
 async def test_lost_share_session_fails_acknowledgements(queue, fault, logbook):
     await queue.put([0])
     consumer = await queue.consumer()
-    await batch(consumer)
+    await next_batch(consumer)
     if fault == "restart":
         queue.cluster.broker_down()
         queue.cluster.broker_up()
         await until(lambda: not consumer.health()["locks"])
     else:
         queue.cluster.push_errors("share_acknowledge", [fault])
-    await check_failure_is_reported(queue, consumer, logbook)
+    await check_failed_acknowledgement(queue, consumer, logbook)
 
 
-@scenario(BOTH)
+@scenario(ALL_BACKENDS)
 async def test_disconnect_fails_acknowledgements(queue, logbook):
     await queue.put([0])
     proxy, consumer = await queue.proxied()
-    await batch(consumer)
+    await next_batch(consumer)
 
     async def disconnect(request, forward):
         proxy.hooks.clear()
 
     proxy.hooks["share_acknowledge"] = disconnect
-    await check_failure_is_reported(queue, consumer, logbook)
+    await check_failed_acknowledgement(queue, consumer, logbook)
 
 
 @scenario(brokers=2)
 async def test_leader_error_without_new_leader_refreshes_metadata(queue, logbook):
     await queue.put([0])
     consumer = await queue.consumer()
-    await batch(consumer)
+    await next_batch(consumer)
     queue.cluster.set_leader(queue.topic, 0, 2)
-    await check_failure_is_reported(queue, consumer, logbook)
+    await check_failed_acknowledgement(queue, consumer, logbook)
     assert not queue.cluster._store.state.broker(1).share_sessions
 
 
@@ -126,11 +134,11 @@ async def test_acknowledgement_does_not_add_revoked_partition_to_share_session(q
     await asyncio.gather(consumer.close(), processing)
 
 
-@scenario(BOTH, record_lock_duration_ms=6000)
+@scenario(ALL_BACKENDS, record_lock_duration_ms=6000)
 async def test_late_renewal_response_does_not_undo_a_reject(queue):
     await queue.put([0])
     proxy, consumer = await queue.proxied()
-    (record,) = await batch(consumer)
+    (record,) = await next_batch(consumer)
 
     async def reject_during_renewal(request, forward):
         proxy.hooks.clear()
@@ -146,11 +154,11 @@ async def test_late_renewal_response_does_not_undo_a_reject(queue):
     assert outcomes(consumer) == {"renewed": 1, "rejected": 1}
 
 
-@scenario(BOTH, record_lock_duration_ms=5000)
+@scenario(ALL_BACKENDS, record_lock_duration_ms=5000)
 async def test_slow_member_locks_only_the_records_it_requested(queue):
     await queue.put(range(300))
     slow = await queue.consumer()
-    held = len(await batch(slow, 3))
+    held = len(await next_batch(slow, 3))
     other = await queue.consumer()
     assert held <= 3 and await collect(other, 300 - held) == [(value, 1) for value in range(held, 300)]
     while outcomes(slow).get("renewed", 0) < 3 * held:

@@ -7,12 +7,19 @@ from kiel import exc
 from tests.support.logs import numbers_in, values_in
 from tests.support.loop import on_loop
 from tests.support.scripted import KAFKA_2_0, KAFKA_4_4, HangUp
-from tests.support.transactional import PROTOCOLS, begun, connected, ended, scripted, sent
+from tests.support.transactional import (
+    TRANSACTION_VERSIONS,
+    begin_transaction,
+    commit_values,
+    completed_transactions,
+    connected_producer,
+    scripted_cluster,
+)
 from tests.support.waiting import failure, until
 
 
 def idempotent_producer(cluster, **options):
-    return connected(cluster, transactional_id=None, **options)
+    return connected_producer(cluster, transactional_id=None, **options)
 
 
 def recreate(cluster, topic="t", leader=1):
@@ -49,7 +56,7 @@ def produce_from_other_producer(cluster, topic="t"):
 )
 @on_loop()
 def test_first_batch_in_a_wiped_cluster_has_a_new_producer_id(versions, cluster_id, warning, logbook):
-    with scripted(versions=versions) as cluster:
+    with scripted_cluster(versions=versions) as cluster:
         producer = yield idempotent_producer(cluster)
         yield producer.produce("t", b"before")
         wipe(cluster, cluster_id)
@@ -63,7 +70,7 @@ def test_first_batch_in_a_wiped_cluster_has_a_new_producer_id(versions, cluster_
 
 @on_loop()
 def test_new_topic_in_a_cluster_wiped_with_the_same_id_has_a_new_producer_id():
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         producer = yield idempotent_producer(cluster)
         yield producer.produce("t", b"before")
         wipe(cluster, "scripted", topic="new")
@@ -75,7 +82,7 @@ def test_new_topic_in_a_cluster_wiped_with_the_same_id_has_a_new_producer_id():
 @pytest.mark.parametrize("cluster_id", ["other", "scripted"])
 @on_loop()
 def test_in_doubt_batch_is_not_retried_in_a_wiped_cluster(cluster_id, logbook):
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         producer = yield idempotent_producer(cluster)
         yield producer.produce("t", b"before")
         cluster.brokers[0].on("produce", [lambda call: wipe(cluster, cluster_id) or HangUp()])
@@ -90,7 +97,7 @@ def test_in_doubt_batch_is_not_retried_in_a_wiped_cluster(cluster_id, logbook):
 
 @on_loop()
 def test_record_follows_a_recreated_topic_to_its_new_leader(logbook):
-    with scripted(brokers=2) as cluster:
+    with scripted_cluster(brokers=2) as cluster:
         cluster.topics["other"] = {0: 1}
         producer = yield idempotent_producer(cluster)
         yield [producer.produce(topic, b"before") for topic in ("t", "other")]
@@ -109,7 +116,7 @@ def test_redirected_batch_is_not_renumbered_if_the_new_topic_may_have_it(logbook
         cluster.brokers[0].usual(call)
         cluster.move("t", 0, 2)
 
-    with scripted(brokers=2) as cluster:
+    with scripted_cluster(brokers=2) as cluster:
         producer = yield idempotent_producer(cluster)
         yield producer.produce("t", b"before")
         recreate(cluster)
@@ -124,7 +131,7 @@ def test_redirected_batch_is_not_renumbered_if_the_new_topic_may_have_it(logbook
 @pytest.mark.parametrize("options, checks", [({}, 1), ({"enable_idempotence": False}, 0)])
 @on_loop()
 def test_reconnect_costs_an_idempotent_producer_one_metadata_request(options, checks):
-    with scripted() as cluster:
+    with scripted_cluster() as cluster:
         producer = yield idempotent_producer(cluster, **options)
         yield producer.produce("t", b"before")
         before = len(cluster.seen("metadata"))
@@ -137,41 +144,41 @@ def test_reconnect_costs_an_idempotent_producer_one_metadata_request(options, ch
         yield producer.close()
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("protocol", TRANSACTION_VERSIONS)
 @pytest.mark.parametrize("cluster_id", ["other", "scripted"])
 @on_loop()
 def test_wiped_cluster_aborts_one_transaction(protocol, cluster_id, logbook):
-    with scripted(protocol) as cluster:
-        producer = yield connected(cluster)
-        yield sent(producer, b"before")
+    with scripted_cluster(protocol) as cluster:
+        producer = yield connected_producer(cluster)
+        yield commit_values(producer, b"before")
         wipe(cluster, cluster_id)
         yield produce_from_other_producer(cluster)
-        transaction = yield begun(producer)
+        transaction = yield begin_transaction(producer)
         transaction.produce("t", b"aborted")
         error = yield failure(transaction.commit())
         assert isinstance(error, exc.TransactionAbortedError)
         reason = "topic t was recreated" if cluster_id == "scripted" else "the cluster was replaced"
         # Without KIP-890, the coordinator rejects the producer id first.
         assert (reason if protocol == 2 else "INVALID_PRODUCER_ID_MAPPING") in str(error)
-        yield sent(producer, b"after")
-        assert ended(cluster) == [("committed", [b"after"])]
+        yield commit_values(producer, b"after")
+        assert completed_transactions(cluster) == [("committed", [b"after"])]
         logbook.expect("earlier records may be gone")
         yield producer.close()
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("protocol", TRANSACTION_VERSIONS)
 @on_loop()
 def test_recreated_topic_does_not_abort_a_transaction_on_other_topics(protocol, logbook):
-    with scripted(protocol) as cluster:
+    with scripted_cluster(protocol) as cluster:
         cluster.topics["other"] = {0: 1}
-        producer = yield connected(cluster)
-        yield sent(producer, b"before")
-        transaction = yield begun(producer)
+        producer = yield connected_producer(cluster)
+        yield commit_values(producer, b"before")
+        transaction = yield begin_transaction(producer)
         recreate(cluster)
         yield producer.cluster.refresh()
         transaction.produce("other", b"unrelated")
         yield transaction.commit()
-        yield sent(producer, b"after")
-        assert [values for _, values in ended(cluster)] == [[b"before"], [b"unrelated"], [b"after"]]
+        yield commit_values(producer, b"after")
+        assert [values for _, values in completed_transactions(cluster)] == [[b"before"], [b"unrelated"], [b"after"]]
         logbook.expect("topic t was recreated")
         yield producer.close()

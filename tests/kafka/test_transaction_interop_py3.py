@@ -133,7 +133,7 @@ def test_clients_resume_from_each_others_transactional_offset_commits(kafka, top
     group = topic
 
     async def consume_and_commit(producer, count, metadata):
-        """Like LibrdkafkaTransactions.work, but runs an aborted transaction first."""
+        """Like LibrdkafkaTransactions.consume_in_txn, but runs an aborted transaction first."""
         consumer = await member_of(kafka, group, [topic], isolation_level="read_committed", autocommit=False)
         before = await consumer.committed(topic)
         aborted = await producer.transaction(consumer).begin()
@@ -155,11 +155,11 @@ def test_clients_resume_from_each_others_transactional_offset_commits(kafka, top
                 await producer.produce(topic, value)
         assert await consume_and_commit(producer, 2, "by-kiel") == [0, 1]
         assert await in_thread(other.committed, group, topic) == (2, "by-kiel")
-        assert await in_thread(other.work, group, topic, 3, "by-" + name) == [2, 3, 4]
+        assert await in_thread(other.consume_in_txn, group, topic, 3, "by-" + name) == [2, 3, 4]
         assert await in_thread(other.committed, group, topic) == (5, "by-" + name)
         assert await consume_and_commit(producer, 1, "by-kiel-again") == [5]
         assert await in_thread(other.committed, group, topic) == (6, "by-kiel-again")
-        assert await in_thread(other.work, group, topic, 2, "at-the-end") == [6, 7]
+        assert await in_thread(other.consume_in_txn, group, topic, 2, "at-the-end") == [6, 7]
         await producer.close()
 
     run(main())

@@ -131,7 +131,9 @@ def test_config_commands_append_subtract_and_unset_values(run, kafka):
 
 def test_offset_commands_distinguish_timestamps_from_offsets(run, kafka):
     kafka.create_topic("cli-epoch", config={"retention.ms": -1})
-    commands.fill(kafka, "cli-epoch", [{"message": b"x", "timestamp": 1714564800000 + n} for n in range(3)])
+    commands.produce_raw_records(
+        kafka, "cli-epoch", [{"message": b"x", "timestamp": 1714564800000 + n} for n in range(3)]
+    )
     reset = "groups reset cli-epoch --topic cli-epoch --yes --to "
     status, out, err = run(reset + "1714564800001")
     assert (status, out) == (1, "") and "use --to @1714564800001" in err
@@ -153,7 +155,7 @@ def admin_call(kafka, method, *arguments, **options):
 def test_printed_undo_command_restores_offsets_and_commit_metadata(run, kafka, monkeypatch):
     monkeypatch.setattr(offset_reset, "PARTITIONS_PER_ARGUMENT", 2)
     kafka.create_topic("cli-undo", 3)
-    commands.fill(kafka, "cli-undo", [{"message": b"x"}] * 3)
+    commands.produce_raw_records(kafka, "cli-undo", [{"message": b"x"}] * 3)
     original = {"cli-undo": {0: (1, "a+/=:, 'é' %41\n\x1b"), 2: (0, "")}}
     admin_call(kafka, "set_offsets", "cli undo", original)
     for line, changed in (

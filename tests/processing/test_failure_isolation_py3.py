@@ -11,7 +11,7 @@ import pytest
 import kiel
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.record_scheduler import Schedule
-from tests.support.handling import SOON, committed, dead_letters, member, sent, until
+from tests.support.processing_helpers import SHORT_BACKOFF, dead_letters, member, produce_orders, total_committed, until
 
 TP = ("orders", 0)
 
@@ -86,7 +86,7 @@ def test_tombstone_that_fails_is_dead_lettered_as_a_tombstone(brokers, logbook):
         await consumer.close()
         await processing
         assert [(record.key, record.value) for record in await dead_letters(brokers)] == [(b"gone", None)]
-        assert await committed(brokers) == 1
+        assert await total_committed(brokers) == 1
 
     asyncio.run(scenario())
     logbook.expect("dead-letter topic: TypeError")
@@ -119,14 +119,14 @@ def test_slow_record_blocks_the_committed_offset_but_not_later_records(brokers):
         await until(lambda: len(done) == 3000)
         await consumer.close()
         await processing
-        assert await committed(brokers) == 3000
+        assert await total_committed(brokers) == 3000
 
     asyncio.run(scenario())
 
 
 def test_on_event_receives_every_event_even_if_it_raises(brokers, logbook):
     async def scenario():
-        await sent(brokers, 3, keys=1)
+        await produce_orders(brokers, 3, keys=1)
         events = []
 
         def on_event(event):
@@ -141,7 +141,7 @@ def test_on_event_receives_every_event_even_if_it_raises(brokers, logbook):
             time.sleep(0.05)  # A blocking call cannot time out.
 
         consumer = member(brokers)
-        processing = consumer.process(handle, on_event=on_event, max_attempts=1, timeout_ms=300, **SOON)
+        processing = consumer.process(handle, on_event=on_event, max_attempts=1, timeout_ms=300, **SHORT_BACKOFF)
         await until(lambda: len(events) == 5)
         counts = consumer.health()["processing"]["events"]
         await consumer.close()
@@ -176,8 +176,8 @@ def test_program_exit_cancels_retries_of_on_failure(brokers, unclosed, logbook):
         raise OSError("the disk is full")
 
     async def scenario():
-        await sent(brokers, 1)
-        unclosed.process(lambda record: 1 / 0, max_attempts=1, on_failure=archive, **SOON)
+        await produce_orders(brokers, 1)
+        unclosed.process(lambda record: 1 / 0, max_attempts=1, on_failure=archive, **SHORT_BACKOFF)
         await until(lambda: len(calls) > 1)
         raise RuntimeError("over")
 
@@ -195,7 +195,7 @@ def test_program_exit_does_not_count_as_an_attempt(brokers, unclosed):
         await asyncio.sleep(60)
 
     async def scenario():
-        await sent(brokers, 40, keys=None)
+        await produce_orders(brokers, 40, keys=None)
         unclosed.process(handle, max_attempts=1, on_failure="skip")
         await until(lambda: unclosed.health()["processing"]["running"] == 40)
 
@@ -220,7 +220,7 @@ def test_unprintable_errors_and_base_exceptions_are_dead_lettered(brokers, logbo
         """An exception that is not an Exception subclass, as an extension module may raise."""
 
     async def scenario():
-        await sent(brokers, 5, keys=1)
+        await produce_orders(brokers, 5, keys=1)
         done = []
 
         def handle(record):
@@ -229,11 +229,11 @@ def test_unprintable_errors_and_base_exceptions_are_dead_lettered(brokers, logbo
             done.append(record.value)
 
         consumer = member(brokers)
-        processing = consumer.process(handle, concurrency=1, max_attempts=2, **SOON)
+        processing = consumer.process(handle, concurrency=1, max_attempts=2, **SHORT_BACKOFF)
         await until(lambda: len(done) == 3)
         await consumer.close()
         await processing
-        assert done == [0, 3, 4] and await committed(brokers) == 5
+        assert done == [0, 3, 4] and await total_committed(brokers) == 5
 
     asyncio.run(scenario())
     logbook.expect("dead-letter topic: Silent")

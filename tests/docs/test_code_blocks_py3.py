@@ -28,7 +28,7 @@ PAGES = ["README.md"] + sorted(
     "docs/" + name for name in os.listdir(os.path.join(blocks.ROOT, "docs")) if name.endswith(".rst")
 )
 # (page, identifying string) for each code block that a test runs.
-COVERED = {("README.md", "EmbeddedCluster"), ("docs/quickstart.rst", "asyncio.run")}  # by test_start_py3.py
+COVERED = {("README.md", "EmbeddedCluster"), ("docs/quickstart.rst", "asyncio.run")}  # by test_quickstart_py3.py
 COVERED.update(("docs/transactions.rst", text) for text in blocks.TRANSACTIONS)  # by test_transactions_py3.py
 COVERED.update(("docs/web.rst", text) for text in blocks.WEB)  # by test_web_py3.py
 COVERED.update(("docs/metrics.rst", text) for text in blocks.METRICS)  # by test_metrics_py3.py
@@ -42,7 +42,7 @@ COVERED.add(("docs/schemas.rst", ""))  # every block, by test_schemas_py3.py
 
 # Run by tests/kafka/test_original_api.py and tests/clients/test_original_arguments.py
 COVERED.update(("docs/extending.rst", text) for text in ("Locating", "ThrottleAware", "copartition", "Failover"))
-COVERED.add(("docs/extending.rst", "ShardConsumer"))  # by tests/clients/test_standalone_steps.py
+COVERED.add(("docs/extending.rst", "ShardConsumer"))  # by tests/clients/test_standalone_overrides.py
 
 # Run by tests/kafka/test_hosted_py3.py
 COVERED.update(("docs/hosted.rst", text) for text in ("properties.load", "api_key", "MskIam", "$ConnectionString"))

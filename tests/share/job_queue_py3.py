@@ -16,7 +16,7 @@ from tests.support.loop import on_loop
 
 EMBEDDED = ["embedded"]
 KAFKA = [pytest.param("kafka", marks=[pytest.mark.kafka, pytest.mark.slow])]
-BOTH = EMBEDDED + KAFKA
+ALL_BACKENDS = EMBEDDED + KAFKA
 
 
 class JobQueue:
@@ -63,7 +63,7 @@ class JobQueue:
             await asyncio.sleep(0.1)
 
 
-async def batch(consumer, max_records=None):
+async def next_batch(consumer, max_records=None):
     """Return the next non-empty batch."""
     while True:
         records = await consumer.consume_records(max_records=max_records)
@@ -75,7 +75,7 @@ async def collect(consumer, count):
     """Accept `count` records, and return their sorted (value, delivery count) pairs."""
     records = []
     while len(records) < count:
-        records += await batch(consumer)
+        records += await next_batch(consumer)
     consumer.acknowledge()
     return sorted((record.value, record.delivery_count) for record in records)
 
@@ -84,7 +84,7 @@ def outcomes(consumer):
     return {name: count for name, count in consumer.metrics()["acknowledgements"].items() if count}
 
 
-async def check_failure_is_reported(queue, consumer, logbook):
+async def check_failed_acknowledgement(queue, consumer, logbook):
     consumer.acknowledge()
     with pytest.raises(kiel.CommitFailedError) as raised:
         await consumer.commit()

@@ -7,7 +7,7 @@ from tests.support.relay import DelayedRelay, Relay
 class RelayedServers(KafkaServers):
     """KafkaServers with an extra listener that advertises a relay's address.
 
-    A client that uses ``relayed`` reaches each broker through that broker's relay.
+    A client that uses ``relayed_bootstrap`` reaches each broker through that broker's relay.
     A client that uses ``bootstrap`` connects directly, and so do the brokers to each other.
     """
 
@@ -18,7 +18,7 @@ class RelayedServers(KafkaServers):
         self._relay_ports = dict(zip(sorted(self._ports), zip(*[iter(free)] * 2)))
 
     @property
-    def relayed(self):
+    def relayed_bootstrap(self):
         return ["127.0.0.1:%d" % port for _, port in self._relay_ports.values()]
 
     def relays(self, one_way_seconds=0):

@@ -12,7 +12,7 @@ import kiel
 from tests.support import group_log
 from tests.support.group_trial import PARTITIONS, Flow, checkpoint
 from tests.support.loop import on_loop
-from tests.support.noting import NotingApp, have_come_to
+from tests.support.recording_app import RecordingApp, have_reached_offsets
 from tests.support.relay import Relay
 from tests.support.waiting import at_most, until
 
@@ -54,13 +54,13 @@ class NetworkPartitionTrial(object):
         finally:
             self.flow.running = False
             yield producing
-        yield at_most(60, lambda: have_come_to(self.flow.ends, [app.notes for app in self._apps.values()]))
+        yield at_most(60, lambda: have_reached_offsets(self.flow.ends, [app.recorder for app in self._apps.values()]))
 
     @gen.coroutine
     def _join(self, name):
         consumer = self._consumer(name)
         yield consumer.connect()
-        self._apps[name] = NotingApp(consumer, self.topic, name)
+        self._apps[name] = RecordingApp(consumer, self.topic, name)
 
     def _is_balanced(self):
         return [len(self._apps[name].share) for name in ("far", "near")] == [PARTITIONS // 2] * 2
@@ -79,7 +79,7 @@ class NetworkPartitionTrial(object):
 
     @property
     def events(self):
-        return [event for app in self._apps.values() for event in app.notes.events]
+        return [event for app in self._apps.values() for event in app.recorder.events]
 
     @gen.coroutine
     def stop(self):
@@ -150,7 +150,7 @@ class CoordinatorTrial(NetworkPartitionTrial):
     """The far member connects to each broker through a relay."""
 
     def __init__(self, servers, assignor):
-        self._addresses = {"near": servers.bootstrap, "far": servers.relayed}
+        self._addresses = {"near": servers.bootstrap, "far": servers.relayed_bootstrap}
         self._by_broker = servers.relays()
         self._assignor = assignor
         super(CoordinatorTrial, self).__init__(servers, assignor.name, list(self._by_broker.values()))

@@ -5,7 +5,7 @@ import collections
 CONTAINERS = (dict, list, set, frozenset, collections.deque)
 
 
-def holdings(root, excluded=()):
+def container_sizes(root, excluded=()):
     """Return {attribute path: item count} for all containers that are reachable from a kiel object.
 
     Containers inside another container are summed under one path, such as "Fetcher.readers[]". The search does not

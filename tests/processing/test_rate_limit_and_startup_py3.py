@@ -9,7 +9,7 @@ from tornado.testing import bind_unused_port
 
 import kiel
 from kiel import clock
-from tests.support.handling import member, sent, until
+from tests.support.processing_helpers import member, produce_orders, until
 
 pytestmark = pytest.mark.embedded
 
@@ -26,7 +26,7 @@ def test_rate_limit_holds_after_a_deserializer_stall(orders):
     starts = []
 
     async def scenario():
-        await sent(orders, COUNT, keys=None)
+        await produce_orders(orders, COUNT, keys=None)
         available = asyncio.Event()
         async with member(orders, deserializer=lambda value: available.wait()) as consumer:
             processing = consumer.process(lambda record: starts.append(clock.now()), max_records_per_second=RATE)
@@ -45,7 +45,7 @@ def test_rate_limit_holds_after_an_executor_stall(orders):
     available = threading.Event()
 
     async def scenario(executor):
-        await sent(orders, COUNT, keys=None)
+        await produce_orders(orders, COUNT, keys=None)
         for _ in range(2):
             executor.submit(available.wait, 60)
         async with member(orders) as consumer:
@@ -67,7 +67,7 @@ def test_startup_retries_during_a_broker_outage(kiel_cluster, orders, logbook):
     handled = []
 
     async def scenario():
-        await sent(orders, 1)
+        await produce_orders(orders, 1)
         async with member(orders, api_timeout_ms=300) as consumer:
             kiel_cluster.broker_down()
             processing = consumer.process(handled.append)
@@ -100,7 +100,7 @@ def test_record_text_is_escaped_in_the_log(orders, logbook):
         raise kiel.Reject("currency EUR\nERROR\x1b[31m")
 
     async def scenario():
-        await sent(orders, 1)
+        await produce_orders(orders, 1)
         async with member(orders) as consumer:
             processing = consumer.process(handle)
             await until(lambda: consumer.health()["processing"]["events"]["dead_lettered"])

@@ -10,29 +10,29 @@ from tests.support import admin
 IN_SYNC_SECONDS = 60
 
 # The last field lists the watched consumer groups that the broker coordinated when it was killed at `time`.
-BrokerKill = collections.namedtuple("BrokerKill", "broker time coordinated")
+BrokerKill = collections.namedtuple("BrokerKill", "broker time coordinated_groups")
 
 
-def aside(function, *args):
+def run_in_thread(function, *args):
     """Run `function` in a thread and return a Future, so that it does not block the clients' event loop."""
     return ioloop.IOLoop.current().run_in_executor(None, function, *args)
 
 
 @gen.coroutine
-def one_after_another(servers, victims, rng, topic, groups=()):
+def kill_brokers_in_turn(servers, victims, rng, topic, groups=()):
     """Kill and restart each broker in `victims`, and return a BrokerKill for each.
 
     After each restart, wait until all replicas of `topic` are in sync again.
     """
     kills = []
     for victim in victims:
-        coordinators = yield aside(_coordinators, servers.port(victim), groups)
+        coordinators = yield run_in_thread(_coordinators, servers.port(victim), groups)
         servers.kill(victim)
         coordinated = [group for group in groups if coordinators[group] == victim]
         kills.append(BrokerKill(victim, time.time(), coordinated))
         yield gen.sleep(rng.uniform(8, 14))
-        yield aside(servers.start_broker, victim)
-        yield aside(wait_until_in_sync, servers, topic, 3)
+        yield run_in_thread(servers.start_broker, victim)
+        yield run_in_thread(wait_until_in_sync, servers, topic, 3)
     raise gen.Return(kills)
 
 
