@@ -20,13 +20,13 @@ class LookupQueue(object):
     """
 
     def __init__(self, request, interval, sleep):
-        # type: (Callable[[List[str]], Any], float, Callable[[float], Any]) -> None
+        # type: (Callable[[List[str]], Future[Any]], float, Callable[[float], Future[Any]]) -> None
         self._request = request
         self._interval = interval
         self._sleep = sleep
         # {topic: Future of its lookup}
-        self._queued = {}  # type: Dict[str, Any]
-        self._in_flight = {}  # type: Dict[str, Any]
+        self._queued = {}  # type: Dict[str, Future[None]]
+        self._in_flight = {}  # type: Dict[str, Future[None]]
         self._next_request_at = 0.0
         self.running = futures.resolved(None)
 
@@ -35,7 +35,7 @@ class LookupQueue(object):
         return name in self._queued or name in self._in_flight
 
     def add(self, name):
-        # type: (str) -> Any
+        # type: (str) -> Future[None]
         """Return a Future that resolves after the next response about the topic, or raises the request's error."""
         if name in self._in_flight:
             return self._in_flight[name]
@@ -65,7 +65,7 @@ class LookupQueue(object):
                     futures.resolve(lookup, None)
 
     def _take_in_flight(self):
-        # type: () -> List[Any]
+        # type: () -> List[Future[None]]
         # On Python 2.7, resolving a Future may run a callback that adds the topic again.
         lookups = list(self._in_flight.values())
         self._in_flight = {}

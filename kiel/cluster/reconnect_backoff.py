@@ -7,7 +7,7 @@ from kiel.exc import AuthenticationError, BrokerConnectionError, NoBrokersError,
 from kiel.log_once import LogOnce
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Collection, Counter, Dict, List, Optional, Set, Tuple  # noqa: F401
+    from typing import Callable, Collection, Counter, Dict, List, Optional, Set, Tuple  # noqa: F401
 
     from kiel.exc import KielError  # noqa: F401
 
@@ -58,7 +58,7 @@ class Reachability(object):
         self._retry_at[broker_id] = clock.now() + self._delay(self._failures[broker_id])
         self._failures[broker_id] += 1
         is_new = address not in self._reached
-        if is_new and getattr(error, "stage", None) in ("resolve", "connect", "tls"):
+        if is_new and isinstance(error, BrokerConnectionError) and error.stage in ("resolve", "connect", "tls"):
             error = _with_hint(broker_id, error, source)
         down = clock.now() - self._down_since.setdefault(broker_id, clock.now())
         warn_after = NEVER_REACHED_SECONDS if is_new else UNREACHABLE_SECONDS
@@ -77,7 +77,7 @@ class Reachability(object):
 
 
 def _with_hint(broker_id, error, source):
-    # type: (int, Any, str) -> BrokerConnectionError
+    # type: (int, BrokerConnectionError, str) -> BrokerConnectionError
     """Return a copy of `error` that names the source of an address that has never worked."""
     reason = "%s; broker %d's address came from %s; its advertised.listeners must be reachable from here" % (
         error.reason,

@@ -9,9 +9,16 @@ from kiel.protocol.chunked_codec import finish
 from kiel.protocol.primitives import NO_UUID
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Container, Dict, FrozenSet, Iterator, Optional, Set, Tuple, Union  # noqa: F401
+    from typing import Callable, Container, Dict, FrozenSet, Iterator, Optional, Set, Tuple, Union  # noqa: F401
 
     from kiel.exc import BrokerError  # noqa: F401
+    from kiel.protocol.leaders import LeaderIdAndEpoch  # noqa: F401
+    from kiel.protocol.metadata import (
+        MetadataResponse,  # noqa: F401
+        MetadataResponsePartition,  # noqa: F401
+        MetadataResponseTopic,  # noqa: F401
+    )
+    from kiel.type_aliases import TP  # noqa: F401
 
     Claim = Union[str, bytes]
 
@@ -74,7 +81,7 @@ class TopicMetadataCache(object):
         self._claims.clear()
 
     def take(self, topic, version, source, is_alone):
-        # type: (Any, int, str, bool) -> None
+        # type: (MetadataResponseTopic, int, str, bool) -> None
         """Merge a MetadataResponseTopic of `version` from broker `source`. `is_alone` means it is the only broker."""
         name = topic.name
         if topic.error_code:
@@ -156,7 +163,7 @@ class TopicMetadataCache(object):
         return False
 
     def follow(self, leaders, brokers):
-        # type: (Dict[Tuple[str, int], Any], Container[int]) -> bool
+        # type: (Dict[TP, LeaderIdAndEpoch], Container[int]) -> bool
         """Apply the newer of {(topic, partition): struct with leader_id and leader_epoch}; return whether any was."""
         followed = False
         for (name, partition), hint in leaders.items():
@@ -173,17 +180,17 @@ class TopicMetadataCache(object):
 
 
 def read_partitions(response, is_followed):
-    # type: (Any, Callable[[Any], bool]) -> Iterator[None]
+    # type: (MetadataResponse, Callable[[MetadataResponseTopic], bool]) -> Iterator[None]
     """Prepare a MetadataResponse for `take`, in short steps: a topic may have thousands of partitions."""
     for topic in response.topics:
         if is_followed(topic):
-            for reported in _read_partitions(topic, response.decoded_version):
+            for reported in _read_partitions(topic, response.decoded_version or 0):
                 yield
             topic.reported = reported
 
 
 def _read_partitions(topic, version):
-    # type: (Any, int) -> Iterator[Optional[Dict[int, Partition]]]
+    # type: (MetadataResponseTopic, int) -> Iterator[Optional[Dict[int, Partition]]]
     reported = {}
     for number, each in enumerate(topic.partitions, 1):
         reported[each.partition_index] = _partition(each, version >= RELIABLE_EPOCHS)
@@ -193,7 +200,7 @@ def _read_partitions(topic, version):
 
 
 def _partition(reported, has_epochs):
-    # type: (Any, bool) -> Partition
+    # type: (MetadataResponsePartition, bool) -> Partition
     return Partition(
         reported.leader_id if reported.leader_id >= 0 else None,
         reported.leader_epoch if has_epochs else -1,

@@ -14,7 +14,18 @@ from kiel import config_files, escaping, settings
 from kiel.exc import ConfigurationError
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, Iterator, List, Optional  # noqa: F401
+    from typing import (  # noqa: F401
+        Any,
+        Callable,
+        Dict,
+        Iterator,
+        List,
+        Match,  # noqa: F401
+        Optional,
+        Tuple,  # noqa: F401
+    )
+
+    FileVersion = Optional[Tuple[int, int, float, float]]
 
 log = escaping.logger(__name__)
 
@@ -47,8 +58,8 @@ class CertificateLoader(object):
         for key in PEM_OPTIONS:
             if options.get(key) is not None:
                 self._add(key, options[key])
-        self._loaded_state = None  # type: Optional[List[Any]]
-        self._failed_state = None  # type: Optional[List[Any]]
+        self._loaded_state = None  # type: Optional[List[FileVersion]]
+        self._failed_state = None  # type: Optional[List[FileVersion]]
         self._lock = threading.Lock()
 
     def _add(self, key, value):
@@ -105,7 +116,7 @@ class CertificateLoader(object):
                 log.info("reloaded the TLS certificates")
 
     def _file_state(self):
-        # type: () -> List[Any]
+        # type: () -> List[FileVersion]
         return [_file_version(path) for _, path in sorted(self._paths.items())]
 
     def _build(self):
@@ -137,7 +148,7 @@ class CertificateLoader(object):
         return context
 
     def _password(self):
-        # type: () -> Any
+        # type: () -> bytes
         """Without this callback, OpenSSL would prompt on the terminal and block the event loop."""
         if self._options.get("password") is None:
             if self._ask_password is None:
@@ -188,7 +199,7 @@ def _normalize_pem(text):
     """Restore the line breaks that properties files and environment variables remove or escape."""
 
     def wrap(block):
-        # type: (Any) -> str
+        # type: (Match[str]) -> str
         lines = re.findall(".{1,64}", "".join(block.group(2).split()))
         return "\n".join(["", block.group(1)] + lines + [block.group(3), ""])
 
@@ -197,7 +208,7 @@ def _normalize_pem(text):
 
 
 def _file_version(path):
-    # type: (str) -> Any
+    # type: (str) -> FileVersion
     """Return a value that changes when the file is rewritten or replaced, or None if it is inaccessible."""
     try:
         status = os.stat(path)

@@ -3,14 +3,16 @@
 from kiel import clock
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable  # noqa: F401
+    from typing import Callable  # noqa: F401
+
+    from tornado.ioloop import IOLoop  # noqa: F401
 
 
 class IdleTimeout(object):
     """Calls `close` after `seconds` without activity. ``is_idle()`` returns whether nothing is in flight."""
 
     def __init__(self, loop, seconds, is_idle, close):
-        # type: (Any, float, Callable[[], bool], Callable[[], None]) -> None
+        # type: (IOLoop, float, Callable[[], bool], Callable[[], None]) -> None
         self._seconds = seconds
         self._is_idle = is_idle
         self._close = close

@@ -5,7 +5,21 @@ import collections
 from kiel import clock, constants
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Deque, Dict, List  # noqa: F401
+    from typing import (  # noqa: F401
+        Callable,
+        Deque,
+        Dict,
+        List,
+        Optional,  # noqa: F401
+    )
+
+    from tornado.concurrent import Future  # noqa: F401
+    from tornado.ioloop import IOLoop  # noqa: F401
+
+    from kiel.protocol.schema import (
+        Request,  # noqa: F401
+        Response,  # noqa: F401
+    )
 
 # Caps the broker's throttle time, in seconds, so that no request waits indefinitely.
 MAX_THROTTLE_SECONDS = 300.0
@@ -17,7 +31,7 @@ class PendingRequest(object):
     __slots__ = ("future", "deadline", "request", "version")
 
     def __init__(self, future, deadline, request, version):
-        # type: (Any, float, Any, int) -> None
+        # type: (Future[Optional[Response]], float, Request, int) -> None
         self.future = future
         self.deadline = deadline
         self.request = request
@@ -35,7 +49,7 @@ class PendingRequests(object):
     """
 
     def __init__(self, loop, on_overdue, on_held_up):
-        # type: (Any, Callable[[PendingRequest], None], Callable[[PendingRequest], None]) -> None
+        # type: (IOLoop, Callable[[PendingRequest], None], Callable[[PendingRequest], None]) -> None
         self.sent = collections.OrderedDict()  # type: Dict[int, PendingRequest]
         self.held = collections.deque()  # type: Deque[PendingRequest]
         self.held_until = 0.0

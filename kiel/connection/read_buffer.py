@@ -3,7 +3,7 @@
 from kiel.protocol import records
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Optional  # noqa: F401
+    from typing import Optional  # noqa: F401
 
     from kiel.protocol.conversation import Conversation  # noqa: F401
 
@@ -30,7 +30,7 @@ class ReadBuffer(object):
         self._conversation = conversation
         self._chunk = memoryview(bytearray(LARGE_BYTES))
         self._buffer = self._chunk
-        self._frame = None  # type: Any
+        self._frame = None  # type: Optional[records.Blank]
 
     def get_buffer(self):
         # type: () -> memoryview

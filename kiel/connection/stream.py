@@ -13,7 +13,13 @@ import ssl
 from tornado import ioloop, iostream
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Optional  # noqa: F401
+    import socket  # noqa: F401
+    from typing import (  # noqa: F401
+        Any,
+        Callable,
+        Optional,
+        Union,  # noqa: F401
+    )
 
     from kiel.connection.read_buffer import ReadBuffer  # noqa: F401
 
@@ -28,7 +34,7 @@ class BrokerStream(iostream.IOStream):
     """A plaintext stream. It reads nothing before `start_reading`."""
 
     def __init__(self, sock, **options):
-        # type: (Any, **Any) -> None
+        # type: (socket.socket, **Any) -> None
         # IOStream allocates a chunk for every read, but ReadBuffer supplies the buffers here.
         super(BrokerStream, self).__init__(sock, read_chunk_size=1, **options)
         self._is_paused = True
@@ -64,7 +70,7 @@ class BrokerStream(iostream.IOStream):
             self.write(memoryview(data)[sent:])
 
     def read_from_fd(self, buf):
-        # type: (Any) -> None
+        # type: (Union[bytearray, memoryview]) -> None
         """Deliver the available bytes, and return None so that IOStream buffers nothing."""
         self._receive()
 

@@ -20,5 +20,6 @@ class Consumer(Protocol):
 class GroupMember(Consumer, Protocol):
     group_name: str
     autocommit: bool
+    offset_refresh_ms: float
     rebalance_drain_ms: float
     coordinator_id: Optional[int]

@@ -18,6 +18,9 @@ from kiel.consuming import gather_detection
 if sys.version_info >= (3,):
     import asyncio
 
+if False:  # Python 2.7 has no typing module.
+    from typing import Callable, Optional  # noqa: F401
+
 
 class Returnable(Future):
     """A Future that calls ``give_back()``, at most once, if a cancelled ``asyncio.gather`` discards its result.
@@ -25,7 +28,9 @@ class Returnable(Future):
     ``on_cancel()`` is called synchronously when the Future itself is cancelled.
     """
 
-    give_back = on_cancel = _waiting_task = None
+    give_back = None  # type: Optional[Callable[[], None]]
+    on_cancel = None  # type: Optional[Callable[[], None]]
+    _waiting_task = None
     is_returned = is_awaited = False
 
     def withdraw(self):

@@ -6,7 +6,7 @@ import asyncio
 import contextvars
 import time
 from functools import partial
-from typing import Any, Callable, Dict, List, Optional
+from typing import TYPE_CHECKING, Any, Awaitable, Callable, Dict, List, Optional
 
 from tornado.ioloop import IOLoop
 
@@ -32,6 +32,9 @@ from kiel.processing.record_scheduler import Schedule
 from kiel.processing.retry_topics import RetryTopics
 from kiel.processing.spans import Spans, in_trace_of
 
+if TYPE_CHECKING:
+    from kiel.processing.client_interfaces import GroupClient
+
 log = escaping.logger(__name__)
 
 # These are not the record's fault, so they stop process() instead of failing the record.
@@ -55,7 +58,7 @@ class BaseRunner:
 
     def __init__(
         self,
-        consumer: Any,
+        consumer: GroupClient,
         durations: Durations,
         tracker: OffsetTracker,
         deserialize: RecordDeserializer,
@@ -64,7 +67,7 @@ class BaseRunner:
         options: Options,
         dead_letters: Optional[DeadLetters],
         retries: RetryTopics,
-        send: Optional[Callable[[List[Task], Any], Any]] = None,
+        send: Optional[Callable[[List[Task], Any], Awaitable[None]]] = None,
     ) -> None:
         self._consumer = consumer
         self._tracker = tracker

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from typing import Any, Awaitable, Callable
+from typing import Any, Awaitable, Callable, Iterable
 
 from tornado import gen
 
@@ -16,7 +16,9 @@ class RefusedResultError(ConfigurationError):
     """A callback returned something that kiel cannot use. The record is not at fault, so it is not retried."""
 
 
-async def resolve(name: str, result: Any, wait: Callable[[Any], Awaitable[Any]] = lambda future: future) -> Any:
+async def resolve(
+    name: str, result: Any, wait: Callable[[asyncio.Future[Any]], Awaitable[Any]] = lambda future: future
+) -> Any:
     """Return the final value of the `result` of callback `name`, or raise RefusedResultError for a generator.
 
     `wait` wraps Futures whose work continues when they are cancelled: those of a gen.coroutine or an executor.
@@ -47,7 +49,7 @@ def is_work(result: Any) -> bool:
     return any(inspect.iscoroutine(each) or gen.is_future(each) for each in items)
 
 
-async def _resolve_all(name: str, results: Any, wait: Callable[[Any], Awaitable[Any]]) -> Any:
+async def _resolve_all(name: str, results: Iterable[Any], wait: Callable[[asyncio.Future[Any]], Awaitable[Any]]) -> Any:
     """Raise the first error only after all have finished, so that a retry does not overlap the rest."""
     tasks = [asyncio.ensure_future(resolve(name, each, wait)) for each in results]
     await asyncio.gather(*tasks, return_exceptions=True)

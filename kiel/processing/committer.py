@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any, Callable, Dict, Optional, Set
+from typing import TYPE_CHECKING, Callable, Dict, Optional, Set
 
 from kiel import clock, escaping, futures
 from kiel.exc import CommitFailedError, FencedError, KielError, TransactionAbortedError
@@ -12,6 +12,10 @@ from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition import Commit
 from kiel.processing.transactional_output import Outbox
 from kiel.type_aliases import TP
+
+if TYPE_CHECKING:
+    from kiel.coordination.group_context import GroupContext
+    from kiel.processing.client_interfaces import GroupConsumer
 
 log = escaping.logger(__name__)
 
@@ -37,7 +41,7 @@ class Committer:
     :param group: its GroupContext
     """
 
-    def __init__(self, consumer: Any, group: Any, tracker: OffsetTracker) -> None:
+    def __init__(self, consumer: GroupConsumer, group: GroupContext, tracker: OffsetTracker) -> None:
         self._consumer = consumer
         self._group = group
         self._tracker = tracker
@@ -48,7 +52,7 @@ class Committer:
         """Signal that there may be something to commit."""
         self._changed.set()
 
-    async def run(self, committed: Callable[[], Any]) -> None:
+    async def run(self, committed: Callable[[], None]) -> None:
         """Commit at most every `auto_commit_interval_ms`. Call `committed` afterwards to start waiting records."""
         is_failing = False
         while True:
@@ -122,7 +126,7 @@ class TransactionalCommitter(Committer):
     the maximum length to discover the brokers' limit.
     """
 
-    def __init__(self, consumer: Any, group: Any, tracker: OffsetTracker, outbox: Outbox) -> None:
+    def __init__(self, consumer: GroupConsumer, group: GroupContext, tracker: OffsetTracker, outbox: Outbox) -> None:
         super().__init__(consumer, group, tracker)
         self._outbox = outbox
         self._hurried = asyncio.Event()

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import contextvars
-from typing import Any, List, NamedTuple, Optional
+from typing import TYPE_CHECKING, List, NamedTuple, Optional
 
 from kiel.exc import UsageError
 from kiel.processing.partition import Task
+
+if TYPE_CHECKING:
+    from kiel.protocol.records.record_interface import Record
 
 # The records of the current handler call
 CURRENT_TASKS: contextvars.ContextVar[List[Task]] = contextvars.ContextVar("kiel.processing.tasks")
@@ -24,7 +27,7 @@ class Attempt(NamedTuple):
     last_error: Optional[str]
 
 
-def current_attempt(record: Any = None) -> Attempt:
+def current_attempt(record: Optional[Record] = None) -> Attempt:
     """Return the :class:`Attempt` of the running ``process()`` handler. Raises UsageError outside a handler.
 
     A batch handler passes one of its records; the default is the record with the most attempts.

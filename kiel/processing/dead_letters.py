@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 import traceback
-from typing import Any, Dict, List, Optional, Tuple
+from typing import TYPE_CHECKING, Dict, List, Optional, Tuple
 
 from kiel.exc import ConfigurationError, ProduceError, RecordTooLargeError
 from kiel.processing import retry_topics
@@ -13,6 +13,9 @@ from kiel.processing.failure_producer import FailureTopics
 from kiel.processing.partition import Partition
 from kiel.processing.topic_admin import TopicSpec
 from kiel.processing.topic_names import RENAME, TopicNames, check_distinct
+
+if TYPE_CHECKING:
+    from kiel.protocol.records.record_interface import Record
 
 # Headers keep this much of the start of an error message and of the end of its traceback.
 ERROR_CHARACTERS = 4096
@@ -33,9 +36,12 @@ RETRY_TEMPLATE = KIEL + "retry.topic"
 SHARE_DELIVERIES = KIEL + "share.delivery.count"
 
 
-def headers_of(record: Any, names: TopicNames, attempts: int, error: BaseException, is_short: bool) -> List[Any]:
+def headers_of(
+    record: Record, names: TopicNames, attempts: int, error: BaseException, is_short: bool
+) -> List[Tuple[str, Optional[bytes]]]:
     """Return the record's headers followed by those that describe its origin and failure."""
     trace = "".join(traceback.format_exception(type(error), error, error.__traceback__))
+    deliveries = getattr(record, "delivery_count", None)
     fields: Dict[str, Optional[str]] = {
         KAFKA + "topic": record.topic,
         KAFKA + "partition": str(record.partition),
@@ -48,13 +54,13 @@ def headers_of(record: Any, names: TopicNames, attempts: int, error: BaseExcepti
         KIEL + "timestamp": str(int(time.time() * 1000)),
         KIEL + "record.timestamp": str(record.timestamp),
         RETRY_TEMPLATE: names.retry_template,
-        SHARE_DELIVERIES: str(record.delivery_count) if hasattr(record, "delivery_count") else None,
+        SHARE_DELIVERIES: None if deliveries is None else str(deliveries),
     }
     kept: List[Tuple[str, Optional[bytes]]] = [(name, value) for name, value in record.headers if name not in fields]
     return kept + [(name, text.encode("utf-8", "replace")) for name, text in fields.items() if text is not None]
 
 
-def for_replay(dead: Any) -> Tuple[Any, List[Tuple[str, Optional[bytes]]]]:
+def for_replay(dead: Record) -> Tuple[Record, List[Tuple[str, Optional[bytes]]]]:
     """Return a dead letter's original record and the headers for replaying it through a retry topic.
 
     Raises ValueError if the record is not a dead letter.
@@ -117,7 +123,7 @@ class DeadLetters:
                 raise ConfigurationError("dead-letter topic %s is also a retry topic; %s" % (min(retry_names), RENAME))
         await self._topics.admin.prepare(specs)
 
-    async def put(self, record: Any, attempts: int, error: BaseException, origin: Partition) -> None:
+    async def put(self, record: Record, attempts: int, error: BaseException, origin: Partition) -> None:
         """Produce a dead letter with the record's key, raw value and headers. Raises KielError on failure."""
         await self.prepare([record.topic])
         name = self._names.dead_letter(record.topic)

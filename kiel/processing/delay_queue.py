@@ -7,9 +7,12 @@ from __future__ import annotations
 
 import collections
 import heapq
-from typing import Any, Callable, Collection, Deque, Dict, List, Optional, Set, Tuple
+from typing import TYPE_CHECKING, Callable, Collection, Deque, Dict, List, Optional, Set, Tuple
 
 from kiel.type_aliases import TP
+
+if TYPE_CHECKING:
+    from kiel.protocol.records.record_interface import Record
 
 # Write times are rounded up by at most this fraction of the delay, which limits their number.
 RESOLUTION = 0.001
@@ -49,20 +52,20 @@ class DelayQueue:
     """
 
     def __init__(self) -> None:
-        self._records: Dict[TP, Deque[Tuple[float, Any, int]]] = {}
+        self._records: Dict[TP, Deque[Tuple[float, Record, int]]] = {}
         self.size = 0
         self._next: List[Tuple[float, TP]] = []
         # Partitions whose first record is due but lacks buffer space
         self._held: Set[TP] = set()
 
-    def add(self, tp: TP, due: float, record: Any, size: int) -> None:
+    def add(self, tp: TP, due: float, record: Record, size: int) -> None:
         records = self._records.setdefault(tp, collections.deque())
         if not records:
             heapq.heappush(self._next, (due, tp))
         records.append((due, record, size))
         self.size += size
 
-    def take(self, now: float, has_space: Callable[[TP], bool], put: Callable[[TP, Any], Any]) -> List[TP]:
+    def take(self, now: float, has_space: Callable[[TP], bool], put: Callable[[TP, Record], None]) -> List[TP]:
         """Call `put` for each due record that has buffer space. Return the partitions that became empty."""
         ready = self._held
         self._held = set()

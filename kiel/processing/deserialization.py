@@ -7,7 +7,7 @@ deserializer call, the classification of its errors and the status of a hold are
 from __future__ import annotations
 
 import asyncio
-from typing import Any, Callable, Dict, List, Optional, Tuple
+from typing import TYPE_CHECKING, Any, Callable, Dict, List, Optional, Tuple
 
 from kiel import clock, futures
 from kiel.consuming.deserializer_holds import OUTAGE, UNUSABLE_SCHEMA, Holds, HoldStatus, classify, report
@@ -21,6 +21,9 @@ from kiel.exc import DeserializationError
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition import PartitionHold, Task
 from kiel.protocol.records import with_content
+
+if TYPE_CHECKING:
+    from kiel.protocol.records.record_interface import Record
 
 
 class Deserialization:
@@ -38,7 +41,7 @@ class Deserialization:
         self._changed = changed
         self._function = deserializer.deserializer if deserializer.is_plain else deserializer.record
 
-    def decode(self, tasks: List[Task], records: List[Any]) -> Any:
+    def decode(self, tasks: List[Task], records: List[Record]) -> Any:
         """Append the Records of the remaining `tasks` to `records`, and remove the tasks of held partitions.
 
         Returns None at the end, or else the next record's exception or awaitable, which the caller passes to `settle`.
@@ -62,7 +65,11 @@ class Deserialization:
         return None
 
     async def settle(
-        self, tasks: List[Task], records: List[Any], obstacle: Any, reject: Callable[[Task, DeserializationError], None]
+        self,
+        tasks: List[Task],
+        records: List[Record],
+        obstacle: Any,
+        reject: Callable[[Task, DeserializationError], None],
     ) -> None:
         """Finish what `decode` began. Undecodable records are removed from `tasks` and passed to `reject`."""
         while obstacle is not None:

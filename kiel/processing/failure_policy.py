@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any, Callable, Collection, Dict, List, Optional, Union
+from typing import TYPE_CHECKING, Any, Awaitable, Callable, Collection, Dict, List, Optional, Union
 
 from kiel import escaping, futures
 from kiel.exc import AuthorizationError, ConfigurationError, KielError, UnsupportedVersionError
@@ -15,6 +15,9 @@ from kiel.processing.partition import Task
 from kiel.processing.retry_topics import RetryTopics
 from kiel.processing.transactional_output import RECORD_ERRORS
 from kiel.type_aliases import TP
+
+if TYPE_CHECKING:
+    from kiel.protocol.records.record_interface import Record
 
 log = escaping.logger(__name__)
 
@@ -160,11 +163,11 @@ def _refusal(failure: Exception, what: str) -> Optional[Exception]:
     return error
 
 
-async def _call_on_failure(on_failure: Callable[..., Any], record: Any, error: BaseException) -> None:
+async def _call_on_failure(on_failure: Callable[..., Any], record: Record, error: BaseException) -> None:
     await resolve("on_failure", on_failure(record, error), futures.shielded)
 
 
-async def _ended(result: Any) -> None:
+async def _ended(result: Awaitable[None]) -> None:
     """Await the callback. A cancellation inside it raises KielError instead of cancelling the caller."""
     doing = asyncio.ensure_future(result)
     try:

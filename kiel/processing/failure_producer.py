@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Awaitable, Callable, List, Optional, Sequence, Set
+from typing import TYPE_CHECKING, Any, Awaitable, Callable, List, Optional, Sequence, Set, Tuple
 
 from kiel import escaping
 from kiel.exc import ConfigurationError, DeadlineError, KielError, ProduceError
@@ -10,6 +10,11 @@ from kiel.processing.output_records import Message
 from kiel.processing.partition import Partition
 from kiel.processing.topic_admin import FailureTopicAdmin
 from kiel.processing.topic_names import RENAME, TopicNames
+
+if TYPE_CHECKING:
+    from kiel.processing.client_interfaces import Admin, OutputProducer
+    from kiel.producing.producer_interface import RecordMetadata
+    from kiel.protocol.records.record_interface import Record
 
 log = escaping.logger(__name__)
 
@@ -29,11 +34,11 @@ class FailureTopics:
     :param admin: an unconnected Admin
     """
 
-    def __init__(self, producer: Any, admin: Any) -> None:
+    def __init__(self, producer: OutputProducer, admin: Admin) -> None:
         self.producer = producer
         self._admin = admin
         self.admin = FailureTopicAdmin(admin)
-        self.send: Callable[[Message, Any, Callable[[Any], None]], Awaitable[None]] = self._send
+        self.send: Callable[[Message, Partition, Callable[[RecordMetadata], None]], Awaitable[None]] = self._send
         self.has_connected = False  # whether any broker has responded
 
     async def connect(self) -> None:
@@ -84,12 +89,12 @@ class FailureTopics:
     async def put(
         self,
         name: str,
-        record: Any,
-        headers: List[Any],
+        record: Record,
+        headers: List[Tuple[str, Optional[bytes]]],
         *,
         origin: Optional[Partition] = None,
         partition: Optional[int] = None,
-        stored: Callable[[Any], None] = lambda metadata: None,
+        stored: Callable[[RecordMetadata], None] = lambda metadata: None,
     ) -> None:
         """Produce the record's key and raw value to topic `name`, and call `stored` with the RecordMetadata.
 
@@ -113,7 +118,7 @@ class FailureTopics:
                 self.producer.disable_compression()
         await send(*arguments)
 
-    async def _send(self, message: Message, _: Any, stored: Callable[[Any], None]) -> None:
+    async def _send(self, message: Message, _: Partition, stored: Callable[[RecordMetadata], None]) -> None:
         stored(await self.producer.produce(*message))
 
     async def close(self) -> None:

@@ -7,7 +7,7 @@ import concurrent.futures
 import contextvars
 from functools import partial
 from types import CoroutineType
-from typing import Any, Awaitable, Callable, Dict, Iterable, List, Optional
+from typing import TYPE_CHECKING, Any, Awaitable, Callable, Dict, Iterable, List, Optional, Union
 
 from kiel import clock, futures
 from kiel.exc import DeserializationError, HandlerTimeoutError, KielError
@@ -20,6 +20,9 @@ from kiel.processing.output_records import NotSentError, are_any
 from kiel.processing.partition import Task
 from kiel.processing.spans import Spans
 from kiel.processing.time_slices import SLICE_SECONDS, TimeSlices
+
+if TYPE_CHECKING:
+    from kiel.protocol.records.record_interface import Record
 
 # How long to wait for a cancelled handler before continuing without it
 CANCELLED_SECONDS = 1.0
@@ -139,7 +142,7 @@ class Handlers:
             if self._slices.is_congested or clock.now() - job.since > SLICE_SECONDS:
                 await self._slices.wait()
                 job.since = clock.now()
-            records: List[Any] = []
+            records: List[Record] = []
             obstacle = self._deserialization.decode(tasks, records)
             if obstacle is not None:
                 await self._deserialization.settle(tasks, records, obstacle, self._reject)
@@ -193,7 +196,7 @@ class Handlers:
         for task in tasks:
             task.began = self._breaker.sequence
 
-    async def _submit(self, job: Job, argument: Any) -> Any:
+    async def _submit(self, job: Job, argument: Union[Record, List[Record]]) -> Any:
         """Return the handler's result from the executor."""
         assert self._executor is not None
         try:
@@ -215,7 +218,7 @@ class Handlers:
             result.cancel()
             raise
 
-    def _call_in_thread(self, job: Job, argument: Any) -> Any:
+    def _call_in_thread(self, job: Job, argument: Union[Record, List[Record]]) -> Any:
         if self._pacer is not None and not self._pacer.wait_in_thread(len(job.tasks), lambda: job.is_cancelled):
             return None
         self._note_beginning(job.tasks)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import concurrent.futures
 import inspect
 import random
-from typing import Any, Callable, List, NamedTuple, Optional, Sequence, Tuple, Type, Union
+from typing import TYPE_CHECKING, Any, Callable, List, NamedTuple, Optional, Sequence, Tuple, Type, Union
 
 from tornado import gen
 
@@ -13,6 +13,9 @@ from kiel import backoff, settings
 from kiel.exc import ConfigurationError
 from kiel.processing import events
 from kiel.processing.topic_names import TopicNames, check_template
+
+if TYPE_CHECKING:
+    from kiel.processing.client_interfaces import GroupClient
 
 ORDERINGS = ("key", "partition", "unordered")
 DEAD_LETTER = "dead-letter"
@@ -41,7 +44,7 @@ class Options(NamedTuple):
 
 
 def validate(
-    consumer: Any,
+    consumer: GroupClient,
     concurrency: int,
     ordering: str,
     timeout_ms: float,
@@ -54,7 +57,7 @@ def validate(
     batch_size: Optional[int],
     batch_wait_ms: float,
     on_event: Any,
-    executor: Any,
+    executor: object,
     max_records_per_second: Any,
     retry_topic: Any,
     dead_letter_topic: Any,
@@ -94,7 +97,7 @@ def validate(
     )
 
 
-def check_handler(handler: Any, executor: Any) -> Any:
+def check_handler(handler: object, executor: Optional[concurrent.futures.Executor]) -> Callable[..., Any]:
     """Return `handler`, or raise ConfigurationError if it cannot be called."""
     if inspect.iscoroutine(handler):
         handler.close()
@@ -120,7 +123,7 @@ def _delays(given: Any, ordering: str) -> List[int]:
     return delays
 
 
-def _executor(executor: Any) -> Optional[concurrent.futures.Executor]:
+def _executor(executor: object) -> Optional[concurrent.futures.Executor]:
     if executor is None:
         return None
     if not isinstance(executor, concurrent.futures.Executor):

@@ -6,15 +6,34 @@ import collections
 import heapq
 import itertools
 import math
-from typing import Any, Callable, Deque, Hashable, Iterable, Iterator, List, NamedTuple, Optional, Set, Tuple
+from typing import (
+    TYPE_CHECKING,
+    Callable,
+    Deque,
+    Hashable,
+    Iterable,
+    Iterator,
+    List,
+    NamedTuple,
+    Optional,
+    Set,
+    Tuple,
+    Union,
+)
 
 from kiel.processing.commit_metadata import CommitMetadata, max_varint_bytes
 from kiel.processing.deferred_records import DeferredRecords
 from kiel.processing.key_queues import KeyQueues
 from kiel.type_aliases import TP
 
+if TYPE_CHECKING:
+    from _typeshed import MaybeNone
+
+    from kiel.consuming.deserializer_holds import HoldStatus
+    from kiel.protocol.records.record_interface import Record
+
 # A received record: its offset, its ordering key, the raw Record and its weight in the RecordBuffer
-Entry = Tuple[int, Optional[Hashable], Any, float]
+Entry = Tuple[int, Optional[Hashable], "Record", float]
 
 # After this many starts without progress, the records that may have been running each time run one by one, to isolate a
 # poison pill.
@@ -94,7 +113,7 @@ class Task:
         partition: Partition,
         offset: int,
         key: Optional[Hashable],
-        record: Any,
+        record: Record,
         weight: float,
         since: float,
         attempts: int,
@@ -104,7 +123,7 @@ class Task:
         self.partition = partition
         self.offset = offset
         self.key = key
-        self.record = record
+        self.record: Union[Record, MaybeNone] = record  # None once it is DONE
         self.weight = weight
         self.number = partition.received_count
         self.since = since
@@ -145,7 +164,7 @@ class PartitionHold(NamedTuple):
     """A deserializer outage on a partition. Only ``task`` is retried until its value can be deserialized."""
 
     task: Task
-    status: Any  # its HoldStatus
+    status: HoldStatus
 
     @property
     def is_blocking(self) -> bool:

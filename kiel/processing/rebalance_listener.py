@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any, Callable, Collection, List, Set
+from typing import TYPE_CHECKING, Callable, Collection, List, Set
 
 from kiel import clock, escaping, futures
 from kiel.exc import KielError
@@ -14,6 +14,9 @@ from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.record_feeder import FINAL, RETRY_SECONDS, RecordFeeder
 from kiel.processing.retry_consumer import RetryConsumer
 from kiel.type_aliases import TP
+
+if TYPE_CHECKING:
+    from kiel.coordination.group_context import GroupContext
 
 log = escaping.logger(__name__)
 
@@ -30,7 +33,7 @@ class Rebalancer:
 
     def __init__(
         self,
-        group: Any,
+        group: GroupContext,
         tracker: OffsetTracker,
         feeder: RecordFeeder,
         retry_consumer: RetryConsumer,

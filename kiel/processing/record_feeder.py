@@ -4,7 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import operator
-from typing import Any, Callable, Collection, Dict, Iterable, Iterator, List, Optional, Set, Tuple
+from typing import (
+    TYPE_CHECKING,
+    Awaitable,
+    Callable,
+    Collection,
+    Dict,
+    Hashable,
+    Iterable,
+    Iterator,
+    List,
+    Optional,
+    Set,
+    Tuple,
+)
 
 from kiel import clock, escaping
 from kiel.consuming.partition import BACKPRESSURE
@@ -22,6 +35,12 @@ from kiel.processing.partition import Entry
 from kiel.protocol.records import content_size
 from kiel.type_aliases import TP
 
+if TYPE_CHECKING:
+    from kiel.coordination.commits import Committed
+    from kiel.coordination.group_context import GroupContext
+    from kiel.processing.client_interfaces import GroupConsumer
+    from kiel.protocol.records.record_interface import Record
+
 log = escaping.logger(__name__)
 
 # Non-retriable errors, which end process()
@@ -33,15 +52,14 @@ RETRY_SECONDS = 1.0
 _OFFSET_OF = operator.attrgetter("offset")
 
 
-async def next_records(group: Any, take: Callable[[], Any]) -> Optional[List[Any]]:
+async def next_records(group: GroupContext, take: Callable[[], Awaitable[List[Record]]]) -> Optional[List[Record]]:
     """Return the next records from `take`, or None once its consumer is closed.
 
     Retriable errors are logged and retried.
     """
     while True:
         try:
-            records: List[Any] = await take()
-            return records
+            return await take()
         except ClosedError:
             return None
         except KielError as error:
@@ -51,7 +69,7 @@ async def next_records(group: Any, take: Callable[[], Any]) -> Optional[List[Any
             await asyncio.sleep(RETRY_SECONDS)
 
 
-def _runs(records: List[Any]) -> Iterator[Tuple[TP, List[Any]]]:
+def _runs(records: List[Record]) -> Iterator[Tuple[TP, List[Record]]]:
     """Split one topic's records into runs of one partition with ascending offsets."""
     starts = []
     partition = None
@@ -84,15 +102,15 @@ class RecordFeeder:
 
     def __init__(
         self,
-        consumer: Any,
-        group: Any,
-        take: Callable[[int], Any],
+        consumer: GroupConsumer,
+        group: GroupContext,
+        take: Callable[[int], Awaitable[List[Record]]],
         tracker: OffsetTracker,
         capacity: int,
-        key_of: Callable[[Any], Any],
-        forwarded: Callable[[TP], Any],
-        on_rewind: Callable[[TP], Any],
-        start: Callable[[], Any],
+        key_of: Callable[[Record], Optional[Hashable]],
+        forwarded: Callable[[TP], Optional[Dict[int, Optional[int]]]],
+        on_rewind: Callable[[TP], object],
+        start: Callable[[], None],
     ) -> None:
         self._consumer = consumer
         self._group = group
@@ -103,7 +121,7 @@ class RecordFeeder:
         self._forwarded = forwarded
         self._on_rewind = on_rewind
         self._start = start
-        self.known: Dict[TP, Any] = {}
+        self.known: Dict[TP, Optional[Committed]] = {}
         self.begun: Set[TP] = set()
         self.unready: Set[TP] = set()
         self._throttled: Set[TP] = set()  # independent of the application's pause()
@@ -123,7 +141,7 @@ class RecordFeeder:
             self._follow()
             self._start()
 
-    def _put(self, records: List[Any]) -> None:
+    def _put(self, records: List[Record]) -> None:
         skipped = set()
         now = clock.now()
         for tp, run in _runs(records):
@@ -134,7 +152,7 @@ class RecordFeeder:
             forwarded = self._forwarded(tp)
             self._tracker.extend(tp, self._skip_forwarded(tp, entries, forwarded) if forwarded else entries, now)
 
-    def _skip_forwarded(self, tp: TP, entries: Iterable[Entry], forwarded: Dict[int, Any]) -> Iterator[Entry]:
+    def _skip_forwarded(self, tp: TP, entries: Iterable[Entry], forwarded: Dict[int, Optional[int]]) -> Iterator[Entry]:
         for entry in entries:
             offset, _, record, _ = entry
             if forwarded.pop(offset, None) == record.timestamp:
@@ -170,7 +188,7 @@ class RecordFeeder:
         ownership = self._group.ownership
         return tp in ownership.tps and tp not in ownership.withheld
 
-    def weights(self, records: List[Any]) -> List[float]:
+    def weights(self, records: List[Record]) -> List[float]:
         """Return the buffer space that each record takes: 1, plus its share of `prefetch_bytes`."""
         per_byte = self._capacity / int(self._consumer.prefetch_bytes)
         return [1.0 + size * per_byte for size in map(content_size, records)]

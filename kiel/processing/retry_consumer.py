@@ -6,7 +6,19 @@ import asyncio
 import itertools
 import operator
 import time
-from typing import Any, Callable, Collection, Dict, List, Mapping, NamedTuple, Optional, Set, Tuple
+from typing import (
+    TYPE_CHECKING,
+    Callable,
+    Collection,
+    Dict,
+    Hashable,
+    List,
+    Mapping,
+    NamedTuple,
+    Optional,
+    Set,
+    Tuple,
+)
 
 from tornado.ioloop import IOLoop
 
@@ -22,6 +34,12 @@ from kiel.processing.retry_topics import Original, RetryTopics, is_follower, ori
 from kiel.processing.topic_admin import needs_permission
 from kiel.protocol.records import content_size
 from kiel.type_aliases import TP
+
+if TYPE_CHECKING:
+    from kiel.coordination.commits import Committed
+    from kiel.coordination.group_context import GroupContext
+    from kiel.processing.client_interfaces import AssignedConsumer
+    from kiel.protocol.records.record_interface import Record
 
 log = escaping.logger(__name__)
 
@@ -64,14 +82,14 @@ class RetryConsumer:
     def __init__(
         self,
         topics: RetryTopics,
-        reader: Any,
-        group: Any,
+        reader: AssignedConsumer,
+        group: GroupContext,
         tracker: OffsetTracker,
         capacity: int,
         is_owned: Callable[[TP], bool],
         put: Callable[[TP, int, Original], None],
-        gone: Callable[[Collection[TP]], Any],
-        key_of: Callable[[Any], Any],
+        gone: Callable[[Collection[TP]], object],
+        key_of: Callable[[Record], Optional[Hashable]],
         start: Callable[[], None],
     ) -> None:
         self._topics = topics
@@ -138,7 +156,7 @@ class RetryConsumer:
 
     # -- assignment
 
-    async def begin(self, committed: Mapping[TP, Any]) -> Set[TP]:
+    async def begin(self, committed: Mapping[TP, Optional[Committed]]) -> Set[TP]:
         """Start reading the retry partitions for `committed`, which is {source partition: its Committed or None}.
 
         Returns the source partitions whose retry partitions are not scanned yet.
@@ -158,7 +176,7 @@ class RetryConsumer:
             self._scanned = self._loop.create_future()
         await asyncio.wait([self._scanned], timeout=seconds)
 
-    async def _discover(self, committed: Mapping[TP, Any], is_new: bool = False) -> Set[TP]:
+    async def _discover(self, committed: Mapping[TP, Optional[Committed]], is_new: bool = False) -> Set[TP]:
         """Start reading new retry partitions. Return the source partitions of those that have no leader."""
         highest: Dict[str, int] = {}
         for topic, partition in committed:
@@ -186,22 +204,25 @@ class RetryConsumer:
                 offset, text = self._start_of(tp, None if self._recreated.pop(tp, None) else known[tp], first, end)
                 self._begin(tp, new[tp], offset, text, end)
                 if offset < end and (delay or redelivered[source]):
-                    start = committed[source].offset if committed[source] else 0
+                    source_commit = committed[source]
+                    start = source_commit.offset if source_commit else 0
                     self._scans[tp] = RetryScan(
                         source[0], self._group.name, end, start, redelivered[source], self._key_of
                     )
         return {source.tp for tp, source in new.items() if tp not in extents or source.tp not in redelivered}
 
-    async def _redelivered(self, committed: Mapping[TP, Any]) -> Dict[TP, range]:
+    async def _redelivered(self, committed: Mapping[TP, Optional[Committed]]) -> Dict[TP, range]:
         """Return the offsets that each source partition redelivers after a reset. Omit it if that is not known yet."""
-        reset = {tp for tp, each in committed.items() if each and commit_metadata.is_reset(each.metadata or "")}
+        reset = {
+            tp: each.offset for tp, each in committed.items() if each and commit_metadata.is_reset(each.metadata or "")
+        }
         found = {tp: range(0) for tp in committed if tp not in reset}
         for tp, (first, end) in (await self._reader.extents(reset)).items() if reset else ():
             # If the offset has expired, `auto_offset_reset` may skip the source records.
-            found[tp] = range(committed[tp].offset, end) if committed[tp].offset >= first else range(0)
+            found[tp] = range(reset[tp], end) if reset[tp] >= first else range(0)
         return found
 
-    def _start_of(self, tp: TP, committed: Any, first: int, end: int) -> Tuple[int, str]:
+    def _start_of(self, tp: TP, committed: Optional[Committed], first: int, end: int) -> Tuple[int, str]:
         """Return a retry partition's starting offset and commit metadata. Warn if waiting records have expired."""
         offset = 0 if committed is None else committed.offset
         if offset < first:
@@ -259,7 +280,7 @@ class RetryConsumer:
             self._due_times[tp].note_written(offset + 1, clock.now())
 
     async def _read(self, name: str) -> None:
-        def read() -> Any:
+        def read() -> asyncio.Future[List[Record]]:
             return self._reader.consume_records(name, max_records=self._limit(name))
 
         with needs_permission("Read", name):
@@ -275,8 +296,8 @@ class RetryConsumer:
             return SCAN_RECORDS
         return READ_RECORDS if self._due.size < self._reader.prefetch_bytes else 1
 
-    def _take(self, name: str, records: List[Any]) -> None:
-        runs: Dict[int, List[Any]] = {}
+    def _take(self, name: str, records: List[Record]) -> None:
+        runs: Dict[int, List[Record]] = {}
         for number, run in itertools.groupby(records, operator.attrgetter("partition")):
             runs.setdefault(number, []).extend(run)
         for number, found in runs.items():
@@ -289,7 +310,7 @@ class RetryConsumer:
             self._follow(tp)
         self.deliver_due()
 
-    def _enqueue(self, tp: TP, records: List[Any]) -> None:
+    def _enqueue(self, tp: TP, records: List[Record]) -> None:
         if records[0].offset < self._tracker.position(tp):
             # The topic was recreated. It will be discovered again as a new one.
             self._gone([tp])
@@ -364,7 +385,7 @@ class RetryConsumer:
                 self._reader.resume(tp[0], [tp[1]])
         self._alarm.set(self._due.next_due())
 
-    def _deliver(self, tp: TP, record: Any) -> None:
+    def _deliver(self, tp: TP, record: Record) -> None:
         found = original(record, self._sources[tp].tp[0], self._group.name)
         if found is None:
             self._tracker.passed(tp, record.offset + 1)

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any, Callable, Dict, Hashable, Iterable, List, Optional, Tuple
+from typing import TYPE_CHECKING, Callable, Dict, Hashable, Iterable, List, Optional, Tuple
 
 from kiel.processing.retry_topics import OFFSET, TIMESTAMP, header_number, is_for
+
+if TYPE_CHECKING:
+    from kiel.protocol.records.record_interface import Record
 
 
 class RetryScan:
@@ -22,7 +25,7 @@ class RetryScan:
     """
 
     def __init__(
-        self, topic: str, group: str, end: int, committed: int, redelivered: range, key_of: Callable[[Any], Hashable]
+        self, topic: str, group: str, end: int, committed: int, redelivered: range, key_of: Callable[[Record], Hashable]
     ) -> None:
         self._topic = topic.encode()
         self._group = group.encode()
@@ -35,7 +38,7 @@ class RetryScan:
         self.stale: List[Tuple[int, int]] = []
         self._is_in_stale_range = False
 
-    def add(self, records: Iterable[Any]) -> None:
+    def add(self, records: Iterable[Record]) -> None:
         """Scan the partition's next records."""
         for record in records:
             headers = dict(record.headers)

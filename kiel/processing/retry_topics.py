@@ -9,13 +9,17 @@ A record that only follows an older one of its key has no delay of its own.
 
 from __future__ import annotations
 
-from typing import Any, Callable, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Tuple
+from typing import TYPE_CHECKING, Callable, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Tuple
 
 from kiel.processing.failure_producer import FailureTopics
 from kiel.processing.partition import Task
 from kiel.processing.topic_admin import TopicSpec
 from kiel.processing.topic_names import REPLAY_DELAY, TopicNames, check_distinct
 from kiel.type_aliases import TP
+
+if TYPE_CHECKING:
+    from kiel.producing.producer_interface import RecordMetadata
+    from kiel.protocol.records.record_interface import Record
 
 # Headers with the original record's topic, offset and timestamp, and its failed attempts so far
 TOPIC = "kiel.record.topic"
@@ -34,7 +38,7 @@ ERROR_CHARACTERS = 512
 
 
 def headers_of(
-    record: Any, attempts: int, group: Optional[str] = None, error: Optional[str] = None
+    record: Record, attempts: int, group: Optional[str] = None, error: Optional[str] = None
 ) -> List[Tuple[str, Optional[bytes]]]:
     """Return the record's headers followed by those that identify the original record."""
     fields = {
@@ -62,7 +66,7 @@ def _first_headers(headers: List[Tuple[str, Optional[bytes]]]) -> List[Tuple[str
 class Original(NamedTuple):
     """A record restored from a retry topic, its failed attempts so far, and the last error."""
 
-    record: Any
+    record: Record
     attempts: int
     error: Optional[str]
 
@@ -75,7 +79,7 @@ def is_for(headers: Mapping[str, Optional[bytes]], topic: bytes, group: bytes) -
     return headers.get(TOPIC) in (topic, None) and headers.get(GROUP) in (group, None)
 
 
-def original(record: Any, topic: str, group: str) -> Optional[Original]:
+def original(record: Record, topic: str, group: str) -> Optional[Original]:
     """Restore the original record, or return None if it is for another topic or group.
 
     Without kiel's headers, it keeps its own offset and timestamp.
@@ -92,11 +96,11 @@ def original(record: Any, topic: str, group: str) -> Optional[Original]:
             headers=_first_headers(record.headers),
         ),
         max(0, attempts or 0),
-        fields[ERROR].decode("utf-8", "replace") if fields.get(ERROR) else None,
+        (fields.get(ERROR) or b"").decode("utf-8", "replace") or None,
     )
 
 
-def is_follower(record: Any) -> bool:
+def is_follower(record: Record) -> bool:
     """Whether a retry record has never failed: it only follows an older record of its key."""
     return dict(record.headers).get(ATTEMPTS) == b"0"
 
@@ -170,7 +174,7 @@ class RetryTopics:
         topic, number = task.partition.source
         return self._names.retry(topic, delay), number
 
-    async def put(self, task: Task, delay: int, stored: Callable[[Any], None]) -> None:
+    async def put(self, task: Task, delay: int, stored: Callable[[RecordMetadata], None]) -> None:
         """Produce a record to a retry topic and pass its RecordMetadata to `stored`. Raises KielError on failure."""
         record = task.record
         name = self._names.retry(task.record.topic, delay)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import operator
-from typing import Any, Callable, Dict, List, Optional
+from typing import TYPE_CHECKING, Any, Awaitable, Callable, Dict, Hashable, List, Optional
 
 from kiel import clock, escaping
 from kiel.consuming.deserializing import RecordDeserializer
@@ -26,6 +26,11 @@ from kiel.processing.transactional_output import TransactionalOutput
 from kiel.tasks import Tasks
 from kiel.type_aliases import TP
 
+if TYPE_CHECKING:
+    from kiel.coordination.group_context import GroupContext
+    from kiel.processing.client_interfaces import AssignedConsumer, GroupConsumer
+    from kiel.protocol.records.record_interface import Record
+
 log = escaping.logger(__name__)
 
 # How often to warn while failing records block a partition's other keys
@@ -38,7 +43,7 @@ MIN_BUFFERED_RECORDS = 1000
 PARKED_RECORD_BYTES = 512
 
 # A record's ordering key, by `ordering`
-_KEY_FUNCTIONS: Dict[str, Callable[[Any], Any]] = {
+_KEY_FUNCTIONS: Dict[str, Callable[[Record], Optional[Hashable]]] = {
     "key": operator.attrgetter("key"),
     "partition": lambda _: True,
     "unordered": lambda _: None,
@@ -68,16 +73,16 @@ class Runner(BaseRunner):
 
     def __init__(
         self,
-        consumer: Any,
+        consumer: GroupConsumer,
         durations: Durations,
-        group: Any,
-        take: Callable[[int], Any],
+        group: GroupContext,
+        take: Callable[[int], Awaitable[List[Record]]],
         deserialize: RecordDeserializer,
         handler: Callable[..., Any],
         options: Options,
         dead_letters: Optional[DeadLetters],
         retries: RetryTopics,
-        reader: Any,
+        reader: AssignedConsumer,
         transactions: Optional[TransactionalOutput] = None,
     ) -> None:
         active = options.concurrency * (options.batch_size or 1)
@@ -146,7 +151,7 @@ class Runner(BaseRunner):
             self._stop,
         )
 
-    async def run(self, connect: Callable[[], Any]) -> None:
+    async def run(self, connect: Callable[[], Awaitable[None]]) -> None:
         """Call `connect`, then process records until the consumer closes or a fatal error is raised."""
         jobs: List[asyncio.Future[None]] = []
         try:

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import math
 import sys
-from typing import Any, Awaitable, Callable, List, Optional, Set
+from typing import TYPE_CHECKING, Any, Awaitable, Callable, List, Optional, Set
 
 from kiel import clock, escaping, futures
 from kiel.consuming.deserializer_holds import Holds
@@ -26,6 +26,9 @@ from kiel.share.fetcher import ShareFetcher
 from kiel.share.lock_tracker import ACCEPT, RELEASE, Acquisition
 from kiel.share.record_decoder import RecordSlice
 from kiel.type_aliases import TP
+
+if TYPE_CHECKING:
+    from kiel.share.member import ShareMember
 
 log = escaping.logger(__name__)
 
@@ -47,7 +50,7 @@ class ShareRunner(BaseRunner):
         self,
         fetcher: ShareFetcher,
         durations: Durations,
-        member: Any,
+        member: ShareMember,
         holds: Holds,
         handler: Callable[..., Any],
         options: Options,
@@ -76,7 +79,7 @@ class ShareRunner(BaseRunner):
         """Acquire only for free handlers."""
         tracker = self._tracker
         rate = self._options.rate
-        limit = int(self._consumer.max_records)
+        limit = self._fetcher.client.max_records
         if self._is_over or self._stopped.done() or tracker.is_isolating:
             return 0
         active = len(tracker) - tracker.retrying - sum(len(tracker.partition(tp).ready) for tp in self.held())

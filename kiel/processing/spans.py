@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-from typing import Any, Callable, Dict, Iterator, List, Optional
+from typing import TYPE_CHECKING, Any, Callable, Dict, Iterator, List, Optional
 
 from kiel import futures, tracing
 from kiel.processing.events import message_of
+
+if TYPE_CHECKING:
+    from kiel.protocol.records.record_interface import Record
 
 
 class Spans:
@@ -28,7 +31,7 @@ class Spans:
         """Whether the application uses OpenTelemetry."""
         return tracing.api() is not None
 
-    async def begin(self, records: List[Any]) -> Any:
+    async def begin(self, records: List[Record]) -> Any:
         """Start a handler's span for these raw Records, and make it current for the rest of the asyncio task.
 
         Returns None if tracing fails.
@@ -65,7 +68,7 @@ class Spans:
         except Exception as failure:  # tracing may run application code
             tracing.log_failure(failure)
 
-    def unreadable(self, record: Any, error: BaseException) -> None:
+    def unreadable(self, record: Record, error: BaseException) -> None:
         """Emit a failed span for a Record that cannot be deserialized."""
         if not self.are_wanted:
             return
@@ -76,7 +79,7 @@ class Spans:
         else:
             self.end(span, error)
 
-    def _start(self, trace: Any, record: Any, context: Any) -> Any:
+    def _start(self, trace: Any, record: Record, context: Any) -> Any:
         """Start a span that continues the producer's trace. Like a batch span, it also links to the producer."""
         attributes = self._attributes()
         attributes.update(_location(record))
@@ -86,7 +89,7 @@ class Spans:
             "process %s" % record.topic, context, trace.SpanKind.CONSUMER, attributes, links
         )
 
-    def _start_for_all(self, trace: Any, records: List[Any], links: List[Any]) -> Any:
+    def _start_for_all(self, trace: Any, records: List[Record], links: List[Any]) -> Any:
         """Start a batch's span as the root of a new trace."""
         attributes = self._attributes()
         name = "process"
@@ -113,7 +116,7 @@ def _record(span: Any, error: BaseException) -> None:
         span.add_event("exception", attributes)
 
 
-def in_trace_of(record: Any, function: Callable[..., Any], *arguments: Any) -> None:
+def in_trace_of(record: Record, function: Callable[..., Any], *arguments: Any) -> None:
     """Call `function` in the Record's trace context, or in an empty one, regardless of the current context."""
 
     def call() -> None:
@@ -126,7 +129,7 @@ def in_trace_of(record: Any, function: Callable[..., Any], *arguments: Any) -> N
     contextvars.copy_context().run(call)
 
 
-def _location(record: Any) -> Dict[str, Any]:
+def _location(record: Record) -> Dict[str, Any]:
     return {
         tracing.TOPIC: record.topic,
         tracing.PARTITION: str(record.partition),
@@ -134,7 +137,7 @@ def _location(record: Any) -> Dict[str, Any]:
     }
 
 
-def _links_to_all(trace: Any, records: List[Any]) -> Iterator[List[Any]]:
+def _links_to_all(trace: Any, records: List[Record]) -> Iterator[List[Any]]:
     """Build the links to the records' producer spans incrementally."""
     links: List[Any] = []
     for record in records:

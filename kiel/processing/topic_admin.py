@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-from typing import Any, Dict, Iterable, Iterator, List, Mapping, NamedTuple, Optional
+from typing import TYPE_CHECKING, Dict, Iterable, Iterator, List, Mapping, NamedTuple, Optional, Union
 
 from kiel import clock, escaping
 from kiel.exc import (
@@ -18,6 +18,9 @@ from kiel.exc import (
 )
 from kiel.processing.topic_names import RENAME, REPLAY_DELAY, collision_key
 from kiel.protocol.produce import ProduceRequest
+
+if TYPE_CHECKING:
+    from kiel.processing.client_interfaces import Admin, Config, PartitionDescription
 
 log = escaping.logger(__name__)
 
@@ -65,13 +68,13 @@ def needs_permission(operation: str, topic: str, alternative: str = "") -> Itera
         raise AuthorizationError(error.code, error.name, False, "topic " + topic, text) from error
 
 
-def _number(configs: Mapping[str, Any], name: str) -> Optional[int]:
+def _number(configs: Mapping[str, Config], name: str) -> Optional[int]:
     """Return a numeric config, or None if the broker does not report it."""
     value = (configs[name].value or "") if name in configs else ""
     return int(value) if value.lstrip("-").isdecimal() else None
 
 
-def _retention(configs: Mapping[str, Any]) -> Optional[float]:
+def _retention(configs: Mapping[str, Config]) -> Optional[float]:
     """Return how many ms a topic keeps records, or None if that is unknown."""
     if CLEANUP_POLICY in configs and configs[CLEANUP_POLICY].value == "compact":
         return math.inf
@@ -83,7 +86,7 @@ def _as_config(retention: float) -> int:
     return -1 if retention == math.inf else int(retention)
 
 
-def config_candidates(source: Mapping[str, Any], delay: Optional[int]) -> List[Dict[str, Any]]:
+def config_candidates(source: Mapping[str, Config], delay: Optional[int]) -> List[Dict[str, Union[int, str]]]:
     """Return configs for a new topic, best first: more than the source has, as much as it has, the defaults."""
     size = _number(source, MAX_BYTES)
     retention = _retention(source)
@@ -98,7 +101,7 @@ def config_candidates(source: Mapping[str, Any], delay: Optional[int]) -> List[D
         for ms in (ideal, _number(source, RETENTION_MS), None)
         for limit in (size and min(size + HEADER_BYTES, 2**31 - 1), size, None)
     )
-    found: List[Dict[str, Any]] = [{name: value for name, value in pair if value} for pair in pairs]
+    found: List[Dict[str, Union[int, str]]] = [{name: value for name, value in pair if value} for pair in pairs]
     # The brokers' defaults may compact the topic or limit its size.
     return [{**found[0], CLEANUP_POLICY: "delete", RETENTION_BYTES: -1}, *found]
 
@@ -106,7 +109,7 @@ def config_candidates(source: Mapping[str, Any], delay: Optional[int]) -> List[D
 class FailureTopicAdmin:
     """Manages the topics through a connected Admin."""
 
-    def __init__(self, admin: Any) -> None:
+    def __init__(self, admin: Admin) -> None:
         self._admin = admin
         self._lock = asyncio.Lock()
         # {existing topic: {source topic: a lower bound on the partition count}}
@@ -127,8 +130,7 @@ class FailureTopicAdmin:
 
     async def list(self) -> List[str]:
         """Return the names of all topics in the cluster."""
-        found: List[str] = await self._admin.list_topics()
-        return found
+        return await self._admin.list_topics()
 
     async def find(self, names: Iterable[str], needed: Mapping[str, int]) -> Dict[str, int]:
         """Return {name: partition count} for those of `names` that exist, without creating any.
@@ -201,10 +203,10 @@ class FailureTopicAdmin:
             await self._check_retention(name, spec, configs)
         self._known.setdefault(name, {})[spec.source] = count
 
-    async def _partitions(self, topic: str) -> Any:
+    async def _partitions(self, topic: str) -> Mapping[int, PartitionDescription]:
         return (await self._admin.describe_topics(topic))[topic].partitions
 
-    async def _configs(self, topic: str) -> Any:
+    async def _configs(self, topic: str) -> Mapping[str, Config]:
         """Return those of the topic's configs that the cluster reports."""
         try:
             found = await self._admin.describe_configs("topic", topic, [MAX_BYTES, RETENTION_MS, CLEANUP_POLICY])
@@ -214,8 +216,8 @@ class FailureTopicAdmin:
         return found[topic]
 
     async def _create(
-        self, name: str, partitions: int, replicas: Optional[int], candidates: List[Dict[str, Any]]
-    ) -> Optional[Dict[str, Any]]:
+        self, name: str, partitions: int, replicas: Optional[int], candidates: List[Dict[str, Union[int, str]]]
+    ) -> Optional[Dict[str, Union[int, str]]]:
         """Return the first configs that the cluster accepts, or None if another member has created the topic."""
         refusal: Optional[Exception] = None
         # Without any permission on it, an existing topic looks missing too.
@@ -259,7 +261,7 @@ class FailureTopicAdmin:
             if error.name != "INVALID_PARTITIONS":
                 raise
 
-    async def _check_retention(self, name: str, spec: TopicSpec, source: Mapping[str, Any]) -> None:
+    async def _check_retention(self, name: str, spec: TopicSpec, source: Mapping[str, Config]) -> None:
         """Extend a default retention that is too short. Warn about configs that still discard records."""
         configs = await self._configs(name)
         if CLEANUP_POLICY in configs and "compact" in (configs[CLEANUP_POLICY].value or ""):

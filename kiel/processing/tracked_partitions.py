@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import collections
 import math
-from typing import Any, Collection, Dict, Hashable, Iterable, List, Optional, Set
+from typing import TYPE_CHECKING, Collection, Dict, Hashable, Iterable, List, Optional, Set
 
 from kiel.processing import commit_metadata
 from kiel.processing.key_queues import KeyQueues
@@ -12,6 +12,9 @@ from kiel.processing.partition import NONE, RUNNING, WAITING, Commit, Entry, Par
 from kiel.processing.record_buffer import RecordBuffer
 from kiel.processing.record_scheduler import Schedule
 from kiel.type_aliases import TP
+
+if TYPE_CHECKING:
+    from kiel.protocol.records.record_interface import Record
 
 
 class TrackedPartitions:
@@ -153,7 +156,7 @@ class TrackedPartitions:
         tp: TP,
         offset: int,
         key: Optional[Hashable],
-        record: Any,
+        record: Record,
         weight: float = 1,
         now: float = 0.0,
         before: int = 0,

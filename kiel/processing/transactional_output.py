@@ -10,7 +10,7 @@ import asyncio
 import contextvars
 import functools
 from collections import deque
-from typing import Any, Callable, Collection, Deque, Dict, NamedTuple, Optional, Sequence, Set
+from typing import TYPE_CHECKING, Any, Awaitable, Callable, Collection, Deque, Dict, NamedTuple, Optional, Sequence, Set
 
 from kiel import clock, escaping, futures
 from kiel.exc import (
@@ -28,6 +28,10 @@ from kiel.processing.output_records import Message
 from kiel.processing.partition import Commit, Partition
 from kiel.producing.batching import may_pass
 from kiel.type_aliases import TP
+
+if TYPE_CHECKING:
+    from kiel.processing.client_interfaces import OutputProducer, Transaction
+    from kiel.producing.producer_interface import RecordMetadata
 
 log = escaping.logger(__name__)
 
@@ -64,7 +68,10 @@ class OutboxEntry:
     __slots__ = ("partitions", "messages", "stored", "sender", "context", "accepted", "left", "refused_since")
 
     def __init__(
-        self, partitions: Collection[Partition], messages: Sequence[Message], stored: Optional[Callable[[Any], None]]
+        self,
+        partitions: Collection[Partition],
+        messages: Sequence[Message],
+        stored: Optional[Callable[[RecordMetadata], None]],
     ) -> None:
         self.partitions = partitions
         self.messages = messages
@@ -95,8 +102,8 @@ class Outbox:
 
     def __init__(
         self,
-        producer: Any,
-        send_offsets: Callable[[Any, Dict[TP, Commit], Set[TP]], Any],
+        producer: OutputProducer,
+        send_offsets: Callable[[Transaction, Dict[TP, Commit], Set[TP]], Awaitable[None]],
         source_of: Callable[[TP], TP],
         wake: Callable[[], None],
         stop: Callable[[BaseException], None],
@@ -106,7 +113,7 @@ class Outbox:
         self._source_of = source_of
         self._wake = wake
         self._stop = stop
-        self._transaction: Any = None
+        self._transaction: Optional[Transaction] = None
         self._beginning: Optional[asyncio.Future[None]] = None
         # Entries in the current transaction, and entries that wait for the next one
         self._sent: Dict[OutboxEntry, None] = {}
@@ -123,7 +130,7 @@ class Outbox:
         self,
         partitions: Collection[Partition],
         messages: Sequence[Message],
-        stored: Optional[Callable[[Any], None]] = None,
+        stored: Optional[Callable[[RecordMetadata], None]] = None,
     ) -> None:
         """Produce the output of records from `partitions` and wait until all of it is acknowledged.
 
@@ -174,7 +181,7 @@ class Outbox:
         while self._waiting and not self._must_abort:
             entry = self._waiting.popleft()
             self._sent[entry] = None
-            self._put(entry)
+            self._put(self._transaction, entry)
 
     async def _begin(self) -> None:
         transaction = self._producer.transaction()
@@ -192,18 +199,18 @@ class Outbox:
         self._changed.set()
         self._flush()
 
-    def _put(self, entry: OutboxEntry) -> None:
+    def _put(self, transaction: Transaction, entry: OutboxEntry) -> None:
         entry.left = len(entry.messages)
         for message in entry.messages:
             try:
-                sending = entry.context.run(functools.partial(self._transaction.produce, *message))
+                sending = entry.context.run(functools.partial(transaction.produce, *message))
             except KielError:
                 # The transaction was aborted meanwhile.
                 self._require_abort()
                 return
-            sending.add_done_callback(functools.partial(self._ended, self._transaction, entry))
+            sending.add_done_callback(functools.partial(self._ended, transaction, entry))
 
-    def _ended(self, transaction: Any, entry: OutboxEntry, sending: Any) -> None:
+    def _ended(self, transaction: Transaction, entry: OutboxEntry, sending: asyncio.Future[RecordMetadata]) -> None:
         if transaction is not self._transaction or entry not in self._sent:
             return
         error = sending.exception()
@@ -265,7 +272,7 @@ class Outbox:
                 transaction = self._producer.transaction()
                 await transaction.begin()
                 self._transaction = transaction
-            await self._commit(pending)
+            await self._commit(self._transaction, pending)
             self._sent = {}
             return pending
         except FencedError as error:
@@ -293,14 +300,14 @@ class Outbox:
         if senders and not self._must_abort:
             await asyncio.wait(senders)
 
-    async def _commit(self, pending: Dict[TP, Commit]) -> None:
+    async def _commit(self, transaction: Transaction, pending: Dict[TP, Commit]) -> None:
         if self._must_abort or not all(entry.counts for entry in self._sent):
             raise TransactionAbortedError("a record could not be produced, or its input partition was revoked")
         if pending:
-            await self._send_offsets(self._transaction, pending, {self._source_of(tp) for tp in pending})
+            await self._send_offsets(transaction, pending, {self._source_of(tp) for tp in pending})
         while True:
             try:
-                return await self._transaction.commit()
+                return await transaction.commit()
             except UncertainError as error:
                 if self._is_closed:
                     self.is_in_doubt = True
@@ -357,14 +364,14 @@ class TransactionalOutput(NamedTuple):
     """
 
     topics: FailureTopics
-    send_offsets: Callable[[Any, Dict[TP, Commit], Set[TP]], Any]
+    send_offsets: Callable[[Transaction, Dict[TP, Commit], Set[TP]], Awaitable[None]]
     serialize: Callable[[Message], Message]
 
     def outbox(self, tracker: OffsetTracker, wake: Callable[[], None], stop: Callable[[BaseException], None]) -> Outbox:
         """Create the Outbox, and route retries and dead letters through it."""
         outbox = Outbox(self.topics.producer, self.send_offsets, tracker.source_of, wake, stop)
 
-        async def send(message: Message, origin: Partition, stored: Callable[[Any], None]) -> None:
+        async def send(message: Message, origin: Partition, stored: Callable[[RecordMetadata], None]) -> None:
             await outbox.send([origin], [message], stored)
 
         self.topics.send = send

@@ -7,10 +7,32 @@ from kiel.exc import UnsupportedVersionError
 from kiel.protocol import records
 from kiel.protocol.primitives import Span
 
-if False:  # type checking only: Python 2.7 has no typing module
-    from typing import Any, Deque, Dict, Iterable, Iterator, List, Optional, Sequence, Tuple  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import (  # noqa: F401
+        Deque,
+        Dict,
+        Iterable,
+        Iterator,
+        List,
+        Optional,
+        Sequence,
+        Tuple,
+        Union,  # noqa: F401
+    )
+
+    from _typeshed import MaybeNone  # noqa: F401
+    from tornado.concurrent import Future  # noqa: F401
 
     from kiel.exc import KielError  # noqa: F401
+    from kiel.producing.completion import Result  # noqa: F401
+    from kiel.producing.outcomes import Tally  # noqa: F401
+    from kiel.producing.producer_interface import RecordMetadata  # noqa: F401
+
+    Builder = Union[records.BatchBuilder, records.MessageSetBuilder]
+    Headers = Optional[Sequence[Tuple[str, Optional[bytes]]]]
+    # A record's timestamp, key, value and headers
+    Content = Tuple[int, Optional[bytes], Optional[bytes], Headers]
+    Waiter = Union[Future[RecordMetadata], Tally]
 
 REWRITTEN_AT_A_TIME = 500
 
@@ -88,11 +110,11 @@ class Batch(object):
     )
 
     def __init__(self, topic, partition, builder, generation, created, deadline, most_bytes=0):
-        # type: (str, int, Any, int, float, float, int) -> None
+        # type: (str, int, Builder, int, float, float, int) -> None
         self.topic = topic
         self.partition = partition
         self.builder = builder
-        self.waiters = []  # type: List[Any]
+        self.waiters = []  # type: List[Waiter]
         self.timestamps = []  # type: List[int]
         self.cost = 0  # type: int
         self.generation = generation
@@ -103,8 +125,8 @@ class Batch(object):
         self.is_full = False
         self.sent_bytes = 0
         self.counted_bytes = 0
-        self.sent_at = None  # type: Optional[float]
-        self.broker_id = None  # type: Optional[int]
+        self.sent_at = None  # type: Union[float, MaybeNone]
+        self.broker_id = None  # type: Union[int, MaybeNone]
         self.failure = None  # type: Optional[KielError]
         self.attempts = 0  # type: int
         self.retry_at = 0  # type: float
@@ -116,8 +138,8 @@ class Batch(object):
         self.is_overtaken = False
         self.is_oversized = False
         self.disconnects = 0
-        self.result = None  # type: Any
-        self.search_range = None  # type: Any
+        self.result = None  # type: Union[Result, MaybeNone]
+        self.search_range = None  # type: Union[Tuple[int, int], MaybeNone]
 
     def __repr__(self):
         # type: () -> str
@@ -148,7 +170,7 @@ class Batch(object):
 
     def _rewrite(self, magic):
         # type: (int) -> Iterator[None]
-        other = self.builder.like(magic)  # type: Any
+        other = self.builder.like(magic)  # type: Builder
         refused = {}  # type: Dict[int, KielError]
         # The batch may fail between steps, which empties self.waiters.
         waiters = self.waiters
@@ -167,10 +189,10 @@ class Batch(object):
         self.builder = other
 
     def regroup(self, groups):
-        # type: (Iterable[Sequence[int]]) -> Iterator[Optional[List[Any]]]
+        # type: (Iterable[Sequence[int]]) -> Iterator[Optional[List[Builder]]]
         """Create one builder per group of record indexes, in short steps. The last step yields the list."""
-        content = read(self)  # type: Any
-        builders = []  # type: List[Any]
+        content = read(self)
+        builders = []  # type: List[Builder]
         for indexes in groups:
             builders.append(self.builder.like(self.builder.magic))
             for number, index in enumerate(indexes):
@@ -180,7 +202,7 @@ class Batch(object):
         yield builders
 
     def part(self, indexes, builder):
-        # type: (Sequence[int], Any) -> Batch
+        # type: (Sequence[int], Builder) -> Batch
         """Return a batch of the records at `indexes`, with their builder from `regroup`."""
         part = Batch(self.topic, self.partition, builder, self.generation, self.created, self.deadline)
         part.waiters = [self.waiters[index] for index in indexes]
@@ -300,7 +322,7 @@ class Queue(object):
 
 
 def needed(headers, waiter):
-    # type: (Any, Any) -> Any
+    # type: (Headers, Waiter) -> Headers
     """Return the record's headers, or None if they may be dropped for a message format without headers."""
     return None if getattr(waiter, "are_headers_optional", False) else headers
 
@@ -313,10 +335,10 @@ def split_indexes(count, number):
 
 
 def read(batch):
-    # type: (Batch) -> List[Tuple[int, Optional[bytes], Optional[bytes], Any]]
+    # type: (Batch) -> List[Content]
     """Decode a batch into [(timestamp, key, value, headers)], even if its message format has no timestamps."""
     data = batch.builder.build()
-    content = []  # type: List[Tuple[int, Optional[bytes], Optional[bytes], Any]]
+    content = []  # type: List[Content]
     for each in records.batches(Span(data, 0, len(data))):
         for columns in each.columns():
             if columns is not None:

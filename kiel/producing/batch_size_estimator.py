@@ -4,9 +4,6 @@ Brokers rarely report the limit, and it applies after compression. This module t
 size and the compression ratio. Callers pass the time in seconds.
 """
 
-if False:  # type checking only: Python 2.7 has no typing module
-    from typing import Any  # noqa: F401
-
 # The limit may have been raised, so the target size doubles after this long without a rejection.
 RETRY_SECONDS = 60.0
 
@@ -30,7 +27,7 @@ class SizeLimit(object):
         self._aim = usual
         # The largest accepted and the smallest rejected size. Like _aim, both are after compression.
         self._accepted = 0  # type: int
-        self._refused = float("inf")  # type: Any
+        self._refused = float("inf")  # type: float
         self._ratio = 0.0
         self._retry_at = 0.0
 
@@ -53,7 +50,7 @@ class SizeLimit(object):
             # The limit was lowered.
             self._accepted = 0
         self._refused = min(sent, self._refused)
-        self._aim = max(self._accepted, self._refused // 2, 1)
+        self._aim = max(self._accepted, int(self._refused) // 2, 1)
         self._retry_at = now + RETRY_SECONDS
 
     def accept(self, raw, sent, now):

@@ -1,6 +1,6 @@
 """Tracks which brokers respond promptly to produce requests. Callers pass the time in seconds."""
 
-if False:  # type checking only: Python 2.7 has no typing module
+if False:  # Python 2.7 has no typing module.
     from typing import Dict, List  # noqa: F401
 
 

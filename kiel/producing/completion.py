@@ -23,11 +23,27 @@ from kiel.producing.batch import NO_SEQUENCE, split_indexes
 from kiel.protocol import errors
 from kiel.protocol.chunked_codec import finish
 
-if False:  # type checking only: Python 2.7 has no typing module
-    from typing import Any, Callable, Dict, List, Optional, Tuple  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import (  # noqa: F401
+        Any,
+        Callable,
+        Dict,
+        List,
+        Optional,
+        Tuple,
+        Union,  # noqa: F401
+    )
 
-    from kiel.producing.batch import Batch, Queue  # noqa: F401
+    from _typeshed import MaybeNone  # noqa: F401
+
+    from kiel.producing.batch import (  # noqa: F401
+        Batch,
+        Builder,  # noqa: F401
+        Queue,
+    )
     from kiel.producing.sequences import Sequences  # noqa: F401
+    from kiel.protocol.leaders import LeaderIdAndEpoch  # noqa: F401
+    from kiel.protocol.produce import PartitionProduceResponse  # noqa: F401
 
 log = escaping.logger(__name__)
 
@@ -39,7 +55,7 @@ UNCONFIRMED = "unconfirmed"  # no response, or a retriable error that can follow
 FAILED = "failed"  # non-retriable, and the batch may have been appended
 RETRIABLE = "retriable"  # this and the following kinds appended nothing
 REJECTED = "rejected"  # non-retriable
-BAD_SEQUENCE = "bad sequence"
+BAD_SEQUENCE = "bad sequence"  # the error's name
 OLD_FORMAT = "old format"  # the topic's message format has no sequence numbers
 TOO_LARGE = "too large"  # the name of the broker's setting
 SPLIT = "split"  # (groups of record indexes, their builders)
@@ -71,7 +87,7 @@ class Result(object):
     __slots__ = ("kind", "error", "detail")
 
     def __init__(self, kind, error, detail):
-        # type: (str, Any, Any) -> None
+        # type: (str, Union[KielError, MaybeNone], Any) -> None
         self.kind = kind
         self.error = error
         self.detail = detail
@@ -115,7 +131,7 @@ class Outcome(
 
 
 def read_result(batch, response):
-    # type: (Batch, Any) -> Result
+    # type: (Batch, PartitionProduceResponse) -> Result
     """Classify the batch's PartitionProduceResponse."""
     row = errors.lookup(response.error_code)
     if row.reaction == errors.NONE:
@@ -132,8 +148,8 @@ def read_result(batch, response):
     if bad:
         return Result(BAD_RECORDS, error, bad)
     if row.reaction == errors.NEW_PRODUCER_ID:
-        kind = BAD_SEQUENCE
-    elif row.name == "NOT_LEADER_OR_FOLLOWER" and _has_never_led(batch.broker_id, response.current_leader):
+        return Result(BAD_SEQUENCE, error, row.name)
+    if row.name == "NOT_LEADER_OR_FOLLOWER" and _has_never_led(batch.broker_id, response.current_leader):
         kind = RETRIABLE
     elif kind is None:
         kind = UNCONFIRMED if row.retriable else REJECTED if row.reaction == errors.GIVE_UP else FAILED
@@ -141,7 +157,7 @@ def read_result(batch, response):
 
 
 def _has_never_led(broker_id, leader):
-    # type: (Optional[int], Any) -> bool
+    # type: (Optional[int], Optional[LeaderIdAndEpoch]) -> bool
     """Whether the broker names another as the partition's first leader (KIP-951), as after the topic was recreated.
 
     Otherwise it may have appended the batch before it lost the leadership.
@@ -265,7 +281,7 @@ class BatchCompletion(object):
         if kind in (UNCONFIRMED, RETRIABLE) or kind == BAD_SEQUENCE and batch.is_pipelined:
             # A pipelined batch may have overtaken its predecessor on a new connection.
             return self._retry(queue, batch, now)
-        if kind == BAD_SEQUENCE and self._sequences.may_be_duplicate(queue, batch, error.name):
+        if kind == BAD_SEQUENCE and self._sequences.may_be_duplicate(queue, batch, detail):
             queue.unresolved.append(batch)
             return []
         if queue.unresolved:
@@ -282,7 +298,7 @@ class BatchCompletion(object):
             return self._split(queue, batch, *detail)
         if kind == BAD_RECORDS:
             return self._fail_records(queue, batch, detail)
-        if kind == BAD_SEQUENCE and self._sequences.restart(queue, batch, error.name, now):
+        if kind == BAD_SEQUENCE and self._sequences.restart(queue, batch, detail, now):
             return self._retry(queue, batch, now)
         if kind == OLD_FORMAT and batch.sequence != NO_SEQUENCE and not self._sequences.is_needed:
             text = "%s: producing without idempotence, so retries may create duplicates: %s"
@@ -315,7 +331,7 @@ class BatchCompletion(object):
         return self._fail_records(queue, batch, {0: _record_too_large(batch, error, setting)})
 
     def _split(self, queue, batch, groups, builders):
-        # type: (Queue, Batch, List[List[int]], List[Any]) -> List[Outcome]
+        # type: (Queue, Batch, List[List[int]], List[Builder]) -> List[Outcome]
         """Replace a rejected batch with one batch per group of record indexes."""
         self._sequences.release(queue, batch)
         parts = [batch.part(indexes, builder) for indexes, builder in zip(groups, builders)]

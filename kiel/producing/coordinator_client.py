@@ -9,8 +9,15 @@ from kiel.cluster import coordinator
 from kiel.exc import BrokerConnectionError, BrokerError, DeadlineError, KielError, ProtocolError
 from kiel.producing import transaction_state
 
-if False:  # type checking only: Python 2.7 has no typing module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Dict, Optional, Tuple  # noqa: F401
+
+    from kiel.connection import Connection  # noqa: F401
+    from kiel.producing.producer_interface import Producer  # noqa: F401
+    from kiel.protocol.schema import Request  # noqa: F401
+    from kiel.tasks import Tasks  # noqa: F401
+
+    MakeRequest = Callable[[Connection], Request]
 
 # A dedicated connection, so that in-flight produce requests do not delay coordinator requests.
 LANE = "transactions"
@@ -28,7 +35,7 @@ class Coordinators(object):
     """
 
     def __init__(self, client, tasks):
-        # type: (Any, Any) -> None
+        # type: (Producer, Tasks) -> None
         self._client = client
         self._tasks = tasks
         self.has_lost_request = False
@@ -36,13 +43,13 @@ class Coordinators(object):
         self._known = {}  # type: Dict[Tuple[int, str], int]
 
     def connected(self, kind, key):
-        # type: (int, str) -> Any
+        # type: (int, str) -> Optional[Connection]
         """The Connection to the coordinator if it is ready now, else None."""
         broker_id = self._known.get((kind, key))
         return None if broker_id is None else self._client.cluster.connected(broker_id, LANE)
 
     def ask(self, kind, key, make, seconds, is_wanted=lambda: True, may_retry=lambda error: False):
-        # type: (int, str, Callable[[Any], Any], float, Callable[[], bool], Callable[[Exception], bool]) -> Any
+        # type: (int, str, MakeRequest, float, Callable[[], bool], Callable[[Exception], bool]) -> Any
         """Send ``make(connection)`` to the coordinator and return the response handler's result.
 
         This is a generator for a ``delegating`` coroutine.
@@ -76,7 +83,7 @@ class Coordinators(object):
             yield self._tasks.sleep_unless_closed(pause)
 
     def _ask_once(self, kind, key, make):
-        # type: (int, str, Callable[[Any], Any]) -> Any
+        # type: (int, str, MakeRequest) -> Any
         client = self._client
         broker_id = self._known.get((kind, key))
         if broker_id is None:
@@ -94,5 +101,4 @@ class Coordinators(object):
         # type: (KielError, int) -> float
         if isinstance(error, BrokerError) and error.name == _CONCURRENT:
             return backoff.delay(attempt, _CONCURRENT_MS, self._client.retry_backoff_ms, random.random()) / 1000.0
-        pause = self._tasks.backoff(attempt)  # type: float
-        return pause
+        return self._tasks.backoff(attempt)

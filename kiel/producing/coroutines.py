@@ -10,12 +10,17 @@ import types
 from tornado import gen
 from tornado.concurrent import Future
 
-if False:  # type checking only: Python 2.7 has no typing module
-    from typing import Any, Callable, Optional  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import (  # noqa: F401
+        Any,
+        Callable,
+        Generator,  # noqa: F401
+        Optional,
+    )
 
 
 def delegating(function):
-    # type: (Callable[..., Any]) -> Callable[..., Any]
+    # type: (Callable[..., Generator[Any, Any, Any]]) -> Callable[..., Future[Any]]
     """Like ``gen.coroutine``, but a yielded generator runs as part of this coroutine, as with ``yield from``."""
 
     @gen.coroutine

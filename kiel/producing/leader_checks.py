@@ -4,9 +4,10 @@ Such a broker closes the connection without reporting why or what was lost. The 
 connection therefore uses acks=1, so that an error can redirect it to the new leader. Later batches use acks=0.
 """
 
-if False:  # type checking only: Python 2.7 has no typing module
-    from typing import Any, Dict, Iterable, Set, Tuple  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import Dict, Iterable, Set, Tuple  # noqa: F401
 
+    from kiel.connection import Connection  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
 
@@ -16,10 +17,10 @@ class LeaderChecks(object):
     def __init__(self):
         # type: () -> None
         # {broker_id: (connection, {(topic, partition)})}
-        self._passed = {}  # type: Dict[int, Tuple[Any, Set[TP]]]
+        self._passed = {}  # type: Dict[int, Tuple[Connection, Set[TP]]]
 
     def acks(self, broker_id, connection, tps):
-        # type: (int, Any, Iterable[TP]) -> int
+        # type: (int, Connection, Iterable[TP]) -> int
         """Return the acks for a request to these partitions: 0 if all are verified, otherwise 1.
 
         `connection` will carry the request.
@@ -28,7 +29,7 @@ class LeaderChecks(object):
         return 0 if connection is known and all(tp in passed for tp in tps) else 1
 
     def passed(self, broker_id, connection, tp):
-        # type: (int, Any, TP) -> None
+        # type: (int, Connection, TP) -> None
         """Record that the broker appended a batch for `tp` that was sent on `connection`."""
         known, passed = self._passed.get(broker_id, (None, set()))
         if known is not connection:

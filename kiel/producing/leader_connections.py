@@ -11,13 +11,22 @@ from tornado import gen
 from kiel import clock, escaping
 from kiel.exc import KielError
 
-if False:  # type checking only: Python 2.7 has no typing module
-    from typing import Any, Callable, Dict, Set  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import (  # noqa: F401
+        Any,
+        Callable,
+        Dict,
+        Optional,  # noqa: F401
+        Set,
+    )
 
     from kiel.connection import Connection  # noqa: F401
     from kiel.producing.batching import Accumulator  # noqa: F401
     from kiel.producing.broker_availability import Availability  # noqa: F401
+    from kiel.producing.producer_interface import Producer  # noqa: F401
     from kiel.tasks import Tasks  # noqa: F401
+
+    OnFailure = Callable[[int, KielError], None]
 
 log = escaping.logger(__name__)
 
@@ -29,7 +38,7 @@ class LeaderConnections(object):
     """
 
     def __init__(self, client, tasks, accumulator, availability, on_ready, on_failure):
-        # type: (Any, Tasks, Accumulator, Availability, Callable[[], None], Callable[[int, KielError], None]) -> None
+        # type: (Producer, Tasks, Accumulator, Availability, Callable[[], None], OnFailure) -> None
         self._client = client
         self._tasks = tasks
         self._accumulator = accumulator
@@ -40,7 +49,7 @@ class LeaderConnections(object):
         self._opening = set()  # type: Set[int]
 
     def get(self, broker_id):
-        # type: (int) -> Any
+        # type: (int) -> Optional[Connection]
         """Return the broker's Connection if it may carry batches now, otherwise None."""
         cluster = self._client.cluster
         sequences = self._accumulator.numbering

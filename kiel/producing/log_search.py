@@ -14,10 +14,17 @@ from kiel.protocol import errors, records
 from kiel.protocol.fetch import FetchPartition, FetchRequest, FetchTopic
 from kiel.protocol.records.batch import APPEND_TIME
 
-if False:  # type checking only: Python 2.7 has no typing module
-    from typing import Any, Iterator  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import (  # noqa: F401
+        Any,
+        Iterator,
+        Optional,  # noqa: F401
+    )
 
     from kiel.producing.batch import Batch  # noqa: F401
+    from kiel.producing.producer_interface import Producer  # noqa: F401
+    from kiel.protocol.fetch import FetchResponse  # noqa: F401
+    from kiel.protocol.primitives import Span  # noqa: F401
 
 # A dedicated connection, so that a fetch quota cannot throttle produce requests.
 LANE = "log search"
@@ -27,7 +34,7 @@ FETCH_BYTES = 1024 * 1024
 
 @gen.coroutine
 def search(client, batch):
-    # type: (Any, Batch) -> Any
+    # type: (Producer, Batch) -> Any
     """Read the offsets in ``batch.search_range`` from the batch's broker, and return this attempt's Result."""
     try:
         stored = yield _find(client, batch)
@@ -42,7 +49,7 @@ def search(client, batch):
 
 @gen.coroutine
 def _find(client, batch):
-    # type: (Any, Batch) -> Any
+    # type: (Producer, Batch) -> Any
     """Return the stored batch or raise KielError. Narrows ``search_range``, so that a retry resumes the search."""
     offset, end = batch.search_range
     while offset < end and batch.waiters:
@@ -61,7 +68,7 @@ def _find(client, batch):
 
 
 def _fetch_request(batch, offset):
-    # type: (Batch, int) -> Any
+    # type: (Batch, int) -> FetchRequest
     """Return a read_uncommitted fetch, because the batch may belong to an open transaction."""
     partition = FetchPartition(partition=batch.partition, fetch_offset=offset, partition_max_bytes=FETCH_BYTES)
     topic = FetchTopic(topic=batch.topic, partitions=[partition])
@@ -69,7 +76,7 @@ def _fetch_request(batch, offset):
 
 
 def _read_records(batch, response):
-    # type: (Batch, Any) -> Any
+    # type: (Batch, FetchResponse) -> Optional[Span]
     """Return the response's records, or None if it has none. Raise its error."""
     partitions = [each for topic in response.responses for each in topic.partitions]
     for each in [response] + partitions:
@@ -80,7 +87,7 @@ def _read_records(batch, response):
 
 
 def _scan(batch, span):
-    # type: (Batch, Any) -> Iterator[Any]
+    # type: (Batch, Optional[Span]) -> Iterator[records.Batch]
     """Yield the stored batches, up to and including the one that matches."""
     for stored in records.batches(span):
         yield stored
@@ -89,5 +96,5 @@ def _scan(batch, span):
 
 
 def _matches(batch, stored):
-    # type: (Batch, Any) -> bool
+    # type: (Batch, records.Batch) -> bool
     return (stored.producer_id, stored.producer_epoch) == batch.identity and stored.base_sequence == batch.sequence

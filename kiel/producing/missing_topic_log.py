@@ -6,8 +6,10 @@ from kiel import escaping
 from kiel.producing.outcomes import LOG_INTERVAL_SECONDS
 from kiel.producing.producer_buffer import list_topics
 
-if False:  # type checking only: Python 2.7 has no typing module
-    from typing import Any, Callable, Dict, Set  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import Callable, Dict, Set  # noqa: F401
+
+    from kiel.producing.intake import TopicState  # noqa: F401
 
 log = escaping.logger(__name__)
 
@@ -16,27 +18,27 @@ CREATION_SECONDS = 5.0
 
 
 class MissingTopicLog(object):
-    """Reports each absence of a topic (an intake.TopicState) once. Topics that are due together share a warning.
+    """Reports each absence of a topic once. Topics that are due together share a warning.
 
     :param has_records: returns whether records still wait for a topic
     """
 
     def __init__(self, has_records):
-        # type: (Callable[[Any], bool]) -> None
+        # type: (Callable[[TopicState], bool]) -> None
         self._has_records = has_records
         # {topic: when to report it}, the earliest first
-        self._due = collections.OrderedDict()  # type: Dict[Any, float]
-        self._reported = set()  # type: Set[Any]
+        self._due = collections.OrderedDict()  # type: Dict[TopicState, float]
+        self._reported = set()  # type: Set[TopicState]
         self._next_warning_at = 0.0
 
     def add(self, topic, now):
-        # type: (Any, float) -> None
+        # type: (TopicState, float) -> None
         """Note that a broker reports the topic as unknown."""
         if topic not in self._reported and self._has_records(topic):
             self._due.setdefault(topic, now + CREATION_SECONDS)
 
     def discard(self, topic):
-        # type: (Any) -> None
+        # type: (TopicState) -> None
         """Note that the topic exists, or is no longer used."""
         self._due.pop(topic, None)
         self._reported.discard(topic)

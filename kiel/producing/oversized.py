@@ -8,7 +8,7 @@ import itertools
 
 from kiel.exc import BrokerConnectionError, RecordTooLargeError, RequestTimeoutError
 
-if False:  # type checking only: Python 2.7 has no typing module
+if False:  # Python 2.7 has no typing module.
     from kiel.exc import KielError  # noqa: F401
     from kiel.producing.batch import Batch, Queue  # noqa: F401
 

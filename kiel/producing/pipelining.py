@@ -5,10 +5,13 @@ state for the producer accepts any sequence number instead. A partition therefor
 leader has acknowledged one under the current producer id and epoch, and again after a failure or an idle period.
 """
 
-if False:  # type checking only: Python 2.7 has no typing module
-    from typing import Any, List  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import List  # noqa: F401
 
-    from kiel.producing.batch import Queue  # noqa: F401
+    from kiel.producing.batch import (
+        Batch,  # noqa: F401
+        Queue,  # noqa: F401
+    )
 
 # Brokers recognize duplicates of a producer's last five batches in each partition.
 MAX_IN_FLIGHT = 5
@@ -79,7 +82,7 @@ class PipelineWindow(object):
         self.size = 1 + int(self._network / max(self._smoothed - self._network, _MIN_SERVICE_SECONDS))
 
     def next_send_at(self, in_flight):
-        # type: (List[Any]) -> float
+        # type: (List[Batch]) -> float
         """Return when a partial batch may follow its partition's `in_flight` batches.
 
         This spreads them over the round trip. A burst would fill the window, and later records would wait for a

@@ -16,14 +16,21 @@ import itertools
 
 from kiel.exc import MOST_NAMED, partition_name, text_of
 
-if False:  # type checking only: Python 2.7 has no typing module
-    from typing import Any, Dict, List, Optional  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import (  # noqa: F401
+        Dict,
+        List,
+        Optional,
+        Union,  # noqa: F401
+    )
 
     from kiel.producing.batching import Accumulator  # noqa: F401
+    from kiel.producing.intake import TopicState  # noqa: F401
+    from kiel.producing.producer_interface import Producer  # noqa: F401
 
 
 class ProducerBuffer(object):
-    """The buffer usage of topics (intake.TopicState).
+    """The buffer usage of topics.
 
     :param client: the producer
     :param accumulator: its Accumulator
@@ -32,7 +39,7 @@ class ProducerBuffer(object):
     """
 
     def __init__(self, client, accumulator):
-        # type: (Any, Accumulator) -> None
+        # type: (Producer, Accumulator) -> None
         self._client = client
         self._accumulator = accumulator
         self.waiting_bytes = 0
@@ -40,10 +47,10 @@ class ProducerBuffer(object):
         self._line_bytes = 0
         self._blocked_bytes = 0
         # {topic: why its records cannot be sent}. An entry may outlive the records.
-        self._causes = {}  # type: Dict[Any, str]
+        self._causes = {}  # type: Dict[TopicState, str]
 
     def count_in_line(self, topic, cost):
-        # type: (Any, int) -> None
+        # type: (TopicState, int) -> None
         """Count bytes that enter the topic's line, or leave it if `cost` is negative."""
         topic.line_bytes += cost
         self.waiting_bytes += cost
@@ -52,39 +59,38 @@ class ProducerBuffer(object):
             self._blocked_bytes += cost
 
     def block(self, topic, cause):
-        # type: (Any, Any) -> None
+        # type: (TopicState, Exception) -> None
         """Count the topic's line as blocked, because of the error `cause`."""
         if topic not in self._causes:
             self._blocked_bytes += topic.line_bytes
         self._causes[topic] = text_of(cause)
 
     def unblock(self, topic):
-        # type: (Any) -> None
+        # type: (TopicState) -> None
         if self._causes.pop(topic, None) is not None:
             self._blocked_bytes -= topic.line_bytes
 
     def is_blocked(self, topic):
-        # type: (Any) -> bool
+        # type: (TopicState) -> bool
         return topic in self._causes and bool(topic.line or self._accumulator.stranded.get(topic.name))
 
     @property
     def free_bytes(self):
         # type: () -> int
         """The number of bytes that the accumulator can still accept."""
-        limit = self._client.buffer_bytes  # type: int
+        limit = self._client.buffer_bytes
         return limit - self._accumulator.used_bytes + min(self._accumulator.stranded_bytes, limit)
 
     def refusal(self, topic):
-        # type: (Any) -> Optional[str]
+        # type: (Optional[TopicState]) -> Optional[str]
         """Explain why no further record may wait for `topic`, or return None. An unused topic is None."""
         limit = self._client.buffer_bytes
-        if self.is_blocked(topic):
+        if topic is not None and self.is_blocked(topic):
             if self._blocked_bytes + self._accumulator.stranded_bytes >= limit:
                 return "records for topic %s cannot be sent yet: %s" % (partition_name(topic.name), self._causes[topic])
         elif topic is None or topic.partitions is None or topic.line:
             if self._line_bytes - self._blocked_bytes >= limit:
-                is_waiting = topic is not None and topic.line
-                subject = "topic %s" % partition_name(topic.name) if is_waiting else "new topics"
+                subject = "topic %s" % partition_name(topic.name) if topic is not None and topic.line else "new topics"
                 return "records are waiting for the metadata of %s" % subject
             if self._line_bytes >= 2 * limit:
                 return self._describe_blocked()

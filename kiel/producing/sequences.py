@@ -7,10 +7,11 @@ continues under a higher epoch (KIP-360), and the broker then rejects delayed re
 
 from kiel.producing.batch import NO_SEQUENCE
 
-if False:  # type checking only: Python 2.7 has no typing module
+if False:  # Python 2.7 has no typing module.
     from typing import Dict, Optional, Set, Tuple  # noqa: F401
 
     from kiel.producing.batch import Batch, Identity, Queue  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
 
 _MASK = 0x7FFFFFFF
 _MAX_EPOCH = 0x7FFF
@@ -38,7 +39,7 @@ class Sequences(object):
         self.lacks_identity = False
         self.identity = None  # type: Optional[Identity]
         # {(topic, partition): (identity, next number)} of queues that were dropped
-        self._dropped = {}  # type: Dict[Tuple[str, int], Tuple[Identity, int]]
+        self._dropped = {}  # type: Dict[TP, Tuple[Identity, int]]
 
     def begin_round(self):
         # type: () -> None
@@ -172,8 +173,8 @@ class TransactionalSequences(Sequences):
     def __init__(self):
         # type: () -> None
         super(TransactionalSequences, self).__init__(is_needed=True)
-        self.partitions = None  # type: Optional[Set[Tuple[str, int]]]
-        self.unknown = set()  # type: Set[Tuple[str, int]]
+        self.partitions = None  # type: Optional[Set[TP]]
+        self.unknown = set()  # type: Set[TP]
         self.is_held = False  # type: bool
         self.recreated = set()  # type: Set[str]
 

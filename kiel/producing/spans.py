@@ -7,8 +7,10 @@ from tornado.concurrent import Future
 
 from kiel import exc, tracing
 
-if False:  # type checking only: Python 2.7 has no typing module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Dict, List, Optional, Tuple  # noqa: F401
+
+    from kiel.producing.producer_interface import RecordMetadata  # noqa: F401
 
     Headers = Optional[List[Tuple[str, Optional[bytes]]]]
 
@@ -63,7 +65,7 @@ class Traced(Future):  # type: ignore[type-arg]  # Future is generic at run time
 
 
 def future_to_produce():
-    # type: () -> Any
+    # type: () -> Future[RecordMetadata]
     """Return a Future for a new record: a Traced if the caller is inside a span."""
     if tracing.API not in sys.modules:
         # This check is the only cost for applications without OpenTelemetry.
@@ -75,16 +77,17 @@ def future_to_produce():
 
 
 def _end(span, sending):
-    # type: (Any, Any) -> None
+    # type: (Any, Future[RecordMetadata]) -> None
     """End a span with the record's outcome, which is unknown if its Future was cancelled."""
     if not sending.cancelled():
         error = sending.exception()
         done = sending.result() if error is None else error
-        if getattr(done, "partition", None) is not None:
-            span.set_attribute(tracing.PARTITION, str(done.partition))
+        partition = getattr(done, "partition", None)
+        if partition is not None:
+            span.set_attribute(tracing.PARTITION, str(partition))
         if error is not None:
             cause = getattr(error, "cause", error)
             tracing.fail(span, cause, exc.text_of(cause))
-        elif done.offset >= 0:
-            span.set_attribute(tracing.OFFSET, done.offset)
+        elif sending.result().offset >= 0:
+            span.set_attribute(tracing.OFFSET, sending.result().offset)
     span.end()

@@ -10,12 +10,24 @@ Late partitions are skipped unless all are late.
 
 from kiel.producing.batching import NEVER
 
-if False:  # type checking only: Python 2.7 has no typing module
-    from typing import Any, Callable, Dict, List, Optional, Set, Tuple  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import (  # noqa: F401
+        Any,
+        Callable,
+        Dict,
+        List,
+        Optional,
+        Set,
+        Tuple,
+        Union,  # noqa: F401
+    )
+
+    from _typeshed import MaybeNone  # noqa: F401
 
     from kiel.producing.batch import Batch  # noqa: F401
     from kiel.producing.batching import Accumulator  # noqa: F401
     from kiel.producing.broker_availability import Availability  # noqa: F401
+    from kiel.producing.intake import TopicState  # noqa: F401
 
 # The maximum length of a turn, in addition to the linger time.
 TURN_SECONDS = 0.005
@@ -45,7 +57,7 @@ class StickyState(object):
 
     def __init__(self):
         # type: () -> None
-        self.partition = None  # type: Any
+        self.partition = None  # type: Union[int, MaybeNone]
         self.batch = None  # type: Optional[Batch]
         self.ends_at = 0  # type: float
         self.size = 0  # type: int
@@ -112,7 +124,7 @@ def draw(loads, last, size, chance):
 
 
 class StickyPartitioner(object):
-    """Chooses the sticky partition of each topic (an intake.TopicState).
+    """Chooses the sticky partition of each topic.
 
     :param accumulator: the Accumulator with the partitions' batches
     :param availability: the Availability of their brokers
@@ -122,17 +134,17 @@ class StickyPartitioner(object):
     """
 
     def __init__(self, accumulator, availability, leader, linger, chance):
-        # type: (Accumulator, Availability, Callable[[str, int], Any], float, Callable[[], float]) -> None
+        # type: (Accumulator, Availability, Callable[[str, int], Optional[int]], float, Callable[[], float]) -> None
         self.availability = availability
         self._accumulator = accumulator
         self._leader = leader
         self._linger = linger
         self._chance = chance
         # Topics with a turn in progress
-        self._open = set()  # type: Set[Any]
+        self._open = set()  # type: Set[TopicState]
 
     def choose(self, topic, size, generation, now):
-        # type: (Any, int, int, float) -> int
+        # type: (TopicState, int, int, float) -> int
         """Return the partition for a record of up to `size` bytes. Call `joined` after appending it."""
         turn = topic.turn
         if turn.batch is None or not turn.batch.takes(size, generation):
@@ -143,7 +155,7 @@ class StickyPartitioner(object):
         return turn.partition
 
     def joined(self, topic, partition):
-        # type: (Any, int) -> bool
+        # type: (TopicState, int) -> bool
         """Note that a record was appended to the partition's last batch. Return whether that started a turn."""
         turn = topic.turn
         if turn.batch is not None:
@@ -167,7 +179,7 @@ class StickyPartitioner(object):
         return next_end
 
     def _next(self, topic, now):
-        # type: (Any, float) -> int
+        # type: (TopicState, float) -> int
         partitions = topic.led or topic.partitions
         turn = topic.turn
         count = len(partitions)
@@ -188,10 +200,11 @@ class StickyPartitioner(object):
         return draw(turn.loads(late), turn.partition, turn.size, self._chance())
 
     def _backlog(self, topic, partition, now):
-        # type: (Any, int, float) -> Tuple[bool, int]
+        # type: (TopicState, int, float) -> Tuple[bool, int]
         """Return (whether the partition is late, its unacknowledged bytes)."""
         sent_at, size = self._accumulator.unacknowledged(topic.name, partition)
         is_late = sent_at is not None and 0 < self.availability.timeout < now - sent_at
         if not is_late and self.availability.has_outstanding:
-            is_late = self.availability.is_late(self._leader(topic.name, partition), now)
+            leader = self._leader(topic.name, partition)
+            is_late = leader is not None and self.availability.is_late(leader, now)
         return is_late, size

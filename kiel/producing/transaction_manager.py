@@ -27,11 +27,36 @@ from kiel.producing.transaction_protocol import EpochBumpUnsupportedError, Trans
 from kiel.protocol import errors
 from kiel.protocol.coordinator import GROUP, TRANSACTION
 
-if False:  # type checking only: Python 2.7 has no typing module
-    from typing import Any, Callable, Dict, List, Optional, Set, Tuple  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import (  # noqa: F401
+        Any,
+        Callable,
+        Dict,
+        List,
+        Optional,
+        Set,
+        Union,  # noqa: F401
+    )
 
+    from tornado.concurrent import Future  # noqa: F401
+
+    from kiel.connection import Connection  # noqa: F401
+    from kiel.coordination.commits import Committed  # noqa: F401
+    from kiel.producing.coordinator_client import MakeRequest  # noqa: F401
+    from kiel.producing.producer_interface import Producer  # noqa: F401
+    from kiel.producing.sender import Sender  # noqa: F401
     from kiel.producing.sequences import TransactionalSequences  # noqa: F401
     from kiel.producing.transaction_protocol import GroupMetadata  # noqa: F401
+    from kiel.protocol.add_partitions_to_txn import AddPartitionsToTxnResponse  # noqa: F401
+    from kiel.protocol.end_txn import (
+        EndTxnRequest,  # noqa: F401
+        EndTxnResponse,  # noqa: F401
+    )
+    from kiel.protocol.init_producer_id import InitProducerIdResponse  # noqa: F401
+    from kiel.protocol.produce import ProduceRequest  # noqa: F401
+    from kiel.protocol.txn_offset_commit import TxnOffsetCommitRequest  # noqa: F401
+    from kiel.tasks import Tasks  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
 
 log = escaping.logger(__name__)
 
@@ -64,7 +89,7 @@ class TransactionManager(object):
     """
 
     def __init__(self, client, tasks, sequences, sender, flush, transactional_id, timeout_ms):
-        # type: (Any, Any, TransactionalSequences, Any, Callable[[], Any], str, int) -> None
+        # type: (Producer, Tasks, TransactionalSequences, Sender, Callable[[], Any], str, int) -> None
         self.machine = transaction_state.TransactionState(transactional_id)
         self._client = client
         self._tasks = tasks
@@ -85,12 +110,12 @@ class TransactionManager(object):
         self._groups = set()  # type: Set[str]
         self._is_adding = False
         # Futures of requests that belong to the transaction; some may have completed
-        self._in_flight = []  # type: List[Any]
+        self._in_flight = []  # type: List[Future[None]]
         # {(topic, partition): the coordinator's latest error for it}
-        self._refused = {}  # type: Dict[Tuple[str, int], KielError]
+        self._refused = {}  # type: Dict[TP, KielError]
 
     def _ask(self, make, is_wanted=lambda: True):
-        # type: (Callable[[Any], Any], Callable[[], bool]) -> Any
+        # type: (MakeRequest, Callable[[], bool]) -> Any
         """Return a generator of the transaction coordinator's response."""
         return self._coordinators.ask(TRANSACTION, self._id, make, self._seconds, is_wanted)
 
@@ -98,15 +123,13 @@ class TransactionManager(object):
     def _seconds(self):
         # type: () -> float
         """The time limit for retries."""
-        seconds = self._client.api_timeout_ms / 1000.0  # type: float
-        return seconds
+        return self._client.api_timeout_ms / 1000.0
 
     @property
     def is_closing(self):
         # type: () -> bool
         """Whether the producer is closing, or has closed."""
-        closing = self._client.closing  # type: bool
-        return closing
+        return self._client.closing
 
     # -- beginning
 
@@ -163,7 +186,7 @@ class TransactionManager(object):
         self.machine.move("epoch given")
 
     def _take_identity(self, response):
-        # type: (Any) -> None
+        # type: (Union[InitProducerIdResponse, EndTxnResponse]) -> None
         self._requests.identity = Identity(response.producer_id, response.producer_epoch)
         self._sequences.identity = self._requests.identity
         self._coordinators.has_lost_request = False
@@ -210,7 +233,7 @@ class TransactionManager(object):
         self.machine.check_open()
 
     def fail(self, cause):
-        # type: (Any) -> bool
+        # type: (BaseException) -> bool
         """Record an abortable error. Return whether it is the transaction's first."""
         is_first = self.machine.fail(cause)
         if is_first:
@@ -240,7 +263,7 @@ class TransactionManager(object):
             self.fail(error)
 
     def mark(self, request):
-        # type: (Any) -> None
+        # type: (ProduceRequest) -> None
         """Mark a ProduceRequest as part of the transaction."""
         request.transactional_id = self._id
         request.transaction_version = self._requests.version
@@ -260,7 +283,7 @@ class TransactionManager(object):
             self._tasks.spawn(self.note(self._unblock()))
 
     def note(self, asking):
-        # type: (Any) -> Any
+        # type: (Future[None]) -> Future[None]
         """Make commit and abort wait for a Future."""
         self._in_flight = [each for each in self._in_flight if not each.done()] + [asking]
         return asking
@@ -305,7 +328,7 @@ class TransactionManager(object):
             sequences.unknown -= tps
 
     def read_partitions(self, response):
-        # type: (Any) -> Optional[KielError]
+        # type: (AddPartitionsToTxnResponse) -> Optional[KielError]
         """Return the most severe error of an AddPartitionsToTxnResponse, or None."""
         found = refused_partitions(response)
         if any(errors.lookup(error.code).reaction == errors.REFRESH_METADATA for error in found.values()):
@@ -315,7 +338,7 @@ class TransactionManager(object):
         return transaction_state.decisive(found.values())
 
     def _register(self, make):
-        # type: (Callable[[Any], Any]) -> Any
+        # type: (MakeRequest) -> Any
         """Add partitions or a group. Unless the coordinator rejects the request, it now knows the transaction."""
         try:
             yield self._ask(make, self._may_send)
@@ -346,13 +369,13 @@ class TransactionManager(object):
         return self.machine.state in ("open", "committing")
 
     def commit_offsets(self, group, committer, offsets, may_retry):
-        # type: (str, Callable[[], GroupMetadata], Dict[Tuple[str, int], Any], Callable[[Exception], bool]) -> Any
+        # type: (str, Callable[[], GroupMetadata], Dict[TP, Committed], Callable[[Exception], bool]) -> Future[None]
         """Add {(topic, partition): Committed} to the transaction. `committer` returns the member for each attempt."""
         return self.note(self._commit_offsets(group, committer, offsets, may_retry))
 
     @delegating
     def _commit_offsets(self, group, committer, offsets, may_retry):
-        # type: (str, Callable[[], GroupMetadata], Dict[Tuple[str, int], Any], Callable[[Exception], bool]) -> Any
+        # type: (str, Callable[[], GroupMetadata], Dict[TP, Committed], Callable[[Exception], bool]) -> Any
         self.check_open()
         self._start_clock()
         try:
@@ -379,7 +402,7 @@ class TransactionManager(object):
             raise self.machine.error() or error
 
     def _offsets_request(self, connection, group, member, offsets):
-        # type: (Any, str, GroupMetadata, Dict[Tuple[str, int], Any]) -> Any
+        # type: (Connection, str, GroupMetadata, Dict[TP, Committed]) -> TxnOffsetCommitRequest
         request = self._requests.offsets(connection, group, member, offsets)
         self._is_known = True
         return request
@@ -462,7 +485,7 @@ class TransactionManager(object):
         machine.move("ended")
 
     def _end_request(self, is_committed):
-        # type: (bool) -> Any
+        # type: (bool) -> EndTxnRequest
         self._end_attempts += 1
         return self._requests.end(is_committed)
 

@@ -19,11 +19,23 @@ from kiel.protocol.txn_offset_commit import (
     TxnOffsetCommitRequestTopic,
 )
 
-if False:  # type checking only: Python 2.7 has no typing module
-    from typing import Any, Dict, Iterable, Optional, Tuple  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import (  # noqa: F401
+        Dict,
+        Iterable,
+        Optional,
+        Tuple,
+        Union,  # noqa: F401
+    )
 
+    from kiel.connection import Connection  # noqa: F401
+    from kiel.coordination.commits import Committed  # noqa: F401
     from kiel.exc import BrokerError, KielError  # noqa: F401
     from kiel.producing.batch import Identity  # noqa: F401
+    from kiel.protocol.add_partitions_to_txn import AddPartitionsToTxnResponse  # noqa: F401
+    from kiel.protocol.describe_transactions import DescribeTransactionsResponse  # noqa: F401
+    from kiel.protocol.schema import Response  # noqa: F401
+    from kiel.protocol.txn_offset_commit import TxnOffsetCommitResponse  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
 # The cluster feature that selects the transaction protocol, and the level from which brokers add partitions and groups
@@ -73,7 +85,7 @@ class TransactionRequests(object):
         return self.version < BY_BROKERS
 
     def is_outdated(self, connection):
-        # type: (Any) -> bool
+        # type: (Connection) -> bool
         """Whether the coordinator's connection reports a different transaction.version."""
         return _version_of(connection) != self.version
 
@@ -84,10 +96,10 @@ class TransactionRequests(object):
         return self.identity or NO_IDENTITY
 
     def epoch(self, connection):
-        # type: (Any) -> Any
+        # type: (Connection) -> InitProducerIdRequest
         """Build InitProducerId. Raise EpochBumpUnsupportedError if Kafka is too old to bump the epoch."""
         self.version = _version_of(connection)
-        request = InitProducerIdRequest(transactional_id=self._id, transaction_timeout_ms=self._timeout_ms)  # type: Any
+        request = InitProducerIdRequest(transactional_id=self._id, transaction_timeout_ms=self._timeout_ms)
         self.can_bump_epoch = connection.versions.get(request.key, (0, 0))[1] >= KNOWS_EPOCH
         if self.identity is not None:
             if not self.can_bump_epoch:
@@ -121,7 +133,7 @@ class TransactionRequests(object):
         )
 
     def offsets(self, connection, group, member, offsets):
-        # type: (Any, str, GroupMetadata, Dict[TP, Any]) -> Any
+        # type: (Connection, str, GroupMetadata, Dict[TP, Committed]) -> TxnOffsetCommitRequest
         """Build TxnOffsetCommit for {(topic, partition): Committed}; it goes to the group coordinator."""
         producer_id, epoch = self._own
         request = TxnOffsetCommitRequest(
@@ -130,7 +142,7 @@ class TransactionRequests(object):
             producer_id=producer_id,
             producer_epoch=epoch,
             topics=committed_by_topic(offsets, TxnOffsetCommitRequestTopic, TxnOffsetCommitRequestPartition),
-        )  # type: Any
+        )
         request.transaction_version = self.version
         knows_members = connection.versions.get(request.key, (0, 0))[1] >= KNOWS_MEMBERS
         if knows_members and member.generation >= 0:
@@ -142,7 +154,7 @@ class TransactionRequests(object):
         return request
 
     def _check_one_partition(self, group, offsets, knows_members):
-        # type: (str, Dict[TP, Any], bool) -> None
+        # type: (str, Dict[TP, Committed], bool) -> None
         """Allow one partition only: without member fencing, only the transactional id fences its previous owner."""
         named = {(group, topic, partition) for topic, partition in offsets}
         if self._one_partition is not None:
@@ -173,7 +185,7 @@ class TransactionRequests(object):
 
 
 def _version_of(connection):
-    # type: (Any) -> int
+    # type: (Connection) -> int
     version = connection.features.get(FEATURE, 0)  # type: int
     return version
 
@@ -182,7 +194,7 @@ def _version_of(connection):
 
 
 def read_error(response):
-    # type: (Any) -> Any
+    # type: (Response) -> Union[Response, BrokerError]
     """Return the response, or its BrokerError."""
     if not response.error_code:
         return response
@@ -190,7 +202,7 @@ def read_error(response):
 
 
 def refused_partitions(response):
-    # type: (Any) -> Dict[TP, BrokerError]
+    # type: (AddPartitionsToTxnResponse) -> Dict[TP, BrokerError]
     """{(topic, partition): BrokerError} of an AddPartitionsToTxnResponse."""
     return {
         (topic.name, each.partition_index): errors.exception(
@@ -203,7 +215,7 @@ def refused_partitions(response):
 
 
 def read_offsets(response):
-    # type: (Any) -> Optional[KielError]
+    # type: (TxnOffsetCommitResponse) -> Optional[KielError]
     """Return the most severe error of a TxnOffsetCommitResponse, or None."""
     group = response.request.group_id
     return transaction_state.decisive(
@@ -215,7 +227,7 @@ def read_offsets(response):
 
 
 def read_completion(response):
-    # type: (Any) -> Optional[KielError]
+    # type: (DescribeTransactionsResponse) -> Optional[KielError]
     """None, or CONCURRENT_TRANSACTIONS while a transaction is being completed."""
     (found,) = response.transaction_states
     if found.transaction_state not in _COMPLETING:

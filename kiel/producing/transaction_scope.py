@@ -10,8 +10,13 @@ from kiel import escaping
 from kiel.exc import UsageError
 from kiel.log_once import LogOnce
 
-if False:  # for type checkers alone: Python 2.7 has no such module
-    from typing import Any, Callable, Optional  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import (  # noqa: F401
+        Any,
+        Callable,
+        Optional,
+        Sequence,  # noqa: F401
+    )
 
 log = escaping.logger(__name__)
 
@@ -19,7 +24,7 @@ if sys.version_info >= (3, 7):
     import contextvars
 
     # The Blocks that the running code is inside or was started from, innermost first
-    _blocks = contextvars.ContextVar("kiel.transaction_blocks", default=())  # type: Any
+    _blocks = contextvars.ContextVar("kiel.transaction_blocks", default=())  # type: contextvars.ContextVar[Sequence[Block]]
 else:
     _blocks = None
 
@@ -77,7 +82,7 @@ class TransactionScope(object):
             block.has_begun = True
 
     def call_bound(self, method, *arguments, **options):
-        # type: (Callable[..., Any], Any, Any) -> Any
+        # type: (Callable[..., Any], *Any, **Any) -> Any
         """Call a producer method for code that has named its transaction, and so needs no check."""
         was_bound = self._is_bound
         self._is_bound = True

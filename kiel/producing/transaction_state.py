@@ -17,7 +17,7 @@ from kiel.exc import (
 from kiel.producing.batching import may_pass
 from kiel.protocol import errors
 
-if False:  # type checking only: Python 2.7 has no typing module
+if False:  # Python 2.7 has no typing module.
     from typing import Iterable, Optional  # noqa: F401
 
 # {(state, event): next state}
@@ -119,7 +119,7 @@ class TransactionState(object):
     def __init__(self, transactional_id):
         # type: (str) -> None
         self.state = "new"  # type: str
-        self.cause = None  # type: Optional[KielError]
+        self.cause = None  # type: Optional[BaseException]
         self._id = transactional_id
 
     def move(self, event):
@@ -136,7 +136,7 @@ class TransactionState(object):
         return self.state in ("open", "committing", "abortable")
 
     def fail(self, cause):
-        # type: (KielError) -> bool
+        # type: (BaseException) -> bool
         """Record an abortable error. Return whether it is the transaction's first."""
         is_first = self.cause is None and (self.state, "failed") in TRANSITIONS
         if is_first:

@@ -52,7 +52,7 @@ def _is_long(field):
 
 
 def _has_long(kind):
-    # type: (Any) -> bool
+    # type: (object) -> bool
     return any(_is_long(field) for field in getattr(kind, "parts", ()))
 
 

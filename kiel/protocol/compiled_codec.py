@@ -8,7 +8,14 @@ from kiel.protocol.primitives import Array, Bytes, Fixed, Records, String
 from kiel.protocol.records import implementation
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, List, Type  # noqa: F401
+    from typing import (  # noqa: F401
+        Any,
+        Callable,  # noqa: F401
+        List,
+        Optional,  # noqa: F401
+        Tuple,  # noqa: F401
+        Type,
+    )
 
     from kiel.protocol.structs import Field, Struct  # noqa: F401
 
@@ -33,20 +40,20 @@ def compile_plan(cls, version, compact):
 
 
 def short_reader(cls, version, compact):
-    # type: (Type[Struct], int, bool) -> Any
+    # type: (Type[Struct], int, bool) -> Optional[Callable[[bytes, int, int, int], Optional[Tuple[Struct, int]]]]
     """Return the compiled ``read_short`` function for a struct, or None if there is none."""
     return _reader(cls, version, compact).read_short if compiled is not None and _counts_items(cls) else None
 
 
 def _counts_items(cls):
-    # type: (Any) -> bool
+    # type: (Type[Struct]) -> bool
     """Whether the compiled codec reads all arrays itself. It delegates arrays of strings."""
     items = [field.kind.of for field in cls.parts if isinstance(field.kind, Array)]
     return all(_counts_items(item) if hasattr(item, "parts") else isinstance(item, Fixed) for item in items)
 
 
 def _reader(cls, version, compact, slow=None):
-    # type: (Type[Struct], int, bool, Any) -> Any
+    # type: (Type[Struct], int, bool, Optional[Callable[..., Any]]) -> Any
     shared, fresh = codec.absent(cls, version)
     fields = list(cls.parts)  # type: List[Field]
     parts = [_part(field, version, compact, _reader, codec.field_reader) for field in fields if field.in_body(version)]
@@ -56,7 +63,7 @@ def _reader(cls, version, compact, slow=None):
 
 
 def _writer(cls, version, compact, slow=None):
-    # type: (Type[Struct], int, bool, Any) -> Any
+    # type: (Type[Struct], int, bool, Optional[Callable[..., Any]]) -> Any
     fields = list(cls.parts)  # type: List[Field]
     left_out = [(field.name, field.fresh()) for field in codec.never_left_out(cls, version)]
     parts = [
@@ -71,7 +78,7 @@ def _writer(cls, version, compact, slow=None):
 
 
 def _part(field, version, compact, of_struct, of_field):
-    # type: (Field, int, bool, Any, Any) -> Any
+    # type: (Field, int, bool, Callable[..., Any], Callable[[Field, int, bool], Any]) -> Any
     """The Part for a field in a version's body."""
     kinds = compiled.Kind
     kind = field.kind

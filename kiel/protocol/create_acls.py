@@ -4,7 +4,7 @@ from kiel.protocol.primitives import Array, Int8, Int16, Int32, Nullable, String
 from kiel.protocol.schema import Field, Request, Response, Struct
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Tuple  # noqa: F401
+    from typing import Tuple  # noqa: F401
 
 LITERAL = 3
 
@@ -50,7 +50,7 @@ class CreateAclsRequest(Request):
     parts = (Field("creations", Array(AclCreation)),)
 
     def least_version(self):
-        # type: (Any) -> Tuple[int, str]
+        # type: () -> Tuple[int, str]
         """Prefixed resource patterns require KIP-290."""
         if any(each.resource_pattern_type != LITERAL for each in self.creations):
             return 1, "2.0"

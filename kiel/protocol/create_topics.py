@@ -4,7 +4,7 @@ from kiel.protocol.primitives import Array, Boolean, Int8, Int16, Int32, Nullabl
 from kiel.protocol.schema import Field, Request, Response, Struct
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Tuple  # noqa: F401
+    from typing import Tuple  # noqa: F401
 
 
 class CreatableTopicConfigs(Struct):
@@ -85,7 +85,7 @@ class CreateTopicsRequest(Request):
     )
 
     def least_version(self):
-        # type: (Any) -> Tuple[int, str]
+        # type: () -> Tuple[int, str]
         if any(
             -1 in (topic.num_partitions, topic.replication_factor) and not topic.assignments for topic in self.topics
         ):

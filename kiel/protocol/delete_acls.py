@@ -4,9 +4,6 @@ from kiel.protocol.describe_acls import without_patterns
 from kiel.protocol.primitives import Array, Int8, Int16, Int32, Nullable, String
 from kiel.protocol.schema import Field, Request, Response, Struct
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any  # noqa: F401
-
 # The first version with resource pattern types (KIP-290).
 _WITH_PATTERNS = 1
 
@@ -67,7 +64,7 @@ class DeleteAclsRequest(Request):
     parts = (Field("filters", Array(DeleteAclsFilter)),)
 
     def for_version(self, version):
-        # type: (Any, int) -> DeleteAclsRequest
+        # type: (int) -> DeleteAclsRequest
         if version >= _WITH_PATTERNS:
             return self
         return DeleteAclsRequest(filters=[without_patterns(each) for each in self.filters])

@@ -3,9 +3,6 @@
 from kiel.protocol.primitives import Array, Int16, Int32, Nullable, String, Uuid
 from kiel.protocol.schema import Field, Request, Response, Struct
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any  # noqa: F401
-
 # the first version that may name topics by their ids
 _WITH_IDS = 6
 
@@ -54,7 +51,7 @@ class DeleteTopicsRequest(Request):
     )
 
     def for_version(self, version):
-        # type: (Any, int) -> DeleteTopicsRequest
+        # type: (int) -> DeleteTopicsRequest
         if version >= _WITH_IDS or not self.topics:
             return self
         return DeleteTopicsRequest(topic_names=[topic.name for topic in self.topics], timeout_ms=self.timeout_ms)

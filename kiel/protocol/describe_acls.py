@@ -4,7 +4,9 @@ from kiel.protocol.primitives import Array, Int8, Int16, Int32, Nullable, String
 from kiel.protocol.schema import Field, Request, Response, Struct
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any  # noqa: F401
+    from typing import TypeVar  # noqa: F401
+
+    Filter = TypeVar("Filter", bound=Struct)
 
 # The first version with resource pattern types (KIP-290).
 _WITH_PATTERNS = 1
@@ -63,12 +65,12 @@ class DescribeAclsRequest(Request):
     )
 
     def for_version(self, version):
-        # type: (Any, int) -> DescribeAclsRequest
+        # type: (int) -> DescribeAclsRequest
         return self if version >= _WITH_PATTERNS else without_patterns(self)
 
 
 def without_patterns(asked):
-    # type: (Any) -> Any
+    # type: (Filter) -> Filter
     """Adapt a filter for brokers with only literal and wildcard ACLs, where all but "prefixed" are equivalent."""
     if asked.pattern_type_filter == PREFIXED:
         return asked

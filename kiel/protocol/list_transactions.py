@@ -4,7 +4,7 @@ from kiel.protocol.primitives import Array, Int16, Int32, Int64, String
 from kiel.protocol.schema import Field, Request, Response, Struct
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Tuple  # noqa: F401
+    from typing import Tuple  # noqa: F401
 
 
 class ListedTransaction(Struct):
@@ -45,5 +45,5 @@ class ListTransactionsRequest(Request):
     )
 
     def least_version(self):
-        # type: (Any) -> Tuple[int, str]
+        # type: () -> Tuple[int, str]
         return (1, "3.8") if self.duration_filter >= 0 else (0, self.kafka)

@@ -3,7 +3,14 @@
 from kiel.protocol.primitives import Array, Bytes, Nullable, Records
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Iterator, Optional, Tuple  # noqa: F401
+    from typing import (  # noqa: F401
+        Any,
+        Callable,
+        Iterator,
+        Optional,
+        Tuple,
+        Type,  # noqa: F401
+    )
 
 _UNSET = object()
 
@@ -86,7 +93,7 @@ class Field(object):
 
 
 def _maker(cls):
-    # type: (Any) -> Callable[[], Any]
+    # type: (Type[Struct]) -> Callable[[], Struct]
     """Return a factory for default instances of `cls`. It copies a prototype if all the values are immutable.
 
     Speed matters: every partition in a Fetch response has three such structs.
@@ -97,7 +104,7 @@ def _maker(cls):
     new = cls.__new__
 
     def make():
-        # type: () -> Any
+        # type: () -> Struct
         made = new(cls)
         made.__dict__ = values.copy()
         return made
@@ -120,6 +127,16 @@ class Struct(object):
             unknown = set(values) - {field.name for field in self.parts}
             raise TypeError("%s has no field %s" % (type(self).__name__, ", ".join(sorted(unknown))))
         self.__dict__.update(values)
+
+    if False:  # Type checkers cannot see the attributes that `parts` declares.
+
+        def __getattr__(self, name):
+            # type: (str) -> Any
+            pass
+
+        def __setattr__(self, name, value):
+            # type: (str, Any) -> None
+            pass
 
     def __eq__(self, other):
         # type: (object) -> bool

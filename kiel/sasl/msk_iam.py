@@ -10,7 +10,12 @@ from kiel.exc import AuthenticationError, ConfigurationError
 from kiel.sasl.oauth import OAuthBearer
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Optional  # noqa: F401
+    from typing import (  # noqa: F401
+        Any,
+        Awaitable,  # noqa: F401
+        Generator,  # noqa: F401
+        Optional,
+    )
 
 _REGION_IN_HOST = re.compile(r"\.kafka(?:-serverless)?\.([a-z0-9-]+)\.amazonaws\.com(?:\.cn)?\.?\Z")
 
@@ -40,7 +45,7 @@ class MskIam(OAuthBearer):
         self._signer = MSKAuthTokenProvider
 
     def exchange(self, host):
-        # type: (str) -> Any
+        # type: (str) -> Generator[Any, Any, None]
         if not self._region_of(host):
             raise AuthenticationError(host, "the host name contains no AWS region; set region or AWS_REGION")
         return super(MskIam, self).exchange(host)
@@ -52,11 +57,11 @@ class MskIam(OAuthBearer):
         return self.region or (match.group(1) if match else default)
 
     def _request_token(self, host):
-        # type: (str) -> Any
+        # type: (str) -> Awaitable[str]
         return ioloop.IOLoop.current().run_in_executor(None, self._sign, self._region_of(host))
 
     def _sign(self, region):
-        # type: (str) -> Any
+        # type: (Optional[str]) -> str
         if self.role_arn is not None:
             return self._signer.generate_auth_token_from_role_arn(region, self.role_arn, self.session_name)[0]
         if self.profile is not None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import collections
 import math
 import time
-from typing import Any, Callable, Deque, Dict, List, Optional
+from typing import TYPE_CHECKING, Any, Awaitable, Callable, Deque, Dict, List, Optional
 
 from kiel import callbacks, clock, constants, escaping
 from kiel.consuming.deserializer_holds import BAD_RECORD, UNUSABLE_SCHEMA, Holds, HoldStatus, classify, report
@@ -14,6 +14,9 @@ from kiel.consuming.topic_warnings import TopicWarnings
 from kiel.exc import DeserializationError
 from kiel.share.lock_tracker import REJECT, RELEASE
 from kiel.share.record_decoder import RecordSlice
+
+if TYPE_CHECKING:
+    from kiel.share.consumer_interface import ShareConsumer
 
 log = escaping.logger(__name__)
 
@@ -52,8 +55,8 @@ class ShareBuffer:
     :param wake: called when an awaitable has finished
     """
 
-    def __init__(self, holds: Holds, wake: Callable[[], None]) -> None:
-        self._client = holds.client
+    def __init__(self, client: ShareConsumer, holds: Holds, wake: Callable[[], None]) -> None:
+        self._client = client
         self._holds = holds
         self._wake = wake
         self._raw: List[RawSlice] = []
@@ -136,7 +139,7 @@ class ShareBuffer:
         elif obstacle is not None:
             self._run(raw, obstacle)
 
-    def _run(self, raw: RawSlice, awaitable: Any) -> None:
+    def _run(self, raw: RawSlice, awaitable: Awaitable[Any]) -> None:
         raw.running = RunningCallback(awaitable, self._holds.tasks)
         raw.running.future.add_done_callback(lambda _: self._wake())
 
@@ -153,7 +156,7 @@ class ShareBuffer:
         raw.error = DeserializationError(record, cause)
         if on_error == "raise":
             return self._discard(raw, raw.error)
-        if on_error == "skip":
+        if isinstance(on_error, str):  # "skip"
             self._warnings.warn(record.topic, '%s; the record is rejected (on_error="skip")', raw.error)
             self._client.skipped[record.topic] += 1
             return self._discard(raw, None)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from typing import Any, Dict, List, Optional, Set, Tuple
+from typing import TYPE_CHECKING, Any, Dict, List, Optional, Set, Tuple
 
 from kiel import clock, escaping
 from kiel.consuming.delivery import AWAIT_SECONDS
@@ -15,7 +15,11 @@ from kiel.exc import UsageError
 from kiel.share.buffer import ShareBuffer
 from kiel.share.fetcher import ShareFetcher
 from kiel.share.lock_tracker import ACCEPT, RELEASE
-from kiel.share.record_decoder import RecordSlice
+from kiel.share.record_decoder import RecordSlice, ShareRecord
+from kiel.type_aliases import TP
+
+if TYPE_CHECKING:
+    from kiel.share.member import ShareMember
 
 log = escaping.logger(__name__)
 
@@ -26,28 +30,29 @@ class ShareDelivery:
     ``returned_at`` is when the last call ended. While ``is_paused``, calls acquire and deliver nothing.
     """
 
+    member: ShareMember  # set by the consumer, because the member is created later
+
     def __init__(self, fetcher: ShareFetcher, holds: Holds) -> None:
         self._fetcher = fetcher
         self._client = fetcher.client
-        self.buffer = ShareBuffer(holds, self._poll)
-        self.member: Any = None
-        self.call: Any = None
+        self.buffer = ShareBuffer(fetcher.client, holds, self._poll)
+        self.call: Optional[Handover] = None
         self.batch: List[RecordSlice] = []
         self.is_paused = False
         self.returned_at = math.inf
-        self._index: Optional[Dict[Tuple[Any, ...], RecordSlice]] = None
+        self._index: Optional[Dict[Tuple[object, ...], RecordSlice]] = None
         self._alarm = clock.Alarm(lambda: self._client.loop, self._poll)
         self._poll_end: Optional[asyncio.Handle] = None
         self._limit = 0
         self._as_records = False
         self._return_by = math.inf
 
-    def start(self, limit: int, as_records: bool) -> Any:
+    def start(self, limit: int, as_records: bool) -> Handover:
         """Accept the previous batch, and return a Future of the next one."""
         self.settle(ACCEPT)
         call = Handover()
         self.call = call
-        self.call.on_cancel = self._end
+        call.on_cancel = self._end
         self._limit = limit
         self._as_records = as_records
         self._return_by = math.inf
@@ -75,7 +80,7 @@ class ShareDelivery:
             return 0
         return self._limit - len(self.buffer) + sum(map(len, self.buffer.held()))
 
-    def held(self) -> Set[Tuple[str, int]]:
+    def held(self) -> Set[TP]:
         return {each.acquisition.tp[:2] for each in self.buffer.held()}
 
     def receive(self, slices: List[RecordSlice]) -> None:
@@ -114,12 +119,11 @@ class ShareDelivery:
             self._return_by = min(self._return_by, now + AWAIT_SECONDS)
             remaining = min(remaining, self._return_by - now) if self.buffer.is_working else 0
         if remaining <= 0:
-            return self._deliver()
+            return self._deliver(call)
         self._alarm.set(min(now + remaining, due))
         self._fetcher.wake()
 
-    def _deliver(self) -> None:
-        call = self.call
+    def _deliver(self, call: Handover) -> None:
         result: List[Any] = []
         batch = self.buffer.take(0 if self.is_paused else self._limit)
         self.batch = batch
@@ -184,7 +188,7 @@ class ShareDelivery:
                 accepted -= len(head)
             each.acknowledge(kind)
 
-    def settle_record(self, kind: int, record: Any) -> None:
+    def settle_record(self, kind: int, record: ShareRecord) -> None:
         if self._index is None:
             self._index = {
                 (*each.acquisition.tp[:2], each.offset(index), each.acquisition.delivery_count): each

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from typing import Any, Callable, Union
+from typing import TYPE_CHECKING, Any, Callable, Union
 
 from tornado import gen
 
 from kiel import clock, escaping
 from kiel.exc import BrokerConnectionError, KielError
 from kiel.protocol import errors
-from kiel.protocol.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from kiel.protocol.describe_configs import DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse
+
+if TYPE_CHECKING:
+    from kiel.share.consumer_interface import ShareConsumer
+    from kiel.tasks import Tasks
 
 log = escaping.logger(__name__)
 
@@ -25,7 +29,7 @@ GROUP_CONFIG = "share.delivery.count.limit"
 BROKER_CONFIG = "group.share.delivery.count.limit"
 
 
-def read_limit(response: Any) -> Union[int, KielError, None]:
+def read_limit(response: DescribeConfigsResponse) -> Union[int, KielError, None]:
     """Return the limit in a DescribeConfigs response, its error, or None if it has no limit."""
     for result in response.results:
         if result.error_code:
@@ -39,7 +43,7 @@ def read_limit(response: Any) -> Union[int, KielError, None]:
 class DeliveryLimit:
     """``value`` is the group's limit, or Kafka's default. ``is_ready`` means that the first lookup has ended."""
 
-    def __init__(self, client: Any, tasks: Any, ready: Callable[[], None]) -> None:
+    def __init__(self, client: ShareConsumer, tasks: Tasks, ready: Callable[[], None]) -> None:
         self._client = client
         self._tasks = tasks
         self._ready = ready

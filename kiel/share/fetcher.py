@@ -6,14 +6,15 @@ than the receiver could take when they were sent.
 
 from __future__ import annotations
 
+import asyncio
 import collections
 import math
-from typing import Any, Callable, Counter, Dict, FrozenSet, List, Optional, Protocol, Set, Tuple
+from typing import TYPE_CHECKING, Any, Callable, Counter, Dict, FrozenSet, List, Optional, Protocol, Set, Tuple, Union
 
 from kiel import clock, escaping, futures
 from kiel.consuming.topic_warnings import TopicWarnings
 from kiel.coordination.error_pacing import ErrorPacing
-from kiel.exc import ConfigurationError, DecompressionLimitError, ProtocolError
+from kiel.exc import BrokerError, ConfigurationError, DecompressionLimitError, ProtocolError
 from kiel.log_once import LogOnce
 from kiel.share.delivery_limit import DeliveryLimit
 from kiel.share.lock_tracker import FAILED, HELD, OUTCOMES, Acks, Acquisition, LockTracker, SharePartition
@@ -21,6 +22,12 @@ from kiel.share.record_decoder import AcquiredDecoder, RecordSlice
 from kiel.share.session import ShareSession
 from kiel.share.session_handler import LeaderLink
 from kiel.type_aliases import TP
+
+if TYPE_CHECKING:
+    from _typeshed import MaybeNone
+
+    from kiel.share.consumer_interface import ShareConsumer
+    from kiel.tasks import Tasks
 
 log = escaping.logger(__name__)
 
@@ -56,7 +63,7 @@ class Receiver(Protocol):
 class ShareFetcher:
     receiver: Receiver
 
-    def __init__(self, client: Any, tasks: Any) -> None:
+    def __init__(self, client: ShareConsumer, tasks: Tasks) -> None:
         self.client = client
         self.tasks = tasks
         self.member_id = ""
@@ -82,7 +89,7 @@ class ShareFetcher:
         self._fatal: Optional[Exception] = None
         self._alarm = clock.Alarm(lambda: client.loop, self.dispatch)
         self._route_at = math.inf
-        self._scheduled: Any = None
+        self._scheduled: Optional[asyncio.Handle] = None
         self._is_closing = False
 
     # -- routing
@@ -103,7 +110,7 @@ class ShareFetcher:
     def _route(self, now: float) -> None:
         cluster = self.client.cluster
         self._retry_at = {tp: due for tp, due in self._retry_at.items() if due > now}
-        by_leader: Dict[Any, Set[SharePartition]] = collections.defaultdict(set)
+        by_leader: Dict[Union[int, MaybeNone], Set[SharePartition]] = collections.defaultdict(set)
         for tp in self._assigned:
             if tp[:2] not in self._retry_at and tp[:2] not in self._held:
                 by_leader[cluster.leader(*tp[:2])].add(tp)
@@ -275,7 +282,7 @@ class ShareFetcher:
                 reason,
             )
 
-    def back_off(self, tp: SharePartition, error: Any) -> None:
+    def back_off(self, tp: SharePartition, error: BrokerError) -> None:
         failures = self._failures[tp[:2]]
         # Kafka returns this error to a fetch that was waiting when its topic was deleted.
         may_be_deleted = error.name == "UNKNOWN_SERVER_ERROR" and failures < QUIET_FAILURES
@@ -285,13 +292,13 @@ class ShareFetcher:
         self._delay(tp[:2])
         self.reroute()
 
-    def request_failed(self, error: Exception, is_retriable: bool, earlier_failures: int) -> None:
+    def request_failed(self, error: BaseException, is_retriable: bool, earlier_failures: int) -> None:
         if not is_retriable:
             self.report(error)
         elif earlier_failures >= QUIET_FAILURES:
             self._warnings.warn("", "share group %s: cannot fetch; retrying: %s", self.client.group_name, error)
 
-    def report(self, error: Exception) -> None:
+    def report(self, error: BaseException) -> None:
         """Queue an error for the application."""
         self._errors.put(error)
         self.receiver.receive([])

@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
-from typing import Any, Callable, FrozenSet
+from typing import TYPE_CHECKING, Callable, FrozenSet
 
 from kiel.coordination.heartbeat_member import HeartbeatMember
 from kiel.exc import ConfigurationError, UnknownTopicError, UnsupportedVersionError
 from kiel.groups.machine import Settings
 from kiel.protocol.share_acknowledge import ShareAcknowledgeRequest
 from kiel.protocol.share_fetch import ShareFetchRequest
-from kiel.protocol.share_group_heartbeat import ShareGroupHeartbeatRequest
+from kiel.protocol.share_group_heartbeat import ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse
 from kiel.share.fetcher import ShareFetcher
 from kiel.share.lock_tracker import SharePartition
 from kiel.type_aliases import TP
+
+if TYPE_CHECKING:
+    from kiel.connection import Connection
+    from kiel.coordination.subscription import Subscription
+    from kiel.groups.actions import SendGroupHeartbeat
 
 # Kafka's default. The broker does not report the group's session timeout.
 SESSION_SECONDS = 45.0
@@ -24,7 +29,7 @@ REBALANCE_CHECK_SECONDS = 0.2
 MAX_JOIN_FAILURES = 5
 
 
-def check_broker(connection: Any) -> None:
+def check_broker(connection: Connection) -> None:
     """Raise UnsupportedVersionError unless the broker serves share groups with record limits and lock renewal."""
     required = {ShareGroupHeartbeatRequest.key: 1, ShareFetchRequest.key: 2, ShareAcknowledgeRequest.key: 2}
     if any(connection.versions.get(key, (0, -1))[1] < version for key, version in required.items()):
@@ -41,12 +46,12 @@ class ShareMember(HeartbeatMember):
     group_protocol = "share"
     topic_ids: FrozenSet[bytes] = frozenset()
 
-    def read(self, response: Any) -> None:
+    def read(self, response: ShareGroupHeartbeatResponse) -> None:
         if response.assignment is not None and id(response.request) in self._asked:
             self.topic_ids = frozenset(each.topic_id for each in response.assignment.topic_partitions)
         super().read(response)
 
-    def _build_heartbeat(self, action: Any) -> Any:
+    def _build_heartbeat(self, action: SendGroupHeartbeat) -> ShareGroupHeartbeatRequest:
         return ShareGroupHeartbeatRequest(
             group_id=self._group.name,
             member_id=action.member_id,
@@ -62,7 +67,7 @@ class ShareContext:
     :param on_absence: called while the member is out of the group because of `max_poll_interval_ms`
     """
 
-    def __init__(self, fetcher: ShareFetcher, subscription: Any, on_absence: Callable[[], None]) -> None:
+    def __init__(self, fetcher: ShareFetcher, subscription: Subscription, on_absence: Callable[[], None]) -> None:
         self.tasks = fetcher.tasks
         self.name = fetcher.client.group_name
         self.client = fetcher.client

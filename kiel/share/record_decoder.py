@@ -6,12 +6,16 @@ import collections
 import functools
 import struct
 from itertools import repeat
-from typing import Any, Callable, Iterator, List, NamedTuple, Optional, Tuple
+from typing import TYPE_CHECKING, Any, Callable, Iterator, List, NamedTuple, Optional, Tuple, Union
 
 from kiel.consuming.partition import TIMESTAMP_TYPES, UNREADABLE
 from kiel.exc import CorruptRecordError
 from kiel.protocol import records
 from kiel.share.lock_tracker import GAP, RELEASE, Acquisition
+
+if TYPE_CHECKING:
+    from kiel.protocol.primitives import Span
+    from kiel.protocol.records.pure import Columns
 
 # Small batches are decoded together, up to this decompressed size.
 RUN_BYTES = 256 * 1024
@@ -34,7 +38,7 @@ class ShareRecord(NamedTuple):
     delivery_count: int
 
 
-_new_record: Callable[[Any], Any] = functools.partial(tuple.__new__, ShareRecord)
+_new_record: Callable[[Tuple[Any, ...]], ShareRecord] = functools.partial(tuple.__new__, ShareRecord)
 
 
 class RecordSlice:
@@ -42,7 +46,7 @@ class RecordSlice:
 
     __slots__ = "acquisition", "columns", "timestamp_type", "start", "values", "keys"
 
-    def __init__(self, acquisition: Acquisition, columns: Any, timestamp_type: str, start: int, values: List[Any]):
+    def __init__(self, acquisition: Acquisition, columns: Columns, timestamp_type: str, start: int, values: List[Any]):
         self.acquisition = acquisition
         self.columns = columns
         self.timestamp_type = timestamp_type
@@ -98,7 +102,7 @@ class AcquiredDecoder:
     ``acquired_size`` an estimate of the acquired records' part in it.
     """
 
-    def __init__(self, span: Any, acquisitions: List[Acquisition], max_decompressed_bytes: int) -> None:
+    def __init__(self, span: Span, acquisitions: List[Acquisition], max_decompressed_bytes: int) -> None:
         self._span = span
         self._limit = max_decompressed_bytes
         self._remaining = collections.deque(acquisitions)
@@ -137,7 +141,7 @@ class AcquiredDecoder:
         acquired = sum(len(each.states) for each in self._remaining)
         self.acquired_size = size * acquired // max(acquired, next_offset - base_offset)
 
-    def _read(self, batch: Any) -> Iterator[None]:
+    def _read(self, batch: Union[records.Batch, records.MessageSet]) -> Iterator[None]:
         try:
             for columns in batch.columns(max_decompressed_bytes=self._limit):
                 if columns is not None:
@@ -148,7 +152,7 @@ class AcquiredDecoder:
         except UNREADABLE as cause:
             self._fail(cause, batch.next_offset)
 
-    def _select(self, columns: Any, timestamp_type: str) -> None:
+    def _select(self, columns: Columns, timestamp_type: str) -> None:
         while self._remaining:
             acquisition = self._remaining[0]
             start = columns.find(self._offset)

@@ -44,7 +44,9 @@ class ShareSession:
         """Whether a fetch may carry these. Naming a revoked partition would add it to the session again."""
         return not acks or (self.is_open and assigned.issuperset(acks) and not _has_renewal(acks))
 
-    def fetch(self, assigned: FrozenSet[SharePartition], acks: Acks, count: int, wait: float, max_bytes: int) -> Any:
+    def fetch(
+        self, assigned: FrozenSet[SharePartition], acks: Acks, count: int, wait: float, max_bytes: int
+    ) -> ShareFetchRequest:
         """Return a request that waits `wait` seconds to acquire up to `count` records."""
         before = self.partitions
         self.partitions = assigned
@@ -64,14 +66,14 @@ class ShareSession:
             **self._advance(),
         )
 
-    def open(self) -> Any:
+    def open(self) -> ShareFetchRequest:
         """Return a request that opens the session without acquiring anything."""
         return self.fetch(frozenset(), {}, 1, 0, 1)
 
-    def acknowledge(self, acks: Acks) -> Any:
+    def acknowledge(self, acks: Acks) -> ShareAcknowledgeRequest:
         return ShareAcknowledgeRequest(is_renew_ack=_has_renewal(acks), topics=_topics(acks), **self._advance())
 
-    def close(self) -> Any:
+    def close(self) -> ShareAcknowledgeRequest:
         self.epoch = CLOSE_EPOCH
         request = self.acknowledge({})
         self.reset()
@@ -94,8 +96,8 @@ def _by_topic_id(tps: Iterable[SharePartition]) -> Dict[bytes, List[SharePartiti
     return grouped
 
 
-def _topics(acks: Acks) -> List[Any]:
-    def partition(tp: SharePartition) -> Any:
+def _topics(acks: Acks) -> List[AcknowledgeTopic]:
+    def partition(tp: SharePartition) -> AcknowledgePartition:
         batches = [
             AcknowledgementBatch(first_offset=first, last_offset=last, acknowledge_types=[kind])
             for first, last, kind, _ in acks[tp]

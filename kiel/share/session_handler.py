@@ -3,17 +3,29 @@
 from __future__ import annotations
 
 import math
-from typing import Any, Dict, FrozenSet, Iterator, List, Optional
+from typing import TYPE_CHECKING, Any, Dict, FrozenSet, Iterator, List, Optional, Union
 
 from tornado import gen
 
 from kiel import clock, futures
 from kiel.connection.pending_requests import MAX_THROTTLE_SECONDS
-from kiel.exc import BrokerConnectionError, KielError, ProtocolError
+from kiel.exc import BrokerConnectionError, BrokerError, KielError, ProtocolError
 from kiel.protocol import errors
 from kiel.share.lock_tracker import AckRange, Acks, LockTracker, SharePartition
 from kiel.share.record_decoder import AcquiredDecoder
 from kiel.share.session import ShareSession
+
+if TYPE_CHECKING:
+    from tornado.concurrent import Future
+
+    from kiel.connection import Connection
+    from kiel.protocol.schema import Request
+    from kiel.protocol.share_acknowledge import ShareAcknowledgePartitionData, ShareAcknowledgeResponse
+    from kiel.protocol.share_fetch import ShareFetchPartitionData, ShareFetchResponse
+    from kiel.share.fetcher import ShareFetcher
+
+    ShareResponse = Union[ShareFetchResponse, ShareAcknowledgeResponse]
+    PartitionData = Union[ShareFetchPartitionData, ShareAcknowledgePartitionData]
 
 LANE = "share"
 
@@ -32,7 +44,7 @@ class LeaderLink:
     fetch, if any. No request is sent before ``not_before``, and no fetch before ``next_fetch``.
     """
 
-    def __init__(self, fetcher: Any, broker_id: int, session: ShareSession, locks: LockTracker) -> None:
+    def __init__(self, fetcher: ShareFetcher, broker_id: int, session: ShareSession, locks: LockTracker) -> None:
         self._fetcher = fetcher
         self._client = fetcher.client
         self._broker_id = broker_id
@@ -48,7 +60,7 @@ class LeaderLink:
         self.next_fetch = self.not_before
         self.fetched_at = self.not_before
         self.sent_at = self.not_before
-        self.connection: Any = None
+        self.connection: Optional[Connection] = None
         self._acks: Acks = {}
         self._decoders: List[AcquiredDecoder] = []
 
@@ -56,7 +68,7 @@ class LeaderLink:
         self.is_busy = True
         self._fetcher.tasks.when_ended(self._client.cluster.connection(self._broker_id, LANE), self._connected)
 
-    def _connected(self, opening: Any) -> None:
+    def _connected(self, opening: Future[Connection]) -> None:
         error = opening.exception() or opening.result().cause
         if error is None:
             self.connection = opening.result()
@@ -66,7 +78,7 @@ class LeaderLink:
             self._fetcher.refresh_metadata()
         self._finish()
 
-    def _disconnected(self, connection: Any) -> None:
+    def _disconnected(self, connection: Connection) -> None:
         """The session ends with its connection, and the broker releases its records."""
         self.connection = None
         self.session.reset()
@@ -92,14 +104,14 @@ class LeaderLink:
     def close_session(self) -> None:
         self._send(self.session.close(), {})
 
-    def _send(self, request: Any, acks: Acks, wait: float = 0.0) -> None:
+    def _send(self, request: Request, acks: Acks, wait: float = 0.0) -> None:
         self.is_busy = True
         self._acks = acks
         self.sent_at = clock.now()
         timeout_ms = self._client.request_timeout_ms + 1000 * wait
         self._fetcher.tasks.when_ended(self._client.send({self._broker_id: request}, timeout_ms, LANE), self._answered)
 
-    def _answered(self, sending: Any) -> None:
+    def _answered(self, sending: Future[Dict[int, Optional[KielError]]]) -> None:
         error = sending.exception() or sending.result()[self._broker_id]
         if error is not None:
             self._fail(error)
@@ -136,14 +148,14 @@ class LeaderLink:
 
     # -- responses
 
-    def read(self, response: Any) -> Optional[KielError]:
+    def read(self, response: ShareResponse) -> Optional[KielError]:
         """Apply a ShareFetch or ShareAcknowledge response. Return the error if the whole request failed."""
         if response.error_code:
             return self._error(response.error_code, response.error_message)
         if response.acquisition_lock_timeout_ms > 0:
             self.locks.lock_seconds = response.acquisition_lock_timeout_ms / 1000.0
         names = {tp.topic_id: tp.topic for tp in self._acks}
-        results: Dict[SharePartition, Any] = {}
+        results: Dict[SharePartition, PartitionData] = {}
         for topic in response.responses:
             name = names.get(topic.topic_id) or self._client.cluster.topic_names.get(topic.topic_id)
             for each in topic.partitions if name else ():
@@ -169,7 +181,12 @@ class LeaderLink:
         return None
 
     def _acknowledged(
-        self, tp: SharePartition, ranges: List[AckRange], result: Any, is_fetch: bool, response: Any
+        self,
+        tp: SharePartition,
+        ranges: List[AckRange],
+        result: Optional[PartitionData],
+        is_fetch: bool,
+        response: ShareResponse,
     ) -> None:
         if result is None:
             return self.locks.lose({each.acquisition for each in ranges}, "the response omitted the partition")
@@ -187,7 +204,7 @@ class LeaderLink:
         else:
             self.locks.lose({each.acquisition for each in ranges}, str(error))
 
-    def _acquired(self, tp: SharePartition, result: Any, wait: float) -> None:
+    def _acquired(self, tp: SharePartition, result: PartitionData, wait: float) -> None:
         ranges = sorted((each.first_offset, each.last_offset, each.delivery_count) for each in result.acquired_records)
         bounds = [bound for first, last, _ in ranges for bound in (first, last + 1)]
         if bounds != sorted(bounds) or sum(bounds[1::2]) - sum(bounds[::2]) > MAX_ACQUIRED_OFFSETS:
@@ -197,7 +214,9 @@ class LeaderLink:
         self._decoders.append(AcquiredDecoder(result.records, acquisitions, self._client.max_decompressed_bytes))
         self._fetcher.fetched(tp, len(result.records))
 
-    def _partition_failed(self, tp: SharePartition, error: Any, result: Any, response: Any) -> None:
+    def _partition_failed(
+        self, tp: SharePartition, error: BrokerError, result: PartitionData, response: ShareResponse
+    ) -> None:
         cluster = self._client.cluster
         if _is_leader_error(error):
             # Locks do not move with the leadership.
@@ -208,7 +227,7 @@ class LeaderLink:
             self._fetcher.refresh_metadata()
         self._fetcher.back_off(tp, error)
 
-    def _fail(self, error: Any) -> None:
+    def _fail(self, error: BaseException) -> None:
         self.session.reset()
         if isinstance(error, BrokerConnectionError):
             is_retriable = not error.permanent
@@ -226,10 +245,10 @@ class LeaderLink:
         self.not_before = clock.now() + self._fetcher.tasks.backoff(self._failures)
         self._failures += 1
 
-    def _error(self, code: int, message: Optional[str], tp: Optional[SharePartition] = None) -> Any:
+    def _error(self, code: int, message: Optional[str], tp: Optional[SharePartition] = None) -> BrokerError:
         about = "broker %d" % self._broker_id if tp is None else "%s[%d]" % tp[:2]
         return errors.exception(code, "share group %s, %s" % (self._client.group_name, about), message)
 
 
-def _is_leader_error(error: Any) -> bool:
+def _is_leader_error(error: BrokerError) -> bool:
     return bool(errors.lookup(error.code).reaction == errors.REFRESH_METADATA or error.name == "FENCED_STATE_EPOCH")

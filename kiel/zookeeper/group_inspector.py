@@ -11,7 +11,16 @@ from kiel.zookeeper.bridge import Bridge
 from kiel.zookeeper.validation import check_hosts, check_name, invalid_options
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, List, Optional  # noqa: F401
+    from typing import (  # noqa: F401
+        Any,
+        Dict,
+        List,
+        Optional,
+        Sequence,  # noqa: F401
+        Union,  # noqa: F401
+    )
+
+    from tornado.concurrent import Future  # noqa: F401
 
 SESSION_SECONDS = 10.0
 
@@ -20,7 +29,7 @@ POLL_SECONDS = 0.1
 
 
 def _all(requests):
-    # type: (List[Any]) -> Any
+    # type: (List[Future[Any]]) -> Future[List[Any]]
     """Raise only the first error: concurrent requests fail for the same reason."""
     return gen.multi(requests, quiet_exceptions=KielError)
 
@@ -33,7 +42,7 @@ class Observer(object):
     """
 
     def __init__(self, zk_hosts, zk_options, timeout_ms):
-        # type: (Any, Optional[Dict[str, Any]], float) -> None
+        # type: (Union[str, Sequence[str]], Optional[Dict[str, Any]], float) -> None
         self._hosts, chroot = check_hosts(zk_hosts)
         self._root = chroot + "/kiel/groups"
         self._seconds = timeout_ms / 1000.0
@@ -47,7 +56,7 @@ class Observer(object):
             six.raise_from(invalid_options(error), None)
 
     def _state_changed(self, state, *_):
-        # type: (Any, *Any) -> None
+        # type: (str, *object) -> None
         self._is_connected = state == KazooState.CONNECTED
         self._state_change.ring()
 
@@ -142,7 +151,7 @@ class Observer(object):
             self._bridge.stop()
 
     def stop(self):
-        # type: () -> Any
+        # type: () -> Future[None]
         """Close the session, and return a Future that resolves when it is closed."""
         self._is_stopped = True
         self._state_change.ring()

@@ -10,6 +10,8 @@ from kiel.log_once import LogOnce
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Optional  # noqa: F401
 
+    from kiel.zookeeper.link import Link  # noqa: F401
+
 log = escaping.logger(__name__)
 
 # ZooKeeper's default request size limit (jute.maxbuffer), and an upper bound on the overhead beyond data and path.
@@ -27,7 +29,7 @@ class Writer(object):
     """Writes one znode through the Link `link`. `what` describes its contents for error messages."""
 
     def __init__(self, link, path, what):
-        # type: (Any, str, str) -> None
+        # type: (Link, str, str) -> None
         self._link = link
         self._path = path
         self._what = what
@@ -37,7 +39,7 @@ class Writer(object):
 
     @gen.coroutine
     def write(self, method, data, *arguments, **options):
-        # type: (str, bytes, Any, Any) -> Any
+        # type: (str, bytes, *Any, **Any) -> Any
         """Return the result of kazoo's `method` ("create" or "set"). Raise ZooKeeperError for oversized data."""
         size = len(data) + len(self._path) + FRAME_BYTES
         if self._refused_size is not None and size >= self._refused_size and clock.now() < self._retry_at:

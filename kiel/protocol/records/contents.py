@@ -1,7 +1,9 @@
 """Per-record work on keys, values and headers, in pure Python. ``contents.pxi`` has the same functions, compiled."""
 
-if False:  # for type checkers only: Python 2.7 has no typing module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Iterable, List, Tuple  # noqa: F401
+
+    from kiel.protocol.records.record_interface import Record  # noqa: F401
 
 
 def convert(function, values, is_obstacle, clock, slice_end):
@@ -31,13 +33,13 @@ def convert(function, values, is_obstacle, clock, slice_end):
 
 
 def with_content(raw, key, value):
-    # type: (Any, Any, Any) -> Any
+    # type: (Record, Any, Any) -> Record
     """Return a copy of a Record or ShareRecord with another key and value, and its own list of headers."""
     return raw._make(raw[:5] + (key, value, list(raw.headers)) + raw[8:])
 
 
 def content_size(raw):
-    # type: (Any) -> int
+    # type: (Record) -> int
     """Return the bytes in a raw record's key, value, header names and header values."""
     size = len(raw.key or b"") + len(raw.value or b"")
     for name, value in raw.headers:

@@ -2,12 +2,12 @@
 
 import six
 
-if False:  # type checking only: Python 2.7 has no typing module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, List, Optional, Tuple  # noqa: F401
 
 
 def to_bytes(data, what="a key"):
-    # type: (Any, str) -> Any
+    # type: (object, str) -> Optional[bytes]
     """Return a string as UTF-8, a bytes-like object as bytes, and None as None. Raise TypeError about `what`."""
     if data is None or type(data) is bytes:
         return data

@@ -1,0 +1,28 @@
+"""What a component uses of any kind of client. Only type checkers read this module."""
+
+from asyncio import Future
+from typing import Any, Dict, Mapping, Optional, Protocol
+
+from tornado.ioloop import IOLoop
+
+from kiel.cluster.cluster import Cluster
+from kiel.protocol.schema import Request
+
+class Client(Protocol):
+    cluster: Cluster
+    closing: bool
+    heal_cluster: bool
+    client_id: str
+    api_timeout_ms: float
+    request_timeout_ms: float
+    retry_backoff_ms: float
+    metadata_max_age_ms: float
+    connections_max_idle_ms: float
+    @property
+    def loop(self) -> IOLoop: ...
+    def connect(self) -> Future[None]: ...
+    def close(self, *, timeout_ms: float = ...) -> Future[None]: ...
+    def check_usable(self) -> None: ...
+    def send(
+        self, requests: Mapping[int, Request], timeout_ms: Optional[float] = None, lane: Optional[str] = None
+    ) -> Future[Dict[int, Any]]: ...
