@@ -44,8 +44,8 @@ class BrokerRotation(object):
     def order(self, ready, others):
         # type: (List[int], List[int]) -> List[int]
         """Return broker ids in the order to query them. `ready` brokers are connected, and `others` are not."""
-        lately = self.lately()
-        fresh = [each for each in ready if each not in lately]
-        new = [each for each in others if each not in lately]
-        again = [each for each in lately if each in ready]
-        return fresh + new[:1] + again + new[1:] + [each for each in lately if each in others]
+        recent = self.lately()
+        preferred = [each for each in ready if each not in recent]
+        new = [each for each in others if each not in recent]
+        repeated = [each for each in recent if each in ready]
+        return preferred + new[:1] + repeated + new[1:] + [each for each in recent if each in others]

@@ -16,9 +16,9 @@ class DeletionTracker(object):
         # type: () -> None
         self._first = {}  # type: Dict[Hashable, Tuple[float, int]]
 
-    def lasting(self, missing, answers):
+    def lasting(self, missing, responses):
         # type: (Iterable[Hashable], int) -> Set[Hashable]
-        """Return the `missing` items that count as deleted. `answers` is the cluster's metadata response count."""
+        """Return the `missing` items that count as deleted. `responses` is the cluster's metadata response count."""
         now = clock.now()
-        self._first = {each: self._first.get(each, (now, answers)) for each in missing}
-        return {each for each, (since, then) in self._first.items() if now - since >= GONE_SECONDS and answers > then}
+        self._first = {each: self._first.get(each, (now, responses)) for each in missing}
+        return {each for each, (since, then) in self._first.items() if now - since >= GONE_SECONDS and responses > then}

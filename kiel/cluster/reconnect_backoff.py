@@ -91,16 +91,16 @@ def no_brokers(failures):
     # type: (List[Tuple[Optional[str], KielError]]) -> Tuple[KielError, KielError]
     """Return (NoBrokersError, error to raise), given [(broker label, error)] for all brokers tried."""
     causes = [error for _, error in failures]
-    lasting = [error for error in causes if error.permanent]
+    permanent = [error for error in causes if error.permanent]
     reasons = "; ".join(_reason(label, error) for label, error in failures)
-    error = NoBrokersError("no broker could be reached: %s" % reasons, (lasting or causes)[0])
+    error = NoBrokersError("no broker could be reached: %s" % reasons, (permanent or causes)[0])
     # One authentication failure is conclusive, even if the other brokers are unreachable.
-    is_conclusive = any(isinstance(each, AuthenticationError) for each in lasting)
-    return error, lasting[0] if is_conclusive or len(lasting) == len(causes) else error
+    is_conclusive = any(isinstance(each, AuthenticationError) for each in permanent)
+    return error, permanent[0] if is_conclusive or len(permanent) == len(causes) else error
 
 
 def _reason(label, error):
     # type: (Optional[str], KielError) -> str
-    """Describe one broker's failure. The label `label` may be None if the error already names the broker."""
+    """Describe one broker's failure. `label` may be None if the error already names the broker."""
     named = label is None or isinstance(error, BrokerConnectionError)
     return text_of(error) if named else "%s: %s" % (label, text_of(error))

@@ -13,11 +13,7 @@ if False:  # Python 2.7 has no typing module.
 
     from kiel.exc import BrokerError  # noqa: F401
     from kiel.protocol.leaders import LeaderIdAndEpoch  # noqa: F401
-    from kiel.protocol.metadata import (
-        MetadataResponse,  # noqa: F401
-        MetadataResponsePartition,  # noqa: F401
-        MetadataResponseTopic,  # noqa: F401
-    )
+    from kiel.protocol.metadata import MetadataResponse, MetadataResponsePartition, MetadataResponseTopic  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
     Claim = Union[str, bytes]
@@ -32,10 +28,10 @@ API = "metadata"
 
 # If several brokers report older epochs or fewer partitions for the same topic for this many seconds, they are not
 # lagging: the cluster was restored from a backup.
-LONGEST_LAG = 30.0
+MAX_LAG_SECONDS = 30.0
 
 # A step of this size takes a fraction of a millisecond.
-PARTITIONS_A_STEP = 200
+PARTITIONS_PER_STEP = 200
 
 
 class TopicMetadataCache(object):
@@ -48,7 +44,7 @@ class TopicMetadataCache(object):
     A leader with an older epoch than the cached one is ignored. A recreated topic restarts its epochs and has a new id.
     Ids are unordered, so a replaced id is accepted again only if two brokers report it. The same rule applies to an
     older epoch on brokers without ids (Kafka 2.4 to 2.7). If the id is unchanged, they must report the older epoch for
-    LONGEST_LAG. The broker of a single-broker cluster is trusted immediately.
+    MAX_LAG_SECONDS. The broker of a single-broker cluster is trusted immediately.
     """
 
     def __init__(self):
@@ -98,7 +94,7 @@ class TopicMetadataCache(object):
         latest = {} if is_other else self._latest.get(name, {})
         older = [number for number, each in reported.items() if number in latest and _is_older(each, latest[number])]
         regresses = bool(older) or (is_same and any(number not in reported for number in latest))
-        if regresses and self._is_confirmed(name, "what was", source, is_alone, LONGEST_LAG if is_same else 0):
+        if regresses and self._is_confirmed(name, "older state", source, is_alone, MAX_LAG_SECONDS if is_same else 0):
             latest = {}
             older = []
         elif not regresses:
@@ -194,7 +190,7 @@ def _read_partitions(topic, version):
     reported = {}
     for number, each in enumerate(topic.partitions, 1):
         reported[each.partition_index] = _partition(each, version >= RELIABLE_EPOCHS)
-        if number % PARTITIONS_A_STEP == 0:
+        if number % PARTITIONS_PER_STEP == 0:
             yield None
     yield reported
 

@@ -14,16 +14,7 @@ from kiel import config_files, escaping, settings
 from kiel.exc import ConfigurationError
 
 if False:  # Python 2.7 has no typing module.
-    from typing import (  # noqa: F401
-        Any,
-        Callable,
-        Dict,
-        Iterator,
-        List,
-        Match,  # noqa: F401
-        Optional,
-        Tuple,  # noqa: F401
-    )
+    from typing import Any, Callable, Dict, Iterator, List, Match, Optional, Tuple  # noqa: F401
 
     FileVersion = Optional[Tuple[int, int, float, float]]
 

@@ -5,21 +5,12 @@ import collections
 from kiel import clock, constants
 
 if False:  # Python 2.7 has no typing module.
-    from typing import (  # noqa: F401
-        Callable,
-        Deque,
-        Dict,
-        List,
-        Optional,  # noqa: F401
-    )
+    from typing import Callable, Deque, Dict, List, Optional  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401
     from tornado.ioloop import IOLoop  # noqa: F401
 
-    from kiel.protocol.schema import (
-        Request,  # noqa: F401
-        Response,  # noqa: F401
-    )
+    from kiel.protocol.schema import Request, Response  # noqa: F401
 
 # Caps the broker's throttle time, in seconds, so that no request waits indefinitely.
 MAX_THROTTLE_SECONDS = 300.0
@@ -44,19 +35,19 @@ class PendingRequests(object):
     Nothing is sent before ``held_until``. The broker may not read a new request until ``unread_until``. While
     ``is_reading``, a large response is being decoded, and nothing times out: its response may already have arrived.
 
-    :param on_overdue: called with an in-flight request that timed out
-    :param on_held_up: called with a request that timed out in the queue, after removing it
+    :param on_request_timeout: called with an in-flight request that timed out
+    :param on_queue_timeout: called with a request that timed out in the queue, after removing it
     """
 
-    def __init__(self, loop, on_overdue, on_held_up):
+    def __init__(self, loop, on_request_timeout, on_queue_timeout):
         # type: (IOLoop, Callable[[PendingRequest], None], Callable[[PendingRequest], None]) -> None
         self.sent = collections.OrderedDict()  # type: Dict[int, PendingRequest]
         self.held = collections.deque()  # type: Deque[PendingRequest]
         self.held_until = 0.0
         self.unread_until = 0.0
         self.is_reading = False
-        self._on_overdue = on_overdue
-        self._on_held_up = on_held_up
+        self._on_request_timeout = on_request_timeout
+        self._on_queue_timeout = on_queue_timeout
         self._alarm = clock.Alarm(loop, self._check_deadlines)
 
     def __len__(self):
@@ -106,8 +97,8 @@ class PendingRequests(object):
             self.held.remove(each)
         late = [each for each in self.sent.values() if each.deadline <= now]
         if late:
-            self._on_overdue(min(late, key=lambda each: each.deadline))
+            self._on_request_timeout(min(late, key=lambda each: each.deadline))
         elif len(self):
             self._alarm.set_by(min(each.deadline for each in list(self.sent.values()) + list(self.held)))
         for each in overdue:
-            self._on_held_up(each)
+            self._on_queue_timeout(each)

@@ -10,16 +10,16 @@ if False:  # Python 2.7 has no typing module.
 # A frame between these sizes gets its own buffer, which avoids copying it. A larger frame is not allocated before its
 # bytes arrive, because the announced length is untrusted.
 LARGE_BYTES = 64 * 1024
-MOST_BUFFERED_BYTES = 5 * 1024 * 1024
+MAX_BUFFERED_BYTES = 5 * 1024 * 1024
 
 # The maximum read per event-loop iteration. Decrypting this much takes about a millisecond.
-MOST_READ = 1024 * 1024
+MAX_READ_BYTES = 1024 * 1024
 
 # glibc returns free memory to the kernel once it exceeds twice the largest block freed so far (see M_MMAP_THRESHOLD in
 # mallopt(3)). Frames and their values cross that limit constantly, and each then pays a page fault per 4 KiB. Freeing
 # one larger block raises the limit. The compiled Blank does not touch its pages.
 if records.implementation == "compiled":
-    records.Blank(2 * MOST_BUFFERED_BYTES)
+    records.Blank(2 * MAX_BUFFERED_BYTES)
 
 
 class ReadBuffer(object):
@@ -39,15 +39,15 @@ class ReadBuffer(object):
             wanted = self._conversation.wanted
             if wanted < LARGE_BYTES:
                 return self._buffer
-            if wanted > MOST_BUFFERED_BYTES:
-                self._buffer = memoryview(records.Blank(MOST_READ))
+            if wanted > MAX_BUFFERED_BYTES:
+                self._buffer = memoryview(records.Blank(MAX_READ_BYTES))
             else:
                 begun = self._conversation.give_back()
                 self._frame = records.Blank(self._conversation.wanted)
                 whole = memoryview(self._frame)
                 whole[: len(begun)] = begun
                 self._buffer = whole[len(begun) :]
-        return self._buffer[:MOST_READ]
+        return self._buffer[:MAX_READ_BYTES]
 
     def buffer_updated(self, count):
         # type: (int) -> Optional[bytes]

@@ -14,12 +14,7 @@ from tornado import ioloop, iostream
 
 if False:  # Python 2.7 has no typing module.
     import socket  # noqa: F401
-    from typing import (  # noqa: F401
-        Any,
-        Callable,
-        Optional,
-        Union,  # noqa: F401
-    )
+    from typing import Any, Callable, Optional, Union  # noqa: F401
 
     from kiel.connection.read_buffer import ReadBuffer  # noqa: F401
 
@@ -48,7 +43,7 @@ class BrokerStream(iostream.IOStream):
         self._on_data = on_data
         self._on_close = on_close
         # This read stays pending until the stream closes. It keeps IOStream polling, also while a write is blocked.
-        reading = self.read_bytes(1)  # type: Any
+        reading = self.read_bytes(1)  # type: Any  # a Future, which Tornado declares as only an Awaitable
         reading.add_done_callback(lambda ended: self._report_close(ended.exception()))
         self.resume_reading()
 

@@ -24,7 +24,7 @@ class Batches:
         self._tracker = tracker
         self._size = size
         self._wait = wait
-        self._gather: Callable[[float], List[Task]] = self._of_one if is_by_partition else self._of_all
+        self._gather: Callable[[float], List[Task]] = self._partition_batch if is_by_partition else self._mixed_batch
         self._alone: Deque[Task] = collections.deque()
         self._waiting: Deque[Tuple[float, Task]] = collections.deque()
 
@@ -56,13 +56,13 @@ class Batches:
     def _is_due(self, now: float) -> bool:
         return bool(self._waiting) and now >= self._waiting[0][0] + self._wait
 
-    def _of_all(self, now: float) -> List[Task]:
+    def _mixed_batch(self, now: float) -> List[Task]:
         """Return a batch of the oldest records if it is full or due."""
         if len(self._waiting) < self._size and not self._is_due(now):
             return []
         return [self._waiting.popleft()[1] for _ in range(min(self._size, len(self._waiting)))]
 
-    def _of_one(self, now: float) -> List[Task]:
+    def _partition_batch(self, now: float) -> List[Task]:
         """Return a full or due batch of one partition. Only each partition's first record is queued here."""
         for index, (_, first) in enumerate(self._waiting):
             if (index == 0 and self._is_due(now)) or first.partition.queues.count(first) >= self._size - 1:

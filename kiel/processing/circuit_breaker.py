@@ -67,7 +67,7 @@ class CircuitBreaker:
         # Records are identified by source partition and offset. `_unproven` is in the order of their last failures.
         self._unproven: collections.OrderedDict[Tuple[TP, int], _Unproven] = collections.OrderedDict()
         self._suspected: Set[Tuple[TP, int]] = set()  # those of them that indicate an outage
-        self._in_a_row: Set[Tuple[TP, int]] = set()  # those of these that failed since the last success
+        self._consecutive: Set[Tuple[TP, int]] = set()  # those of these that failed since the last success
         # Open periods are numbered from 1: the current one, and the last one that proved to be an outage.
         self._period = 0
         self._last_outage = 0
@@ -90,7 +90,7 @@ class CircuitBreaker:
             self._unproven[record] = _Unproven(task, self.sequence, attempts + 1)
             if is_new or record in self._suspected:
                 self._suspected.add(record)
-                self._in_a_row.add(record)
+                self._consecutive.add(record)
         self.end_probe(task, now)
         task.has_failed = True
         task.open_period = self._period if is_outage else 0
@@ -107,7 +107,7 @@ class CircuitBreaker:
 
         While calls that began earlier are succeeding, it waits for a newer call's outcome, unless it `is_idle`.
         """
-        if len(self._suspected if is_idle else self._in_a_row) < self._threshold:
+        if len(self._suspected if is_idle else self._consecutive) < self._threshold:
             return []
         self.is_open = True
         self.opened_at = now
@@ -121,7 +121,7 @@ class CircuitBreaker:
             task.open_period = self._period
         self._unproven.clear()
         self._suspected.clear()
-        self._in_a_row.clear()
+        self._consecutive.clear()
         return [each.task for each in refunded]
 
     def is_unproven(self, task: Task) -> bool:
@@ -148,7 +148,7 @@ class CircuitBreaker:
         if task.began > self._proven:
             self._proven = task.began
         if self._unproven:
-            self._in_a_row.clear()
+            self._consecutive.clear()
             while self._unproven and next(iter(self._unproven.values())).sequence <= task.began:
                 self._suspected.discard(self._unproven.popitem(False)[0])
 

@@ -65,9 +65,9 @@ class CommitMetadata(NamedTuple):
 
 
 def write(
-    metadata: CommitMetadata, most: int = MAX_CHARACTERS, is_exact: bool = False, is_required: bool = False
+    metadata: CommitMetadata, max_characters: int = MAX_CHARACTERS, is_exact: bool = False, is_required: bool = False
 ) -> str:
-    """Encode the metadata in at most `most` characters. Return "" if it is empty, unless it `is_required`.
+    """Encode the metadata in at most `max_characters` characters. Return "" if it is empty, unless it `is_required`.
 
     The highest offsets are dropped to fit, so their records may be redelivered. With `is_exact`, only failures are
     dropped, and the result may exceed the limit.
@@ -75,16 +75,16 @@ def write(
     if not (metadata.begun or metadata.done or metadata.attempts or metadata.not_before or is_required):
         return ""
     text = _write(metadata)
-    if len(text) <= most:
+    if len(text) <= max_characters:
         return text
     ranges = [] if is_exact else [first for first, _ in metadata.done]
     offsets = sorted({*ranges, *metadata.attempts, *metadata.not_before})
     count = len(offsets)
-    while count and len(text) > most:
+    while count and len(text) > max_characters:
         # The length is nearly proportional to the count. A binary search would block the event loop for too long.
-        count = int(0.98 * count * most / len(text))
+        count = int(0.98 * count * max_characters / len(text))
         text = _write(_truncated(metadata, offsets[count], is_exact))
-    return text if len(text) <= most or (is_exact and metadata.done) else ""
+    return text if len(text) <= max_characters or (is_exact and metadata.done) else ""
 
 
 def _truncated(metadata: CommitMetadata, end: int, is_exact: bool) -> CommitMetadata:
@@ -99,9 +99,9 @@ def _truncated(metadata: CommitMetadata, end: int, is_exact: bool) -> CommitMeta
 def _write(metadata: CommitMetadata) -> str:
     runs = []
     at = metadata.offset
-    for first, behind in metadata.done:
-        runs += [first - at, behind - first]
-        at = behind
+    for first, stop in metadata.done:
+        runs += [first - at, stop - first]
+        at = stop
     numbers = [metadata.offset, metadata.begun, len(runs), *runs]
     numbers += [len(metadata.attempts), *_pairs(metadata.attempts, metadata.offset)]
     if metadata.not_before:
@@ -132,12 +132,12 @@ def is_reset(text: str) -> bool:
     return not text.startswith((MARK, "committed by "))
 
 
-def padded(offset: int, text: str, most: int) -> str:
-    """Return equivalent metadata of nearly `most` characters, to probe the broker's size limit."""
+def padded(offset: int, text: str, max_characters: int) -> str:
+    """Return equivalent metadata of nearly `max_characters` characters, to probe the broker's size limit."""
     packed = base64.b64decode((text or _write(CommitMetadata(offset, 0, [], {})))[len(MARK) :])
-    count = (_bytes_in(most) - len(packed)) // len(_EMPTY_BLOCK)
+    count = (_bytes_in(max_characters) - len(packed)) // len(_EMPTY_BLOCK)
     longer = MARK + base64.b64encode(packed[:_HEADER] + _EMPTY_BLOCK * count + packed[_HEADER:]).decode("ascii")
-    return longer if len(longer) <= most else text
+    return longer if len(longer) <= max_characters else text
 
 
 def _bytes_in(characters: int) -> int:
@@ -175,7 +175,7 @@ def read(text: str, offset: int, end: int) -> CommitMetadata:
         found = _read(_varints(data), offset)
     except (ValueError, IndexError, ProtocolError, StopIteration, zlib.error):
         return nothing
-    last = max([behind - 1 for _, behind in found.done] + [*found.attempts, *found.not_before], default=offset)
+    last = max([stop - 1 for _, stop in found.done] + [*found.attempts, *found.not_before], default=offset)
     return found if found.offset == offset and last < max(end, offset + 1) else nothing
 
 
@@ -184,10 +184,10 @@ def _read(numbers: Iterator[int], offset: int) -> CommitMetadata:
     begun = next(numbers)
     runs = [next(numbers) for _ in range(next(numbers))]
     done = []
-    behind = at
-    for undone, length in zip(runs[::2], runs[1::2]):
-        done.append((behind + undone, behind + undone + length))
-        behind += undone + length
+    stop = at
+    for unfinished, length in zip(runs[::2], runs[1::2]):
+        done.append((stop + unfinished, stop + unfinished + length))
+        stop += unfinished + length
     attempts = _read_pairs(numbers, next(numbers), at)
     count = next(numbers, 0)
     earliest = next(numbers, 0)

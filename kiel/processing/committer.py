@@ -25,7 +25,7 @@ COMMIT_SECONDS = 1.0
 # The backoff after a failed commit
 RETRY_SECONDS = 0.2
 
-_TEXT_TOO_LARGE = "OFFSET_METADATA_TOO_LARGE"
+_METADATA_TOO_LARGE = "OFFSET_METADATA_TOO_LARGE"
 
 # How long the final commit before a revocation is retried
 LAST_SECONDS = 3.0
@@ -129,17 +129,17 @@ class TransactionalCommitter(Committer):
     def __init__(self, consumer: GroupConsumer, group: GroupContext, tracker: OffsetTracker, outbox: Outbox) -> None:
         super().__init__(consumer, group, tracker)
         self._outbox = outbox
-        self._hurried = asyncio.Event()
+        self._abort_requested = asyncio.Event()
         self._is_known = False  # whether the brokers' metadata limit is known
         self._refused_since: Optional[float] = None
 
     def hurry(self) -> None:
         """End the transaction now: it cannot be committed, and records are waiting for the next one."""
-        self._hurried.set()
+        self._abort_requested.set()
         self.wake()
 
     async def _pause(self, seconds: float) -> None:
-        await futures.until_set(self._hurried, seconds)
+        await futures.until_set(self._abort_requested, seconds)
 
     async def commit_last(self) -> None:
         try:
@@ -166,7 +166,7 @@ class TransactionalCommitter(Committer):
                 await self._outbox.commit(make)
                 break
             except TransactionAbortedError as error:
-                if getattr(error.cause, "name", None) != _TEXT_TOO_LARGE:
+                if getattr(error.cause, "name", None) != _METADATA_TOO_LARGE:
                     raise
                 if not self._lower_limit(max(len(commit.text) for commit in pending.values())):
                     raise
@@ -185,13 +185,13 @@ class TransactionalCommitter(Committer):
 
     def _lower_limit(self, longest: int) -> bool:
         """Lower the metadata limit and return whether to retry immediately. `longest` is the unpadded length."""
-        most = self._tracker.max_characters
-        if not self._is_known and longest < most:
-            self._tracker.limit_metadata(most // 2)
+        limit = self._tracker.max_characters
+        if not self._is_known and longest < limit:
+            self._tracker.limit_metadata(limit // 2)
             return True
         # Finished records cannot be omitted. The lower limit blocks records that would lengthen the metadata, and
         # running ones may shorten it.
-        self._tracker.limit_metadata(min(most, longest // 2))
+        self._tracker.limit_metadata(min(limit, longest // 2))
         now = clock.now()
         if self._refused_since is None:
             self._refused_since = now

@@ -16,7 +16,7 @@ from kiel.processing.callback_results import RefusedResultError, is_work, resolv
 from kiel.processing.circuit_breaker import CircuitBreaker
 from kiel.processing.current_attempt import CURRENT_TASKS
 from kiel.processing.deserialization import Deserialization
-from kiel.processing.output_records import NotSentError, are_any
+from kiel.processing.output_records import NotSentError, has_messages
 from kiel.processing.partition import Task
 from kiel.processing.spans import Spans
 from kiel.processing.time_slices import SLICE_SECONDS, TimeSlices
@@ -127,7 +127,7 @@ class Handlers:
         Each gets an asyncio task of its own, which separates its context variables and its cancellation from the rest.
         """
         now = clock.now()
-        is_traced = self._spans.are_wanted
+        is_traced = self._spans.is_enabled
         create_task = self._loop.create_task
         for tasks in calls:
             job = Job(tasks, now)
@@ -236,7 +236,7 @@ class Handlers:
         if self._send is not None:
             job.has_returned = True
             await self._send(job.tasks, result)
-        elif are_any(result):
+        elif has_messages(result):
             raise NotSentError("the handler returned a Message; to produce it, process() needs a transactional_id")
 
     def _reject(self, task: Task, error: DeserializationError) -> None:

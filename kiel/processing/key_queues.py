@@ -112,11 +112,11 @@ class KeyQueues(Generic[T]):
 
     # -- batches of one key
 
-    def take(self, task: T, most: int) -> List[T]:
-        """Remove and return up to `most` records behind the head, to join its batch."""
+    def take(self, task: T, limit: int) -> List[T]:
+        """Remove and return up to `limit` records behind the head, to join its batch."""
         queue = self._waiting.get(task.key)
         taken: List[T] = []
-        while queue and len(taken) < most and not queue[0].is_alone and queue[0].partition is task.partition:
+        while queue and len(taken) < limit and not queue[0].is_alone and queue[0].partition is task.partition:
             taken.append(queue.popleft())
             taken[-1].is_following = True
         return taken

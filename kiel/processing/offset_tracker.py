@@ -193,9 +193,9 @@ class OffsetTracker(TrackedPartitions):
         task.partition.running += 1
         self.running += 1
 
-    def follow(self, task: Task, most: int) -> List[Task]:
-        """Start and return up to `most` records that directly follow a started Task of the same key."""
-        following = task.partition.queues.take(task, most)
+    def follow(self, task: Task, limit: int) -> List[Task]:
+        """Start and return up to `limit` records that directly follow a started Task of the same key."""
+        following = task.partition.queues.take(task, limit)
         for each in following:
             self._run(each)
         self._schedule.started(len(following))
@@ -262,18 +262,18 @@ class OffsetTracker(TrackedPartitions):
         """Split a failed batch. After `after` seconds, its records are retried one by one to isolate the failure."""
         for task in tasks:
             task.is_alone = True
-        self._put_back(tasks, lambda task: self._schedule.add(task, now + after, after))
+        self._requeue(tasks, lambda task: self._schedule.add(task, now + after, after))
 
     def cancelled(self, tasks: List[Task]) -> None:
         """Requeue records whose handler a rebalance or shutdown cancelled, without using an attempt."""
         refund_attempts(tasks)
-        self._put_back(tasks, self._make_ready_again)
+        self._requeue(tasks, self._make_ready_again)
 
     def hold(self, hold: PartitionHold, tasks: List[Task], due: float) -> None:
         """Put `tasks` back without using an attempt, and hold their partition. The hold's task is retried at `due`."""
         hold.task.partition.hold = hold
         refund_attempts(tasks)
-        self._put_back(
+        self._requeue(
             tasks, lambda task: self._schedule.add(task, due) if task is hold.task else self._make_ready_again(task)
         )
 
@@ -286,7 +286,7 @@ class OffsetTracker(TrackedPartitions):
             partition.ready = collections.deque(sorted(partition.ready, key=lambda each: each.offset))
             self._give_turn(partition)
 
-    def _put_back(self, tasks: List[Task], start: Callable[[Task], None]) -> None:
+    def _requeue(self, tasks: List[Task], start: Callable[[Task], None]) -> None:
         """Requeue in reverse order, so that each key's first record restarts and the others wait for it."""
         for task in reversed(tasks):
             if task.partition.is_over:

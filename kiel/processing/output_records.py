@@ -28,7 +28,7 @@ class NotSentError(UsageError):
     """A handler's result cannot be produced: it is not a Message, or process() is not transactional."""
 
 
-def are_any(result: Any) -> bool:
+def has_messages(result: Any) -> bool:
     """Whether a handler's result contains a Message."""
     return isinstance(result, Message) or isinstance(result, list) and any(isinstance(each, Message) for each in result)
 

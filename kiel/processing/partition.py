@@ -226,9 +226,9 @@ class Partition:
         self.hold: Optional[PartitionHold] = None  # during a deserializer outage
         self.announced: Optional[Task] = None  # while isolating, the task whose attempt is committed in advance
         self._began_at = earlier.offset
-        self._begun = earlier.begun + 1
+        self._starts = earlier.begun + 1
         # The number of records that must still run one by one
-        self.isolating = concurrency if self._begun > MAX_STARTS else 0
+        self.isolating = concurrency if self._starts > MAX_STARTS else 0
         # The previous owner's metadata for records that have not been received yet
         self._done = collections.deque(earlier.done)
         self._attempts = dict(earlier.attempts)
@@ -247,7 +247,7 @@ class Partition:
 
         While a poison pill is being isolated, the count is kept even if the offset advances.
         """
-        return self._begun - self.is_closing if self.isolating or self.offset == self._began_at else 0
+        return self._starts - self.is_closing if self.isolating or self.offset == self._began_at else 0
 
     def skip(self, ranges: Iterable[Tuple[int, int]]) -> None:
         """Mark half-open ranges of offsets as finished before they are received."""
@@ -280,7 +280,7 @@ class Partition:
         if self.tasks:
             return next(iter(self.tasks))
         # A previous owner may have finished the next records.
-        return next((behind for first, behind in self._done if first <= self.position < behind), self.position)
+        return next((stop for first, stop in self._done if first <= self.position < stop), self.position)
 
     def metadata(self) -> CommitMetadata:
         """Return the commit metadata. A gap between unfinished records is listed only if it contained a record."""
@@ -308,7 +308,7 @@ class Partition:
         elif self.tasks and number <= self.received_count and at < self.position:
             done.append((at, self.position))
         if self._done and not (self.overflow and len(done) == MAX_RANGES):
-            done = _joined(done + [(max(first, unread), behind) for first, behind in self._done])
+            done = _joined(done + [(max(first, unread), stop) for first, stop in self._done])
         attempts.update((offset, times) for offset, times in self._attempts.items() if offset >= unread)
         return CommitMetadata(self.offset, self.begun, done, attempts, not_before, backoffs)
 
@@ -316,10 +316,10 @@ class Partition:
         """Yield the ranges of received offsets that are neither buffered nor deferred."""
         at = self.offset
         buffered = ((offset, offset + 1) for offset in self.tasks)
-        for first, behind in heapq.merge(buffered, overflow.ranges(), [(self.position, self.position)]):
+        for first, stop in heapq.merge(buffered, overflow.ranges(), [(self.position, self.position)]):
             if at < first:
                 yield at, first
-            at = behind
+            at = stop
 
     def reset_budget(self) -> None:
         """Invalidate the result of ``plan_budget``."""
@@ -328,7 +328,7 @@ class Partition:
         self.chances = 0
         self.few = NO_LIMIT
 
-    def choose_fitting(self, room: int, on_blocked: Callable[[Partition], None]) -> bool:
+    def choose_fitting(self, budget: int, on_blocked: Callable[[Partition], None]) -> bool:
         """Move a record whose completion fits in the metadata to the front. Return whether there is one.
 
         `on_blocked` is called if even a new budget allows none.
@@ -338,7 +338,7 @@ class Partition:
             if first.offset >= self.seen or not self.chances:
                 if self.running > self.few:
                     return False
-                self.plan_budget(room)
+                self.plan_budget(budget)
             if first.offset < self.limit:
                 return True
             if self.chances:
@@ -354,27 +354,27 @@ class Partition:
         self.reach = max(self.reach, first.offset + 1)
         return True
 
-    def plan_budget(self, room: int) -> None:
+    def plan_budget(self, budget: int) -> None:
         """Decide which records may start so that the metadata fits in whatever order they finish.
 
-        `room` is the number of bytes available for the alternating lengths of unfinished and finished runs.
+        `budget` is the number of bytes available for the alternating lengths of unfinished and finished runs.
         """
         last = self._done[-1][1] if self._done else 0
-        span = max(self.position, last) - self.offset + max(0, room)
+        span = max(self.position, last) - self.offset + max(0, budget)
         each = 2 * max_varint_bytes(1, span)
         # All buffered records and `more` may start if the worst case fits: every second record finishes first.
-        more = (room - max_varint_bytes(2 * (len(self.tasks) + len(self._done)), span)) // each
+        more = (budget - max_varint_bytes(2 * (len(self.tasks) + len(self._done)), span)) // each
         self.reset_budget()
         self.seen = self.position
         if more > 0:
             self.limit = self.position + more
             return
         # Otherwise the budget depends on the current runs.
-        spare = room - max_varint_bytes(2 * len(self._done), max(0, last - self.position))
+        spare = budget - max_varint_bytes(2 * len(self._done), max(0, last - self.position))
         # Finishing the first record only advances the committed offset.
         self.harmless = set(itertools.islice(self.tasks, 1))
-        for first, behind, size, active, done in self._unfinished_runs():
-            spare -= max_varint_bytes(min(2 * active + 1, size), behind - first) + max_varint_bytes(1, done)
+        for first, stop, size, active, done in self._unfinished_runs():
+            spare -= max_varint_bytes(min(2 * active + 1, size), stop - first) + max_varint_bytes(1, done)
             if size == 1 and done:
                 self.harmless.add(first)
         self.chances = max(0, spare // each)
@@ -415,11 +415,11 @@ class Partition:
 def _joined(ranges: Iterable[Tuple[int, int]]) -> List[Tuple[int, int]]:
     """Merge adjacent ranges and drop empty ones."""
     found: List[Tuple[int, int]] = []
-    for first, behind in ranges:
-        if first >= behind:
+    for first, stop in ranges:
+        if first >= stop:
             continue
         if found and found[-1][1] >= first:
-            found[-1] = found[-1][0], max(found[-1][1], behind)
+            found[-1] = found[-1][0], max(found[-1][1], stop)
         else:
-            found.append((first, behind))
+            found.append((first, stop))
     return found

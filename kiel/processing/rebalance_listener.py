@@ -73,17 +73,17 @@ class Rebalancer:
         feeder = self._feeder
         generation = self._generation + 1
         self._generation = generation
-        had = feeder.begun.union(feeder.known)
-        await self._lose(had.union(self._tracker.sources()).difference(tps))
-        gained = set(tps) - had
+        previous = feeder.begun.union(feeder.known)
+        await self._lose(previous.union(self._tracker.sources()).difference(tps))
+        gained = set(tps) - previous
         if not gained:
             return
         self._revoked.difference_update(gained)
         feeder.unready.update(gained)
-        lacking = await self._load_offsets(gained, generation)
-        if lacking:
+        pending = await self._load_offsets(gained, generation)
+        if pending:
             # The rebalance does not wait for the retries.
-            job = asyncio.ensure_future(self._retry_load_offsets(lacking, generation))
+            job = asyncio.ensure_future(self._retry_load_offsets(pending, generation))
             self._offset_loads.add(job)
             job.add_done_callback(self._offset_loads.discard)
 
@@ -98,10 +98,10 @@ class Rebalancer:
             return set()
         # Some may have been revoked meanwhile.
         owned = {tp for tp in tps if self.is_owned(tp)}
-        lacking = set(owned)
+        pending = set(owned)
         try:
             known = await futures.shielded(self._group.offsets.fetch(owned, self._group.client.api_timeout_ms / 1000.0))
-            lacking = await self._retry_consumer.begin(known)
+            pending = await self._retry_consumer.begin(known)
         except KielError as error:
             if self._is_over:
                 # A rebalance callback can outlive process() and its internal clients.
@@ -113,10 +113,10 @@ class Rebalancer:
             log.warning(text, self._group.name, error)
         if generation != self._generation:
             return set()
-        self._feeder.known.update({tp: known[tp] for tp in owned - lacking if self.is_owned(tp)})
-        self._feeder.unready.difference_update(tps - lacking)
+        self._feeder.known.update({tp: known[tp] for tp in owned - pending if self.is_owned(tp)})
+        self._feeder.unready.difference_update(tps - pending)
         self._start_soon()
-        return lacking
+        return pending
 
     async def revoke(self, tps: Collection[TP]) -> None:
         """Revoke partitions gracefully: drain their handlers and commit the finished records."""

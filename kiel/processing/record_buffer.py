@@ -36,8 +36,8 @@ class RecordBuffer:
         self.load = 0.0
         self.parked = 0.0
 
-    def is_full(self, partition: Partition, most: int, partitions: int) -> bool:
-        """Whether one of this many `partitions` has used its part of a total weight of `most`.
+    def is_full(self, partition: Partition, capacity: int, partitions: int) -> bool:
+        """Whether one of this many `partitions` has used its part of a total weight of `capacity`.
 
         It may use half of what the others leave free, and a minimum part even if they leave nothing.
         """
@@ -45,18 +45,18 @@ class RecordBuffer:
             return False
         if self.parked and self.is_parked_full(partition, partitions):
             return True
-        return partition.load >= max((most - self.load + partition.load) / 2, most / partitions / 4)
+        return partition.load >= max((capacity - self.load + partition.load) / 2, capacity / partitions / 4)
 
     def is_parked_full(self, partition: Partition, partitions: int) -> bool:
         """Whether one of this many `partitions` has used its part of the budget for parked records."""
         return self.parked >= self._max_parked and partition.parked * partitions >= self._max_parked
 
-    def room(self, most: int) -> int:
-        """Return how many records to request for a buffer of `most`. Never 0, so that new partitions can start."""
-        if self.load >= 2 * most:
+    def room(self, capacity: int) -> int:
+        """Return how many records to request for a buffer of `capacity`. Never 0, so that new partitions can start."""
+        if self.load >= 2 * capacity:
             # Large records: ten of every partition would exceed the memory limit many times over.
             return 1
-        return max(10, min(most // 4, int(most - self.load)))
+        return max(10, min(capacity // 4, int(capacity - self.load)))
 
     def park(self, task: Task) -> None:
         """Move a record to the budget for parked records."""

@@ -74,7 +74,7 @@ class RetryConsumer:
     :param capacity: the buffer size, as for ``OffsetTracker.is_full``
     :param is_owned: returns whether a partition is owned and not being revoked
     :param put: called with a retry partition, the offset in it, and the Original
-    :param gone: called with deleted or recreated retry partitions, whose state must be discarded
+    :param on_deleted: called with deleted or recreated retry partitions, whose state must be discarded
     :param key_of: returns a record's ordering key, or None
     :param start: called when more records may be able to start
     """
@@ -88,7 +88,7 @@ class RetryConsumer:
         capacity: int,
         is_owned: Callable[[TP], bool],
         put: Callable[[TP, int, Original], None],
-        gone: Callable[[Collection[TP]], object],
+        on_deleted: Callable[[Collection[TP]], object],
         key_of: Callable[[Record], Optional[Hashable]],
         start: Callable[[], None],
     ) -> None:
@@ -99,7 +99,7 @@ class RetryConsumer:
         self._capacity = capacity
         self._is_owned = is_owned
         self._put = put
-        self._gone = gone
+        self._on_deleted = on_deleted
         self._key_of = key_of
         self._start = start
         self._loop = asyncio.get_running_loop()
@@ -145,7 +145,7 @@ class RetryConsumer:
             text = "group %s: retry topic %s was deleted; any records that were waiting in it are lost"
             log.warning(text, self._group.name, name)
         if tps:
-            self._gone(tps)
+            self._on_deleted(tps)
 
     def _topic_recreated(self, name: str) -> None:
         """Discover the topic again now, and ignore its committed offsets: a retried commit may carry the old ones."""
@@ -161,11 +161,11 @@ class RetryConsumer:
 
         Returns the source partitions whose retry partitions are not scanned yet.
         """
-        lacking = await self._discover(committed, is_new=True)
+        unready = await self._discover(committed, is_new=True)
         end = clock.now() + SCAN_SECONDS
         while not self._failed.done() and clock.now() < end and not self._unscanned().isdisjoint(committed):
             await self.wait_for_scan(end - clock.now())
-        return lacking | self._unscanned().intersection(committed)
+        return unready | self._unscanned().intersection(committed)
 
     def _unscanned(self) -> Set[TP]:
         return {self._sources[tp].tp for tp in self._scans}
@@ -313,17 +313,17 @@ class RetryConsumer:
     def _enqueue(self, tp: TP, records: List[Record]) -> None:
         if records[0].offset < self._tracker.position(tp):
             # The topic was recreated. It will be discovered again as a new one.
-            self._gone([tp])
+            self._on_deleted([tp])
             return
-        most = len(records) if self._due.size < self._reader.prefetch_bytes else 1
+        limit = len(records) if self._due.size < self._reader.prefetch_bytes else 1
         now = clock.now()
         wall_time = time.time()
-        for record in records[:most]:
+        for record in records[:limit]:
             due = self._due_times[tp].due(record.offset, wall_time - record.timestamp / 1000.0, now)
             self._due.add(tp, now if is_follower(record) else due, record, content_size(record))
-        if len(records) > most:
+        if len(records) > limit:
             # The read was sized for another partition's scan.
-            self._reader.seek(tp[0], tp[1], records[most].offset)
+            self._reader.seek(tp[0], tp[1], records[limit].offset)
 
     def _ended(self, reading: asyncio.Future[None]) -> None:
         """Propagate a reader's error to ``run``."""

@@ -27,7 +27,7 @@ class Spans:
         self._are_batches = are_batches
 
     @property
-    def are_wanted(self) -> bool:
+    def is_enabled(self) -> bool:
         """Whether the application uses OpenTelemetry."""
         return tracing.api() is not None
 
@@ -41,9 +41,9 @@ class Spans:
             import opentelemetry.context
 
             if self._are_batches:
-                links = await futures.in_slices(_links_to_all(trace, records))
+                links = await futures.in_slices(_batch_links(trace, records))
                 context = tracing.context_in(())
-                span = self._start_for_all(trace, records, links)
+                span = self._start_batch(trace, records, links)
             else:
                 context = tracing.context_in(records[0].headers)
                 span = self._start(trace, records[0], context)
@@ -62,7 +62,7 @@ class Spans:
                     span.add_event("cancelled")
                 elif error is not None:
                     tracing.fail(span, error, message_of(error))
-                    _record(span, error)
+                    _record_exception(span, error)
             finally:
                 span.end()
         except Exception as failure:  # tracing may run application code
@@ -70,7 +70,7 @@ class Spans:
 
     def unreadable(self, record: Record, error: BaseException) -> None:
         """Emit a failed span for a Record that cannot be deserialized."""
-        if not self.are_wanted:
+        if not self.is_enabled:
             return
         try:
             span = self._start(tracing.api(), record, tracing.context_in(record.headers))
@@ -89,7 +89,7 @@ class Spans:
             "process %s" % record.topic, context, trace.SpanKind.CONSUMER, attributes, links
         )
 
-    def _start_for_all(self, trace: Any, records: List[Record], links: List[Any]) -> Any:
+    def _start_batch(self, trace: Any, records: List[Record], links: List[Any]) -> Any:
         """Start a batch's span as the root of a new trace."""
         attributes = self._attributes()
         name = "process"
@@ -107,7 +107,7 @@ class Spans:
         return dict(tracing.operation("process", self._client_id), **{"messaging.consumer.group.name": self._group})
 
 
-def _record(span: Any, error: BaseException) -> None:
+def _record_exception(span: Any, error: BaseException) -> None:
     """Record an exception on the span."""
     try:
         span.record_exception(error)
@@ -137,7 +137,7 @@ def _location(record: Record) -> Dict[str, Any]:
     }
 
 
-def _links_to_all(trace: Any, records: List[Record]) -> Iterator[List[Any]]:
+def _batch_links(trace: Any, records: List[Record]) -> Iterator[List[Any]]:
     """Build the links to the records' producer spans incrementally."""
     links: List[Any] = []
     for record in records:

@@ -146,18 +146,18 @@ class FailureTopicAdmin:
         while True:
             await cluster.heal()
             found = {name: max(cluster.topics[name], default=-1) + 1 for name in wanted if name in cluster.topics}
-            lacking = [name for name, least in needed.items() if found.get(name, 0) < least]
-            if not lacking:
+            missing = [name for name, minimum in needed.items() if found.get(name, 0) < minimum]
+            if not missing:
                 return found
             if clock.now() > end:
-                for name in lacking:
+                for name in missing:
                     self.forget(name)
-                for name in lacking:
+                for name in missing:
                     if isinstance(cluster.topic_errors.get(name), AuthorizationError):
                         # Create is the one permission on a topic that does not imply Describe.
                         with needs_permission("Write", name):
                             raise cluster.topic_errors[name]
-                raise DeadlineError("timed out waiting for metadata for all partitions of topic %s" % lacking[0])
+                raise DeadlineError("timed out waiting for metadata for all partitions of topic %s" % missing[0])
             await asyncio.sleep(RETRY_SECONDS)
 
     def forget(self, name: str) -> None:

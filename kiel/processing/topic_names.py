@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from typing import Any, Dict, Iterable, Optional, Tuple
+from typing import Dict, Iterable, Optional, Tuple
 
 from kiel import settings
 from kiel.coordination.stranded_retries import DELAY
@@ -21,7 +21,7 @@ _PLACEHOLDER = re.compile(r"\{(?:group|topic|delay)\}")
 _ILLEGAL = re.compile("[^A-Za-z0-9._-]")
 
 
-def check_template(setting: str, template: Any, has_delay: bool) -> Optional[str]:
+def check_template(setting: str, template: Optional[str], has_delay: bool) -> Optional[str]:
     """Return a name template or None. Raises ConfigurationError if it is invalid."""
     if template is None:
         return None

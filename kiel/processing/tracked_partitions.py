@@ -239,9 +239,9 @@ class TrackedPartitions:
         if partition.ready and not (partition.is_closing or partition.is_held):
             self._turns[partition] = None
 
-    def is_full(self, tp: TP, most: int) -> bool:
-        """Whether the partition has used its part of a buffer with a total weight of `most`."""
-        return self.buffer.is_full(self._partitions[tp], most, len(self._partitions))
+    def is_full(self, tp: TP, capacity: int) -> bool:
+        """Whether the partition has used its part of a buffer with a total weight of `capacity`."""
+        return self.buffer.is_full(self._partitions[tp], capacity, len(self._partitions))
 
     def blocked(self) -> List[TP]:
         """Return the partitions in which failing records have filled the commit metadata or their buffer."""

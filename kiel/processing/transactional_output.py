@@ -124,7 +124,7 @@ class Outbox:
         self.is_in_doubt = False
         self._failure: Optional[BaseException] = None
         self._changed = asyncio.Event()
-        self._finding: Dict[str, asyncio.Future[Any]] = {}
+        self._lookups: Dict[str, asyncio.Future[Any]] = {}
 
     async def send(
         self,
@@ -162,11 +162,11 @@ class Outbox:
 
     async def _find(self, topic: str) -> None:
         """Wait for the topic's metadata. Callers resume in the order in which they arrived."""
-        if topic not in self._finding:
+        if topic not in self._lookups:
             finding = self._producer.cluster.topic(topic, self._producer.api_timeout_ms)
-            self._finding[topic] = futures.keep_quiet(asyncio.ensure_future(finding))
-            self._finding[topic].add_done_callback(lambda _: self._finding.pop(topic))
-        await futures.shielded(self._finding[topic])
+            self._lookups[topic] = futures.keep_quiet(asyncio.ensure_future(finding))
+            self._lookups[topic].add_done_callback(lambda _: self._lookups.pop(topic))
+        await futures.shielded(self._lookups[topic])
 
     # -- producing
 
@@ -224,7 +224,7 @@ class Outbox:
                     entry.accepted.set_result(None)
         else:
             self._require_abort()
-            if _is_at_fault(error):
+            if _is_non_retriable(error):
                 self._refuse(entry, error)
         self._changed.set()
 
@@ -378,7 +378,7 @@ class TransactionalOutput(NamedTuple):
         return outbox
 
 
-def _is_at_fault(error: BaseException) -> bool:
+def _is_non_retriable(error: BaseException) -> bool:
     """Whether the message would fail again with this error."""
     cause = _cause(error)
     if isinstance(cause, UnknownTopicError):

@@ -8,17 +8,7 @@ from kiel.protocol import records
 from kiel.protocol.primitives import Span
 
 if False:  # Python 2.7 has no typing module.
-    from typing import (  # noqa: F401
-        Deque,
-        Dict,
-        Iterable,
-        Iterator,
-        List,
-        Optional,
-        Sequence,
-        Tuple,
-        Union,  # noqa: F401
-    )
+    from typing import Deque, Dict, Iterable, Iterator, List, Optional, Sequence, Tuple, Union  # noqa: F401
 
     from _typeshed import MaybeNone  # noqa: F401
     from tornado.concurrent import Future  # noqa: F401
@@ -34,12 +24,12 @@ if False:  # Python 2.7 has no typing module.
     Content = Tuple[int, Optional[bytes], Optional[bytes], Headers]
     Waiter = Union[Future[RecordMetadata], Tally]
 
-REWRITTEN_AT_A_TIME = 500
+RECORDS_PER_STEP = 500
 
 NO_SEQUENCE = -1
 
 # Batches sampled to estimate a queue's size. It may hold thousands, and is measured for every new batch.
-_MEASURED = 8
+_SAMPLED_BATCHES = 8
 
 
 class Identity(collections.namedtuple("Identity", ("producer_id", "epoch"))):
@@ -175,7 +165,7 @@ class Batch(object):
         # The batch may fail between steps, which empties self.waiters.
         waiters = self.waiters
         for index, (timestamp, key, value, headers) in enumerate(read(self)):
-            if index % REWRITTEN_AT_A_TIME == 0:
+            if index % RECORDS_PER_STEP == 0:
                 yield
             try:
                 if headers and magic < 2 and waiters:
@@ -196,7 +186,7 @@ class Batch(object):
         for indexes in groups:
             builders.append(self.builder.like(self.builder.magic))
             for number, index in enumerate(indexes):
-                if number % REWRITTEN_AT_A_TIME == 0:
+                if number % RECORDS_PER_STEP == 0:
                     yield None
                 builders[-1].append(*content[index])
         yield builders
@@ -317,8 +307,8 @@ class Queue(object):
             return sent_at, size
         if not self.in_flight:
             sent_at = self.waiting[0].sent_at
-        measured = sum(batch.builder.size for batch in itertools.islice(self.waiting, _MEASURED))
-        return sent_at, size + measured * max(len(self.waiting), _MEASURED) // _MEASURED
+        measured = sum(batch.builder.size for batch in itertools.islice(self.waiting, _SAMPLED_BATCHES))
+        return sent_at, size + measured * max(len(self.waiting), _SAMPLED_BATCHES) // _SAMPLED_BATCHES
 
 
 def needed(headers, waiter):

@@ -14,18 +14,18 @@ _TOLERANCE = 1.125
 class SizeLimit(object):
     """One topic's estimated limit, created when a batch is rejected.
 
-    :param usual: the configured maximum batch size before compression
+    :param configured: the configured maximum batch size before compression
 
     ``most_bytes`` is the current maximum for this topic.
     """
 
-    __slots__ = ("_usual", "_aim", "_accepted", "_refused", "_ratio", "_retry_at")
+    __slots__ = ("_configured", "_target", "_accepted", "_refused", "_ratio", "_retry_at")
 
-    def __init__(self, usual):
+    def __init__(self, configured):
         # type: (int) -> None
-        self._usual = usual
-        self._aim = usual
-        # The largest accepted and the smallest rejected size. Like _aim, both are after compression.
+        self._configured = configured
+        self._target = configured
+        # The largest accepted and the smallest rejected size. Like _target, both are after compression.
         self._accepted = 0  # type: int
         self._refused = float("inf")  # type: float
         self._ratio = 0.0
@@ -34,13 +34,13 @@ class SizeLimit(object):
     @property
     def most_bytes(self):
         # type: () -> int
-        return max(1, min(self._usual, int(self._aim / (self._ratio or 1))))
+        return max(1, min(self._configured, int(self._target / (self._ratio or 1))))
 
     @property
     def is_over(self):
         # type: () -> bool
         """Whether batches are back at the configured size."""
-        return self._refused == float("inf") and self.most_bytes == self._usual
+        return self._refused == float("inf") and self.most_bytes == self._configured
 
     def refuse(self, raw, sent, now):
         # type: (int, int, float) -> None
@@ -50,7 +50,7 @@ class SizeLimit(object):
             # The limit was lowered.
             self._accepted = 0
         self._refused = min(sent, self._refused)
-        self._aim = max(self._accepted, int(self._refused) // 2, 1)
+        self._target = max(self._accepted, int(self._refused) // 2, 1)
         self._retry_at = now + RETRY_SECONDS
 
     def accept(self, raw, sent, now):
@@ -60,18 +60,18 @@ class SizeLimit(object):
         self._accepted = max(sent, self._accepted)
         if sent >= self._refused:
             self._refused = float("inf")
-        self._aim = max(self._aim, self._accepted)
+        self._target = max(self._target, self._accepted)
         if now >= self._retry_at:
-            self._aim *= 2
+            self._target *= 2
             self._refused = float("inf")
             self._retry_at = now + RETRY_SECONDS
 
     def parts(self, sent):
         # type: (int) -> int
         """Return how many batches a batch of `sent` compressed bytes must be split into."""
-        if sent < self._refused and sent <= self._aim * _TOLERANCE:
+        if sent < self._refused and sent <= self._target * _TOLERANCE:
             return 1
-        return max(2, -(-sent // self._aim))
+        return max(2, -(-sent // self._target))
 
     def _note_ratio(self, raw, sent):
         # type: (int, int) -> None

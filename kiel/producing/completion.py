@@ -24,23 +24,11 @@ from kiel.protocol import errors
 from kiel.protocol.chunked_codec import finish
 
 if False:  # Python 2.7 has no typing module.
-    from typing import (  # noqa: F401
-        Any,
-        Callable,
-        Dict,
-        List,
-        Optional,
-        Tuple,
-        Union,  # noqa: F401
-    )
+    from typing import Any, Callable, Dict, List, Optional, Tuple, Union  # noqa: F401
 
     from _typeshed import MaybeNone  # noqa: F401
 
-    from kiel.producing.batch import (  # noqa: F401
-        Batch,
-        Builder,  # noqa: F401
-        Queue,
-    )
+    from kiel.producing.batch import Batch, Builder, Queue  # noqa: F401
     from kiel.producing.sequences import Sequences  # noqa: F401
     from kiel.protocol.leaders import LeaderIdAndEpoch  # noqa: F401
     from kiel.protocol.produce import PartitionProduceResponse  # noqa: F401
@@ -218,7 +206,7 @@ class BatchCompletion(object):
         queue.is_replaced = True
         return self._advance(queue)
 
-    def _start_over(self, queue):
+    def _reset_partition(self, queue):
         # type: (Queue) -> List[Outcome]
         """Discard the sequence of a replaced partition. Its pinned batches fail: their producer id may be another's."""
         batches = queue.unresolved + list(queue.waiting)  # type: List[Batch]
@@ -243,7 +231,7 @@ class BatchCompletion(object):
     def _advance(self, queue):
         # type: (Queue) -> List[Outcome]
         """Bring the next batch that must be sent to the front of the queue."""
-        outcomes = self._start_over(queue) if queue.is_replaced and not queue.in_flight else []
+        outcomes = self._reset_partition(queue) if queue.is_replaced and not queue.in_flight else []
         while not queue.in_flight:
             if queue.waiting and _is_acknowledged(queue.waiting[0]):
                 if queue.unresolved:

@@ -11,12 +11,7 @@ from tornado import gen
 from tornado.concurrent import Future
 
 if False:  # Python 2.7 has no typing module.
-    from typing import (  # noqa: F401
-        Any,
-        Callable,
-        Generator,  # noqa: F401
-        Optional,
-    )
+    from typing import Any, Callable, Generator, Optional  # noqa: F401
 
 
 def delegating(function):

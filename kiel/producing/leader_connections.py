@@ -12,13 +12,7 @@ from kiel import clock, escaping
 from kiel.exc import KielError
 
 if False:  # Python 2.7 has no typing module.
-    from typing import (  # noqa: F401
-        Any,
-        Callable,
-        Dict,
-        Optional,  # noqa: F401
-        Set,
-    )
+    from typing import Any, Callable, Dict, Optional, Set  # noqa: F401
 
     from kiel.connection import Connection  # noqa: F401
     from kiel.producing.batching import Accumulator  # noqa: F401

@@ -15,11 +15,7 @@ from kiel.protocol.fetch import FetchPartition, FetchRequest, FetchTopic
 from kiel.protocol.records.batch import APPEND_TIME
 
 if False:  # Python 2.7 has no typing module.
-    from typing import (  # noqa: F401
-        Any,
-        Iterator,
-        Optional,  # noqa: F401
-    )
+    from typing import Any, Iterator, Optional  # noqa: F401
 
     from kiel.producing.batch import Batch  # noqa: F401
     from kiel.producing.producer_interface import Producer  # noqa: F401

@@ -8,10 +8,7 @@ leader has acknowledged one under the current producer id and epoch, and again a
 if False:  # Python 2.7 has no typing module.
     from typing import List  # noqa: F401
 
-    from kiel.producing.batch import (
-        Batch,  # noqa: F401
-        Queue,  # noqa: F401
-    )
+    from kiel.producing.batch import Batch, Queue  # noqa: F401
 
 # Brokers recognize duplicates of a producer's last five batches in each partition.
 MAX_IN_FLIGHT = 5

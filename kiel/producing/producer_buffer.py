@@ -17,12 +17,7 @@ import itertools
 from kiel.exc import MOST_NAMED, partition_name, text_of
 
 if False:  # Python 2.7 has no typing module.
-    from typing import (  # noqa: F401
-        Dict,
-        List,
-        Optional,
-        Union,  # noqa: F401
-    )
+    from typing import Dict, List, Optional  # noqa: F401
 
     from kiel.producing.batching import Accumulator  # noqa: F401
     from kiel.producing.intake import TopicState  # noqa: F401

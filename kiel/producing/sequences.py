@@ -17,7 +17,7 @@ _MASK = 0x7FFFFFFF
 _MAX_EPOCH = 0x7FFF
 
 # The broker has no state for the producer, and appended nothing.
-_FORGOTTEN = "UNKNOWN_PRODUCER_ID"
+_UNKNOWN_PRODUCER = "UNKNOWN_PRODUCER_ID"
 _OUT_OF_ORDER = "OUT_OF_ORDER_SEQUENCE_NUMBER"
 
 
@@ -110,8 +110,8 @@ class Sequences(object):
     def restart(self, queue, batch, name, now):
         # type: (Queue, Batch, str, float) -> bool
         """Handle the sequence error `name`. Return whether the batch can be retried with a new sequence number."""
-        # A new epoch mends only a gap in the sequence. Any other error means that the broker refuses the producer id.
-        is_gap = name in (_FORGOTTEN, _OUT_OF_ORDER) and batch.sequence > 0
+        # A new epoch fixes only a gap in the sequence. Any other error means that the broker refuses the producer id.
+        is_gap = name in (_UNKNOWN_PRODUCER, _OUT_OF_ORDER) and batch.sequence > 0
         if not is_gap and batch.identity == queue.identity:
             self._discard_id(queue)
         self.renew(queue, batch)
@@ -230,4 +230,4 @@ class TransactionalSequences(Sequences):
         # Before Kafka 2.5, brokers lose a producer's state when its records are deleted. Restarting at 0 reuses
         # sequence numbers: if a delayed request took them first, the broker would acknowledge this batch as its
         # duplicate.
-        return name == _FORGOTTEN and now >= queue.delayed_until and self._rewind(queue, batch, 0)
+        return name == _UNKNOWN_PRODUCER and now >= queue.delayed_until and self._rewind(queue, batch, 0)

@@ -11,16 +11,7 @@ Late partitions are skipped unless all are late.
 from kiel.producing.batching import NEVER
 
 if False:  # Python 2.7 has no typing module.
-    from typing import (  # noqa: F401
-        Any,
-        Callable,
-        Dict,
-        List,
-        Optional,
-        Set,
-        Tuple,
-        Union,  # noqa: F401
-    )
+    from typing import Any, Callable, Dict, List, Optional, Set, Tuple, Union  # noqa: F401
 
     from _typeshed import MaybeNone  # noqa: F401
 
@@ -33,14 +24,14 @@ if False:  # Python 2.7 has no typing module.
 TURN_SECONDS = 0.005
 
 # Partitions sampled per turn. If all are late, sampling continues up to the second limit.
-_COMPARED = 8
-_MOST_COMPARED = 160
+_SAMPLE_SIZE = 8
+_MAX_SAMPLE_SIZE = 160
 
 # Half-life in seconds of a partition's recently assigned bytes.
 _HALF_LIFE = 10.0
 
 # The weight of the most loaded partition, relative to an idle one.
-_LEAST_CHANCE = 1 / 32.0
+_MIN_WEIGHT = 1 / 32.0
 
 # A partition gets two turns in a row only if it is this many turns behind.
 _BEHIND = 3
@@ -53,7 +44,7 @@ class StickyState(object):
     in the last turn.
     """
 
-    __slots__ = ("partition", "batch", "ends_at", "size", "_assigned_bytes", "_faded_at")
+    __slots__ = ("partition", "batch", "ends_at", "size", "_assigned_bytes", "_decayed_at")
 
     def __init__(self):
         # type: () -> None
@@ -63,25 +54,27 @@ class StickyState(object):
         self.size = 0  # type: int
         # {partition: recently assigned bytes, or None if it has been late since}
         self._assigned_bytes = {}  # type: Dict[int, Optional[float]]
-        self._faded_at = 0  # type: float
+        self._decayed_at = 0  # type: float
 
     def end(self):
         # type: () -> None
         """End the turn and add its bytes to the partition's load."""
         if self.batch is not None:
             self.size = self.batch.builder.size - self.batch.counted_bytes
-            got = self._assigned_bytes.get(self.partition) or self._assigned_to([self.partition])[0]
-            self._assigned_bytes[self.partition] = got + self.size
+            assigned = self._assigned_bytes.get(self.partition) or self._assigned_to([self.partition])[0]
+            self._assigned_bytes[self.partition] = assigned + self.size
             self.batch.counted_bytes += self.size
             self.batch = None
 
     def fade(self, now):
         # type: (float) -> None
         """Apply exponential decay to the recently assigned bytes."""
-        if now - self._faded_at >= 1:
-            factor = 0.5 ** min((now - self._faded_at) / _HALF_LIFE, 100)
-            self._assigned_bytes = {partition: got and got * factor for partition, got in self._assigned_bytes.items()}
-            self._faded_at = now
+        if now - self._decayed_at >= 1:
+            factor = 0.5 ** min((now - self._decayed_at) / _HALF_LIFE, 100)
+            self._assigned_bytes = {
+                partition: assigned and assigned * factor for partition, assigned in self._assigned_bytes.items()
+            }
+            self._decayed_at = now
 
     def skip(self, partition):
         # type: (int) -> None
@@ -91,17 +84,17 @@ class StickyState(object):
     def loads(self, held):
         # type: (List[Tuple[int, float]]) -> List[Tuple[int, float]]
         """Return [(partition, load)] for [(partition, unacknowledged bytes)]."""
-        got = self._assigned_to([partition for partition, _ in held])
-        return [(partition, size + each) for (partition, size), each in zip(held, got)]
+        assigned = self._assigned_to([partition for partition, _ in held])
+        return [(partition, size + each) for (partition, size), each in zip(held, assigned)]
 
     def _assigned_to(self, partitions):
         # type: (List[int]) -> List[float]
-        got = [self._assigned_bytes.get(partition, 0) for partition in partitions]  # type: List[Any]
-        if None in got:
+        assigned = [self._assigned_bytes.get(partition, 0) for partition in partitions]  # type: List[Any]
+        if None in assigned:
             known = [each for each in self._assigned_bytes.values() if each is not None]
             mean = sum(known) / len(known) if known else 0
-            got = [mean if each is None else each for each in got]
-        return got
+            assigned = [mean if each is None else each for each in assigned]
+        return assigned
 
 
 def draw(loads, last, size, chance):
@@ -112,7 +105,7 @@ def draw(loads, last, size, chance):
     """
     highest = max(load for _, load in loads) or 1
     weights = [
-        max(0, highest - load - _BEHIND * size) if partition == last else highest - load + highest * _LEAST_CHANCE
+        max(0, highest - load - _BEHIND * size) if partition == last else highest - load + highest * _MIN_WEIGHT
         for partition, load in loads
     ]
     left = chance * sum(weights)
@@ -187,16 +180,16 @@ class StickyPartitioner(object):
             return partitions[0]
         start = int(self._chance() * count)  # type: int
         late = []  # type: List[Tuple[int, float]]
-        for first in range(0, min(count, _MOST_COMPARED), _COMPARED):
-            in_time = []  # type: List[Tuple[int, float]]
-            for at in range(start + first, start + min(first + _COMPARED, count)):
+        for first in range(0, min(count, _MAX_SAMPLE_SIZE), _SAMPLE_SIZE):
+            responsive = []  # type: List[Tuple[int, float]]
+            for at in range(start + first, start + min(first + _SAMPLE_SIZE, count)):
                 partition = partitions[at % count]
                 is_late, held = self._backlog(topic, partition, now)
-                (late if is_late else in_time).append((partition, held))
-            if in_time:
+                (late if is_late else responsive).append((partition, held))
+            if responsive:
                 for partition, _ in late:
                     turn.skip(partition)
-                return draw(turn.loads(in_time), turn.partition, turn.size, self._chance())
+                return draw(turn.loads(responsive), turn.partition, turn.size, self._chance())
         return draw(turn.loads(late), turn.partition, turn.size, self._chance())
 
     def _backlog(self, topic, partition, now):

@@ -28,15 +28,7 @@ from kiel.protocol import errors
 from kiel.protocol.coordinator import GROUP, TRANSACTION
 
 if False:  # Python 2.7 has no typing module.
-    from typing import (  # noqa: F401
-        Any,
-        Callable,
-        Dict,
-        List,
-        Optional,
-        Set,
-        Union,  # noqa: F401
-    )
+    from typing import Any, Callable, Dict, List, Optional, Set, Union  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401
 
@@ -48,10 +40,7 @@ if False:  # Python 2.7 has no typing module.
     from kiel.producing.sequences import TransactionalSequences  # noqa: F401
     from kiel.producing.transaction_protocol import GroupMetadata  # noqa: F401
     from kiel.protocol.add_partitions_to_txn import AddPartitionsToTxnResponse  # noqa: F401
-    from kiel.protocol.end_txn import (
-        EndTxnRequest,  # noqa: F401
-        EndTxnResponse,  # noqa: F401
-    )
+    from kiel.protocol.end_txn import EndTxnRequest, EndTxnResponse  # noqa: F401
     from kiel.protocol.init_producer_id import InitProducerIdResponse  # noqa: F401
     from kiel.protocol.produce import ProduceRequest  # noqa: F401
     from kiel.protocol.txn_offset_commit import TxnOffsetCommitRequest  # noqa: F401
@@ -61,7 +50,7 @@ if False:  # Python 2.7 has no typing module.
 log = escaping.logger(__name__)
 
 # Abort after this fraction of transaction_timeout_ms, so that the abort completes before the coordinator's timeout.
-SHARE_OF_TIMEOUT = 0.9
+TIMEOUT_FRACTION = 0.9
 
 # A commit may have succeeded despite these. The second can come from a coordinator lookup after a lost response.
 _UNCERTAIN = "UNKNOWN_SERVER_ERROR", "TRANSACTIONAL_ID_AUTHORIZATION_FAILED"
@@ -101,7 +90,7 @@ class TransactionManager(object):
         self._requests = TransactionRequests(transactional_id, timeout_ms)
         self._coordinators = Coordinators(client, tasks)
         self._lock = locks.Lock()
-        self._alarm = clock.Alarm(lambda: client.loop, self._overdue)
+        self._alarm = clock.Alarm(lambda: client.loop, self._timed_out)
         # _is_known: whether the coordinator may know of the transaction
         self._is_known = False
         self._is_timed = False
@@ -209,21 +198,21 @@ class TransactionManager(object):
             is_explicit = self._requests.adds_partitions
             self._sequences.begin(is_explicit, may_be_completing and not is_explicit)
 
-    def _start_clock(self):
+    def _start_timeout(self):
         # type: () -> None
         """Start the transaction timeout, just before the coordinator starts its own."""
         if not self._is_timed:
             self._is_timed = True
-            self._alarm.set_in(self._timeout_ms * SHARE_OF_TIMEOUT / 1000.0)
+            self._alarm.set_in(self._timeout_ms * TIMEOUT_FRACTION / 1000.0)
 
-    def _overdue(self):
+    def _timed_out(self):
         # type: () -> None
         """Abort before the coordinator does, which would fence this producer."""
         cause = transaction_state.overdue(self._timeout_ms)
         if self.fail(cause):
             log.warning("transactional id %s: aborting: %s", self._id, cause)
         if self.machine.state == "abortable":
-            self._tasks.spawn(self._abort_overdue())
+            self._tasks.spawn(self._abort_after_timeout())
 
     # -- records and offsets
 
@@ -268,13 +257,13 @@ class TransactionManager(object):
         request.transactional_id = self._id
         request.transaction_version = self._requests.version
         self._is_known = True
-        self._start_clock()
+        self._start_timeout()
 
     def tend(self, lacks_connection):
         # type: (bool) -> None
         """Unblock waiting batches: add their partitions, or wait for the previous transaction to complete."""
         if lacks_connection and self._may_send():
-            self._start_clock()
+            self._start_timeout()
         if self._sequences.lacks_identity and self._may_send():
             recreated = self._sequences.recreated
             reason = "topic %s was recreated" % min(recreated) if recreated else _SEQUENCES_LOST
@@ -282,11 +271,11 @@ class TransactionManager(object):
         if self._sequences.unknown and not self._is_adding and self._may_send():
             self._tasks.spawn(self.note(self._unblock()))
 
-    def note(self, asking):
+    def note(self, future):
         # type: (Future[None]) -> Future[None]
         """Make commit and abort wait for a Future."""
-        self._in_flight = [each for each in self._in_flight if not each.done()] + [asking]
-        return asking
+        self._in_flight = [each for each in self._in_flight if not each.done()] + [future]
+        return future
 
     def _await_all(self):
         # type: () -> Any
@@ -312,7 +301,7 @@ class TransactionManager(object):
         tps = self._sequences.unknown
         sequences.unknown = set()
         self._refused = {}
-        self._start_clock()
+        self._start_timeout()
         request = self._requests.partitions(tps)
         try:
             yield self._register(lambda _: request)
@@ -377,7 +366,7 @@ class TransactionManager(object):
     def _commit_offsets(self, group, committer, offsets, may_retry):
         # type: (str, Callable[[], GroupMetadata], Dict[TP, Committed], Callable[[Exception], bool]) -> Any
         self.check_open()
-        self._start_clock()
+        self._start_timeout()
         try:
             if self._sequences.is_held:
                 yield self._await_completion()
@@ -448,7 +437,7 @@ class TransactionManager(object):
             yield self._abort()
 
     @delegating
-    def _abort_overdue(self):
+    def _abort_after_timeout(self):
         # type: () -> Any
         with (yield self._lock.acquire()):
             yield self._abort()

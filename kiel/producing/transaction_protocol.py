@@ -20,13 +20,7 @@ from kiel.protocol.txn_offset_commit import (
 )
 
 if False:  # Python 2.7 has no typing module.
-    from typing import (  # noqa: F401
-        Dict,
-        Iterable,
-        Optional,
-        Tuple,
-        Union,  # noqa: F401
-    )
+    from typing import Dict, Iterable, Optional, Tuple, Union  # noqa: F401
 
     from kiel.connection import Connection  # noqa: F401
     from kiel.coordination.commits import Committed  # noqa: F401
@@ -41,10 +35,10 @@ if False:  # Python 2.7 has no typing module.
 # The cluster feature that selects the transaction protocol, and the level from which brokers add partitions and groups
 # themselves and every transaction bumps the epoch (KIP-890)
 FEATURE = "transaction.version"
-BY_BROKERS = 2
+IMPLICIT_ADD_LEVEL = 2
 
 # The first InitProducerId version that accepts the current epoch, and so fences no newer producer (KIP-360, Kafka 2.5)
-KNOWS_EPOCH = 3
+EPOCH_BUMP_VERSION = 3
 
 _CONCURRENT = errors.named("CONCURRENT_TRANSACTIONS").code
 # Transaction states while the coordinator writes the markers
@@ -82,7 +76,7 @@ class TransactionRequests(object):
     def adds_partitions(self):
         # type: () -> bool
         """Whether the producer must add partitions and groups to the transaction explicitly."""
-        return self.version < BY_BROKERS
+        return self.version < IMPLICIT_ADD_LEVEL
 
     def is_outdated(self, connection):
         # type: (Connection) -> bool
@@ -90,7 +84,7 @@ class TransactionRequests(object):
         return _version_of(connection) != self.version
 
     @property
-    def _own(self):
+    def _id_and_epoch(self):
         # type: () -> Tuple[int, int]
         """The producer's id and epoch."""
         return self.identity or NO_IDENTITY
@@ -100,7 +94,7 @@ class TransactionRequests(object):
         """Build InitProducerId. Raise EpochBumpUnsupportedError if Kafka is too old to bump the epoch."""
         self.version = _version_of(connection)
         request = InitProducerIdRequest(transactional_id=self._id, transaction_timeout_ms=self._timeout_ms)
-        self.can_bump_epoch = connection.versions.get(request.key, (0, 0))[1] >= KNOWS_EPOCH
+        self.can_bump_epoch = connection.versions.get(request.key, (0, 0))[1] >= EPOCH_BUMP_VERSION
         if self.identity is not None:
             if not self.can_bump_epoch:
                 raise EpochBumpUnsupportedError(
@@ -113,7 +107,7 @@ class TransactionRequests(object):
     def partitions(self, tps):
         # type: (Iterable[TP]) -> AddPartitionsToTxnRequest
         """Build AddPartitionsToTxn."""
-        producer_id, epoch = self._own
+        producer_id, epoch = self._id_and_epoch
         return AddPartitionsToTxnRequest(
             v3_and_below_transactional_id=self._id,
             v3_and_below_producer_id=producer_id,
@@ -127,7 +121,7 @@ class TransactionRequests(object):
     def group(self, group):
         # type: (str) -> AddOffsetsToTxnRequest
         """Build AddOffsetsToTxn."""
-        producer_id, epoch = self._own
+        producer_id, epoch = self._id_and_epoch
         return AddOffsetsToTxnRequest(
             transactional_id=self._id, producer_id=producer_id, producer_epoch=epoch, group_id=group
         )
@@ -135,7 +129,7 @@ class TransactionRequests(object):
     def offsets(self, connection, group, member, offsets):
         # type: (Connection, str, GroupMetadata, Dict[TP, Committed]) -> TxnOffsetCommitRequest
         """Build TxnOffsetCommit for {(topic, partition): Committed}; it goes to the group coordinator."""
-        producer_id, epoch = self._own
+        producer_id, epoch = self._id_and_epoch
         request = TxnOffsetCommitRequest(
             transactional_id=self._id,
             group_id=group,
@@ -144,34 +138,34 @@ class TransactionRequests(object):
             topics=committed_by_topic(offsets, TxnOffsetCommitRequestTopic, TxnOffsetCommitRequestPartition),
         )
         request.transaction_version = self.version
-        knows_members = connection.versions.get(request.key, (0, 0))[1] >= KNOWS_MEMBERS
-        if knows_members and member.generation >= 0:
+        can_fence_members = connection.versions.get(request.key, (0, 0))[1] >= KNOWS_MEMBERS
+        if can_fence_members and member.generation >= 0:
             request.generation_id_or_member_epoch = member.generation
             request.member_id = member.member_id
             request.group_instance_id = member.instance_id
         else:
-            self._check_one_partition(group, offsets, knows_members)
+            self._check_one_partition(group, offsets, can_fence_members)
         return request
 
-    def _check_one_partition(self, group, offsets, knows_members):
+    def _check_one_partition(self, group, offsets, can_fence_members):
         # type: (str, Dict[TP, Committed], bool) -> None
         """Allow one partition only: without member fencing, only the transactional id fences its previous owner."""
         named = {(group, topic, partition) for topic, partition in offsets}
         if self._one_partition is not None:
             named.add(self._one_partition)
         if len(named) > 1:
-            who = "members of ZooKeeper groups" if knows_members else "group members before version 2.5"
+            subject = "members of ZooKeeper groups" if can_fence_members else "group members before version 2.5"
             raise UsageError(
                 "Kafka cannot fence %s, so one producer cannot commit offsets for several partitions (%s); use one "
                 "Producer with a fixed transactional_id per partition, and send_offsets(consumer, offsets)"
-                % (who, ", ".join("%s[%d]" % (topic, partition) for _, topic, partition in sorted(named)[:5]))
+                % (subject, ", ".join("%s[%d]" % (topic, partition) for _, topic, partition in sorted(named)[:5]))
             )
         self._one_partition = named.pop() if named else None
 
     def end(self, is_committed):
         # type: (bool) -> EndTxnRequest
         """Build EndTxn."""
-        producer_id, epoch = self._own
+        producer_id, epoch = self._id_and_epoch
         request = EndTxnRequest(
             transactional_id=self._id, producer_id=producer_id, producer_epoch=epoch, committed=is_committed
         )

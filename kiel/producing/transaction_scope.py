@@ -11,12 +11,7 @@ from kiel.exc import UsageError
 from kiel.log_once import LogOnce
 
 if False:  # Python 2.7 has no typing module.
-    from typing import (  # noqa: F401
-        Any,
-        Callable,
-        Optional,
-        Sequence,  # noqa: F401
-    )
+    from typing import Any, Callable, Optional, Sequence  # noqa: F401
 
 log = escaping.logger(__name__)
 

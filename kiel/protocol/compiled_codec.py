@@ -8,14 +8,7 @@ from kiel.protocol.primitives import Array, Bytes, Fixed, Records, String
 from kiel.protocol.records import implementation
 
 if False:  # Python 2.7 has no typing module.
-    from typing import (  # noqa: F401
-        Any,
-        Callable,  # noqa: F401
-        List,
-        Optional,  # noqa: F401
-        Tuple,  # noqa: F401
-        Type,
-    )
+    from typing import Any, Callable, List, Optional, Tuple, Type  # noqa: F401
 
     from kiel.protocol.structs import Field, Struct  # noqa: F401
 

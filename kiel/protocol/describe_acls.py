@@ -69,10 +69,12 @@ class DescribeAclsRequest(Request):
         return self if version >= _WITH_PATTERNS else without_patterns(self)
 
 
-def without_patterns(asked):
+def without_patterns(acl_filter):
     # type: (Filter) -> Filter
     """Adapt a filter for brokers with only literal and wildcard ACLs, where all but "prefixed" are equivalent."""
-    if asked.pattern_type_filter == PREFIXED:
-        return asked
-    values = {field.name: getattr(asked, field.name) for field in asked.parts if field.name != "pattern_type_filter"}
-    return type(asked)(**values)
+    if acl_filter.pattern_type_filter == PREFIXED:
+        return acl_filter
+    values = {
+        field.name: getattr(acl_filter, field.name) for field in acl_filter.parts if field.name != "pattern_type_filter"
+    }
+    return type(acl_filter)(**values)

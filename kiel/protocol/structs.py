@@ -3,14 +3,7 @@
 from kiel.protocol.primitives import Array, Bytes, Nullable, Records
 
 if False:  # Python 2.7 has no typing module.
-    from typing import (  # noqa: F401
-        Any,
-        Callable,
-        Iterator,
-        Optional,
-        Tuple,
-        Type,  # noqa: F401
-    )
+    from typing import Any, Callable, Iterator, Optional, Tuple, Type  # noqa: F401
 
 _UNSET = object()
 
@@ -63,7 +56,9 @@ class Field(object):
             self.default = getattr(self.kind, "default", _UNSET)
         is_struct = self.default is _UNSET
         self.mutable = is_struct or (isinstance(self.kind, Array) and self.default is not None)
-        self._make = _maker(self.kind) if is_struct else (lambda: list(self.default)) if self.mutable else None
+        self._make = (
+            _default_factory(self.kind) if is_struct else (lambda: list(self.default)) if self.mutable else None
+        )
 
     def fresh(self):
         # type: () -> Any
@@ -92,7 +87,7 @@ class Field(object):
         return "Field(%r, %r)" % (self.name, self.kind)
 
 
-def _maker(cls):
+def _default_factory(cls):
     # type: (Type[Struct]) -> Callable[[], Struct]
     """Return a factory for default instances of `cls`. It copies a prototype if all the values are immutable.
 
@@ -105,9 +100,9 @@ def _maker(cls):
 
     def make():
         # type: () -> Struct
-        made = new(cls)
-        made.__dict__ = values.copy()
-        return made
+        struct = new(cls)
+        struct.__dict__ = values.copy()
+        return struct
 
     return make
 
@@ -153,9 +148,9 @@ class Struct(object):
 
     def __repr__(self):
         # type: () -> str
-        return "%s(%s)" % (type(self).__name__, ", ".join(self._shown()))
+        return "%s(%s)" % (type(self).__name__, ", ".join(self._describe_fields()))
 
-    def _shown(self):
+    def _describe_fields(self):
         # type: () -> Iterator[str]
         """Yield the non-default fields. Long lists and bytes, which may be secret, show only their length."""
         for field in self.parts:

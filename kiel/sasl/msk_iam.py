@@ -10,12 +10,7 @@ from kiel.exc import AuthenticationError, ConfigurationError
 from kiel.sasl.oauth import OAuthBearer
 
 if False:  # Python 2.7 has no typing module.
-    from typing import (  # noqa: F401
-        Any,
-        Awaitable,  # noqa: F401
-        Generator,  # noqa: F401
-        Optional,
-    )
+    from typing import Any, Awaitable, Generator, Optional  # noqa: F401
 
 _REGION_IN_HOST = re.compile(r"\.kafka(?:-serverless)?\.([a-z0-9-]+)\.amazonaws\.com(?:\.cn)?\.?\Z")
 

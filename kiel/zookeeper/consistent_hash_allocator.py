@@ -11,7 +11,7 @@ if False:  # Python 2.7 has no typing module.
 # Points per member on the hash ring. More points balance the ring better, but take longer to compute.
 POINTS = 32
 MASK = 0xFFFFFFFF
-SCATTERING = 0x9E3779B1
+HASH_MULTIPLIER = 0x9E3779B1
 
 
 def steady_allocator(members, partitions):
@@ -26,18 +26,18 @@ def steady_allocator(members, partitions):
     """
     # Each partition hashes to a position on the ring and goes to the next member. If that member's quota is full, the
     # partition is rehashed. Adding or removing a member does not change the other positions.
-    ring = sorted(_scatter([("%s %d" % (member, at), member) for member in members for at in range(POINTS)]))
+    ring = sorted(_hash_all([("%s %d" % (member, at), member) for member in members for at in range(POINTS)]))
     points = [point for point, _ in ring]
     owners = [member for _, member in ring]
     least, more = divmod(len(partitions), len(members))
     counts = dict.fromkeys(members, 0)
     assignments = {member: {} for member in members}  # type: Dict[Text, Dict[Text, List[int]]]
-    for position, partition in sorted(_scatter([(partition, partition) for partition in partitions])):
+    for position, partition in sorted(_hash_all([(partition, partition) for partition in partitions])):
         while True:
             owner = owners[bisect.bisect(points, position) % len(points)]
             if counts[owner] < least or (more and counts[owner] == least):
                 break
-            position = (position + 1) * SCATTERING & MASK
+            position = (position + 1) * HASH_MULTIPLIER & MASK
         more -= counts[owner] == least
         counts[owner] += 1
         topic, number = split(partition)
@@ -45,7 +45,7 @@ def steady_allocator(members, partitions):
     return assignments
 
 
-def _scatter(named):
+def _hash_all(named):
     # type: (List[Tuple[Text, Text]]) -> List[Tuple[int, Text]]
     """Map [(name, item)] to [(32-bit hash, item)]. The hash is portable and spreads similar names apart."""
-    return [(zlib.crc32(name.encode("utf-8")) * SCATTERING & MASK, what) for name, what in named]
+    return [(zlib.crc32(name.encode("utf-8")) * HASH_MULTIPLIER & MASK, what) for name, what in named]

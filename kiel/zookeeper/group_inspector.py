@@ -11,14 +11,7 @@ from kiel.zookeeper.bridge import Bridge
 from kiel.zookeeper.validation import check_hosts, check_name, invalid_options
 
 if False:  # Python 2.7 has no typing module.
-    from typing import (  # noqa: F401
-        Any,
-        Dict,
-        List,
-        Optional,
-        Sequence,  # noqa: F401
-        Union,  # noqa: F401
-    )
+    from typing import Any, Dict, List, Optional, Sequence, Union  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401
 
@@ -112,12 +105,12 @@ class Observer(object):
         if not self._is_connected:
             yield self._connect()
         try:
-            answer = yield futures.within(self._seconds, self._bridge.call(method, path))
+            result = yield futures.within(self._seconds, self._bridge.call(method, path))
         except NoNodeError:
             raise
         except (KazooException, gen.TimeoutError) as error:
             raise ZooKeeperError("ZooKeeper at %s: could not read %s: %r" % (self._hosts, path, error))
-        raise gen.Return(answer)
+        raise gen.Return(result)
 
     @gen.coroutine
     def _connect(self):
@@ -127,15 +120,15 @@ class Observer(object):
             self._bridge.start()
         deadline = clock.now() + self._seconds
         while not self._is_connected:
-            why = None
+            reason = None
             if self._bridge.is_nobody_there:
-                why = "connection refused; check zk_hosts and that ZooKeeper is running"
+                reason = "connection refused; check zk_hosts and that ZooKeeper is running"
             elif self._bridge.was_refused:
-                why = "authentication failed; check auth_data in zk_options"
+                reason = "authentication failed; check auth_data in zk_options"
             elif clock.now() >= deadline:
-                why = "no response within %d ms" % (1000 * self._seconds)
-            if why is not None:
-                raise ZooKeeperError("ZooKeeper at %s: %s" % (self._hosts, why))
+                reason = "no response within %d ms" % (1000 * self._seconds)
+            if reason is not None:
+                raise ZooKeeperError("ZooKeeper at %s: %s" % (self._hosts, reason))
             yield self._state_change.wait(POLL_SECONDS)
             self._check_running()
 

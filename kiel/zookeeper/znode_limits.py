@@ -22,7 +22,7 @@ FRAME_BYTES = 100
 WARNING_FRACTION = 0.75
 
 # The delay before retrying an oversized write. Each attempt drops the connection.
-AGAIN_SECONDS = 60.0
+RETRY_SECONDS = 60.0
 
 
 class Writer(object):
@@ -52,7 +52,7 @@ class Writer(object):
             if size <= MOST_BYTES:
                 raise
             self._refused_size = size
-            self._retry_at = clock.now() + AGAIN_SECONDS
+            self._retry_at = clock.now() + RETRY_SECONDS
             raise self._too_large(size)
         raise gen.Return(result)
 
