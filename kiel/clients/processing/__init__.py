@@ -198,7 +198,7 @@ class Processing(Processor):
         """Connect the internal clients, and check that the cluster supports the chosen options."""
         await topics.connect()
         if self._transactional_id is not None:
-            _check_versions(topics.producer)
+            _check_versions(topics)
         if self._options.retry_later:
             topics.admin.check()
         await topics.check_other_groups(
@@ -260,8 +260,8 @@ class Processing(Processor):
             return None
 
 
-def _check_versions(producer: Producer) -> None:
-    version = producer.cluster.spoken_by_all(TxnOffsetCommitRequest.key)
+def _check_versions(topics: FailureTopics) -> None:
+    version = topics.producer.cluster.spoken_by_all(TxnOffsetCommitRequest.key)
     if version is not None and version < KNOWS_MEMBERS:
         text = "process() with a transactional_id requires Kafka 2.5 or later to fence group members; "
         text += "remove transactional_id, or run transactions yourself with one Producer per partition"

@@ -258,7 +258,9 @@ class ShareConsumer(Client):
         from kiel.clients.share.processing import ShareProcessing
 
         self._check_idle()
-        self._processing = ShareProcessing(self._fetcher, self._holds, handler, dict(options, concurrency=concurrency))
+        self._processing = ShareProcessing(
+            self, self._fetcher, self._holds, handler, dict(options, concurrency=concurrency)
+        )
         self._processing_failed = None
         running = asyncio.ensure_future(self._processing.run(self._client_settings()))
         running.add_done_callback(self._processed)

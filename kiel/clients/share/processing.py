@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import inspect
-from typing import Any, Dict, Optional
+from typing import TYPE_CHECKING, Any, Dict, Optional
 
 from kiel import futures
 from kiel.clients import internal_api
@@ -19,6 +19,9 @@ from kiel.processing.failure_producer import FailureTopics
 from kiel.processing.retry_topics import RetryTopics
 from kiel.processing.share_runner import ShareRunner
 from kiel.share.fetcher import ShareFetcher
+
+if TYPE_CHECKING:
+    from kiel.clients.share import ShareConsumer
 
 
 def _validate(consumer: Any, given: Dict[str, Any]) -> options.Options:
@@ -39,8 +42,10 @@ def _validate(consumer: Any, given: Dict[str, Any]) -> options.Options:
 class ShareProcessing:
     """One call of process()."""
 
-    def __init__(self, fetcher: ShareFetcher, holds: Holds, handler: Any, arguments: Dict[str, Any]) -> None:
-        self._consumer = fetcher.client
+    def __init__(
+        self, consumer: ShareConsumer, fetcher: ShareFetcher, holds: Holds, handler: Any, arguments: Dict[str, Any]
+    ) -> None:
+        self._consumer = consumer
         self._fetcher = fetcher
         self._holds = holds
         self._options = _validate(self._consumer, arguments)
