@@ -57,6 +57,9 @@ RECORD_ERRORS = (
 # How long close() waits for the transaction coordinator
 CLOSE_SECONDS = 3.0
 
+# Its first argument is the result of ``producer.transaction()``, of which it needs more than this package can name.
+SendOffsets = Callable[[Any, Dict[TP, Commit], Set[TP]], Awaitable[None]]
+
 
 class OutboxEntry:
     """Messages that are produced together for input records from ``partitions``.
@@ -103,7 +106,7 @@ class Outbox:
     def __init__(
         self,
         producer: OutputProducer,
-        send_offsets: Callable[[Transaction, Dict[TP, Commit], Set[TP]], Awaitable[None]],
+        send_offsets: SendOffsets,
         source_of: Callable[[TP], TP],
         wake: Callable[[], None],
         stop: Callable[[BaseException], None],
@@ -364,7 +367,7 @@ class TransactionalOutput(NamedTuple):
     """
 
     topics: FailureTopics
-    send_offsets: Callable[[Transaction, Dict[TP, Commit], Set[TP]], Awaitable[None]]
+    send_offsets: SendOffsets
     serialize: Callable[[Message], Message]
 
     def outbox(self, tracker: OffsetTracker, wake: Callable[[], None], stop: Callable[[BaseException], None]) -> Outbox:

@@ -16,7 +16,7 @@ if False:  # Python 2.7 has no typing module.
     Reader = Callable[[bytes, int, int], Iterator[Any]]
 
 # A step of this size takes a fraction of a millisecond for any item type.
-ITEMS_PER_STEP = 50
+ITEMS_A_STEP = 50
 
 
 def finish(steps):
@@ -37,7 +37,7 @@ def compile_steps(cls, version, compact):
     def read(data, at, end):
         # type: (bytes, int, int) -> Iterator[Any]
         # A fetch response is usually large because of its records, which are not decoded here.
-        result = read_short and read_short(data, at, end, ITEMS_PER_STEP)
+        result = read_short and read_short(data, at, end, ITEMS_A_STEP)
         return iter([result]) if result else read_long(data, at, end)
 
     return read
@@ -95,7 +95,7 @@ def _array_reader(field, version, compact):
         items = []  # type: List[Any]
         while left:
             if read_item is None:
-                count = min(left, ITEMS_PER_STEP)
+                count = min(left, ITEMS_A_STEP)
                 some, at = read_items(data, at, end, count)
                 items += some
                 left -= count

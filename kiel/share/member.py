@@ -9,7 +9,7 @@ from kiel.exc import ConfigurationError, UnknownTopicError, UnsupportedVersionEr
 from kiel.groups.machine import Settings
 from kiel.protocol.share_acknowledge import ShareAcknowledgeRequest
 from kiel.protocol.share_fetch import ShareFetchRequest
-from kiel.protocol.share_group_heartbeat import ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse
+from kiel.protocol.share_group_heartbeat import ShareGroupHeartbeatRequest
 from kiel.share.fetcher import ShareFetcher
 from kiel.share.lock_tracker import SharePartition
 from kiel.type_aliases import TP
@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from kiel.connection import Connection
     from kiel.coordination.subscription import Subscription
     from kiel.groups.actions import SendGroupHeartbeat
+    from kiel.protocol.schema import Response
 
 # Kafka's default. The broker does not report the group's session timeout.
 SESSION_SECONDS = 45.0
@@ -46,7 +47,7 @@ class ShareMember(HeartbeatMember):
     group_protocol = "share"
     topic_ids: FrozenSet[bytes] = frozenset()
 
-    def read(self, response: ShareGroupHeartbeatResponse) -> None:
+    def read(self, response: Response) -> None:
         if response.assignment is not None and id(response.request) in self._asked:
             self.topic_ids = frozenset(each.topic_id for each in response.assignment.topic_partitions)
         super().read(response)

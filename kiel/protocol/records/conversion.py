@@ -3,11 +3,19 @@
 import six
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, List, Optional, Tuple  # noqa: F401
+    from typing import (  # noqa: F401
+        Any,
+        List,
+        Optional,
+        Tuple,
+        Union,  # noqa: F401
+    )
+
+    from _typeshed import MaybeNone  # noqa: F401
 
 
 def to_bytes(data, what="a key"):
-    # type: (object, str) -> Optional[bytes]
+    # type: (object, str) -> Union[bytes, MaybeNone]
     """Return a string as UTF-8, a bytes-like object as bytes, and None as None. Raise TypeError about `what`."""
     if data is None or type(data) is bytes:
         return data
