@@ -11,18 +11,15 @@ if False:  # Python 2.7 has no typing module.
     from typing import Deque, Dict, Iterable, Iterator, List, Optional, Sequence, Tuple, Union  # noqa: F401
 
     from _typeshed import MaybeNone  # noqa: F401
-    from tornado.concurrent import Future  # noqa: F401
 
     from kiel.exc import KielError  # noqa: F401
     from kiel.producing.completion import Result  # noqa: F401
-    from kiel.producing.outcomes import Tally  # noqa: F401
-    from kiel.producing.producer_interface import RecordMetadata  # noqa: F401
+    from kiel.producing.producer_interface import Waiter  # noqa: F401
 
     Builder = Union[records.BatchBuilder, records.MessageSetBuilder]
     Headers = Optional[Sequence[Tuple[str, Optional[bytes]]]]
     # A record's timestamp, key, value and headers
     Content = Tuple[int, Optional[bytes], Optional[bytes], Headers]
-    Waiter = Union[Future[RecordMetadata], Tally]
 
 RECORDS_PER_STEP = 500
 

@@ -1,8 +1,10 @@
 """What the components of a producer use of it. Only type checkers read this module."""
 
-from typing import Protocol
+from asyncio import Future
+from typing import Optional, Protocol, Union
 
 from kiel.cluster.client_interface import Client
+from kiel.producing.outcomes import Tally
 
 class Producer(Client, Protocol):
     buffer_bytes: int
@@ -12,3 +14,16 @@ class RecordMetadata(Protocol):
     def partition(self) -> int: ...
     @property
     def offset(self) -> int: ...
+
+# What receives a record's outcome
+Waiter = Union[Future[RecordMetadata], Tally]
+
+class Committed(Protocol):
+    """An offset that a transaction commits for a consumer group."""
+
+    @property
+    def offset(self) -> int: ...
+    @property
+    def leader_epoch(self) -> int: ...
+    @property
+    def metadata(self) -> Optional[str]: ...

@@ -28,14 +28,13 @@ from kiel.protocol import errors
 from kiel.protocol.coordinator import GROUP, TRANSACTION
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, List, Optional, Set, Union  # noqa: F401
+    from typing import Any, Callable, Dict, List, Mapping, Optional, Set, Union  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401
 
     from kiel.connection import Connection  # noqa: F401
-    from kiel.coordination.commits import Committed  # noqa: F401
     from kiel.producing.coordinator_client import MakeRequest  # noqa: F401
-    from kiel.producing.producer_interface import Producer  # noqa: F401
+    from kiel.producing.producer_interface import Committed, Producer  # noqa: F401
     from kiel.producing.sender import Sender  # noqa: F401
     from kiel.producing.sequences import TransactionalSequences  # noqa: F401
     from kiel.producing.transaction_protocol import GroupMetadata  # noqa: F401
@@ -358,13 +357,13 @@ class TransactionManager(object):
         return self.machine.state in ("open", "committing")
 
     def commit_offsets(self, group, committer, offsets, may_retry):
-        # type: (str, Callable[[], GroupMetadata], Dict[TP, Committed], Callable[[Exception], bool]) -> Future[None]
+        # type: (str, Callable[[], GroupMetadata], Mapping[TP, Committed], Callable[[Exception], bool]) -> Future[None]
         """Add {(topic, partition): Committed} to the transaction. `committer` returns the member for each attempt."""
         return self.note(self._commit_offsets(group, committer, offsets, may_retry))
 
     @delegating
     def _commit_offsets(self, group, committer, offsets, may_retry):
-        # type: (str, Callable[[], GroupMetadata], Dict[TP, Committed], Callable[[Exception], bool]) -> Any
+        # type: (str, Callable[[], GroupMetadata], Mapping[TP, Committed], Callable[[Exception], bool]) -> Any
         self.check_open()
         self._start_timeout()
         try:
@@ -391,7 +390,7 @@ class TransactionManager(object):
             raise self.machine.error() or error
 
     def _offsets_request(self, connection, group, member, offsets):
-        # type: (Connection, str, GroupMetadata, Dict[TP, Committed]) -> TxnOffsetCommitRequest
+        # type: (Connection, str, GroupMetadata, Mapping[TP, Committed]) -> TxnOffsetCommitRequest
         request = self._requests.offsets(connection, group, member, offsets)
         self._is_known = True
         return request

@@ -20,12 +20,12 @@ from kiel.protocol.txn_offset_commit import (
 )
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Dict, Iterable, Optional, Tuple, Union  # noqa: F401
+    from typing import Dict, Iterable, Mapping, Optional, Tuple, Union  # noqa: F401
 
     from kiel.connection import Connection  # noqa: F401
-    from kiel.coordination.commits import Committed  # noqa: F401
     from kiel.exc import BrokerError, KielError  # noqa: F401
     from kiel.producing.batch import Identity  # noqa: F401
+    from kiel.producing.producer_interface import Committed  # noqa: F401
     from kiel.protocol.add_partitions_to_txn import AddPartitionsToTxnResponse  # noqa: F401
     from kiel.protocol.describe_transactions import DescribeTransactionsResponse  # noqa: F401
     from kiel.protocol.schema import Response  # noqa: F401
@@ -127,7 +127,7 @@ class TransactionRequests(object):
         )
 
     def offsets(self, connection, group, member, offsets):
-        # type: (Connection, str, GroupMetadata, Dict[TP, Committed]) -> TxnOffsetCommitRequest
+        # type: (Connection, str, GroupMetadata, Mapping[TP, Committed]) -> TxnOffsetCommitRequest
         """Build TxnOffsetCommit for {(topic, partition): Committed}; it goes to the group coordinator."""
         producer_id, epoch = self._id_and_epoch
         request = TxnOffsetCommitRequest(
@@ -148,7 +148,7 @@ class TransactionRequests(object):
         return request
 
     def _check_one_partition(self, group, offsets, can_fence_members):
-        # type: (str, Dict[TP, Committed], bool) -> None
+        # type: (str, Mapping[TP, Committed], bool) -> None
         """Allow one partition only: without member fencing, only the transactional id fences its previous owner."""
         named = {(group, topic, partition) for topic, partition in offsets}
         if self._one_partition is not None:

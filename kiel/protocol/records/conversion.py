@@ -3,13 +3,7 @@
 import six
 
 if False:  # Python 2.7 has no typing module.
-    from typing import (  # noqa: F401
-        Any,
-        List,
-        Optional,
-        Tuple,
-        Union,  # noqa: F401
-    )
+    from typing import Any, List, Optional, Tuple, Union  # noqa: F401
 
     from _typeshed import MaybeNone  # noqa: F401
 
