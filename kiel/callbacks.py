@@ -7,8 +7,10 @@ from tornado import gen
 
 from kiel.exc import ConfigurationError
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Any  # noqa: F401
+
+    from tornado.concurrent import Future  # noqa: F401
 
 # Calling a generator function runs none of its body.
 _GENERATORS = tuple(getattr(types, name) for name in ("GeneratorType", "AsyncGeneratorType") if hasattr(types, name))
@@ -16,7 +18,7 @@ _CO_ITERABLE_COROUTINE = 0x100  # set by types.coroutine
 
 
 def is_awaitable(result):
-    # type: (Any) -> bool
+    # type: (object) -> bool
     """Whether `result` is a coroutine, a Future (asyncio, Tornado or concurrent.futures) or another awaitable."""
     if isinstance(result, types.GeneratorType):
         return bool(result.gi_code.co_flags & _CO_ITERABLE_COROUTINE)
@@ -24,7 +26,7 @@ def is_awaitable(result):
 
 
 def as_future(result):
-    # type: (Any) -> Any
+    # type: (Any) -> Future[Any]
     """Return an awaitable `result` as a Future of the current event loop."""
     future = gen.convert_yielded(result)
     return _on_event_loop(future) if isinstance(future, concurrent.futures.Future) else future
@@ -32,7 +34,7 @@ def as_future(result):
 
 @gen.coroutine
 def _on_event_loop(future):
-    # type: (Any) -> Any
+    # type: (concurrent.futures.Future[Any]) -> Any
     """An executor's Future cannot be awaited, and runs its callbacks on the executor's thread."""
     raise gen.Return((yield future))
 

@@ -5,13 +5,14 @@ import errno
 import io
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any  # noqa: F401
+    import os  # noqa: F401
+    from typing import Union  # noqa: F401
 
 MIB = 1024 * 1024
 
 
 def read(path, limit_mib=1):
-    # type: (Any, int) -> bytes
+    # type: (Union[str, bytes, os.PathLike[str]], int) -> bytes
     """Return the file's contents. Raise IOError, with the reason in ``strerror``, if it is unreadable or too large."""
     with io.open(path, "rb") as source:
         data = source.read(limit_mib * MIB + 1)

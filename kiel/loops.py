@@ -9,18 +9,20 @@ from tornado.concurrent import Future
 from kiel import futures
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable  # noqa: F401
+    from typing import Any, Callable, TypeVar  # noqa: F401
+
+    T = TypeVar("T")
 
 if six.PY3:
     import asyncio
 
     # Returns the running asyncio loop, or None. asyncio exports it despite the underscore.
-    running = asyncio._get_running_loop  # type: Callable[[], Any]  # noqa: SLF001
+    running = asyncio._get_running_loop  # type: Callable[[], object]  # noqa: SLF001
 
 else:
 
     def running():
-        # type: () -> Any
+        # type: () -> object
         """Return the current IOLoop, or None."""
         return ioloop.IOLoop.current(instance=False)
 
@@ -53,9 +55,9 @@ class LoopAffinity(object):
         return running() is self._running
 
     def ask(self, call):
-        # type: (Callable[[], Any]) -> Any
+        # type: (Callable[[], Future[T]]) -> Future[T]
         """Run `call` on the owning loop, and return a Future of its outcome on the caller's loop."""
-        asked = Future()  # type: Future[Any]
+        asked = Future()  # type: Future[T]
         here = ioloop.IOLoop.current()  # type: ioloop.IOLoop
 
         def begin():

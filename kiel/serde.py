@@ -9,7 +9,9 @@ from kiel import clock, futures
 from kiel.exc import DeadlineError, Retry
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Iterable, Optional, Sequence, Tuple  # noqa: F401
+    from typing import Any, Callable, Iterable, Optional, Sequence, Tuple, Union  # noqa: F401
+
+    from tornado.concurrent import Future  # noqa: F401
 
 
 class NotReady(Retry):
@@ -20,14 +22,14 @@ class NotReady(Retry):
     """
 
     def __init__(self, message, future, after_ms, attempts, requests):
-        # type: (str, Any, float, int, Sequence[Any]) -> None
+        # type: (str, Future[Any], float, int, Sequence[Future[Any]]) -> None
         super(NotReady, self).__init__(message, after_ms)
         self.future = future
         self.attempts = attempts
         self.requests = requests
 
     def cancel(self):
-        # type: () -> Any
+        # type: () -> Future[None]
         """Cancel the requests, and return a Future that resolves when they have ended."""
         return futures.ended([each for each in self.requests if each.cancel()])
 
@@ -52,7 +54,7 @@ class Serde(object):
         return self.decoder(None, False)(data)
 
     def encode(self, value, topic, is_key):
-        # type: (Any, str, bool) -> Any
+        # type: (Any, str, bool) -> Union[bytes, Deferred]
         """Return bytes or a Deferred. Later changes to `value` affect neither."""
         raise NotImplementedError
 
@@ -67,7 +69,7 @@ class Serde(object):
         return None
 
     def prefetch(self, upcoming, is_key, topic=None):
-        # type: (Iterable[Tuple[Optional[bytes], Any]], bool, Optional[str]) -> Sequence[Any]
+        # type: (Iterable[Tuple[Optional[bytes], Any]], bool, Optional[str]) -> Sequence[Future[Any]]
         """Request the schemas of the upcoming (data, headers), so that their waits overlap. Return the new Tasks."""
         return ()
 
@@ -78,7 +80,7 @@ class Serde(object):
 
 
 def without_id_header(headers, serializer, is_key):
-    # type: (Any, Any, bool) -> Any
+    # type: (Any, object, bool) -> Any
     """Return a record's headers (a dict, pairs or None) without a forwarded schema id that `serializer` replaces."""
     name = serializer.id_header(is_key) if headers and isinstance(serializer, Serde) else None
     if name is None:

@@ -5,14 +5,15 @@ from __future__ import absolute_import
 import signal
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable  # noqa: F401
+    import asyncio  # noqa: F401
+    from typing import Callable  # noqa: F401
 
 # Windows delivers no SIGTERM from another process. Its service managers send Ctrl-C or Ctrl-Break (SIGBREAK).
 STOP_SIGNALS = tuple(getattr(signal, name) for name in ("SIGINT", "SIGTERM", "SIGBREAK") if hasattr(signal, name))
 
 
 def add_handler(loop, number, callback):
-    # type: (Any, Any, Callable[[Any], None]) -> None
+    # type: (asyncio.AbstractEventLoop, signal.Signals, Callable[[signal.Signals], None]) -> None
     """Call ``callback(number)`` on the event loop when the signal arrives."""
     try:
         loop.add_signal_handler(number, callback, number)
@@ -21,7 +22,7 @@ def add_handler(loop, number, callback):
 
 
 def remove_handler(loop, number):
-    # type: (Any, Any) -> None
+    # type: (asyncio.AbstractEventLoop, signal.Signals) -> None
     """Restore Python's default reaction to the signal."""
     try:
         loop.remove_signal_handler(number)

@@ -22,6 +22,7 @@ if False:  # Python 2.7 has no typing module.
     from kiel.clients.share import ShareConsumer  # noqa: F401
     from kiel.clients.transaction import Transaction  # noqa: F401
     from kiel.consuming.assignment import Assignment  # noqa: F401
+    from kiel.consuming.offsets import OffsetAndTimestamp  # noqa: F401
     from kiel.consuming.until import Until  # noqa: F401
     from kiel.coordination.group_context import GroupContext  # noqa: F401
     from kiel.coordination.transaction_input import TransactionInput  # noqa: F401
@@ -30,7 +31,7 @@ if False:  # Python 2.7 has no typing module.
     from kiel.tasks import Tasks  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
-    GroupMember = Union[GroupConsumer, ShareConsumer]
+    GroupClient = Union[GroupConsumer, ShareConsumer]
 
 
 # -- all clients
@@ -105,7 +106,7 @@ def assignment(consumer):
 
 
 def find_offsets(consumer, timestamps):
-    # type: (BaseConsumer, Dict[TP, int]) -> Future[Dict[TP, Any]]
+    # type: (BaseConsumer, Dict[TP, int]) -> Future[Dict[TP, OffsetAndTimestamp]]
     """Look up offsets by timestamp. The result omits partitions whose leader is unavailable."""
     return consumer._find_offsets(timestamps, in_part=True)
 
@@ -142,18 +143,18 @@ def share_delivery(consumer):
 
 
 def is_rebalancing(consumer):
-    # type: (GroupMember) -> bool
+    # type: (GroupClient) -> bool
     member = consumer._group.member
     return member is not None and member.is_rebalancing
 
 
 def is_processing(consumer):
-    # type: (GroupMember) -> bool
+    # type: (GroupClient) -> bool
     """Whether process() is running."""
     return consumer._processing is not None
 
 
 def processing_failure(consumer):
-    # type: (GroupMember) -> Optional[Tuple[Optional[BaseException], float]]
+    # type: (GroupClient) -> Optional[Tuple[Optional[BaseException], float]]
     """Return the error that ended the last process() call, and its time, or None."""
     return consumer._processing_failed

@@ -11,12 +11,16 @@ from kiel.exc import BrokerConnectionError, ClosedError, KielError, ProtocolErro
 from kiel.metrics.latency_histograms import REQUEST
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, Optional  # noqa: F401
+    from types import TracebackType  # noqa: F401
+    from typing import Any, Callable, Dict, Optional, Tuple  # noqa: F401
 
     from kiel.clients.client import Client  # noqa: F401
+    from kiel.connection.connection import Connection  # noqa: F401
     from kiel.metrics.latency_histograms import Durations  # noqa: F401
-    from kiel.protocol.schema import Request  # noqa: F401
+    from kiel.protocol.schema import Request, Response  # noqa: F401
     from kiel.tasks import Tasks  # noqa: F401
+
+    ExcInfo = Tuple[Optional[type], Optional[BaseException], Optional[TracebackType]]
 
 # Waiting for a coroutine handler ends with the handler or with the client; this only paces the timer.
 HANDLER_CHECK_SECONDS = 60
@@ -27,13 +31,13 @@ class Dispatch(object):
 
     def __init__(self, client, tasks, durations, requests, lane):
         # type: (Client, Tasks, Durations, Dict[int, Request], Optional[str]) -> None
-        self.ended = Future()  # type: Any
+        self.ended = Future()  # type: Future[Dict[int, Any]]
         self.client = client
         self.tasks = tasks
         self.durations = durations
         self.results = dict.fromkeys(requests)
         self.waits_for = len(requests)
-        self.exc_info = None  # type: Any
+        self.exc_info = None  # type: Optional[ExcInfo]
         self._lane = lane
 
     def end(self):
@@ -62,7 +66,7 @@ class PendingResponse(object):
     __slots__ = ("broker_id", "request", "_dispatch", "_handler", "_is_done", "_started_at")
 
     def __init__(self, dispatch, broker_id, request, handler):
-        # type: (Dispatch, int, Request, Callable[[Any], Any]) -> None
+        # type: (Dispatch, int, Request, Callable[[Response], Any]) -> None
         self._dispatch = dispatch
         self.broker_id = broker_id
         self.request = request
@@ -71,10 +75,11 @@ class PendingResponse(object):
         self._handler = handler
 
     def send_when_open(self, timeout_ms, opening):
-        # type: (Optional[float], Any) -> None
+        # type: (Optional[float], Future[Connection]) -> None
         """Send the request on the connection that the completed Future `opening` holds."""
-        if opening.exception() is not None:
-            self.set_exception(opening.exception())
+        error = opening.exception()
+        if error is not None:
+            self.set_exception(error)
         else:
             opening.result().send(self.request, timeout_ms, self)
 
@@ -83,7 +88,7 @@ class PendingResponse(object):
         return self._is_done
 
     def set_result(self, response):
-        # type: (Any) -> None
+        # type: (Optional[Response]) -> None
         self._record_latency(None)
         result = None
         if response is not None:
@@ -104,7 +109,7 @@ class PendingResponse(object):
 
     @gen.coroutine
     def _await_handler(self, handling):
-        # type: (Any) -> Any
+        # type: (Future[Any]) -> Any
         """End with the result of an asynchronous handler. One that hangs does not block close()."""
         client = self._dispatch.client
         name = "handle_%s_response" % self.request.api

@@ -10,15 +10,15 @@ from kiel.producing.partitioner import encode_key
 from kiel.protocol.records import to_bytes
 from kiel.serde import Deferred, Serde
 
-if False:  # type checking only: Python 2.7 has no typing module
-    from typing import Any, Callable, Optional, Tuple  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Optional, Tuple, Union  # noqa: F401
 
 # bytes() turns an integer into that many zeros and rejects strings. On Python 2 it is str(), which writes digits.
 _NOT_FOR_BYTES = (six.text_type,) if six.PY2 else (six.text_type, numbers.Integral)
 
 
 def serialized(message, serializer, topic="", is_key=False):
-    # type: (Any, Callable[[Any], Any], str, bool) -> Any
+    # type: (Any, Callable[[Any], Any], str, bool) -> Union[bytes, Deferred]
     """Return the serialized message as bytes. Raise TypeError with a remedy for an unsupported message.
 
     The caller handles None, which is a tombstone. A Serde needs the topic, and may return a Deferred.

@@ -5,7 +5,7 @@ All are subclasses of the built-in containers, which compare, print, pickle and 
 
 from kiel import settings
 
-if False:  # for type checkers only: Python 2.7 has no typing module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Dict, Mapping, Optional  # noqa: F401
 
     from kiel.clients.consumer import BaseConsumer  # noqa: F401
@@ -136,7 +136,7 @@ class OffsetsAttribute(object):
         self._assignment = assignment
         self._source = source
         self._view = None  # type: Optional[_Offsets]
-        self._viewed_at = None  # type: Any
+        self._viewed_at = None  # type: Optional[int]
 
     def view(self):
         # type: () -> _Offsets

@@ -6,16 +6,19 @@ from kiel.consuming.overrides import Overrides
 from kiel.consuming.partition import BACKPRESSURE
 from kiel.consuming.starting import StartingPartitions
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Dict, Iterable, List, Optional, Sequence, Set, Tuple  # noqa: F401
 
     from kiel.consuming.consume_call import ConsumeCall  # noqa: F401
     from kiel.consuming.consumer_interface import Consumer  # noqa: F401
-    from kiel.consuming.delivered_offsets import DeliveredOffsets, Uncommitted  # noqa: F401
+    from kiel.consuming.delivered_offsets import DeliveredOffsets, Runs, Uncommitted  # noqa: F401
     from kiel.consuming.iterator import Cursor  # noqa: F401
+    from kiel.consuming.partition import PartitionReader  # noqa: F401
     from kiel.consuming.processor_interface import Processor  # noqa: F401
     from kiel.tasks import Tasks  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
+
+    Unacked = Dict[int, Tuple[int, int]]
 
 # The error for a deleted topic is dropped if no call requests that topic within this time.
 NEWS_SECONDS = 300.0
@@ -62,12 +65,12 @@ class Assignment(object):
     - ``on_topic_recreated`` (topic): the topic was deleted and recreated
     """
 
-    unacked = _current("_unacked")
-    revoked_unacked = _current("_revoked_unacked")
-    runs = _current("_runs")
-    acknowledged = _current("_acknowledged")
-    taken = _current("_taken")
-    uncommitted = _current("_uncommitted")
+    unacked = _current("_unacked")  # type: Dict[str, Unacked]
+    revoked_unacked = _current("_revoked_unacked")  # type: Set[TP]
+    runs = _current("_runs")  # type: Dict[str, Runs]
+    acknowledged = _current("_acknowledged")  # type: Dict[str, Dict[int, int]]
+    taken = _current("_taken")  # type: Optional[DeliveredOffsets]
+    uncommitted = _current("_uncommitted")  # type: Uncommitted  # None unless the consumer is in a group
 
     def __init__(self, client, tasks):
         # type: (Consumer, Tasks) -> None
@@ -76,9 +79,9 @@ class Assignment(object):
         self.calls = {}  # type: Dict[Optional[str], ConsumeCall]
         self.last_for_any = None  # type: Optional[str]
         self.cursors = {}  # type: Dict[str, Cursor]
-        self._unacked = {}  # type: Dict[str, Dict[int, Tuple[int, int]]]
+        self._unacked = {}  # type: Dict[str, Unacked]
         self._revoked_unacked = set()  # type: Set[TP]
-        self._runs = {}  # type: Dict[str, Any]
+        self._runs = {}  # type: Dict[str, Runs]
         self._acknowledged = {}  # type: Dict[str, Dict[int, int]]
         self._taken = None  # type: Optional[DeliveredOffsets]
         self._uncommitted = None  # type: Optional[Uncommitted]
@@ -113,10 +116,15 @@ class Assignment(object):
     # -- positions
 
     def reader(self, tp):
-        # type: (TP) -> Any
+        # type: (TP) -> Optional[PartitionReader]
         """Return the partition's PartitionReader, or None."""
         topic, partition = tp
         return self.fetcher.readers.get(topic, {}).get(partition)
+
+    def assigned_reader(self, tp):
+        # type: (TP) -> PartitionReader
+        """Return the PartitionReader of a partition that is known to be assigned."""
+        return self.fetcher.readers[tp[0]][tp[1]]
 
     def throttle(self, tp, throttled):
         # type: (TP, bool) -> None
@@ -136,7 +144,7 @@ class Assignment(object):
     def start_at(self, tp, offset, leader_epoch=None):
         # type: (TP, int, Optional[int]) -> None
         """Start at `offset`. If the previous record's `leader_epoch` is known, check for log truncation first."""
-        reader = self.reader(tp)
+        reader = self.assigned_reader(tp)
         reader.seek(offset, leader_epoch)
         reader.follow_leader(reader.leader_epoch)
         self.fetcher.wake()
@@ -144,13 +152,13 @@ class Assignment(object):
     def start_by(self, tp, timestamp):
         # type: (TP, int) -> None
         """Start at `timestamp`: milliseconds, EARLIEST or LATEST."""
-        self.reader(tp).seek_by(timestamp)
+        self.assigned_reader(tp).seek_by(timestamp)
         self.fetcher.wake()
 
     def started(self, tp, offset, timestamp):
         # type: (TP, int, Optional[int]) -> None
         """Notify listeners that `timestamp` resolved to the starting `offset`."""
-        if not self.starting.postpone(self.reader(tp), offset, timestamp):
+        if not self.starting.postpone(self.assigned_reader(tp), offset, timestamp):
             for listener in self.on_start:
                 listener(tp, offset, timestamp)
 
@@ -166,7 +174,7 @@ class Assignment(object):
     def fail(self, tp, error):
         # type: (TP, Exception) -> None
         """Make the topic's next call raise this partition's `error`."""
-        self.fetcher.fail(self.reader(tp), error)
+        self.fetcher.fail(self.assigned_reader(tp), error)
 
     # -- assignment changes and delivery
 
@@ -215,7 +223,7 @@ class Assignment(object):
             call.delivery.take_back(tps)
 
     def mark_delivered(self, topic, unacked, runs):
-        # type: (str, Dict[int, Tuple[int, int]], Any) -> None
+        # type: (str, Unacked, Runs) -> None
         """Record a delivered batch in ``unacked`` and ``runs``."""
         self._unacked[topic] = unacked
         self._runs[topic] = runs
@@ -231,7 +239,7 @@ class Assignment(object):
             self._uncommitted.note(topic, runs)
 
     def is_unacked(self, topic, batch):
-        # type: (str, Any) -> bool
+        # type: (str, Optional[Unacked]) -> bool
         """Whether `batch`, as passed to ``mark_delivered``, is still unacknowledged and may be redelivered."""
         return batch is not None and self.unacked.get(topic) is batch and not self._client.closing
 
@@ -279,7 +287,7 @@ class Assignment(object):
                 left.setdefault(partition, offsets[handled])
             handled = max(0, handled - len(offsets))
         for partition, offset in left.items():
-            reader = self.reader((topic, partition))
+            reader = self.assigned_reader((topic, partition))
             # A later seek() takes precedence.
             if reader.position == held[partition]:
                 reader.seek(offset)
@@ -314,7 +322,7 @@ class Assignment(object):
             self.end_cursor(topic)
 
     def advance(self, topic, partition, offsets, unacked, acknowledged):
-        # type: (str, int, Sequence[int], Dict[int, Tuple[int, int]], int) -> None
+        # type: (str, int, Sequence[int], Unacked, int) -> None
         """A cursor has delivered `offsets`. The last one is now the topic's batch, and all else is acknowledged."""
         handled = self.pop_unacked(topic)
         handled[partition] = acknowledged

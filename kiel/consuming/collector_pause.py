@@ -8,7 +8,7 @@ time of ``consume_records()``. One collection per slice lets most records die yo
 import gc
 import os
 
-if False:  # for type checkers only: Python 2.7 has no typing module
+if False:  # Python 2.7 has no typing module.
     from typing import List  # noqa: F401
 
 # Fewer records rarely reach a collection.

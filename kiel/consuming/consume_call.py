@@ -5,13 +5,14 @@ from kiel.consuming.delivery import NEXT_ITERATION
 from kiel.consuming.wait_policy import Awaited, WaitPolicy
 from kiel.exc import ClosedError, NoOffsetsError
 
-if False:  # for type checkers only: Python 2.7 has no typing module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Dict, Iterator, List, Optional, Tuple, Union  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401
 
     from kiel.consuming.consumer_interface import Consumer  # noqa: F401
     from kiel.consuming.delivery import Delivery  # noqa: F401
+    from kiel.consuming.handover import Handover  # noqa: F401
     from kiel.consuming.partition import PartitionReader  # noqa: F401
     from kiel.consuming.partition_source import PartitionSource  # noqa: F401
     from kiel.consuming.starting import Start  # noqa: F401
@@ -40,12 +41,12 @@ class ConsumeCall(object):
         self._requested = topic
         self.delivery = delivery
         self._topic = None  # type: Optional[str]  # the topic that it takes records from
-        self._future = None  # type: Any
+        self._future = None  # type: Optional[Handover]
         self._delivered = None  # type: Optional[Dict[int, Tuple[int, int]]]
         self._is_running = False
 
     def start(self, future, start, check, until=None):
-        # type: (Any, Start, Optional[Future[Any]], Optional[Until]) -> None
+        # type: (Handover, Start, Optional[Future[Any]], Optional[Until]) -> None
         """Begin the call, which resolves the Handover `future`. `check` is the running ``check_topic``, if any."""
         assignment = self._assignment
         self._future = future
@@ -161,7 +162,7 @@ class ConsumeCall(object):
     # -- driving `_run`
 
     def _advance(self, _=None, is_first=False):
-        # type: (Any, bool) -> None
+        # type: (object, bool) -> None
         """Run until the next wait, and arrange to be called again after it."""
         if self._future is None:
             return

@@ -1,21 +1,31 @@
 """What the components of a consumer use of it. Only type checkers read this module."""
 
-from typing import Any, Dict, List, Optional, Protocol
+from typing import Any, Callable, Counter, Dict, List, Optional, Protocol
 
-from tornado.ioloop import IOLoop
+from tornado.concurrent import Future
 
-class Consumer(Protocol):
-    loop: IOLoop
-    cluster: Any
-    closing: bool
+from kiel.cluster.client_interface import Client
+
+class AnyConsumer(Client, Protocol):
+    """What every kind of consumer has, including a ShareConsumer."""
+
+    deserializer: Callable[[bytes], Any]
+    key_deserializer: Optional[Callable[[bytes], Any]]
+    on_error: Any  # "skip", "raise" or a callback
+    rack: Optional[str]
+    skipped: Counter[str]
+
+class Consumer(AnyConsumer, Protocol):
     max_wait_time: float
-    api_timeout_ms: float
+    min_bytes: int
+    max_bytes: int
     auto_offset_reset: str
     @property
     def allocation(self) -> Dict[str, List[int]]: ...
-    def check_usable(self) -> None: ...
     def acknowledge(self, topic: Optional[str] = None) -> None: ...
-    def send(self, requests: Dict[int, Any], timeout_ms: Optional[float] = None, lane: Optional[str] = None) -> Any: ...
+    def give_back(self, topic: Optional[str] = None, handled: int = 0) -> None: ...
+    def seek(self, topic: str, partition: int, offset: int) -> None: ...
+    def end_offsets(self, topic: str) -> Future[Dict[int, int]]: ...
 
 class GroupMember(Consumer, Protocol):
     group_name: str
@@ -23,3 +33,9 @@ class GroupMember(Consumer, Protocol):
     offset_refresh_ms: float
     rebalance_drain_ms: float
     coordinator_id: Optional[int]
+    @property
+    def subscribed(self) -> List[str]: ...
+    @property
+    def pre_rebalance_callback(self) -> Optional[Callable[..., Any]]: ...
+    @property
+    def post_rebalance_callback(self) -> Optional[Callable[..., Any]]: ...

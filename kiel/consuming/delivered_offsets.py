@@ -9,10 +9,18 @@ import collections
 import sys
 import weakref
 
-if False:  # for type checkers alone: Python 2.7 has no such module
-    from typing import Any, Dict, Iterable, Sequence, Set, Tuple  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from contextvars import ContextVar  # noqa: F401
+    from typing import Any, Dict, Iterable, Optional, Sequence, Set, Tuple  # noqa: F401
+
+    from tornado.concurrent import Future  # noqa: F401
 
     from kiel.type_aliases import TP  # noqa: F401
+
+    # The (partition, offsets) of a batch, in delivery order
+    Runs = Sequence[Tuple[int, Sequence[int]]]
+    TaskRef = weakref.ref[Future[Any]]
+    _Context = Optional[ContextVar[Tuple["_Mark", Dict[str, "_Request"]]]]
 
 # The last transaction begun in a context. All transactions of one consume loop share a `series`.
 _Mark = collections.namedtuple("_Mark", ("series", "transaction"))
@@ -26,13 +34,13 @@ if sys.version_info >= (3, 7):
     import contextvars
 
     # (_Mark, {topic: _Request}). Child tasks share the dict, so it is replaced and never changed.
-    _context = contextvars.ContextVar("kiel.batch_owners", default=(_NO_MARK, {}))  # type: Any
+    _context = contextvars.ContextVar("kiel.batch_owners", default=(_NO_MARK, {}))  # type: _Context
 else:
     _context = None
 
 
 def _current_task():
-    # type: () -> Any
+    # type: () -> Optional[TaskRef]
     try:
         task = asyncio.current_task()
     except RuntimeError:  # the event loop has not started yet
@@ -45,7 +53,7 @@ class Owner(object):
 
     def __init__(self):
         # type: () -> None
-        self.task = None  # type: Any
+        self.task = None  # type: Optional[TaskRef]
         self.mark = _NO_MARK  # type: _Mark
         self.requests = {}  # type: Dict[str, _Request]
         if _context is not None:
@@ -63,7 +71,7 @@ class BatchOwners(object):
         self._latest = {}  # type: Dict[str, _Request]
 
     def note(self, topic):
-        # type: (Any) -> None
+        # type: (Optional[str]) -> None
         """The calling code requests a batch of `topic`, or of any topic if that is None."""
         if _context is None or topic is None:
             self._latest.clear()
@@ -125,7 +133,7 @@ class DeliveredOffsets(object):
         self.gone = set()  # type: Set[TP]
 
     def note(self, topic, runs):
-        # type: (str, Iterable[Tuple[int, Sequence[int]]]) -> None
+        # type: (str, Runs) -> None
         """Record a delivery of [(partition, offsets)]."""
         for partition, offsets in runs:
             if offsets:
@@ -157,7 +165,7 @@ class Uncommitted(object):
         self.owners = BatchOwners()
 
     def note(self, topic, runs):
-        # type: (str, Iterable[Tuple[int, Sequence[int]]]) -> None
+        # type: (str, Runs) -> None
         """Record a delivery of [(partition, offsets)]."""
         self.rewound.discard(topic)
         for partition, offsets in runs:

@@ -15,8 +15,15 @@ from kiel.consuming.topic_warnings import TopicWarnings
 from kiel.exc import Retry, SchemaError, text_of
 from kiel.serde import NotReady
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Dict, Iterable, Optional, Set, Tuple  # noqa: F401
+
+    from kiel.consuming.consumer_interface import AnyConsumer  # noqa: F401
+    from kiel.consuming.fetcher import Fetcher  # noqa: F401
+    from kiel.consuming.partition import PartitionReader  # noqa: F401
+    from kiel.protocol.records import Record  # noqa: F401
+    from kiel.tasks import Tasks  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
 
 log = escaping.logger(__name__)
 
@@ -44,7 +51,7 @@ class HoldStatus(object):
     """The backoff, logging and health report of one hold, in any consumer."""
 
     def __init__(self, holds, tp, offset):
-        # type: (Holds, Tuple[str, int], int) -> None
+        # type: (Holds, TP, int) -> None
         self.tp = tp
         self.offset = offset
         self.since = clock.now()
@@ -54,7 +61,7 @@ class HoldStatus(object):
         self._is_logged = False
 
     def failed(self, error, deserializer, upcoming):
-        # type: (Exception, RecordDeserializer, Iterable[Any]) -> float
+        # type: (Exception, RecordDeserializer, Iterable[Record]) -> float
         """Record a failed attempt, and return the seconds until the next one.
 
         If a schema is missing, those of the `upcoming` raw Records are requested too. close() cancels the requests.
@@ -104,7 +111,7 @@ class Holds(object):
     """All holds of one consumer. ``bytes_kept`` is the fetched data that held partitions keep buffered."""
 
     def __init__(self, client, tasks, fetcher):
-        # type: (Any, Any, Any) -> None
+        # type: (AnyConsumer, Tasks, Optional[Fetcher]) -> None
         self.client = client
         self.tasks = tasks
         self.fetcher = fetcher
@@ -113,7 +120,7 @@ class Holds(object):
         self.warnings = TopicWarnings(log)
 
     def adopt_requests(self, obstacle):
-        # type: (Any) -> None
+        # type: (object) -> None
         """Have close() cancel the schema requests that a deserializer call has started."""
         if isinstance(obstacle, NotReady):
             self.tasks.cancel_on_close(obstacle.requests)
@@ -135,7 +142,9 @@ class Hold(object):
     """
 
     def __init__(self, holds, reader, offset):
-        # type: (Holds, Any, int) -> None
+        # type: (Holds, PartitionReader, int) -> None
+        assert holds.fetcher is not None  # only a ShareConsumer has none, and it has no readers
+        self._fetcher = holds.fetcher
         self.reader = reader
         self.status = HoldStatus(holds, (reader.topic, reader.partition), offset)
         self._holds = holds
@@ -147,7 +156,7 @@ class Hold(object):
         reader.hold = self
 
     def begin_attempt(self, deserializer, obstacle):
-        # type: (RecordDeserializer, Any) -> None
+        # type: (RecordDeserializer, object) -> None
         """Keep the exception that the deserializer raised, or run the awaitable that it returned."""
         self.deserializer = deserializer
         # The consumer may close before a call collects the error.
@@ -165,7 +174,7 @@ class Hold(object):
 
     @property
     def pending(self):
-        # type: () -> Any
+        # type: () -> Optional[Future[Any]]
         """The Future of an attempt that is still running, or None."""
         return None if self._running is None or self._running.future.done() else self._running.future
 
@@ -180,24 +189,25 @@ class Hold(object):
     def wait_briefly(self, seconds):
         # type: (float) -> Future[None]
         """Return a Future of the attempt's end. After `seconds` it resolves anyway, and the partition is held."""
-        pending = self.pending  # type: Any
+        pending = self.pending
+        assert pending is not None
         wait = Future()  # type: Future[None]
 
-        def move_on():
+        def hold_partition():
             # type: () -> None
             if self.pending is pending and self._alarm is None:
                 self._block(SLOW_SECONDS, lambda: self.status.warn("has not returned after %g s" % SLOW_SECONDS))
                 pending.add_done_callback(lambda _: self._unblock())
             futures.resolve(wait, None)
 
-        alarm = clock.Alarm(self._holds.client.loop, move_on)
+        alarm = clock.Alarm(self._holds.client.loop, hold_partition)
         alarm.set_in(seconds)
         wait.add_done_callback(lambda _: alarm.stop())
         pending.add_done_callback(lambda _: futures.resolve(wait, None))
         return wait
 
     def wait(self, error, upcoming=()):
-        # type: (Exception, Iterable[Any]) -> None
+        # type: (Exception, Iterable[Record]) -> None
         """Hold the partition until the next attempt is due, or the registry client's request or backoff ends."""
         seconds = self.status.failed(error, self.deserializer, upcoming)
         if isinstance(error, NotReady):
@@ -226,7 +236,7 @@ class Hold(object):
         self._alarm = clock.Alarm(holds.client.loop, callback)
         self._alarm.set_in(seconds)
         reader.held = True
-        if holds.bytes_kept + reader.buffered > holds.client.prefetch_bytes // 2:
+        if holds.bytes_kept + reader.buffered > self._fetcher.prefetch_bytes // 2:
             # Leave buffer space for the other partitions. These records are fetched again after the wait.
             reader.drop_buffer()
         self._bytes_kept = reader.buffered
@@ -241,5 +251,5 @@ class Hold(object):
         holds.bytes_kept -= self._bytes_kept
         self._alarm = None
         self.reader.held = False
-        holds.fetcher.wake()
-        holds.fetcher.bells.ring(self.reader.topic)
+        self._fetcher.wake()
+        self._fetcher.bells.ring(self.reader.topic)

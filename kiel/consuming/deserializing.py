@@ -16,8 +16,14 @@ from kiel.exc import Retry
 from kiel.protocol.records import convert, with_content
 from kiel.serde import Serde
 
-if False:  # for type checkers alone: Python 2.7 has no such module
-    from typing import Any, Callable, Dict, Iterable, List, Optional, Tuple  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Dict, Iterable, List, Optional, Tuple, Union, final  # noqa: F401
+
+    from kiel.protocol.records import Record  # noqa: F401
+    from kiel.tasks import Tasks  # noqa: F401
+
+    Deserializer = Callable[[Any], Any]
+    Decoder = Callable[..., Any]  # (data, headers=None)
 
 if sys.version_info >= (3,):
     import asyncio
@@ -70,7 +76,7 @@ def deserialize(deserializer, raw_values, clock, slice_end):
 
 
 def _is_awaitable(value):
-    # type: (Any) -> bool
+    # type: (object) -> bool
     return type(value) not in _PLAIN_TYPES and callbacks.is_awaitable(value)
 
 
@@ -78,14 +84,14 @@ class RecordDeserializer(object):
     """A consumer's value and key deserializers. Each is a function or a Serde; without the latter, keys stay bytes."""
 
     def __init__(self, deserializer, key_deserializer=None):
-        # type: (Any, Any) -> None
+        # type: (Deserializer, Optional[Deserializer]) -> None
         self.deserializer = deserializer
         self.key_deserializer = key_deserializer
         self.is_plain = key_deserializer is None and not isinstance(deserializer, Serde)
-        self._by_topic = {}  # type: Dict[str, Tuple[Any, Any]]
+        self._by_topic = {}  # type: Dict[str, Tuple[Decoder, Decoder]]
 
     def _decoders(self, topic):
-        # type: (str) -> Tuple[Any, Any]
+        # type: (str) -> Tuple[Decoder, Decoder]
         """Return the functions of (data, headers) for the topic's keys and values."""
         if topic not in self._by_topic:
             keys = _decoder(self.key_deserializer or bytes, topic, True)
@@ -93,7 +99,7 @@ class RecordDeserializer(object):
         return self._by_topic[topic]
 
     def record(self, raw):
-        # type: (Any) -> Any
+        # type: (Record) -> Union[Record, ChainedResult]
         """Return the deserialized Record, or an awaitable of it."""
         key = raw.key
         if key is not None and self.key_deserializer is not None:
@@ -103,14 +109,14 @@ class RecordDeserializer(object):
         return self._with_key(raw, key)
 
     def _with_key(self, raw, key):
-        # type: (Any, Any) -> Any
+        # type: (Record, Any) -> Union[Record, ChainedResult]
         value = None if raw.value is None else self._decoders(raw.topic)[1](raw.value, raw.headers)
         if type(value) not in _PLAIN_TYPES and callbacks.is_awaitable(value):
             return ChainedResult(value, lambda value: with_content(raw, key, value))
         return with_content(raw, key, value)
 
     def for_values(self, topic, values, headers):
-        # type: (str, List[Optional[bytes]], Any) -> Tuple[Any, Any]
+        # type: (str, List[Optional[bytes]], Optional[Iterable[Any]]) -> Tuple[Deserializer, Iterable[Any]]
         """Return the (function, inputs) with which `deserialize` decodes only the values. `headers` may be None."""
         decode = self._decoders(topic)[1]
         if headers is None:
@@ -118,10 +124,10 @@ class RecordDeserializer(object):
         return lambda pair: None if pair[0] is None else decode(*pair), zip(values, headers)
 
     def prefetch(self, upcoming):
-        # type: (Iterable[Any]) -> List[Any]
+        # type: (Iterable[Record]) -> List[Future[Any]]
         """Request the schemas of a partition's next raw Records, and return the new Tasks."""
-        records = list(itertools.islice(upcoming, PREFETCH_RECORDS))  # type: List[Any]
-        requests = []  # type: List[Any]
+        records = list(itertools.islice(upcoming, PREFETCH_RECORDS))
+        requests = []  # type: List[Future[Any]]
         topic = records[0].topic if records else None
         if isinstance(self.key_deserializer, Serde):
             requests += self.key_deserializer.prefetch([(each.key, each.headers) for each in records], True, topic)
@@ -131,7 +137,7 @@ class RecordDeserializer(object):
 
 
 def _decoder(deserializer, topic, is_key):
-    # type: (Any, str, bool) -> Any
+    # type: (Deserializer, str, bool) -> Decoder
     if isinstance(deserializer, Serde):
         return deserializer.decoder(topic, is_key)
     return lambda data, headers=None: deserializer(data)
@@ -179,7 +185,7 @@ class ChainedResult(Future):  # type: ignore[type-arg]
 
 
 def is_shared(awaitable):
-    # type: (Any) -> bool
+    # type: (object) -> bool
     """Whether it is a Future from the application. Others may be waiting for that, so kiel never cancels it."""
     return gen.is_future(awaitable) and not isinstance(awaitable, ChainedResult)
 
@@ -188,7 +194,7 @@ class RunningCallback(object):
     """The awaitable that a deserializer or ``on_error`` returned, running as ``future``."""
 
     def __init__(self, awaitable, tasks):
-        # type: (Any, Any) -> None
+        # type: (Any, Optional[Tasks]) -> None
         self.future = callbacks.as_future(awaitable)
         self._is_own_task = sys.version_info >= (3,) and not is_shared(awaitable)
         self._tasks = tasks
@@ -198,14 +204,14 @@ class RunningCallback(object):
         """Return (result, None) or (None, error) of the completed callback."""
         if self.future.cancelled():
             return None, Retry("its result was cancelled")
-        error = self.future.exception()
+        error = self.future.exception()  # type: Any
         return (self.future.result(), None) if error is None else (None, error)
 
     def abandon(self):
         # type: () -> None
         """Discard the outcome. A task is cancelled, unless it is the caller, and ``close()`` waits for it."""
         futures.keep_quiet(self.future)
-        if self.cancel():
+        if self.cancel() and self._tasks is not None:
             self._tasks.when_ended(self.future, lambda _: None)
 
     def cancel(self):

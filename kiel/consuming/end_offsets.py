@@ -7,8 +7,16 @@ from kiel.consuming import offsets
 from kiel.exc import KielError
 from kiel.protocol.list_offsets import LATEST
 
-if False:  # for type checkers alone: Python 2.7 has no such module
-    from typing import Any, Iterator  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Dict, Iterator, List, Optional  # noqa: F401
+
+    from tornado.concurrent import Future  # noqa: F401
+
+    from kiel.consuming.consumer_interface import Consumer  # noqa: F401
+    from kiel.consuming.fetcher import Fetcher  # noqa: F401
+    from kiel.consuming.partition import PartitionReader  # noqa: F401
+    from kiel.tasks import Tasks  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
 
 # The lookup interval, and how long lookups continue after lag was last requested.
 INTERVAL_SECONDS = 1.0
@@ -28,13 +36,13 @@ class EndOffsets(object):
     """
 
     def __init__(self, client, tasks, fetcher):
-        # type: (Any, Any, Any) -> None
+        # type: (Consumer, Tasks, Fetcher) -> None
         self._client = client
         self._tasks = tasks
         self._fetcher = fetcher
         self._wanted_until = float("-inf")
         self._is_running = False
-        self._refreshing = None  # type: Any
+        self._refreshing = None  # type: Optional[Future[None]]
 
     def keep_refreshing(self):
         # type: () -> None
@@ -45,7 +53,7 @@ class EndOffsets(object):
 
     @staticmethod
     def is_fresh(reader):
-        # type: (Any) -> bool
+        # type: (PartitionReader) -> bool
         return clock.now() < reader.end_known_at + FRESH_SECONDS
 
     @gen.coroutine
@@ -60,7 +68,7 @@ class EndOffsets(object):
             self._is_running = False
 
     def refresh(self):
-        # type: () -> Any
+        # type: () -> Future[None]
         """Look up the unknown end offsets now, and return a Future. Concurrent calls share one lookup."""
         if self._refreshing is None or self._refreshing.done():
             self._refreshing = self._refresh()
@@ -76,7 +84,7 @@ class EndOffsets(object):
             yield self._look_up({(reader.topic, reader.partition): reader for reader in chunk})
 
     def _unknown(self):
-        # type: () -> Iterator[Any]
+        # type: () -> Iterator[Optional[List[PartitionReader]]]
         """Incrementally collect the readers whose end offset no fetch reports."""
         found = []
         for readers in list(self._fetcher.readers.values()):
@@ -88,7 +96,7 @@ class EndOffsets(object):
 
     @gen.coroutine
     def _look_up(self, readers):
-        # type: (Any) -> Any
+        # type: (Dict[TP, PartitionReader]) -> Any
         requested_at = clock.now()
         try:
             found, _ = yield offsets.ask(self._client, dict.fromkeys(readers, LATEST))

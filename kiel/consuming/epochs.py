@@ -2,7 +2,7 @@
 
 import collections
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Optional, Sequence, Tuple  # noqa: F401
 
 # Older message formats and brokers have no epochs.

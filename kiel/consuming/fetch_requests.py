@@ -6,9 +6,10 @@ from kiel.consuming.fetch_session import FetchSession
 from kiel.protocol.fetch import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic
 from kiel.protocol.primitives import NO_UUID
 
-if False:  # for type checkers alone: Python 2.7 has no such module
-    from typing import Any, Callable, Collection, Dict, Iterable, List, Optional, OrderedDict, Tuple  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import Callable, Collection, Dict, Iterable, List, Optional, OrderedDict, Tuple  # noqa: F401
 
+    from kiel.consuming.consumer_interface import Consumer  # noqa: F401
     from kiel.consuming.partition import PartitionReader  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
@@ -46,7 +47,7 @@ class FetchRequests(object):
     """
 
     def __init__(self, client, broker_id, reads_committed):
-        # type: (Any, int, Callable[[], bool]) -> None
+        # type: (Consumer, int, Callable[[], bool]) -> None
         self.asked = {}  # type: Dict[TP, FetchEntry]
         self.session = FetchSession()
         self._client = client
@@ -100,18 +101,18 @@ class FetchRequests(object):
             (session_id, epoch) = NO_SESSION
             has_topic_ids = _have_topic_ids(listed)
             names = self._names_outside
-        most = max(client.max_bytes, self._response_bytes())
+        limit = max(client.max_bytes, self._response_bytes())
         request = FetchRequest(
             max_wait_ms=0 if any_full or not is_complete else self._wait_ms(len(readers)),
             # With 0, the broker would answer immediately, and prefetching would become a busy loop.
             min_bytes=max(1, client.min_bytes),
-            max_bytes=min(free if free > 0 else client.max_bytes, client.max_bytes * len(readers), most),
+            max_bytes=min(free if free > 0 else client.max_bytes, client.max_bytes * len(readers), limit),
             isolation_level=int(self._reads_committed()),
             session_id=session_id,
             session_epoch=epoch,
             topics=[_fetch_topic(topic, partitions) for topic, partitions in _by_topic(listed)],
             forgotten_topics_data=[_forgotten_topic(topic, partitions) for topic, partitions in _by_topic(forgotten)],
-        )  # type: Any
+        )
         request.has_topic_ids = has_topic_ids
         for topic in request.topics if has_topic_ids else ():
             names[topic.topic_id] = topic.topic
@@ -129,11 +130,11 @@ class FetchRequests(object):
     def _wait_ms(self, count):
         # type: (int) -> int
         """Return the broker-side wait for `count` fetchable partitions."""
-        whole = max(MIN_WAIT_MS, self._client.max_wait_time / 2.0)
+        wait_ms = max(MIN_WAIT_MS, self._client.max_wait_time / 2.0)
         if not self.are_more:
-            return int(whole)
+            return int(wait_ms)
         # A session gets the remaining partitions immediately. Otherwise a full rotation must fit into the wait.
-        return 0 if self.session.is_open else int(whole * MAX_PARTITIONS / count)
+        return 0 if self.session.is_open else int(wait_ms * MAX_PARTITIONS / count)
 
     def _session_changes(self, readers):
         # type: (Collection[PartitionReader]) -> Tuple[Dict[TP, FetchEntry], Dict[TP, FetchEntry]]
@@ -211,15 +212,15 @@ class FetchRequests(object):
         Before Kafka 0.10.1 (Fetch 3), this is the only limit on a response, and larger batches are truncated.
         """
         cluster = self._client.cluster
-        most = self._client.max_bytes
+        limit = self._client.max_bytes
         own = cluster.api_versions(self._broker_id, FetchRequest.key)
         supported = own[1] if own else cluster.spoken_by_all(FetchRequest.key)
-        return most if supported is None or supported >= BOUNDED else min(most, max(most, RESPONSE_BYTES) // count)
+        return limit if supported is None or supported >= BOUNDED else min(limit, max(limit, RESPONSE_BYTES) // count)
 
 
 def _have_topic_ids(entries):
     # type: (Dict[TP, FetchEntry]) -> bool
-    return all(asked.topic_id != NO_UUID for asked in entries.values())
+    return all(entry.topic_id != NO_UUID for entry in entries.values())
 
 
 def _rotated(readers, turn):
@@ -246,11 +247,11 @@ def _fetch_topic(topic, partitions):
         partitions=[
             FetchPartition(
                 partition=partition,
-                current_leader_epoch=asked.leader_epoch,
-                fetch_offset=asked.fetch_offset,
-                partition_max_bytes=asked.max_bytes,
+                current_leader_epoch=entry.leader_epoch,
+                fetch_offset=entry.fetch_offset,
+                partition_max_bytes=entry.max_bytes,
             )
-            for partition, asked in partitions
+            for partition, entry in partitions
         ],
     )
 

@@ -73,6 +73,10 @@ class Fetcher(object):
         self._topic_ids = {}
         self._untils = {}  # {topic: the Until of its last call, if that had one}
 
+    @property
+    def prefetch_bytes(self):
+        return self._client.prefetch_bytes
+
     def start(self):
         self._client.cluster.on_change.append(self._metadata_changed)
         self._tasks.spawn(self._tend())

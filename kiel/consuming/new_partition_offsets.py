@@ -21,10 +21,17 @@ from kiel.exc import KielError, UnsupportedVersionError
 from kiel.protocol import errors
 from kiel.protocol.list_offsets import EARLIEST, LATEST
 
-if False:  # for type checkers alone: Python 2.7 has no such module
-    from typing import Any, Callable, Collection, Dict, Set, Tuple  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Collection, Dict, Set, Union  # noqa: F401
 
+    from tornado.concurrent import Future  # noqa: F401
+
+    from kiel.consuming.consumer_interface import Consumer  # noqa: F401
+    from kiel.consuming.offsets import OffsetAndTimestamp  # noqa: F401
+    from kiel.protocol.consumer_group_describe import Assignment  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
+
+    ListOffsets = Callable[[Dict[TP, int]], Future[Dict[TP, Union[OffsetAndTimestamp, KielError]]]]
 
 CLOCK_SKEW_MS = 5000
 
@@ -39,7 +46,7 @@ def moment():
 
 @gen.coroutine
 def begin(client, assignment, tps, since, unpositioned):
-    # type: (Any, Any, Collection[TP], int, Callable[[], Set[TP]]) -> Any
+    # type: (Consumer, Assignment, Collection[TP], int, Callable[[], Set[TP]]) -> Any
     """Make one attempt to start `tps` at their first records since `since`, in epoch milliseconds.
 
     The caller retries failures. Returns whether a non-retriable error was reported to the application.
@@ -62,14 +69,14 @@ def begin(client, assignment, tps, since, unpositioned):
 
 @gen.coroutine
 def look_up(list_offsets, tps, since):
-    # type: (Callable[[Dict[TP, int]], Any], Collection[TP], int) -> Any
+    # type: (ListOffsets, Collection[TP], int) -> Any
     """Return {tp: first offset since `since`, else the end offset; EARLIEST if undetermined; or a KielError}.
 
     ``list_offsets`` maps {tp: timestamp} to a Future of {tp: OffsetAndTimestamp or KielError}.
     """
     # Get the end offsets first, so that records written during the other lookups are not skipped.
     ends = yield _offsets_at(list_offsets, tps, LATEST)
-    found = {tp: end for tp, end in ends.items() if isinstance(end, KielError)}  # type: Dict[TP, Any]
+    found = {tp: end for tp, end in ends.items() if isinstance(end, KielError)}  # type: Dict[TP, Union[int, KielError]]
     since_then = yield _offsets_at(list_offsets, set(ends) - set(found), since)
     found.update({tp: offset for tp, offset in since_then.items() if offset is not None})
     # A log without recent records has older ones, unless it is empty or has no timestamps.
@@ -84,21 +91,21 @@ def look_up(list_offsets, tps, since):
 
 @gen.coroutine
 def _list_offsets(client, wanted):
-    # type: (Any, Dict[TP, int]) -> Any
+    # type: (Consumer, Dict[TP, int]) -> Any
     found, _ = yield offsets.ask(client, wanted)
     raise gen.Return(found)
 
 
 @gen.coroutine
 def _offsets_at(list_offsets, tps, timestamp):
-    # type: (Callable[[Dict[TP, int]], Any], Collection[TP], int) -> Any
+    # type: (ListOffsets, Collection[TP], int) -> Any
     """Return {tp: offset; None if there is no match; EARLIEST if timestamps are unsupported; or a KielError}."""
     results = (yield list_offsets(dict.fromkeys(tps, timestamp))) if tps else {}
     raise gen.Return({tp: _read(result) for tp, result in results.items()})
 
 
 def _read(result):
-    # type: (Any) -> Any
+    # type: (Union[OffsetAndTimestamp, KielError]) -> Union[int, KielError, None]
     if isinstance(result, UnsupportedVersionError) or getattr(result, "code", None) == _NO_TIMESTAMPS:
         return EARLIEST
     if isinstance(result, KielError):

@@ -10,7 +10,7 @@ from kiel.consuming.topic_warnings import TopicWarnings
 from kiel.exc import ClosedError
 from kiel.log_once import LogOnce
 
-if False:  # for type checkers only: Python 2.7 has no typing module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Optional, Set, TypeVar  # noqa: F401
 
     from kiel.consuming.consumer_interface import Consumer  # noqa: F401

@@ -6,7 +6,7 @@ The error table applies, except for two codes that mean something different to a
 from kiel.exc import BrokerConnectionError, BrokerError
 from kiel.protocol import errors
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from kiel.exc import KielError  # noqa: F401
 
 # Retriable here: reads have no side effects, and the next request may succeed.

@@ -1,6 +1,6 @@
 """The interface through which a consume call reaches the consumer group, or whatever else assigns the partitions."""
 
-if False:  # for type checkers only: Python 2.7 has no typing module
+if False:  # Python 2.7 has no typing module.
     from typing import Dict, List, Optional  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401

@@ -1,8 +1,9 @@
 """The interface through which ``process()`` drives a consumer without changing its settings."""
 
-if False:  # for type checkers only: Python 2.7 has no typing module
-    from typing import Any, Set, Tuple  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Set  # noqa: F401
 
+    from kiel.consuming.consumer_interface import GroupMember  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
 
@@ -15,12 +16,12 @@ class Processor(object):
     """
 
     def pre_rebalance_callback(self, consumer, revoked):
-        # type: (Any, Set[TP]) -> Any
+        # type: (GroupMember, Set[TP]) -> Any
         """Finish and commit the work on `revoked`, then call the application's callback."""
         raise NotImplementedError
 
     def post_rebalance_callback(self, consumer, old, new):
-        # type: (Any, Set[TP], Set[TP]) -> Any
+        # type: (GroupMember, Set[TP], Set[TP]) -> Any
         """Adopt the assignment `new`, then call the application's callback and return its result."""
         raise NotImplementedError
 

@@ -10,14 +10,17 @@ from kiel.consuming.partition_source import PartitionSource
 from kiel.exc import DeadlineError, NoBrokersError, NoOffsetsError, UnknownTopicError
 from kiel.protocol.list_offsets import EARLIEST, LATEST
 
-if False:  # for type checkers only: Python 2.7 has no typing module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Collection, Dict, List, Optional, Set  # noqa: F401
+
+    from tornado.concurrent import Future  # noqa: F401
 
     from kiel.consuming.assignment import Assignment  # noqa: F401
     from kiel.consuming.consumer_interface import Consumer  # noqa: F401
     from kiel.consuming.partition import PartitionReader  # noqa: F401
     from kiel.consuming.starting import Start  # noqa: F401
     from kiel.tasks import Tasks  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
 
 log = escaping.logger("kiel.clients.single")
 
@@ -45,7 +48,7 @@ class Standalone(PartitionSource):
         self.step_since = {}  # type: Dict[str, int]
         self._requested = set()  # type: Set[str]
         self._starts = {}  # type: Dict[Optional[str], Start]
-        self._refused_until = {}  # type: Dict[str, float]
+        self._backoff_until = {}  # type: Dict[str, float]
         self._is_allocation_overridden = False
 
     def connected(self):
@@ -174,7 +177,7 @@ class Standalone(PartitionSource):
             self._starts[topic] = start
 
     def prepare(self, topic, start, deadline):
-        # type: (Optional[str], Start, float) -> Any
+        # type: (Optional[str], Start, float) -> Optional[Future[None]]
         assert topic is not None
         if topic not in self.since:
             return futures.keep_quiet(self._begin(topic, start, deadline))
@@ -197,11 +200,11 @@ class Standalone(PartitionSource):
     def _begin(self, topic, start, deadline):
         # type: (str, Start, float) -> Any
         """Make one attempt to start a topic."""
-        refused_until = self._refused_until.get(topic, 0.0)
+        backoff_until = self._backoff_until.get(topic, 0.0)
         starting = self.assignment.starting
-        if clock.now() < refused_until:
-            yield self._tasks.sleep_unless_closing(min(refused_until, deadline) - clock.now())
-            if deadline < refused_until:
+        if clock.now() < backoff_until:
+            yield self._tasks.sleep_unless_closing(min(backoff_until, deadline) - clock.now())
+            if deadline < backoff_until:
                 return
         timestamp = self.first_timestamp(start)
         since = new_partition_offsets.moment() if timestamp == LATEST else timestamp
@@ -228,9 +231,9 @@ class Standalone(PartitionSource):
                 self.since.setdefault(topic, since)
             raise
         except Exception:  # the override may raise anything
-            self._refused_until[topic] = clock.now() + REFUSED_SECONDS
+            self._backoff_until[topic] = clock.now() + REFUSED_SECONDS
             raise
-        self._refused_until.pop(topic, None)
+        self._backoff_until.pop(topic, None)
         if topic in self._consumer.cluster.topics and not self._consumer.closing:
             self.follow(topic)
 
@@ -263,7 +266,7 @@ class Standalone(PartitionSource):
                 self.assignment.fail(tp, error)
 
     def position_later(self, readers):
-        # type: (List[PartitionReader]) -> Any
+        # type: (List[PartitionReader]) -> Future[None]
         """Start partitions that appeared after their topic started, unless they have a position. Returns a Future."""
         since = self.since[readers[0].topic] if readers else None
         if since is None or since == EARLIEST:
@@ -277,15 +280,15 @@ class Standalone(PartitionSource):
     def _look_up_since(self, readers, since):
         # type: (List[PartitionReader], int) -> Any
         def unpositioned():
-            # type: () -> Set[Any]
+            # type: () -> Set[TP]
             tps = [(each.topic, each.partition) for each in self.assignment.starting.live(readers)]
             return {tp for tp in tps if self.assignment.needs_position(tp)}
 
         attempt = 0
         while unpositioned() and not self._consumer.closing:
-            is_refused = yield new_partition_offsets.begin(
+            has_failed = yield new_partition_offsets.begin(
                 self._consumer, self.assignment, unpositioned(), since, unpositioned
             )
             if unpositioned():
-                yield self._tasks.sleep_unless_closing(REFUSED_SECONDS if is_refused else self._tasks.backoff(attempt))
+                yield self._tasks.sleep_unless_closing(REFUSED_SECONDS if has_failed else self._tasks.backoff(attempt))
                 attempt += 1

@@ -8,9 +8,11 @@ from tornado import gen
 from kiel import futures
 from kiel.consuming.overrides import SLOW_SECONDS
 
-if False:  # for type checkers only: Python 2.7 has no typing module
+if False:  # Python 2.7 has no typing module.
     import datetime  # noqa: F401
     from typing import Any, Callable, Dict, Iterable, List, Optional, Set, Tuple, Union  # noqa: F401
+
+    from tornado.concurrent import Future  # noqa: F401
 
     from kiel.consuming.assignment import Assignment  # noqa: F401
     from kiel.consuming.consumer_interface import Consumer  # noqa: F401
@@ -19,6 +21,7 @@ if False:  # for type checkers only: Python 2.7 has no typing module
     from kiel.type_aliases import TP  # noqa: F401
 
     Start = Union[int, datetime.datetime, datetime.timedelta, None]
+    OnStarted = Callable[[List[PartitionReader]], object]
 
 
 class StartingPartitions(object):
@@ -37,9 +40,9 @@ class StartingPartitions(object):
         self._tasks = tasks
         self._assignment = assignment
         self.steps = {}  # type: Dict[str, Set[PartitionReader]]
-        self.running_commit = None  # type: Any
+        self.running_commit = None  # type: Optional[Future[None]]
         self._queued = {}  # type: Dict[str, Set[PartitionReader]]
-        self._running = {}  # type: Dict[str, Any]
+        self._running = {}  # type: Dict[str, Future[None]]
         self._retrying = set()  # type: Set[str]
         self._postponed = {}  # type: Dict[PartitionReader, Tuple[int, Optional[int]]]
 
@@ -80,7 +83,7 @@ class StartingPartitions(object):
         self._queued.setdefault(topic, set()).update(readers)
 
     def attempt(self, topic, start, then):
-        # type: (str, Start, Callable[[List[PartitionReader]], None]) -> Any
+        # type: (str, Start, OnStarted) -> Future[None]
         """Call ``determine_offsets`` unless it is running, and return a Future.
 
         On success, the queued readers are released and passed to `then`, which positions the ones that need it.
@@ -91,20 +94,20 @@ class StartingPartitions(object):
         return self._running[topic]
 
     def next_step_end(self):
-        # type: () -> Any
+        # type: () -> Future[None]
         """Return a Future that resolves when a running call ends or the consumer begins to close."""
         pause = self._tasks.sleep_unless_closing(SLOW_SECONDS)
         self._running[next(iter(self.steps))].add_done_callback(functools.partial(futures.resolve, pause))
         return pause
 
     def _forget(self, topic, ended):
-        # type: (str, Any) -> None
+        # type: (str, Future[None]) -> None
         if self._running.get(topic) is ended:
             del self._running[topic]
 
     @gen.coroutine
     def _attempt(self, topic, start, then):
-        # type: (str, Start, Callable[[List[PartitionReader]], None]) -> Any
+        # type: (str, Start, OnStarted) -> Any
         readers = set(self.live(self._queued.pop(topic, ())))
         self.steps[topic] = readers
         try:
@@ -124,7 +127,7 @@ class StartingPartitions(object):
             then(started)
 
     def start(self, topic, start, then, report):
-        # type: (str, Start, Callable[[List[PartitionReader]], None], Callable[[Exception], None]) -> None
+        # type: (str, Start, OnStarted, Callable[[Exception], None]) -> None
         """Repeat ``attempt`` in the background until no reader is queued. Each error goes to `report`."""
         if topic not in self._retrying:
             self._retrying.add(topic)
@@ -132,7 +135,7 @@ class StartingPartitions(object):
 
     @gen.coroutine
     def _retry(self, topic, start, then, report):
-        # type: (str, Start, Callable[[List[PartitionReader]], None], Callable[[Exception], None]) -> Any
+        # type: (str, Start, OnStarted, Callable[[Exception], None]) -> Any
         failures = 0
         while self.live(self._queued.get(topic, ())) and not self._consumer.closing:
             try:

@@ -2,8 +2,9 @@
 
 from kiel import clock
 
-if False:  # for type checkers alone: Python 2.7 has no such module
-    from typing import Any, Callable, Dict, Tuple  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    import logging  # noqa: F401
+    from typing import Callable, Dict, Tuple  # noqa: F401
 
 INTERVAL_SECONDS = 10.0
 
@@ -12,13 +13,13 @@ class TopicWarnings(object):
     """Logs one kind of warning at most once per topic and interval, and counts the rest."""
 
     def __init__(self, log, now=clock.now):
-        # type: (Any, Callable[[], float]) -> None
+        # type: (logging.Logger, Callable[[], float]) -> None
         self._log = log
         self._now = now
         self._topics = {}  # type: Dict[str, Tuple[float, int]]  # {topic: (quiet until, warnings suppressed)}
 
     def warn(self, topic, message, *args):
-        # type: (str, str, *Any) -> bool
+        # type: (str, str, *object) -> bool
         """Log the warning or count it. Returns whether it was logged."""
         now = self._now()
         quiet_until, suppressed = self._topics.get(topic, (now, 0))

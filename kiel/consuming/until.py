@@ -3,13 +3,15 @@
 from kiel import escaping, futures
 from kiel.exc import UsageError
 
-if False:  # for type checkers only: Python 2.7 has no typing module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Dict, Iterator, List, Optional  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401
 
     from kiel.consuming.assignment import Assignment  # noqa: F401
+    from kiel.consuming.consumer_interface import Consumer  # noqa: F401
     from kiel.consuming.delivery import Delivery  # noqa: F401
+    from kiel.consuming.partition import PartitionReader  # noqa: F401
 
 log = escaping.logger("kiel.clients.consumer")
 
@@ -44,12 +46,12 @@ class UntilOffsets(Until):
     """
 
     def __init__(self, consumer, assignment, topic, ends):
-        # type: (Any, Assignment, str, Optional[Dict[int, int]]) -> None
+        # type: (Consumer, Assignment, str, Optional[Dict[int, int]]) -> None
         self._consumer = consumer
         self._assignment = assignment
         self._topic = topic
         self._ends = ends
-        self._lookup = None  # type: Any
+        self._lookup = None  # type: Optional[Future[Dict[int, int]]]
         self._pending = []  # type: List[int]
 
     def prepare(self):
@@ -57,13 +59,13 @@ class UntilOffsets(Until):
         if self._ends is None:
             # A cancelled call leaves its lookup to the next one.
             if self._lookup is None or (self._lookup.done() and self._lookup.exception() is not None):
-                self._look_up()
+                self._lookup = self._look_up()
             yield self._lookup
             self._ends = self._lookup.result()
 
     def _look_up(self):
-        # type: () -> None
-        self._lookup = futures.keep_quiet(self._consumer.end_offsets(self._topic))
+        # type: () -> Future[Dict[int, int]]
+        return futures.keep_quiet(self._consumer.end_offsets(self._topic))
 
     def limit(self, partition):
         # type: (int) -> int
@@ -94,7 +96,7 @@ class UntilOffsets(Until):
         return not self._pending
 
     def _reader(self, partition):
-        # type: (int) -> Any
+        # type: (int) -> Optional[PartitionReader]
         return self._assignment.reader((self._topic, partition))
 
     def _is_at_end(self, partition):
@@ -110,7 +112,7 @@ class UntilOffsets(Until):
         # type: () -> None
         """After log truncation, or if the topic was recreated, an end offset may no longer exist."""
         if self._lookup is not None and self._lookup.done():
-            self._look_up()
+            self._lookup = self._look_up()
             self._lookup.add_done_callback(self._lower_ends)
 
     def _lower_ends(self, lookup):

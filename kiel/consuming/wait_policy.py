@@ -4,8 +4,10 @@ import collections
 
 from kiel import clock
 
-if False:  # for type checkers alone: Python 2.7 has no such module
-    from typing import Any, Callable, Deque, Iterable, Optional  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import Callable, Deque, Iterable, Optional  # noqa: F401
+
+    from kiel.consuming.partition import PartitionReader  # noqa: F401
 
 # The longest that a first call waits for starting offsets. Kafka delays a group's first rebalance by 3 s.
 FIRST_SECONDS = 5.0
@@ -71,11 +73,11 @@ class Awaited(object):
     """
 
     def __init__(self, readers, has_assignment=lambda: True):
-        # type: (Callable[[], Iterable[Any]], Callable[[], bool]) -> None
+        # type: (Callable[[], Iterable[PartitionReader]], Callable[[], bool]) -> None
         self._readers = readers
         self._has_assignment = has_assignment
-        self._unpositioned = None  # type: Optional[Deque[Any]]
-        self._unfetched = collections.deque()  # type: Deque[Any]
+        self._unpositioned = None  # type: Optional[Deque[PartitionReader]]
+        self._unfetched = collections.deque()  # type: Deque[PartitionReader]
 
     def __call__(self):
         # type: () -> Optional[str]

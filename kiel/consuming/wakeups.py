@@ -4,8 +4,8 @@ from tornado.ioloop import IOLoop
 
 from kiel import clock
 
-if False:  # for type checkers alone: Python 2.7 has no such module
-    from typing import Any, Callable, Dict, Optional, Tuple  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import Callable, Dict, Optional, Tuple  # noqa: F401
 
     Topic = Optional[str]
 
@@ -16,8 +16,8 @@ class TopicWakeups(object):
     def __init__(self):
         # type: () -> None
         self._callbacks = {}  # type: Dict[Topic, Tuple[float, Callable[[], None]]]
-        self._loop = None  # type: Any
-        self._alarm = None  # type: Any
+        self._loop = None  # type: Optional[IOLoop]
+        self._alarm = None  # type: Optional[clock.Alarm]
 
     def set_callback(self, topic, seconds, callback):
         # type: (Topic, float, Callable[[], None]) -> None
@@ -41,7 +41,7 @@ class TopicWakeups(object):
             if awaited in self._callbacks:
                 if is_now:
                     self._call(awaited)
-                else:
+                elif self._loop is not None:
                     self._loop.add_callback(self._call, awaited)
 
     def _call(self, topic):
@@ -52,7 +52,7 @@ class TopicWakeups(object):
     def _on_alarm(self):
         # type: () -> None
         self.wake_overdue()
-        if self._callbacks:
+        if self._callbacks and self._alarm is not None:
             self._alarm.set_by(min(due for due, _ in self._callbacks.values()))
 
     def wake_overdue(self):

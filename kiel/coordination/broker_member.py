@@ -16,7 +16,17 @@ from kiel.groups.machine import Settings
 from kiel.protocol.coordinator import GROUP
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Deque, Dict, List, Optional  # noqa: F401
+    from typing import Any, Callable, Deque, Dict, FrozenSet, List, Optional, TypeVar  # noqa: F401
+
+    from tornado.concurrent import Future  # noqa: F401
+
+    from kiel.connection.connection import Connection  # noqa: F401
+    from kiel.coordination.context_interface import ManagedClient, ManagedContext, MemberContext  # noqa: F401
+    from kiel.groups.machine import Event, MembershipMachine, RequestAction  # noqa: F401
+    from kiel.protocol.schema import Request  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
+
+    R = TypeVar("R", bound=RequestAction)
 
 log = escaping.logger(__name__)
 
@@ -34,7 +44,7 @@ MOST_MS = 2**31 - 1
 
 
 def machine_settings(group, cooperative):
-    # type: (Any, bool) -> Settings
+    # type: (ManagedContext, bool) -> Settings
     """Return the state machine's Settings for a ManagedConsumer's GroupContext."""
     client = group.client
     pause = client.rebalance_backoff_ms
@@ -55,7 +65,7 @@ def machine_settings(group, cooperative):
 
 
 def rebalance_timeout_ms(client):
-    # type: (Any) -> int
+    # type: (ManagedClient) -> int
     """Allow one session beyond max_poll_interval_ms, because a member may learn of a rebalance that late."""
     return int(min(MOST_MS, client.max_poll_interval_ms + client.session_timeout_ms))
 
@@ -63,15 +73,14 @@ def rebalance_timeout_ms(client):
 class BrokerMember(Member):
     """A member of a group that a broker coordinates. A subclass adds its protocol's actions to ``_performers``.
 
-    :param group: a GroupContext, or an object with its ``client``, ``tasks``, ``name``, ``subscription``,
-        ``ownership``, ``tell`` and ``member_changed``
+    :param group: a GroupContext or ShareContext
     :param machine: a MembershipMachine
     """
 
     group_protocol = ""
 
     def __init__(self, group, machine):
-        # type: (Any, Any) -> None
+        # type: (MemberContext, MembershipMachine) -> None
         self._group = group
         self._client = group.client
         self._tasks = group.tasks
@@ -83,16 +92,16 @@ class BrokerMember(Member):
             max(1000 * machine.settings.heartbeat_interval, self._session_timeout_ms / 2.0),
         )
         self._changed = futures.Bell()
-        self._inbox = collections.deque()  # type: Deque[Any]
+        self._inbox = collections.deque()  # type: Deque[Event]
         self._is_handling = False
-        self._catching_up = None  # type: Any
+        self._catching_up = None  # type: Optional[Future[None]]
         self._alarm = clock.Alarm(lambda: self._client.loop, self._tick)
         # When the timer fires, and from when on that would be too late
         self._tick_at = float("inf")
         self._late_at = self._tick_at
-        self._postponed = []  # type: List[Any]
-        self._in_flight = {}  # type: Dict[int, int]  # {attempt: broker id}
-        self._asked = {}  # type: Dict[int, Any]  # {id(request): action}
+        self._postponed = []  # type: List[Event]
+        self._in_flight = {}  # type: Dict[int, Any]  # {attempt: broker id}
+        self._asked = {}  # type: Dict[int, RequestAction]  # {id(request): action}
         self._performers = {
             actions.FindCoordinator: lambda action: self._tasks.spawn(self._find_coordinator(action)),
             actions.Revoke: self._revoke,
@@ -100,18 +109,18 @@ class BrokerMember(Member):
             actions.Tell: lambda action: self._raise(action.error),
             actions.Warn: lambda action: log.warning("%s", action.text),
             actions.Note: lambda action: log.info("%s", action.text),
-        }  # type: Dict[type, Callable[[Any], None]]
+        }  # type: Dict[type, Callable[[Any], object]]
 
     # -- the attributes of Member
 
     @property
     def coordinator_id(self):  # type: ignore[override]
-        # type: () -> Any
+        # type: () -> Optional[int]
         return self.machine.coordinator
 
     @property
     def member_id(self):  # type: ignore[override]
-        # type: () -> Any
+        # type: () -> str
         return self.machine.member_id
 
     @property
@@ -121,27 +130,27 @@ class BrokerMember(Member):
 
     @property
     def withheld(self):  # type: ignore[override]
-        # type: () -> Any
+        # type: () -> FrozenSet[TP]
         return self.machine.owned if self.machine.is_in_doubt else self.machine.giving_up
 
     @property
     def in_doubt(self):  # type: ignore[override]
-        # type: () -> Any
+        # type: () -> FrozenSet[TP]
         return self.machine.owned if self.machine.is_in_doubt else frozenset()
 
     @property
     def is_assigned(self):  # type: ignore[override]
-        # type: () -> Any
+        # type: () -> bool
         return self.machine.is_settled
 
     @property
     def is_rebalancing(self):  # type: ignore[override]
-        # type: () -> Any
+        # type: () -> bool
         return self.machine.state in self.machine.joining_states and self.machine.has_joined
 
     @property
     def awaits_application(self):  # type: ignore[override]
-        # type: () -> Any
+        # type: () -> bool
         return self.machine.state == self.machine.draining_state
 
     @property
@@ -151,7 +160,7 @@ class BrokerMember(Member):
         return []
 
     def _answered_at(self):
-        # type: () -> Any
+        # type: () -> Optional[float]
         return self.machine.heartbeat_answered_at
 
     def health(self):
@@ -188,12 +197,12 @@ class BrokerMember(Member):
         machine = self.machine
         # A JoinGroup in flight would delay it on the member's own connection.
         lanes = [each for each in (OFFSETS_LANE, LANE) if self._client.cluster.connected(machine.coordinator, each)]
-        if lanes and machine.member_id and not machine.settings.static:
+        if lanes and machine.coordinator is not None and machine.member_id and not machine.settings.static:
             request = self._build_leave(actions.SendLeave(0, machine.member_id))
             futures.keep_quiet(self._client.send({machine.coordinator: request}, self._answer_ms, lanes[0]))
 
     def _build_leave(self, action):
-        # type: (Any) -> Any
+        # type: (actions.SendLeave) -> Request
         raise NotImplementedError
 
     def stop(self):
@@ -229,7 +238,7 @@ class BrokerMember(Member):
         return bool(self.machine.note_poll(clock.now(), is_waiting, self._tick_at))
 
     def post(self, event):
-        # type: (Any) -> None
+        # type: (Event) -> None
         """Pass an event to the state machine, and perform the resulting actions."""
         self._inbox.append(event)
         if self._is_handling or self._client.cluster.stopped:
@@ -246,7 +255,7 @@ class BrokerMember(Member):
         self._group.member_changed()
 
     def want(self, event):
-        # type: (Any) -> None
+        # type: (Event) -> None
         """Post a local event. After a blocked event loop, unread responses go first."""
         if self.news_to_come() is not None:
             self._postponed.append(event)
@@ -254,7 +263,7 @@ class BrokerMember(Member):
             self.post(event)
 
     def news_to_come(self):
-        # type: () -> Optional[Any]
+        # type: () -> Optional[Future[None]]
         if self._catching_up is None and clock.now() >= self._late_at:
             self._catching_up = self._catch_up()
             self._tasks.spawn(self._catching_up)
@@ -297,7 +306,7 @@ class BrokerMember(Member):
 
     @gen.coroutine
     def _find_coordinator(self, action):
-        # type: (Any) -> Any
+        # type: (actions.FindCoordinator) -> Any
         found = yield self.look_up(self._client, GROUP, self._group.name, LANE, self._answer_ms)
         if isinstance(found, KielError):
             self.post(events.Failed(action.attempt, found))
@@ -305,14 +314,14 @@ class BrokerMember(Member):
             self.post(events.CoordinatorFound(action.attempt, found))
 
     def _ask(self, action, build, timeout_ms):
-        # type: (Any, Callable[[Any], Any], float) -> None
+        # type: (R, Callable[[R], Request], float) -> None
         """Send ``build(action)`` to the coordinator. The response arrives at the client's handler."""
         self._in_flight[action.attempt] = self.machine.coordinator
         self._tasks.spawn(self._request(action, build, timeout_ms))
 
     @gen.coroutine
     def _request(self, action, build, timeout_ms):
-        # type: (Any, Callable[[Any], Any], float) -> Any
+        # type: (R, Callable[[R], Request], float) -> Any
         broker_id = self._in_flight[action.attempt]
         try:
             request = build(action)
@@ -337,7 +346,7 @@ class BrokerMember(Member):
             self.post(events.Failed(action.attempt, result))
 
     def check_support(self, connection):
-        # type: (Any) -> None
+        # type: (Connection) -> None
         """Raise UnsupportedVersionError if the broker lacks a feature that this group protocol needs."""
 
     @gen.coroutine
@@ -353,7 +362,7 @@ class BrokerMember(Member):
 
     @gen.coroutine
     def _send(self, broker_id, request, timeout_ms, lane):
-        # type: (int, Any, float, str) -> Any
+        # type: (int, Request, float, str) -> Any
         try:
             results = yield self._client.send({broker_id: request}, timeout_ms, lane)
         except KielError as error:
@@ -363,7 +372,7 @@ class BrokerMember(Member):
     # -- the application
 
     def _revoke(self, action):
-        # type: (Any) -> None
+        # type: (actions.Revoke) -> None
         if action.lost:
             self._group.ownership.lose(action.partitions)
         else:

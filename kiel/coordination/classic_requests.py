@@ -9,7 +9,7 @@ from kiel.protocol.leave_group import LeaveGroupRequest, MemberIdentity
 from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic
 from kiel.protocol.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import List, Optional, Tuple  # noqa: F401
 
     from kiel.groups.actions import SendHeartbeat, SendJoin, SendLeave, SendSync  # noqa: F401

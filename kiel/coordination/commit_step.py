@@ -6,17 +6,19 @@ from tornado.concurrent import Future
 from kiel import futures
 from kiel.exc import BrokerError, DeadlineError
 
-if False:  # for type checkers only: Python 2.7 has no typing module
-    from typing import Any, Dict, Tuple  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from contextvars import ContextVar  # noqa: F401
+    from typing import Any, Dict, Optional  # noqa: F401
 
     from kiel.coordination.commits import Commits  # noqa: F401
     from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.exc import KielError  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
 try:
     import contextvars
 
-    _run = contextvars.ContextVar("kiel.automatic_commit", default=None)  # type: Any
+    _run = contextvars.ContextVar("kiel.automatic_commit", default=None)  # type: Optional[ContextVar[object]]
 except ImportError:  # Python 2.7
     _run = None
 
@@ -50,14 +52,14 @@ class CommitStep(object):
         return self._is_calling or (running is not None and _run is not None and _run.get() is running)
 
     def _call(self, running):
-        # type: (Any) -> Any
-        token = _run and _run.set(running)
+        # type: (Future[None]) -> Future[Any]
+        token = None if _run is None else _run.set(running)
         self._is_calling = True
         try:
             return self._overrides.call("commit_offsets")
         finally:
             self._is_calling = False
-            if _run is not None:
+            if _run is not None and token is not None:
                 _run.reset(token)
 
     @gen.coroutine
@@ -67,9 +69,9 @@ class CommitStep(object):
         if self._group.member.commit_generation is None:
             raise gen.Return(dict.fromkeys(sent, DeadlineError("cannot confirm that this member owns its partitions")))
         self._group.assignment.fetcher.changes += 1
-        running = Future()  # type: Any
+        running = Future()  # type: Future[None]
         self._group.assignment.starting.running_commit = running
-        failure = None  # type: Any
+        failure = None  # type: Optional[KielError]
         try:
             yield self._call(running)
         except BrokerError as error:
@@ -93,7 +95,7 @@ class CommitStep(object):
     def positions(self):
         # type: () -> Dict[str, Dict[int, int]]
         """Return {topic: {partition: offset of the first unacknowledged record}}, for an override that stores them."""
-        assignment = self._group.assignment  # type: Any
+        assignment = self._group.assignment
         found = {}  # type: Dict[str, Dict[int, int]]
         acknowledged = assignment.acknowledged
         offsets = self.offsets()

@@ -8,8 +8,10 @@ from kiel.protocol.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from kiel.protocol.metadata import MetadataRequest
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Optional  # noqa: F401
+    from typing import Callable, Optional  # noqa: F401
 
+    from kiel.connection.connection import Connection  # noqa: F401
+    from kiel.coordination.context_interface import ManagedClient, ManagedContext  # noqa: F401
     from kiel.groups.actions import SendGroupHeartbeat  # noqa: F401
 
 FEATURE = "group.version"
@@ -32,7 +34,7 @@ _ADVICE = {
 
 
 def require_consumer_protocol(connection, group_name):
-    # type: (Any, str) -> None
+    # type: (Connection, str) -> None
     """Raise UnsupportedVersionError unless the connection's broker supports the consumer protocol."""
     lacks = [name for key, lowest, name in _REQUIRED_APIS if connection.versions.get(key, (0, -1))[1] < lowest]
     if connection.features.get(FEATURE, 0) < 1:
@@ -51,19 +53,20 @@ class ConsumerMember(HeartbeatMember):
     has_epochs = True
 
     def __init__(self, group, fall_back):
-        # type: (Any, Optional[Callable[[Exception], None]]) -> None
+        # type: (ManagedContext, Optional[Callable[[Exception], None]]) -> None
         super(ConsumerMember, self).__init__(group, machine_settings(group, cooperative=True))
+        self._client = group.client  # type: ManagedClient
         self.instance_id = group.client.group_instance_id
         self._fall_back = fall_back
 
     def check_support(self, connection):
-        # type: (Any) -> None
+        # type: (Connection) -> None
         # A restarting broker may not report its features yet. That must not end an existing membership.
         if not self.machine.has_joined:
             require_consumer_protocol(connection, self._group.name)
 
     def _build_heartbeat(self, action):
-        # type: (SendGroupHeartbeat) -> Any
+        # type: (SendGroupHeartbeat) -> ConsumerGroupHeartbeatRequest
         client = self._client
         fields = dict(member_id=action.member_id, member_epoch=action.epoch, instance_id=self.instance_id)
         if action.topics is not None:

@@ -7,11 +7,16 @@ from tornado import gen
 
 from kiel import futures, settings
 from kiel.cluster import coordinator
+from kiel.protocol.coordinator import Coordinator
 
-if False:  # for type checkers only: Python 2.7 has no typing module
-    from typing import Any, Optional  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Optional, Union  # noqa: F401
 
+    from tornado.concurrent import Future  # noqa: F401
+
+    from kiel.cluster.client_interface import Client  # noqa: F401
     from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.exc import KielError  # noqa: F401
 
 
 class CoordinatorStep(object):
@@ -26,11 +31,11 @@ class CoordinatorStep(object):
         self._group = group
         self._overrides = group.assignment.overrides
         self._is_running = False
-        self._choice = None  # type: Any  # while a lookup waits for the override, the Future of its broker id
+        self._choice = None  # type: Optional[Future[object]]  # of the broker id, while a lookup awaits the override
 
     @gen.coroutine
     def find(self, client, kind, key, lane, timeout_ms):
-        # type: (Any, int, str, str, float) -> Any
+        # type: (Client, int, str, str, float) -> Any
         """Like ``coordinator.find``."""
         if self._overrides.has("determine_coordinator") and not self._is_running:
             self._is_running = True
@@ -47,7 +52,7 @@ class CoordinatorStep(object):
         raise gen.Return((yield coordinator.find(client, kind, key, lane, timeout_ms)))
 
     def _ended(self, choice, step):
-        # type: (Any, Any) -> None
+        # type: (Future[object], Future[object]) -> None
         self._is_running = False
         error = step.exception()
         futures.resolve(choice, step.result() if error is None else None)
@@ -76,9 +81,9 @@ class CoordinatorStep(object):
             self._overrides.warn_once("assigning coordinator_id has no effect here; override determine_coordinator()")
 
     def note(self, found):
-        # type: (Any) -> None
+        # type: (Union[Coordinator, KielError]) -> None
         """Use the result of the application's own FindCoordinator request, if the member can."""
-        if getattr(found, "node_id", None) in self._group.client.cluster.brokers:
+        if isinstance(found, Coordinator) and found.node_id in self._group.client.cluster.brokers:
             self._use(found.node_id)
 
     def _use(self, broker_id):

@@ -15,18 +15,26 @@ from kiel.coordination.stranded_retries import StrandedRetries
 from kiel.exc import DeadlineError, UnknownTopicError, UsageError
 from kiel.log_once import LogOnce
 
-if False:  # for type checkers alone: Python 2.7 has no such module
-    from typing import Any, Callable, Dict, Optional  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Dict, Optional, Union  # noqa: F401
+
+    from tornado.concurrent import Future  # noqa: F401
 
     from kiel.consuming.assignment import Assignment  # noqa: F401
     from kiel.consuming.consumer_interface import GroupMember  # noqa: F401
+    from kiel.consuming.processor_interface import Processor  # noqa: F401
     from kiel.consuming.starting import Start  # noqa: F401
+    from kiel.coordination.broker_member import BrokerMember  # noqa: F401
     from kiel.coordination.member_interface import Member  # noqa: F401
     from kiel.coordination.subscription import Subscription  # noqa: F401
     from kiel.exc import BrokerError  # noqa: F401
     from kiel.tasks import Tasks  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
 
 log = escaping.logger(__name__)
+
+# Components are None until the consumer is connected. Nearly all their users run later, so they are not Optional.
+_NOT_SET_UP = None  # type: Any
 
 
 class GroupContext(PartitionSource):
@@ -43,18 +51,17 @@ class GroupContext(PartitionSource):
     """
 
     def __init__(self, client, tasks, assignment, subscription, find_offsets):
-        # type: (GroupMember, Tasks, Assignment, Subscription, Callable[..., Any]) -> None
+        # type: (GroupMember, Tasks, Assignment, Subscription, Callable[..., Future[Dict[TP, Any]]]) -> None
         super(GroupContext, self).__init__(assignment)
         self.client = client
         self.tasks = tasks
         self.subscription = subscription
         self.find_offsets = find_offsets
         self.name = client.group_name
-        # None until the consumer is connected.
-        self.member = None  # type: Any
-        self.offsets = None  # type: Any
-        self.ownership = None  # type: Any
-        self.polling = None  # type: Any
+        self.member = _NOT_SET_UP  # type: Member
+        self.offsets = _NOT_SET_UP  # type: GroupOffsets
+        self.ownership = _NOT_SET_UP  # type: Ownership
+        self.polling = _NOT_SET_UP  # type: Polling
         self.stranded_retries = StrandedRetries(self)
         self.coordinator = CoordinatorStep(self)
         self.is_processing = False  # from the call of process(), which becomes the Assignment's processor later
@@ -88,7 +95,7 @@ class GroupContext(PartitionSource):
             self.tasks.spawn(self.offsets.refresh.run())
 
     def replace_member(self, member):
-        # type: (Any) -> None
+        # type: (BrokerMember) -> None
         """Replace a member that owns no partitions with one of another group protocol, and start it."""
         self.member.stop()
         self.member = member
@@ -105,7 +112,7 @@ class GroupContext(PartitionSource):
 
     @property
     def rebalance_listener(self):
-        # type: () -> Any
+        # type: () -> Union[Processor, GroupMember]
         """The object whose ``pre_rebalance_callback`` and ``post_rebalance_callback`` are called."""
         return self.assignment.processor or self.client
 
@@ -141,7 +148,7 @@ class GroupContext(PartitionSource):
 
     @gen.coroutine
     def until(self, is_known, what):
-        # type: (Callable[[], Any], str) -> Any
+        # type: (Callable[[], object], str) -> Any
         """Wait until the member or its positions make `is_known` true. Raises DeadlineError after `api_timeout_ms`."""
         timeout_ms = self.client.api_timeout_ms
         deadline = clock.now() + timeout_ms / 1000.0
@@ -202,7 +209,7 @@ class GroupContext(PartitionSource):
             self.assignment.uncommitted.owners.note(topic)
 
     def prepare(self, topic, start, deadline):
-        # type: (Optional[str], Start, float) -> Any
+        # type: (Optional[str], Start, float) -> Optional[Future[None]]
         error = self.refusal(topic) if topic is not None and topic in self.client.cluster.topic_errors else None
         return None if error is None else futures.keep_quiet(self._raise_later(error, deadline))
 
@@ -224,7 +231,7 @@ class GroupContext(PartitionSource):
             self.raise_told()
 
     def barrier(self):
-        # type: () -> Any
+        # type: () -> Optional[Future[None]]
         return self.member.news_to_come()
 
     def poll_ended(self, topic):
@@ -278,8 +285,8 @@ class GroupContext(PartitionSource):
         # type: (str) -> Optional[BrokerError]
         """Return the topic's non-retriable metadata error, or None. An unknown topic does not count."""
         error = self.client.cluster.topic_errors.get(topic)
-        passes = error is None or error.retriable or isinstance(error, UnknownTopicError)
-        return None if passes else error
+        is_ignored = error is None or error.retriable or isinstance(error, UnknownTopicError)
+        return None if is_ignored else error
 
     def _raise_refusal(self, seconds):
         # type: (float) -> None

@@ -9,15 +9,17 @@ from kiel.exc import KielError
 from kiel.protocol.coordinator import Coordinator
 from kiel.protocol.offset_fetch import OffsetFetchResponsePartition, OffsetFetchResponseTopic
 
-if False:  # for type checkers only: Python 2.7 has no typing module
-    from typing import Any, Callable  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Iterable, List  # noqa: F401
 
+    from kiel.consuming.consumer_interface import GroupMember  # noqa: F401
     from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.protocol.schema import Response  # noqa: F401
 
 
 @gen.coroutine
 def call(group, name, default, response):
-    # type: (GroupContext, str, Callable[[Any, Any], Any], Any) -> Any
+    # type: (GroupContext, str, Callable[[GroupMember, Response], object], Response) -> Any
     """Call the override `name`. Unless it returns what `default` would, `default` reads the response afterwards."""
     overrides = group.assignment.overrides
     result = None
@@ -30,7 +32,7 @@ def call(group, name, default, response):
 
 
 def _fill_original_fields(response, group_name):
-    # type: (Any, str) -> None
+    # type: (Response, str) -> None
     if response.api == "offset_commit":
         response.named_topics()
     elif response.api == "group_coordinator":
@@ -49,7 +51,7 @@ def _fill_original_fields(response, group_name):
 
 
 def _failed(partitions, code):
-    # type: (Any, int) -> Any
+    # type: (Iterable[int], int) -> List[OffsetFetchResponsePartition]
     return [
         OffsetFetchResponsePartition(partition_index=each, committed_offset=-1, error_code=code) for each in partitions
     ]

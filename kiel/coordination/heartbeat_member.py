@@ -15,7 +15,9 @@ from kiel.protocol import errors
 if False:  # Python 2.7 has no typing module.
     from typing import Any  # noqa: F401
 
+    from kiel.coordination.context_interface import MemberContext  # noqa: F401
     from kiel.groups.machine import Settings  # noqa: F401
+    from kiel.protocol.schema import Request, Response  # noqa: F401
 
 log = escaping.logger(__name__)
 
@@ -34,14 +36,15 @@ class HeartbeatMember(BrokerMember):
     """A member whose coordinator assigns the partitions. A subclass builds the request for its type of group."""
 
     def __init__(self, group, settings):
-        # type: (Any, Settings) -> None
+        # type: (MemberContext, Settings) -> None
         member_id = base64.urlsafe_b64encode(uuid.uuid4().bytes).decode("ascii").rstrip("=")
-        super(HeartbeatMember, self).__init__(group, HeartbeatMembership(settings, member_id))
+        self.machine = HeartbeatMembership(settings, member_id)  # type: HeartbeatMembership
+        super(HeartbeatMember, self).__init__(group, self.machine)
         self._performers.update({actions.SendGroupHeartbeat: self._heartbeat, actions.SendLeave: self._leave})
         self._is_resolving = False
 
     def _build_heartbeat(self, action):
-        # type: (actions.SendGroupHeartbeat) -> Any
+        # type: (actions.SendGroupHeartbeat) -> Request
         """Return the request for `action`."""
         raise NotImplementedError
 
@@ -66,12 +69,12 @@ class HeartbeatMember(BrokerMember):
         self._ask(action, self._build_leave, self._answer_ms)
 
     def _build_leave(self, action):
-        # type: (actions.SendLeave) -> Any
+        # type: (actions.SendLeave) -> Request
         epoch = STATIC_LEAVE_EPOCH if self.machine.settings.static else LEAVE_EPOCH
         return self._build_heartbeat(actions.SendGroupHeartbeat(action.attempt, action.member_id, epoch, None, None))
 
     def read(self, response):
-        # type: (Any) -> None
+        # type: (Response) -> None
         """Pass a heartbeat response to the state machine."""
         action = self._asked.get(id(response.request))
         if action is None:

@@ -4,8 +4,8 @@ import logging
 
 from kiel import clock, escaping
 
-if False:  # for type checkers only: Python 2.7 has no typing module
-    from typing import Any, Optional  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import Optional  # noqa: F401
 
     from kiel.coordination.group_context import GroupContext  # noqa: F401
 

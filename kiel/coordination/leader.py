@@ -7,10 +7,12 @@ from kiel.cluster.deletion_tracker import DeletionTracker
 from kiel.coordination import sharing
 from kiel.protocol.chunked_codec import finish
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Collection, Dict, Iterable, List  # noqa: F401
 
     from kiel.coordination.checked_assignor import CheckedAssignor  # noqa: F401
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.protocol.join_group import JoinGroupResponseMember  # noqa: F401
 
 # Unlike Kafka, librdkafka's mock cluster rejects a follower's SyncGroup that arrives after the leader's. The leader
 # therefore waits briefly. A follower that is still too late rejoins.
@@ -23,7 +25,7 @@ class Leader(object):
     """
 
     def __init__(self, group, protocols):
-        # type: (Any, Dict[str, CheckedAssignor]) -> None
+        # type: (GroupContext, Dict[str, CheckedAssignor]) -> None
         self._client = group.client
         self._tasks = group.tasks
         self._protocols = protocols
@@ -38,20 +40,20 @@ class Leader(object):
 
     @gen.coroutine
     def share_out(self, protocol_name, members):
-        # type: (str, Iterable[Any]) -> Any
+        # type: (str, Iterable[JoinGroupResponseMember]) -> Any
         """Return {member id: encoded assignment} for the members in a JoinGroup response, or raise AllocationError."""
         protocol = self._protocols[protocol_name]
         read = yield futures.in_slices(sharing.read_members(protocol, members))
         topics = sharing.topics_of(read)
         yield self._load_metadata(topics)
         partitions = self._snapshot(topics)
-        given = yield futures.in_slices(sharing.share(protocol, read, partitions))
+        assignments = yield futures.in_slices(sharing.share(protocol, read, partitions))
         if len(read) > 1:
             yield self._tasks.sleep_unless_closed(FOLLOWERS_FIRST_SECONDS)
-        raise gen.Return(given)
+        raise gen.Return(assignments)
 
     def follow(self, protocol_name, members):
-        # type: (str, Iterable[Any]) -> None
+        # type: (str, Iterable[JoinGroupResponseMember]) -> None
         """Track the members' topics while keeping the previous leader's assignment (KIP-814)."""
         self._snapshot(sharing.topics_of(finish(sharing.read_members(self._protocols[protocol_name], members))))
 

@@ -42,6 +42,10 @@ class Member(object):
         """Use this coordinator, or with None look it up again. Returns False if the member cannot change it."""
         return broker_id == self.coordinator_id
 
+    def stop(self):
+        # type: () -> None
+        """Stop the member's timers."""
+
     def commit_failed(self, commit_generation, error):
         # type: (CommitGeneration, Exception) -> None
         """Handle the failure of an offset commit or fetch that was sent with this generation."""

@@ -15,9 +15,12 @@ from kiel.exc import KielError
 from kiel.groups import verdict
 from kiel.log_once import LogOnce
 
-if False:  # for type checkers alone: Python 2.7 has no such module
-    from typing import Any, Dict, Iterable, List, Optional, Set, Tuple  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Dict, Iterable, List, Optional  # noqa: F401
 
+    from kiel.consuming.consumer_interface import GroupMember  # noqa: F401
+    from kiel.coordination.group_offsets import GroupOffsets  # noqa: F401
+    from kiel.tasks import Tasks  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
 log = escaping.logger(__name__)
@@ -41,47 +44,47 @@ class RefreshSchedule(object):
     def __init__(self, seconds):
         # type: (float) -> None
         self._seconds = seconds
-        self._unsure = collections.OrderedDict()  # type: Dict[TP, _Known]
+        self._uncertain = collections.OrderedDict()  # type: Dict[TP, _Known]
         self._known = collections.OrderedDict()  # type: Dict[TP, _Known]
 
     def note(self, tp, offset, now, is_certain):
         # type: (TP, int, Optional[float], bool) -> None
         """Record a commit at `now` (None: unknown). Unless `is_certain`, the previous offset may still apply."""
-        before = self._unsure.pop(tp, None) or self._known.pop(tp, None)
+        before = self._uncertain.pop(tp, None) or self._known.pop(tp, None)
         offsets = {offset}
         if before is not None and not is_certain:
             now = before.since
             offsets = before.offsets | offsets
-        kept = self._known if is_certain and now is not None else self._unsure
+        kept = self._known if is_certain and now is not None else self._uncertain
         kept[tp] = _Known(now, offsets)
 
     def forget(self, tp):
         # type: (TP) -> None
-        self._unsure.pop(tp, None)
+        self._uncertain.pop(tp, None)
         self._known.pop(tp, None)
 
     def is_same(self, tp, offset):
         # type: (TP, int) -> bool
         """Whether `offset` matches the last known commit."""
-        known = self._unsure.get(tp) or self._known.get(tp)
+        known = self._uncertain.get(tp) or self._known.get(tp)
         return known is not None and offset in known.offsets
 
     def next(self, now):
         # type: (float) -> List[TP]
         """Return the partitions to recommit in this step."""
-        count = len(self._unsure) + len(self._known)
-        most = max(AT_A_TIME, -(-2 * count // STEPS))
-        steps_needed = 1 + -(-count // most)
+        count = len(self._uncertain) + len(self._known)
+        limit = max(AT_A_TIME, -(-2 * count // STEPS))
+        steps_needed = 1 + -(-count // limit)
         due = now - self._seconds * (1 - steps_needed / float(STEPS))
-        found = [tp for tp in _first(self._known, most) if self._known[tp].since <= due]
-        return found + _first(self._unsure, most - len(found))
+        found = [tp for tp in _first(self._known, limit) if self._known[tp].since <= due]
+        return found + _first(self._uncertain, limit - len(found))
 
     def put_off(self, tp):
         # type: (TP) -> None
         """Move a failed partition to the end of the queue."""
-        known = self._known.pop(tp, None) or self._unsure.pop(tp, None)
+        known = self._known.pop(tp, None) or self._uncertain.pop(tp, None)
         if known is not None:
-            self._unsure[tp] = known
+            self._uncertain[tp] = known
 
 
 def _first(tps, count):
@@ -97,7 +100,7 @@ class OffsetRefresher(object):
     """
 
     def __init__(self, client, tasks, group_offsets, seconds):
-        # type: (Any, Any, Any, float) -> None
+        # type: (GroupMember, Tasks, GroupOffsets, float) -> None
         self._client = client
         self._tasks = tasks
         self._group_offsets = group_offsets

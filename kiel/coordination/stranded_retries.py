@@ -14,8 +14,11 @@ from kiel.exc import KielError
 from kiel.protocol.list_offsets import LATEST
 from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
 
-if False:  # for type checkers alone: Python 2.7 has no such module
-    from typing import Any, Dict, Optional, Tuple  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Dict, Optional  # noqa: F401
+
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
 
 log = escaping.logger(__name__)
 
@@ -29,7 +32,7 @@ MAX_ATTEMPTS = 5
 
 
 def warn(group, lags):
-    # type: (str, Dict[Tuple[str, int], int]) -> None
+    # type: (str, Dict[TP, int]) -> None
     """Log a warning for each retry topic with lag."""
     totals = {}  # type: Dict[str, int]
     for (topic, _), lag in lags.items():
@@ -44,7 +47,7 @@ class StrandedRetries(object):
     """Checks the group of a GroupContext once."""
 
     def __init__(self, group):
-        # type: (Any) -> None
+        # type: (GroupContext) -> None
         self._group = group
         self._is_checked = False
 

@@ -5,11 +5,13 @@ from kiel.exc import ClosedError, CommitFailedError, DeadlineError, KielError, U
 from kiel.groups import verdict
 from kiel.producing.transaction_protocol import GroupMetadata
 
-if False:  # for type checkers alone: Python 2.7 has no such module
-    from typing import Any, Collection, Dict, Optional, Set, Tuple  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import Collection, Dict, Optional, Set, Union  # noqa: F401
 
     from kiel.consuming.delivered_offsets import Owner  # noqa: F401
     from kiel.coordination.commits import Committed  # noqa: F401
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.coordination.group_offsets import CommitGeneration  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
 
@@ -24,7 +26,7 @@ class TransactionInput(object):
     """
 
     def __init__(self, group, needed=()):
-        # type: (Any, Collection[TP]) -> None
+        # type: (GroupContext, Collection[TP]) -> None
         self.group_name = group.name
         self._group = group
         self._consumer = group.client
@@ -33,8 +35,8 @@ class TransactionInput(object):
         self._needed = needed
         self._number = None  # type: Optional[int]
         self._tenures = {}  # type: Dict[TP, int]
-        self._generation = None  # type: Any
-        self._asked = set()  # type: Set[TP]
+        self._generation = None  # type: Optional[CommitGeneration]
+        self._required = set()  # type: Set[TP]
         self._taken = None  # type: Optional[DeliveredOffsets]
         self._owner = None  # type: Optional[Owner]
         self._topics = None  # type: Optional[Collection[str]]
@@ -80,7 +82,7 @@ class TransactionInput(object):
         generation = member.commit_generation
         if generation is None:
             raise DeadlineError("group %s: cannot confirm that this member still owns its partitions" % self.group_name)
-        gone = {tp for tp in self._asked if not self._group.offsets.commits.stands(tp, self._tenures)}
+        gone = {tp for tp in self._required if not self._group.offsets.commits.stands(tp, self._tenures)}
         if gone:
             raise CommitFailedError(self._group.name, gone)
         self._generation = generation
@@ -165,12 +167,12 @@ class TransactionInput(object):
             raise CommitFailedError(self._group.name, gone)
 
     def told(self, offsets, metadata):
-        # type: (Dict[TP, int], Any) -> Dict[TP, Committed]
+        # type: (Dict[TP, int], Union[str, Dict[TP, str], None]) -> Dict[TP, Committed]
         """Return {tp: Committed} to send. `metadata` is a string or {tp: string}."""
         group_offsets = self._group.offsets
         self._number = group_offsets.commits.number()
-        self._asked = set(offsets).union(self._needed)
-        self._tenures = group_offsets.commits.tenures(self._asked)
+        self._required = set(offsets).union(self._needed)
+        self._tenures = group_offsets.commits.tenures(self._required)
         text = group_offsets.default_metadata if metadata is None else metadata
         found = group_offsets.told(offsets, text)  # type: Dict[TP, Committed]
         return found

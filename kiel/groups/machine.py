@@ -13,7 +13,25 @@ from kiel.groups.actions import Note, Revoke, Tell, Warn
 from kiel.protocol import errors
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, FrozenSet, List, Optional, Tuple  # noqa: F401
+    from typing import Callable, Dict, FrozenSet, List, Optional, Tuple, TypeVar, Union  # noqa: F401
+
+    from kiel.groups import events  # noqa: F401
+    from kiel.groups.actions import (  # noqa: F401
+        Assign,
+        FindCoordinator,
+        SendGroupHeartbeat,
+        SendHeartbeat,
+        SendJoin,
+        SendLeave,
+        SendSync,
+    )
+    from kiel.type_aliases import TP  # noqa: F401
+
+    Event = Tuple[object, ...]  # any class in kiel.groups.events
+    Action = Tuple[object, ...]  # any class in kiel.groups.actions
+    RequestAction = Union[FindCoordinator, SendJoin, SendSync, SendHeartbeat, SendGroupHeartbeat, SendLeave]
+    A = TypeVar("A", bound=Action)
+    M = TypeVar("M", bound="MembershipMachine")
 
 LEAST_PAUSE = 0.1  # between two requests of one kind
 RESTART_SECONDS = 1.0  # between a raised error and the next attempt to join
@@ -49,6 +67,7 @@ class MembershipMachine(object):
     joining_states = ()  # type: Tuple[str, ...]
     assigned_states = ()  # type: Tuple[str, ...]  # the member has an assignment and may commit
     draining_state = ""  # a revocation waits for the application's batch
+    giving_up = frozenset()  # type: FrozenSet[TP]  # the partitions that await revocation
 
     def __init__(self, settings):
         # type: (Settings) -> None
@@ -57,20 +76,20 @@ class MembershipMachine(object):
         self.coordinator = None  # type: Optional[int]
         self.member_id = ""
         self.generation = -1
-        self.owned = frozenset()  # type: FrozenSet[Tuple[str, int]]
+        self.owned = frozenset()  # type: FrozenSet[TP]
         self.is_in_doubt = False
         self.has_joined = False
         self.heartbeat_answered_at = None  # type: Optional[float]
         self.error = None  # type: Optional[Exception]
         self.now = float("-inf")
         self._topics = frozenset(settings.topics)
-        # consecutive; not every failed try counts as a failure
+        # Consecutive failed attempts, and those of them that count towards max_retries
         self._tries = 0
         self._failures = 0
         self._attempt = 0
-        self._request = None  # type: Any  # the outstanding request
-        self._task = None  # type: Any  # the outstanding Assign or Revoke
-        self._sent_at = {}  # type: Dict[type, float]
+        self._request = None  # type: Optional[RequestAction]  # the request in flight
+        self._task = None  # type: Union[Assign, Revoke, None]  # the local action in progress
+        self._sent_at = {}  # type: Dict[object, float]  # by action class
         self._send_at = float("-inf")
         self._restart_at = self._send_at
         self._leave_by = self._send_at
@@ -80,10 +99,10 @@ class MembershipMachine(object):
         self._back_by = None  # type: Optional[float]  # None while the application waits for records
         self._is_idle = False  # only while ApplicationIdle is handled
         self._departure = None  # type: Optional[str]  # the trigger of a pending departure
-        self._actions = []  # type: List[Any]
+        self._actions = []  # type: List[Action]
 
     def handle(self, now, event):
-        # type: (float, Any) -> List[Any]
+        # type: (float, Event) -> List[Action]
         """Apply `event` and return the actions to perform."""
         self.now = now
         self._actions = []
@@ -121,14 +140,14 @@ class MembershipMachine(object):
 
     @property
     def outstanding(self):
-        # type: () -> List[Any]
+        # type: () -> List[Union[RequestAction, Assign, Revoke]]
         """The actions whose results are awaited."""
         return [action for action in (self._request, self._task) if action is not None]
 
     # -- supplied by each protocol
 
     def _apply(self, event):
-        # type: (Any) -> None
+        # type: (Event) -> None
         raise NotImplementedError
 
     def _move(self, trigger):
@@ -152,19 +171,19 @@ class MembershipMachine(object):
     # -- the session
 
     def _act(self, kind, *details):
-        # type: (Any, *Any) -> Any
+        # type: (Callable[..., A], *object) -> A
         self._attempt += 1
         action = kind(self._attempt, *details)
         self._actions.append(action)
         return action
 
     def _ask(self, kind, *details):
-        # type: (type, *Any) -> None
+        # type: (Callable[..., RequestAction], *object) -> None
         self._request = self._act(kind, *details)
         self._sent_at[kind] = self.now
 
     def _follow(self, conditions):
-        # type: (Dict[str, Tuple[str, Callable[[Any], bool]]]) -> None
+        # type: (M, Dict[str, Tuple[str, Callable[[M], bool]]]) -> None
         """Make the transitions of {state: (trigger, condition)} while their conditions hold."""
         while self.state in conditions:
             trigger, condition = conditions[self.state]
@@ -173,7 +192,7 @@ class MembershipMachine(object):
             self._move(trigger)
 
     def _coordinator_found(self, event):
-        # type: (Any) -> None
+        # type: (events.CoordinatorFound) -> None
         self._request = None
         self.coordinator = event.broker_id
         self._send_at = self.now
@@ -181,8 +200,8 @@ class MembershipMachine(object):
 
     def _heartbeat_pause(self, sent):
         # type: (float) -> float
-        is_restless = sent - self._rebalanced_at < RESTLESS_SECONDS
-        return float(self.settings.rebalance_check if is_restless else self.settings.heartbeat_interval)
+        recently_rebalanced = sent - self._rebalanced_at < RESTLESS_SECONDS
+        return float(self.settings.rebalance_check if recently_rebalanced else self.settings.heartbeat_interval)
 
     def _watch_session(self):
         # type: () -> None
@@ -202,12 +221,12 @@ class MembershipMachine(object):
     # -- the application
 
     def _start(self, event):
-        # type: (Any) -> None
+        # type: (events.Start) -> None
         self._application_took(event)
         self._move("start")
 
     def _application_back(self, event):
-        # type: (Any) -> None
+        # type: (events.ApplicationBack) -> None
         self._back_by = None
         if (self.state, self.triggers.poll) in self.transitions:
             self._move(self.triggers.poll)
@@ -215,7 +234,7 @@ class MembershipMachine(object):
                 self._actions.append(Tell(self.error))
 
     def _application_idle(self, event):
-        # type: (Any) -> None
+        # type: (events.ApplicationIdle) -> None
         self._is_idle = True
 
     def _may_revoke(self):
@@ -223,7 +242,7 @@ class MembershipMachine(object):
         return self._back_by is None or self._is_idle
 
     def _application_took(self, event):
-        # type: (Any) -> None
+        # type: (Union[events.ApplicationTook, events.Start]) -> None
         self._back_by = self.now + self.settings.max_poll_interval
 
     def note_poll(self, now, is_waiting, next_tick):
@@ -249,7 +268,7 @@ class MembershipMachine(object):
         return may_leave and self._departure is None and self._back_by is not None
 
     def _tick(self, event):
-        # type: (Any) -> None
+        # type: (events.Tick) -> None
         if self._back_by is not None and self.now >= self._back_by and self._is_poll_timer_running():
             text = (
                 "group %s: left the group because consume() was not called for %g s; consume "
@@ -261,7 +280,7 @@ class MembershipMachine(object):
     # -- errors
 
     def _note_failure(self, request, error):
-        # type: (Any, Exception) -> None
+        # type: (Optional[RequestAction], Exception) -> None
         """Apply what a failed request reveals about the coordinator."""
         if verdict.word(error) == "retry" and verdict.reaction(error) == errors.FIND_COORDINATOR:
             self.coordinator = None
@@ -322,7 +341,7 @@ class MembershipMachine(object):
     # -- leaving
 
     def _leave(self, event):
-        # type: (Any) -> None
+        # type: (events.Leave) -> None
         self._departure = "leave"
 
     def _depart(self):
@@ -341,7 +360,7 @@ class MembershipMachine(object):
         self._leave_by = self.now + LEAVING_SECONDS
 
     def _left(self, event):
-        # type: (Any) -> None
+        # type: (events.Left) -> None
         self._request = None
         self._move(self.triggers.left)
 

@@ -1,7 +1,12 @@
 """Per-partition consumer counters for ``metrics()``. Revoked partitions are kept, so that totals are monotonic."""
 
-if False:  # type checking only: Python 2.7 has no typing module
-    from typing import Any, Callable, Dict, Mapping, Optional, Tuple  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import Callable, Dict, Mapping, Optional, Tuple, TypeVar  # noqa: F401
+
+    from kiel.metrics.counted_interface import CountedReader  # noqa: F401
+
+    R = TypeVar("R", bound=CountedReader)
+    Counts = Dict[str, Dict[int, Dict[str, Optional[int]]]]
 
 NAMES = "records", "bytes", "fetches"
 
@@ -14,23 +19,23 @@ class ConsumerCounts(object):
         self._past = {}  # type: Dict[str, Dict[int, Tuple[int, ...]]]
 
     def keep(self, reader):
-        # type: (Any) -> None
+        # type: (CountedReader) -> None
         """Save the counters of a reader that is being removed."""
         held = self._past.setdefault(reader.topic, {})
         held[reader.partition] = self._sums(reader)
 
     def _sums(self, reader):
-        # type: (Any) -> Tuple[int, ...]
+        # type: (CountedReader) -> Tuple[int, ...]
         before = self._past.get(reader.topic, {}).get(reader.partition, (0, 0, 0))
         now = reader.taken_records, reader.fetched_bytes, reader.fetched_chunks
-        return tuple(had + more for had, more in zip(before, now))
+        return tuple(past + current for past, current in zip(before, now))
 
     def forget(self, topic):
         # type: (str) -> None
         self._past.pop(topic, None)
 
     def snapshot(self, readers, lag):
-        # type: (Mapping[str, Mapping[int, Any]], Optional[Callable[[Any], Any]]) -> Dict[str, Dict[int, Dict[str, Any]]]
+        # type: (Mapping[str, Mapping[int, R]], Optional[Callable[[R], Optional[int]]]) -> Counts
         """Return {topic: {partition: {"records", "bytes", "fetches", "lag"}}}; only active readers have "lag".
 
         `lag` returns a reader's lag. Pass None to omit it.
@@ -38,7 +43,7 @@ class ConsumerCounts(object):
         found = {
             topic: {partition: dict(zip(NAMES, sums)) for partition, sums in held.items()}
             for topic, held in self._past.items()
-        }  # type: Dict[str, Dict[int, Dict[str, Any]]]
+        }  # type: Counts
         for topic, held in readers.items():
             entry = found.setdefault(topic, {})
             for partition, reader in held.items():

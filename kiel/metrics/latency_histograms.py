@@ -4,7 +4,7 @@ import bisect
 
 from kiel.exc import error_name
 
-if False:  # type checking only: Python 2.7 has no typing module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Dict, Hashable, List, Optional, Tuple  # noqa: F401
 
 # Bucket upper bounds in seconds, from OpenTelemetry's messaging conventions.

@@ -5,8 +5,10 @@ import weakref
 from kiel import clock
 from kiel.metrics.latency_histograms import Histogram
 
-if False:  # type checking only: Python 2.7 has no typing module
-    from typing import Any, Callable, Dict, List, MutableMapping  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Dict, List, MutableMapping, Optional  # noqa: F401
+
+    from tornado.ioloop import IOLoop  # noqa: F401
 
 LOOK_SECONDS = 0.1
 # Sampling stops after this long without a reader, to avoid needless wakeups.
@@ -17,18 +19,18 @@ class LoopDelay(object):
     """Samples one event loop periodically, starting at the first read."""
 
     def __init__(self, loop):
-        # type: (Any) -> None
+        # type: (IOLoop) -> None
         # The loop's timer keeps this object alive. The weak reference lets the loop be garbage collected.
         self._loop = weakref.ref(loop)
         self._delays = Histogram()
         self._listeners = []  # type: List[Callable[[float], None]]
-        self._due = None  # type: Any
-        self._asked_at = 0.0  # type: float
+        self._due = None  # type: Optional[float]
+        self._read_at = 0.0  # type: float
 
     def snapshot(self):
         # type: () -> Dict[str, Any]
         """Return the histogram so far, and start sampling if necessary."""
-        self._asked_at = clock.now()
+        self._read_at = clock.now()
         if self._due is None:
             self._schedule()
         return self._delays.snapshot()
@@ -44,25 +46,25 @@ class LoopDelay(object):
         loop = self._loop()
         if loop is not None:
             self._due = clock.now() + LOOK_SECONDS
-            loop.call_later(LOOK_SECONDS, self._sample)
+            loop.call_later(LOOK_SECONDS, self._sample, self._due)
 
-    def _sample(self):
-        # type: () -> None
+    def _sample(self, due):
+        # type: (float) -> None
         now = clock.now()
-        delay = max(0.0, now - self._due)
+        delay = max(0.0, now - due)
         self._delays.add(delay)
         for listener in self._listeners:
             listener(delay)
         self._due = None
-        if self._listeners or now < self._asked_at + FORGET_SECONDS:
+        if self._listeners or now < self._read_at + FORGET_SECONDS:
             self._schedule()
 
 
-_delays = weakref.WeakKeyDictionary()  # type: MutableMapping[Any, LoopDelay]
+_delays = weakref.WeakKeyDictionary()  # type: MutableMapping[IOLoop, LoopDelay]
 
 
 def of(loop):
-    # type: (Any) -> LoopDelay
+    # type: (IOLoop) -> LoopDelay
     """Return the LoopDelay of an IOLoop. Use it only on that loop."""
     found = _delays.get(loop)
     if found is None:

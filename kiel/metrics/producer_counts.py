@@ -2,8 +2,11 @@
 
 import collections
 
-if False:  # type checking only: Python 2.7 has no typing module
-    from typing import Any, Counter, Dict, Iterable, OrderedDict, Set, Tuple  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Counter, Dict, Iterable, OrderedDict, Set  # noqa: F401
+
+    from kiel.metrics.counted_interface import CountedBatch  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
 
 
 class _Partition(object):
@@ -37,7 +40,7 @@ class ProducerCounts(object):
     def __init__(self):
         # type: () -> None
         self.refused = collections.Counter()  # type: Counter[str]
-        self._partitions = {}  # type: Dict[Tuple[str, int], _Partition]
+        self._partitions = {}  # type: Dict[TP, _Partition]
         self._idle = collections.OrderedDict()  # type: OrderedDict[str, None]
         self._failed_in_batches = 0
 
@@ -50,7 +53,7 @@ class ProducerCounts(object):
         return found
 
     def sent(self, batches, now):
-        # type: (Iterable[Any], float) -> None
+        # type: (Iterable[CountedBatch], float) -> None
         """Count batches that are being sent or retried."""
         for batch in batches:
             if self._idle:
@@ -85,10 +88,10 @@ class ProducerCounts(object):
         """Mark topics as idle, and evict the oldest beyond MOST_IDLE."""
         for topic in topics:
             self._idle[topic] = None
-        forgotten = set()  # type: Set[str]
+        evicted = set()  # type: Set[str]
         while len(self._idle) > MOST_IDLE:
-            forgotten.add(self._idle.popitem(last=False)[0])
-        for tp in [tp for tp in self._partitions if tp[0] in forgotten] if forgotten else ():
+            evicted.add(self._idle.popitem(last=False)[0])
+        for tp in [tp for tp in self._partitions if tp[0] in evicted] if evicted else ():
             del self._partitions[tp]
 
     def snapshot(self):

@@ -62,6 +62,6 @@ class Admin(ShareGroupAdmin, BrokerAdmin, ConfigAdmin, AccessAdmin, QuotaAdmin, 
         if self._observer is not None:
             await self._observer.stop()
 
-    def wind_down(self) -> Any:
+    def wind_down(self) -> asyncio.Future[None]:
         """Close the ZooKeeper session, if there is one."""
         return asyncio.ensure_future(self._end_observer())

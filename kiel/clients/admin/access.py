@@ -11,17 +11,23 @@ from kiel import settings
 from kiel.clients.admin.arguments import texts
 from kiel.clients.admin.results import checked, error_of, first_error
 from kiel.clients.admin.routing import Routing
-from kiel.exc import ConfigurationError
+from kiel.exc import BrokerError, ConfigurationError
 from kiel.protocol import errors
 from kiel.protocol.alter_user_scram_credentials import (
     AlterUserScramCredentialsRequest,
+    AlterUserScramCredentialsResponse,
     ScramCredentialDeletion,
     ScramCredentialUpsertion,
 )
-from kiel.protocol.create_acls import AclCreation, CreateAclsRequest
-from kiel.protocol.delete_acls import DeleteAclsFilter, DeleteAclsRequest
-from kiel.protocol.describe_acls import DescribeAclsRequest
-from kiel.protocol.describe_user_scram_credentials import DescribeUserScramCredentialsRequest, UserName
+from kiel.protocol.create_acls import AclCreation, CreateAclsRequest, CreateAclsResponse
+from kiel.protocol.delete_acls import DeleteAclsFilter, DeleteAclsRequest, DeleteAclsResponse
+from kiel.protocol.describe_acls import DescribeAclsRequest, DescribeAclsResponse
+from kiel.protocol.describe_user_scram_credentials import (
+    DescribeUserScramCredentialsRequest,
+    DescribeUserScramCredentialsResponse,
+    UserName,
+)
+from kiel.protocol.structs import Struct
 from kiel.sasl.scram import HASHES, LEAST_ITERATIONS
 
 # Kafka's protocol codes. In a filter, ANY matches every value.
@@ -107,7 +113,7 @@ class AccessAdmin(Routing):
         found: List[Acl] = await self._ask("ACLs", self._at_any, DescribeAclsRequest(**wanted))
         return found
 
-    def handle_describe_acls_response(self, response: Any) -> Dict[str, Any]:
+    def handle_describe_acls_response(self, response: DescribeAclsResponse) -> Dict[str, Any]:
         """Return {"ACLs": [Acl], or BrokerError}."""
         if response.error_code:
             return {"ACLs": error_of(response, "ACLs")}
@@ -116,20 +122,20 @@ class AccessAdmin(Routing):
 
     async def create_acls(self, acls: Union[Acl, Iterable[Acl]]) -> None:
         """Create one :class:`Acl` or several."""
-        made = list(acls) if isinstance(acls, Iterable) and not isinstance(acls, Acl) else [acls]
-        if not all(isinstance(acl, Acl) for acl in made):
+        wanted = list(acls) if isinstance(acls, Iterable) and not isinstance(acls, Acl) else [acls]
+        if not all(isinstance(acl, Acl) for acl in wanted):
             raise ConfigurationError("acls must be a kiel.Acl or a list of them")
-        parts = {acl: _creation(acl) for acl in made}
+        parts = {acl: _creation(acl) for acl in wanted}
 
         def request(these: List[Acl]) -> CreateAclsRequest:
             return CreateAclsRequest(creations=[parts[acl] for acl in these])
 
-        checked(await self._ask_each(made, self._at_controller, request, True))
+        checked(await self._ask_each(wanted, self._at_controller, request, True))
 
-    def handle_create_acls_response(self, response: Any) -> Dict[Acl, Any]:
+    def handle_create_acls_response(self, response: CreateAclsResponse) -> Dict[Acl, Optional[BrokerError]]:
         """Return {Acl: None or BrokerError}."""
-        made = [_acl(each, each) for each in response.request.creations]
-        return {acl: error_of(each, acl.principal) for acl, each in zip(made, response.results)}
+        created = [_acl(each, each) for each in response.request.creations]
+        return {acl: error_of(each, acl.principal) for acl, each in zip(created, response.results)}
 
     async def delete_acls(
         self,
@@ -152,7 +158,7 @@ class AccessAdmin(Routing):
         results = await self._ask("ACLs", self._at_controller, request, True)
         return list(checked(results, first_error(results)))
 
-    def handle_delete_acls_response(self, response: Any) -> Dict[str, Any]:
+    def handle_delete_acls_response(self, response: DeleteAclsResponse) -> Dict[str, Any]:
         """Return {"ACLs": {matching Acl: None or BrokerError}, or BrokerError}."""
         (result,) = response.filter_results
         matches = {_acl(each, each): error_of(each, each.principal) for each in result.matching_acls}
@@ -167,7 +173,9 @@ class AccessAdmin(Routing):
         results = await self._ask("users", self._at_controller, DescribeUserScramCredentialsRequest(users=names))
         return checked(results, first_error(results))
 
-    def handle_describe_user_scram_credentials_response(self, response: Any) -> Dict[str, Any]:
+    def handle_describe_user_scram_credentials_response(
+        self, response: DescribeUserScramCredentialsResponse
+    ) -> Dict[str, Any]:
         """Return {"users": {user: {mechanism: iterations} or BrokerError}, or BrokerError}."""
         users = {
             each.user: error_of(each, each.user)
@@ -184,30 +192,32 @@ class AccessAdmin(Routing):
         settings.one_of("mechanism", mechanism, sorted(MECHANISMS))
         settings.whole("iterations", iterations, LEAST_ITERATIONS, MOST_ITERATIONS)
         salt = os.urandom(SALT_BYTES)
-        typed = settings.secret("password", password).encode("utf-8")
+        encoded = settings.secret("password", password).encode("utf-8")
         # Hashing would block the event loop for milliseconds.
         salted = await asyncio.get_running_loop().run_in_executor(
-            None, hashlib.pbkdf2_hmac, HASHES[mechanism]().name, typed, salt, iterations
+            None, hashlib.pbkdf2_hmac, HASHES[mechanism]().name, encoded, salt, iterations
         )
-        made = ScramCredentialUpsertion(
+        upsertion = ScramCredentialUpsertion(
             name=settings.secret("user", user),
             mechanism=MECHANISMS[mechanism],
             iterations=iterations,
             salt=salt,
             salted_password=salted,
         )
-        await self._alter_scram(user, AlterUserScramCredentialsRequest(upsertions=[made]))
+        await self._alter_scram(user, AlterUserScramCredentialsRequest(upsertions=[upsertion]))
 
     async def delete_scram_password(self, user: str, mechanism: str = "SCRAM-SHA-256") -> None:
         """Delete a user's credentials for a SCRAM mechanism. Requires Kafka 2.7."""
         number = MECHANISMS[settings.one_of("mechanism", mechanism, sorted(MECHANISMS))]
-        gone = ScramCredentialDeletion(name=settings.text("user", user), mechanism=number)
-        await self._alter_scram(user, AlterUserScramCredentialsRequest(deletions=[gone]))
+        deletion = ScramCredentialDeletion(name=settings.text("user", user), mechanism=number)
+        await self._alter_scram(user, AlterUserScramCredentialsRequest(deletions=[deletion]))
 
     async def _alter_scram(self, user: str, request: AlterUserScramCredentialsRequest) -> None:
         await self._ask(user, self._at_controller, request, True)
 
-    def handle_alter_user_scram_credentials_response(self, response: Any) -> Dict[str, Any]:
+    def handle_alter_user_scram_credentials_response(
+        self, response: AlterUserScramCredentialsResponse
+    ) -> Dict[str, Optional[BrokerError]]:
         """Return {user: None or BrokerError}."""
         return {each.user: error_of(each, each.user) for each in response.results}
 
@@ -263,7 +273,7 @@ def _creation(acl: Acl) -> AclCreation:
     )
 
 
-def _acl(each: Any, resource: Any) -> Acl:
+def _acl(each: Struct, resource: Struct) -> Acl:
     """Build an Acl from an entry struct and the struct that describes its resource."""
     pattern = getattr(resource, "pattern_type", None) or resource.resource_pattern_type
     return Acl(

@@ -27,7 +27,7 @@ def state_names(given: Any, known: Sequence[str]) -> List[str]:
     return [settings.one_of("states", spellings.get(name, name), known) for name in names]
 
 
-def check_mapping(what: str, given: Any, form: str, value_type: Any = object) -> None:
+def check_mapping(what: str, given: object, form: str, value_type: type = object) -> None:
     """Raise a ConfigurationError that shows `form`, unless `given` is a mapping with values of this type."""
     if not isinstance(given, Mapping) or not all(isinstance(each, value_type) for each in given.values()):
         raise ConfigurationError("%s must have the form %s" % (what, form))
@@ -49,14 +49,14 @@ def partition_values(what: str, given: Any) -> Dict[TP, Any]:
     return {(topic, number): given[topic][number] for topic, number in partition_list(what, given)}
 
 
-def broker_ids(what: str, given: Any) -> List[int]:
+def broker_ids(what: str, given: object) -> List[int]:
     """Return a partition's replicas as a list."""
     if not isinstance(given, Iterable):
         raise ConfigurationError("%s must have a list of broker ids for each partition, such as [1, 2]" % what)
     return [settings.whole("a broker id", each, 0, MAX_INT32) for each in given]
 
 
-def config_text(value: Any) -> Optional[str]:
+def config_text(value: object) -> Optional[str]:
     """Format a config value for Kafka: lower-case booleans and comma-separated lists. None selects the default."""
     if value is None or isinstance(value, str):
         return value

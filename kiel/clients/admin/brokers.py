@@ -2,25 +2,29 @@
 
 from __future__ import annotations
 
-from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence
+from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Union
 
 from kiel import __version__
 from kiel.clients.admin.arguments import broker_ids, partition_list, partition_values, texts
 from kiel.clients.admin.results import Results, by_topic, checked, error_of, failures, first_error, successes
 from kiel.clients.admin.routing import preliminary
 from kiel.clients.admin.topics import TopicAdmin
-from kiel.exc import AuthorizationError, KielError
+from kiel.exc import AuthorizationError, BrokerError, KielError
 from kiel.protocol import errors
 from kiel.protocol.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
+    AlterPartitionReassignmentsResponse,
     ReassignablePartition,
     ReassignableTopic,
 )
-from kiel.protocol.api_versions import ApiVersionsRequest
-from kiel.protocol.describe_log_dirs import DescribableLogDirTopic, DescribeLogDirsRequest
-from kiel.protocol.describe_quorum import AskedPartition, AskedTopic, DescribeQuorumRequest
-from kiel.protocol.elect_leaders import ElectLeadersRequest, TopicPartitions
-from kiel.protocol.list_partition_reassignments import ListPartitionReassignmentsRequest
+from kiel.protocol.api_versions import ApiVersionsRequest, ApiVersionsResponse
+from kiel.protocol.describe_log_dirs import DescribableLogDirTopic, DescribeLogDirsRequest, DescribeLogDirsResponse
+from kiel.protocol.describe_quorum import AskedPartition, AskedTopic, DescribeQuorumRequest, DescribeQuorumResponse
+from kiel.protocol.elect_leaders import ElectLeadersRequest, ElectLeadersResponse, TopicPartitions
+from kiel.protocol.list_partition_reassignments import (
+    ListPartitionReassignmentsRequest,
+    ListPartitionReassignmentsResponse,
+)
 from kiel.type_aliases import TP
 
 # The KRaft controllers' internal topic.
@@ -97,7 +101,7 @@ class BrokerAdmin(TopicAdmin):
             reported.cluster_id, controller if is_known else None, dict(sorted(brokers.items())), features
         )
 
-    def handle_api_versions_response(self, response: Any) -> Dict[str, Any]:
+    def handle_api_versions_response(self, response: ApiVersionsResponse) -> Dict[str, Any]:
         """Return {"features": {name: Feature}, or BrokerError}."""
         if response.error_code:
             return {"features": error_of(response, "features")}
@@ -109,7 +113,7 @@ class BrokerAdmin(TopicAdmin):
             }
         }
 
-    def handle_describe_quorum_response(self, response: Any) -> Dict[str, Any]:
+    def handle_describe_quorum_response(self, response: DescribeQuorumResponse) -> Dict[str, Any]:
         """Return {"quorum": the leader's id, or BrokerError}."""
         code = response.error_code or response.topics[0].partitions[0].error_code
         if code:
@@ -151,7 +155,7 @@ class BrokerAdmin(TopicAdmin):
             checked(dict.fromkeys(tps, outcome[None]) or outcome)
         return by_topic(checked({**dict.fromkeys(tps, False), **outcome[None]}))
 
-    def handle_elect_leaders_response(self, response: Any) -> Any:
+    def handle_elect_leaders_response(self, response: ElectLeadersResponse) -> Union[Results, BrokerError, None]:
         """Return {(topic, partition): whether the leader changed, or BrokerError}, or a top-level BrokerError.
 
         For a request for all partitions, that dict is under the key None.
@@ -194,7 +198,9 @@ class BrokerAdmin(TopicAdmin):
 
         checked(await self._ask_each(wanted, self._at_controller, request, True))
 
-    def handle_alter_partition_reassignments_response(self, response: Any) -> Any:
+    def handle_alter_partition_reassignments_response(
+        self, response: AlterPartitionReassignmentsResponse
+    ) -> Union[Results, BrokerError, None]:
         """Return {(topic, partition): None or BrokerError}, or a top-level BrokerError."""
         if response.error_code:
             return error_of(response, "reassignments")
@@ -217,18 +223,22 @@ class BrokerAdmin(TopicAdmin):
         sizes = _by_partition(successes(by_broker))
         moves = {}
         for (topic, number), each in found.items():
-            held = sizes.get((topic, number), {})
+            replica_sizes = sizes.get((topic, number), {})
             partition = topics[topic].partitions.get(number) if topic in topics else None
             is_known = not any(isinstance(by_broker.get(broker_id), KielError) for broker_id in each.adding_replicas)
-            whole = len(each.adding_replicas) * (held.get(partition.leader, 0) if partition and is_known else 0)
-            there = sum(held.get(broker_id, 0) for broker_id in each.adding_replicas)
-            copied = min(1.0, there / whole) if whole else None if each.adding_replicas else 1.0
+            total_bytes = len(each.adding_replicas) * (
+                replica_sizes.get(partition.leader, 0) if partition and is_known else 0
+            )
+            copied_bytes = sum(replica_sizes.get(broker_id, 0) for broker_id in each.adding_replicas)
+            copied = min(1.0, copied_bytes / total_bytes) if total_bytes else None if each.adding_replicas else 1.0
             moves[topic, number] = Reassignment(
                 list(each.replicas), list(each.adding_replicas), list(each.removing_replicas), copied
             )
         return by_topic(moves)
 
-    def handle_list_partition_reassignments_response(self, response: Any) -> Dict[str, Any]:
+    def handle_list_partition_reassignments_response(
+        self, response: ListPartitionReassignmentsResponse
+    ) -> Dict[str, Any]:
         """Return {"reassignments": {(topic, partition): OngoingPartitionReassignment}, or BrokerError}."""
         if response.error_code:
             return {"reassignments": error_of(response, "reassignments")}
@@ -254,7 +264,7 @@ class BrokerAdmin(TopicAdmin):
         ]
         return await self._ask_all(lambda: DescribeLogDirsRequest(topics=asked), deadline)
 
-    def handle_describe_log_dirs_response(self, response: Any) -> Dict[int, Any]:
+    def handle_describe_log_dirs_response(self, response: DescribeLogDirsResponse) -> Dict[int, Any]:
         """Return {broker_id: {(topic, partition): bytes}, or BrokerError}."""
         if response.error_code:
             return {response.broker_id: error_of(response, "broker %d" % response.broker_id)}

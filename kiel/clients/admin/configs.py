@@ -8,13 +8,19 @@ from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Uni
 from kiel import settings
 from kiel.clients.admin.arguments import check_mapping, config_text, texts
 from kiel.clients.admin.results import checked, error_of
-from kiel.clients.admin.routing import Routes, Routing
-from kiel.exc import ConfigurationError
-from kiel.protocol.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from kiel.clients.admin.routing import Router, Routes, Routing
+from kiel.exc import BrokerError, ConfigurationError
+from kiel.protocol.describe_configs import (
+    DescribeConfigsRequest,
+    DescribeConfigsResource,
+    DescribeConfigsResourceResult,
+    DescribeConfigsResponse,
+)
 from kiel.protocol.incremental_alter_configs import (
     AlterableConfig,
     AlterConfigsResource,
     IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse,
 )
 
 # Kafka's config resource type codes.
@@ -78,7 +84,7 @@ class ConfigAdmin(Routing):
         resources = _names(names)
         return checked(await self._ask_each(resources, self._router_for(kind, resources), request))
 
-    def handle_describe_configs_response(self, response: Any) -> Dict[str, Any]:
+    def handle_describe_configs_response(self, response: DescribeConfigsResponse) -> Dict[str, Any]:
         """Return {name: {setting: Config} or BrokerError}."""
         return {
             each.resource_name: error_of(each, each.resource_name)
@@ -133,11 +139,13 @@ class ConfigAdmin(Routing):
             )
         )
 
-    def handle_incremental_alter_configs_response(self, response: Any) -> Dict[str, Any]:
+    def handle_incremental_alter_configs_response(
+        self, response: IncrementalAlterConfigsResponse
+    ) -> Dict[str, Optional[BrokerError]]:
         """Return {name: None or BrokerError}."""
         return {each.resource_name: error_of(each, each.resource_name) for each in response.responses}
 
-    def _router_for(self, kind: str, names: Iterable[str], is_change: bool = False) -> Any:
+    def _router_for(self, kind: str, names: Iterable[str], is_change: bool = False) -> Router:
         """Return the routing function for `kind`. Requests for a broker's own configs must go to that broker."""
         if kind.startswith("broker") and not all(re.fullmatch("[0-9]*", name) for name in names):
             raise ConfigurationError('specify a broker by its numeric id, or "" for the cluster-wide defaults')
@@ -163,7 +171,7 @@ def _names(given: Any) -> List[str]:
     return texts("names", [str(name) for name in several])
 
 
-def _config(entry: Any, resource_type: int) -> Config:
+def _config(entry: DescribeConfigsResourceResult, resource_type: int) -> Config:
     source = SOURCES.get(entry.config_source)
     if source is None:
         # Before Kafka 1.1, brokers report only is_default.

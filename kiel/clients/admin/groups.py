@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any, Dict, Iterable, List, NamedTuple, Optional, Union
+from typing import Any, Awaitable, Dict, Iterable, List, NamedTuple, Optional, Union
 
 from kiel import settings
 from kiel.clients.admin.arguments import Selection, state_names, texts
@@ -11,15 +11,35 @@ from kiel.clients.admin.results import Results, by_topic, checked, error_of, fai
 from kiel.clients.admin.routing import preliminary
 from kiel.clients.admin.topics import TopicAdmin
 from kiel.coordination.stranded_retries import MARK
-from kiel.exc import DeadlineError, KielError, ProtocolError, UnsupportedVersionError, UsageError, ZooKeeperError
+from kiel.exc import (
+    BrokerError,
+    DeadlineError,
+    KielError,
+    ProtocolError,
+    UnsupportedVersionError,
+    UsageError,
+    ZooKeeperError,
+)
 from kiel.protocol import errors
-from kiel.protocol.consumer_group_describe import ConsumerGroupDescribeRequest
+from kiel.protocol.consumer_group_describe import ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse
 from kiel.protocol.consumer_protocol import ConsumerProtocolAssignment
-from kiel.protocol.delete_groups import DeleteGroupsRequest
-from kiel.protocol.describe_groups import DescribeGroupsRequest
-from kiel.protocol.leave_group import LeaveGroupRequest, MemberIdentity
-from kiel.protocol.list_groups import ListGroupsRequest
-from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic
+from kiel.protocol.delete_groups import DeleteGroupsRequest, DeleteGroupsResponse
+from kiel.protocol.describe_groups import (
+    DescribedGroup,
+    DescribedGroupMember,
+    DescribeGroupsRequest,
+    DescribeGroupsResponse,
+)
+from kiel.protocol.leave_group import LeaveGroupRequest, LeaveGroupResponse, MemberIdentity
+from kiel.protocol.list_groups import ListGroupsRequest, ListGroupsResponse
+from kiel.protocol.offset_fetch import (
+    OffsetFetchRequest,
+    OffsetFetchRequestGroup,
+    OffsetFetchRequestTopic,
+    OffsetFetchResponse,
+)
+from kiel.protocol.schema import Response
+from kiel.protocol.structs import Struct
 from kiel.type_aliases import TP
 from kiel.zookeeper.group_inspector import Observer
 
@@ -116,12 +136,12 @@ class GroupAdmin(TopicAdmin):
         # Brokers cannot apply the filter, because they report a running GroupedConsumer group as Empty.
         return {name: each for name, each in sorted(found.items()) if not wanted or each.state in wanted}
 
-    async def _ask_zookeeper(self, deadline: float, query: Any) -> Any:
+    async def _ask_zookeeper(self, deadline: float, query: Awaitable[Any]) -> Any:
         """Return the result or KielError of an Observer's query."""
         result = await self._within(deadline, query)
         return ZooKeeperError("ZooKeeper: %s" % result) if isinstance(result, DeadlineError) else result
 
-    def handle_list_groups_response(self, response: Any) -> Dict[int, Any]:
+    def handle_list_groups_response(self, response: ListGroupsResponse) -> Dict[int, Any]:
         """Return {broker_id: {name: GroupListing} or BrokerError}."""
         if response.error_code:
             return {response.broker_id: error_of(response, "broker %d" % response.broker_id)}
@@ -166,11 +186,11 @@ class GroupAdmin(TopicAdmin):
             found.update((name, each) for name, each in reported.items() if getattr(each, "code", None) != SWITCHED_OFF)
         return found
 
-    def handle_describe_groups_response(self, response: Any) -> Dict[str, Any]:
+    def handle_describe_groups_response(self, response: DescribeGroupsResponse) -> Dict[str, Any]:
         """Return {name: Group or BrokerError}."""
         return {each.group_id: _classic(each, response.broker_id) for each in response.groups}
 
-    def handle_consumer_group_describe_response(self, response: Any) -> Dict[str, Any]:
+    def handle_consumer_group_describe_response(self, response: ConsumerGroupDescribeResponse) -> Dict[str, Any]:
         """Return {name: Group or BrokerError}."""
         return described_groups(response, CONSUMERS)
 
@@ -190,7 +210,7 @@ class GroupAdmin(TopicAdmin):
         )
         checked({**checks, **deleted}, first_error(checks))
 
-    def handle_delete_groups_response(self, response: Any) -> Dict[str, Any]:
+    def handle_delete_groups_response(self, response: DeleteGroupsResponse) -> Dict[str, Optional[BrokerError]]:
         """Return {name: None or BrokerError}."""
         return {each.group_id: error_of(each, each.group_id) for each in response.results}
 
@@ -226,11 +246,11 @@ class GroupAdmin(TopicAdmin):
         removed = await self._ask_each(leaving, self._at_coordinator_of(group), request, True, deadline)
         checked({**removed, **unknown}, first_error(unknown))
 
-    def handle_leave_group_response(self, response: Any) -> Any:
+    def handle_leave_group_response(self, response: LeaveGroupResponse) -> Union[Results, BrokerError, None]:
         """Return {instance id or member id: None or BrokerError}, or a top-level BrokerError."""
         if response.error_code:
             return error_of(response, response.request.group_id)
-        if response.decoded_version < _BY_INSTANCE:
+        if (response.decoded_version or 0) < _BY_INSTANCE:
             return dict.fromkeys([each.member_id for each in response.request.members])
         return {each.group_instance_id or each.member_id: error_of(each, each.member_id) for each in response.members}
 
@@ -267,7 +287,7 @@ class GroupAdmin(TopicAdmin):
         found: Results = await self._ask(group, self._at_coordinators, request, deadline=deadline)
         return found
 
-    def handle_offset_fetch_response(self, response: Any) -> Dict[str, Any]:
+    def handle_offset_fetch_response(self, response: OffsetFetchResponse) -> Dict[str, Any]:
         """Return {group: {(topic, partition): (offset, metadata) or BrokerError}, or BrokerError}."""
         name = response.request.groups[0].group_id
         group = response.group(name)
@@ -292,7 +312,7 @@ class GroupAdmin(TopicAdmin):
         :param only_zookeeper: allow members that Kafka can see
         """
 
-        async def check(name: str, group: Any) -> Optional[KielError]:
+        async def check(name: str, group: Union[Group, KielError]) -> Optional[KielError]:
             if isinstance(group, KielError):
                 return None if is_error(group, "GROUP_ID_NOT_FOUND") else group
             if group.members and (group.kind == ZOOKEEPER or not only_zookeeper):
@@ -321,7 +341,7 @@ def with_metadata(commits: Results) -> Results:
     return {**commits, **{tp: OffsetAndMetadata(each.offset, each.metadata) for tp, each in successes(commits).items()}}
 
 
-def described_groups(response: Any, kind: str) -> Dict[str, Any]:
+def described_groups(response: Response, kind: str) -> Dict[str, Any]:
     """Read a ConsumerGroupDescribe or ShareGroupDescribe response."""
     found: Dict[str, Any] = {}
     for each in response.groups:
@@ -344,7 +364,7 @@ def described_groups(response: Any, kind: str) -> Dict[str, Any]:
     return found
 
 
-def partition_error(reported: Any, group: str, topic: str) -> Optional[KielError]:
+def partition_error(reported: Struct, group: str, topic: str) -> Optional[KielError]:
     return error_of(reported, "group %s, %s[%d]" % (group, topic, reported.partition_index))
 
 
@@ -355,7 +375,7 @@ async def _zookeeper_listings(observer: Observer) -> Dict[str, GroupListing]:
     }
 
 
-def _classic(info: Any, broker_id: int) -> Any:
+def _classic(info: DescribedGroup, broker_id: int) -> Union[Group, BrokerError]:
     """Return the Group or a BrokerError. Kafka reports an unknown group as Dead."""
     if info.error_code or info.group_state == DEAD:
         return errors.exception(info.error_code or NOT_FOUND, about=info.group_id, text=info.error_message)
@@ -368,7 +388,7 @@ def _classic(info: Any, broker_id: int) -> Any:
     return Group(info.group_id, info.group_state, "classic", info.protocol_type, info.protocol_data, broker_id, members)
 
 
-def _assigned(group: Any, member: Any) -> Dict[str, List[int]]:
+def _assigned(group: DescribedGroup, member: DescribedGroupMember) -> Dict[str, List[int]]:
     """Return a member's assignment as {topic: [partitions]}, or {} for other protocols, such as Kafka Connect."""
     if group.protocol_type != CONSUMERS or not member.member_assignment:
         return {}

@@ -25,15 +25,27 @@ from kiel.clients.times import ago, milliseconds
 from kiel.consuming.offsets import OffsetAndTimestamp, build_requests
 from kiel.exc import (
     AuthorizationError,
+    BrokerError,
     ConfigurationError,
     DeadlineError,
+    KielError,
     UnknownTopicError,
     UsageError,
     ZooKeeperError,
 )
-from kiel.protocol.list_offsets import EARLIEST, LATEST
-from kiel.protocol.offset_commit import OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic
-from kiel.protocol.offset_delete import OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic
+from kiel.protocol.list_offsets import EARLIEST, LATEST, OffsetRequest
+from kiel.protocol.offset_commit import (
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
+    OffsetCommitResponse,
+)
+from kiel.protocol.offset_delete import (
+    OffsetDeleteRequest,
+    OffsetDeleteRequestPartition,
+    OffsetDeleteRequestTopic,
+    OffsetDeleteResponse,
+)
 from kiel.type_aliases import TP
 
 Start = Union[int, datetime.datetime, datetime.timedelta]
@@ -116,10 +128,12 @@ class OffsetAdmin(GroupAdmin):
         results.update(await self._records_at(dict.fromkeys(successes(results), timestamp), deadline))
         return by_topic(checked(results))
 
-    def offsets_for_times(self, times: Mapping[str, Mapping[int, Start]]) -> Any:
+    def offsets_for_times(
+        self, times: Mapping[str, Mapping[int, Start]]
+    ) -> asyncio.Future[Dict[str, Dict[int, Optional[OffsetAndTimestamp]]]]:
         """Like ``offsets_at()``, with a separate time for each partition: {topic: {partition: time}}."""
 
-        async def look_up() -> Dict[str, Dict[int, Any]]:
+        async def look_up() -> Dict[str, Dict[int, Optional[OffsetAndTimestamp]]]:
             timestamps = {tp: _timestamp(time) for tp, time in partition_values("times", times).items()}
             results = await self._records_at(timestamps, self._deadline())
             found = by_topic(checked(results, first_error(results)))
@@ -131,7 +145,7 @@ class OffsetAdmin(GroupAdmin):
     async def _look_up(self, timestamps: Dict[TP, int], deadline: float, **options: Any) -> Results:
         """Return {(topic, partition): OffsetAndTimestamp or KielError}."""
 
-        def request(tps: List[TP]) -> Any:
+        def request(tps: List[TP]) -> OffsetRequest:
             # These partitions have the same leader.
             return build_requests({tp: timestamps[tp] for tp in tps}, lambda *_: 0, self._reads_committed)[0]
 
@@ -257,7 +271,7 @@ class OffsetAdmin(GroupAdmin):
         # The commit is idempotent, so it is safe to retry.
         return await self._ask_each(offsets, self._at_coordinator_of(group), request, deadline=deadline)
 
-    def handle_offset_commit_response(self, response: Any) -> Dict[TP, Any]:
+    def handle_offset_commit_response(self, response: OffsetCommitResponse) -> Dict[TP, Optional[KielError]]:
         """Return {(topic, partition): None or BrokerError}."""
         return {
             (topic.name, each.partition_index): partition_error(each, response.request.group_id, topic.name)
@@ -295,7 +309,7 @@ class OffsetAdmin(GroupAdmin):
 
         return await self._ask_each(tps, self._at_coordinator_of(group), request, True, deadline)
 
-    def handle_offset_delete_response(self, response: Any) -> Any:
+    def handle_offset_delete_response(self, response: OffsetDeleteResponse) -> Union[Results, BrokerError, None]:
         """Return {(topic, partition): None or BrokerError}, or a top-level BrokerError."""
         group = response.request.group_id
         if response.error_code:

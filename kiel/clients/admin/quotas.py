@@ -8,7 +8,7 @@ from kiel import settings
 from kiel.clients.admin.arguments import check_mapping
 from kiel.clients.admin.results import checked, error_of
 from kiel.clients.admin.routing import Routing
-from kiel.exc import ConfigurationError
+from kiel.exc import BrokerError, ConfigurationError
 from kiel.protocol import client_quotas
 
 # The name of the default user, client id or IP address, as Kafka's tools print it.
@@ -51,7 +51,9 @@ class QuotaAdmin(Routing):
         found = await self._ask("quotas", self._at_any, request)
         return {entity: found[entity] for entity in sorted(found, key=lambda each: [name or "" for name in each])}
 
-    def handle_describe_client_quotas_response(self, response: Any) -> Dict[str, Any]:
+    def handle_describe_client_quotas_response(
+        self, response: client_quotas.DescribeClientQuotasResponse
+    ) -> Dict[str, Any]:
         """Return {"quotas": {QuotaEntity: {quota name: value}}, or BrokerError}."""
         found = {
             _entity(entry.entity): dict(sorted((each.key, each.value) for each in entry.values))
@@ -70,19 +72,21 @@ class QuotaAdmin(Routing):
         check_mapping("changes", changes, "{QuotaEntity: {quota name: value}}", Mapping)
         entries = {entity: _alteration(entity, quotas) for entity, quotas in changes.items()}
 
-        def request(entities: List[QuotaEntity]) -> Any:
+        def request(entities: List[QuotaEntity]) -> client_quotas.AlterClientQuotasRequest:
             return client_quotas.AlterClientQuotasRequest(
                 entries=[entries[each] for each in entities], validate_only=validate_only
             )
 
         checked(await self._ask_each(entries, self._at_controller, request, not validate_only))
 
-    def handle_alter_client_quotas_response(self, response: Any) -> Dict[QuotaEntity, Any]:
+    def handle_alter_client_quotas_response(
+        self, response: client_quotas.AlterClientQuotasResponse
+    ) -> Dict[QuotaEntity, Optional[BrokerError]]:
         """Return {QuotaEntity: None or BrokerError}."""
         return {_entity(each.entity): error_of(each, str(_entity(each.entity))) for each in response.entries}
 
 
-def _alteration(entity: QuotaEntity, quotas: Mapping[str, Optional[float]]) -> Any:
+def _alteration(entity: QuotaEntity, quotas: Mapping[str, Optional[float]]) -> client_quotas.QuotaAlteration:
     if not isinstance(entity, QuotaEntity) or entity == QuotaEntity():
         raise ConfigurationError("each key of changes must be a QuotaEntity with a user, client_id or ip")
     operations = [
@@ -96,7 +100,7 @@ def _alteration(entity: QuotaEntity, quotas: Mapping[str, Optional[float]]) -> A
     return client_quotas.QuotaAlteration(entity=_parts(entity), ops=operations)
 
 
-def _parts(entity: QuotaEntity) -> List[Any]:
+def _parts(entity: QuotaEntity) -> List[client_quotas.QuotaEntityPart]:
     return [
         client_quotas.QuotaEntityPart(
             entity_type=kind, entity_name=None if name == DEFAULT_ENTITY else settings.text(kind, name)
@@ -106,6 +110,6 @@ def _parts(entity: QuotaEntity) -> List[Any]:
     ]
 
 
-def _entity(parts: List[Any]) -> QuotaEntity:
+def _entity(parts: List[client_quotas.QuotaEntityPart]) -> QuotaEntity:
     names = {each.entity_type: DEFAULT_ENTITY if each.entity_name is None else each.entity_name for each in parts}
     return QuotaEntity(*map(names.get, _ENTITY_TYPES))

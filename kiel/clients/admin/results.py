@@ -7,6 +7,8 @@ from typing import Any, Dict, Mapping, Optional, Type
 
 from kiel.exc import AdminError, BrokerError, ClosedError, KielError, as_admin_error
 from kiel.protocol import errors
+from kiel.protocol.structs import Struct
+from kiel.type_aliases import TP
 
 # Kafka quotes a config value that it rejects, and the value may be a misplaced password.
 _REJECTED_VALUE = re.compile(r"(Invalid value) .*( for configuration)", re.DOTALL)
@@ -43,12 +45,12 @@ def first_partition_error(results: Mapping[Any, Any]) -> Optional[KielError]:
     return first_error({resource: each for resource, each in results.items() if isinstance(resource, tuple)})
 
 
-def is_error(result: Any, *names: str) -> bool:
+def is_error(result: object, *names: str) -> bool:
     """Whether `result` is a BrokerError with one of Kafka's error `names`."""
     return isinstance(result, BrokerError) and result.name in names
 
 
-def error_of(reported: Any, about: Any) -> Optional[BrokerError]:
+def error_of(reported: Struct, about: object) -> Optional[BrokerError]:
     """Return the BrokerError in a response or one of its structs, or None on success."""
     if not reported.error_code:
         return None
@@ -59,7 +61,7 @@ def error_of(reported: Any, about: Any) -> Optional[BrokerError]:
     return error
 
 
-def by_topic(results: Dict[Any, Any]) -> Dict[str, Dict[int, Any]]:
+def by_topic(results: Mapping[TP, Any]) -> Dict[str, Dict[int, Any]]:
     """Convert {(topic, partition): result} to a sorted {topic: {partition: result}}."""
     found: Dict[str, Dict[int, Any]] = {}
     for (topic, partition), result in sorted(results.items(), key=lambda item: item[0]):

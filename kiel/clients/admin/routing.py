@@ -22,7 +22,9 @@ from kiel.exc import (
     UnknownTopicError,
 )
 from kiel.protocol import errors
-from kiel.protocol.coordinator import GROUP, GroupCoordinatorRequest
+from kiel.protocol.coordinator import GROUP, GroupCoordinatorRequest, GroupCoordinatorResponse
+from kiel.protocol.schema import Request
+from kiel.type_aliases import TP
 
 # A stale or newly started broker may not know a topic. Try other brokers for this long before reporting it as unknown.
 UNKNOWN_SECONDS = 1.0
@@ -44,6 +46,7 @@ PRELIMINARY_SHARE = 0.8
 
 # {resource: id of the responsible broker, or the KielError from looking it up}
 Routes = Dict[Any, Union[int, KielError]]
+Router = Callable[[List[Any]], Awaitable[Routes]]
 
 
 class Routing(OffsetLookup):
@@ -59,8 +62,8 @@ class Routing(OffsetLookup):
     async def _ask_each(
         self,
         resources: Iterable[Any],
-        route: Callable[[List[Any]], Awaitable[Routes]],
-        request: Callable[[List[Any]], Any],
+        route: Router,
+        request: Callable[[List[Any]], Request],
         is_change: bool = False,
         deadline: Optional[float] = None,
         is_enough: Callable[[Results], bool] = lambda results: False,
@@ -102,14 +105,14 @@ class Routing(OffsetLookup):
         self,
         about: Any,
         route: Callable[..., Awaitable[Routes]],
-        request: Any,
+        request: Request,
         is_change: bool = False,
         deadline: Optional[float] = None,
     ) -> Any:
         """Return the result of a request for one resource, or raise its error."""
         return checked(await self._ask_each([about], route, lambda _: request, is_change, deadline))[about]
 
-    async def _ask_all(self, request: Callable[[], Any], deadline: float) -> Results:
+    async def _ask_all(self, request: Callable[[], Request], deadline: float) -> Results:
         """Return {broker id: result or KielError}. Start over if a broker leaves, as others may take over its state."""
         while True:
             await self._refresh_metadata(deadline)
@@ -131,20 +134,20 @@ class Routing(OffsetLookup):
         checked({"metadata": unreachable if unreachable and isinstance(result, DeadlineError) else result})
 
     async def _ask_brokers(
-        self, routes: Dict[Any, int], request: Callable[[List[Any]], Any], is_change: bool, deadline: float
+        self, routes: Dict[Any, int], request: Callable[[List[Any]], Request], is_change: bool, deadline: float
     ) -> Results:
         """Send one request to each broker of {resource: broker id}, concurrently."""
         by_broker = collections.defaultdict(list)
         for resource, broker_id in routes.items():
             by_broker[broker_id].append(resource)
         requests = {broker_id: request(resources) for broker_id, resources in by_broker.items()}
-        answers = await asyncio.gather(
+        responses = await asyncio.gather(
             *[self._ask_once(each, by_broker[each], requests[each], is_change, deadline) for each in by_broker]
         )
-        return {resource: result for answer in answers for resource, result in answer.items()}
+        return {resource: result for response in responses for resource, result in response.items()}
 
     async def _ask_once(
-        self, broker_id: int, resources: List[Any], request: Any, is_change: bool, deadline: float
+        self, broker_id: int, resources: List[Any], request: Request, is_change: bool, deadline: float
     ) -> Results:
         """Send one request and return {resource: result or KielError}."""
         # Connect first: after a failure here, the request was certainly not sent.
@@ -165,7 +168,7 @@ class Routing(OffsetLookup):
             found = {key: UncertainError(each) if _may_be_applied(each) else each for key, each in found.items()}
         return found
 
-    async def _send_to(self, broker_id: int, request: Any) -> Any:
+    async def _send_to(self, broker_id: int, request: Request) -> Any:
         # The broker may use the request's entire timeout_ms before it responds. A timeout closes the connection and
         # fails other calls too, so it is not shortened to the time that this call has left.
         timeout_ms = min(self.request_timeout_ms + getattr(request, "timeout_ms", 0), self.api_timeout_ms)
@@ -245,16 +248,16 @@ class Routing(OffsetLookup):
         except KielError as error:
             return dict.fromkeys(groups, error)
         # Several groups in one request require Kafka 3.0.
-        portions = [groups] if versions[1] >= BATCHED else [[group] for group in groups]
-        asked = [GroupCoordinatorRequest(coordinator_keys=keys, key_type=key_type) for keys in portions]
+        batches = [groups] if versions[1] >= BATCHED else [[group] for group in groups]
+        asked = [GroupCoordinatorRequest(coordinator_keys=keys, key_type=key_type) for keys in batches]
         found: Routes = {}
-        for keys, result in zip(portions, await asyncio.gather(*[self._send_to(where, request) for request in asked])):
+        for keys, result in zip(batches, await asyncio.gather(*[self._send_to(where, request) for request in asked])):
             found.update(dict.fromkeys(keys, result) if isinstance(result, KielError) else result)
         if not {each for each in found.values() if isinstance(each, int)}.issubset(self.cluster.brokers):
             await self.cluster.heal()
         return found
 
-    def _at_coordinator_of(self, group: str) -> Callable[[List[Any]], Awaitable[Routes]]:
+    def _at_coordinator_of(self, group: str) -> Router:
         """Return a function that routes every resource to the coordinator of `group`."""
 
         async def route(resources: List[Any]) -> Routes:
@@ -262,7 +265,7 @@ class Routing(OffsetLookup):
 
         return route
 
-    async def _at_leaders(self, tps: List[Any]) -> Routes:
+    async def _at_leaders(self, tps: List[TP]) -> Routes:
         """Route each (topic, partition) to its leader. Refresh the metadata if it has none for one of them."""
         unknown = [tp for tp in tps if self.cluster.leader(*tp) is None]
         unroutable: Routes = {}
@@ -286,7 +289,7 @@ class Routing(OffsetLookup):
             return errors.exception(errors.named("LEADER_NOT_AVAILABLE").code, about=about)
         return leader
 
-    def handle_group_coordinator_response(self, response: Any) -> Routes:
+    def handle_group_coordinator_response(self, response: GroupCoordinatorResponse) -> Routes:
         """Return {group: its coordinator's id, or BrokerError}."""
         reported = [response.coordinator(group) for group in response.request.coordinator_keys]
         return {
@@ -303,12 +306,12 @@ def preliminary(deadline: float) -> float:
     return now + PRELIMINARY_SHARE * (deadline - now)
 
 
-def is_unreachable(result: Any) -> bool:
+def is_unreachable(result: object) -> bool:
     """Whether `result` is a retriable connection error."""
     return isinstance(result, (BrokerConnectionError, NoBrokersError)) and not result.permanent
 
 
-def _is_retriable(result: Any, waited: float, is_change: bool) -> bool:
+def _is_retriable(result: object, waited: float, is_change: bool) -> bool:
     """Whether `result` is a retriable error."""
     if isinstance(result, UnknownTopicError):
         return result.retriable and not is_change and waited < UNKNOWN_SECONDS
@@ -317,7 +320,7 @@ def _is_retriable(result: Any, waited: float, is_change: bool) -> bool:
     return is_unreachable(result)
 
 
-def _may_be_applied(result: Any) -> bool:
+def _may_be_applied(result: object) -> bool:
     """Whether a change may have been applied despite this error."""
     return isinstance(result, (BrokerConnectionError, DeadlineError)) or getattr(result, "code", None) == TIMED_OUT
 

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from typing import Any, Dict, List, Optional
+from typing import Any, Dict, List, Optional, Union
 
 from kiel.clients.admin.groups import SHARE, Group, OffsetAndMetadata, StoredOffset, described_groups, partition_error
 from kiel.clients.admin.offsets import OffsetAdmin
 from kiel.clients.admin.results import Results, by_topic, checked, error_of, is_error
 from kiel.clients.admin.routing import preliminary
-from kiel.exc import DeadlineError, UsageError
+from kiel.exc import BrokerError, DeadlineError, UsageError
 from kiel.protocol import alter_share_group_offsets as alter
 from kiel.protocol import delete_share_group_offsets as delete
 from kiel.protocol import describe_share_group_offsets as describe
-from kiel.protocol.share_group_describe import ShareGroupDescribeRequest
+from kiel.protocol.share_group_describe import ShareGroupDescribeRequest, ShareGroupDescribeResponse
 from kiel.type_aliases import TP
 
 
@@ -39,7 +39,7 @@ class ShareGroupAdmin(OffsetAdmin):
         unknown = [name for name, each in found.items() if is_error(each, "GROUP_ID_NOT_FOUND")]
         return {**found, **await self._describe_share_groups(unknown, deadline)} if unknown else found
 
-    def handle_share_group_describe_response(self, response: Any) -> Dict[str, Any]:
+    def handle_share_group_describe_response(self, response: ShareGroupDescribeResponse) -> Dict[str, Any]:
         """Return {name: Group or BrokerError}."""
         return described_groups(response, SHARE)
 
@@ -53,7 +53,9 @@ class ShareGroupAdmin(OffsetAdmin):
         found = await self._ask(group, self._at_coordinators, request, deadline=deadline)
         return found if tps is None else {tp: found[tp] for tp in tps if tp in found}
 
-    def handle_describe_share_group_offsets_response(self, response: Any) -> Dict[str, Any]:
+    def handle_describe_share_group_offsets_response(
+        self, response: describe.DescribeShareGroupOffsetsResponse
+    ) -> Dict[str, Any]:
         """Return {group: {(topic, partition): StoredOffset or BrokerError}, or BrokerError}."""
         return {
             group.group_id: error_of(group, "group %s" % group.group_id)
@@ -71,20 +73,22 @@ class ShareGroupAdmin(OffsetAdmin):
         if not (offsets and await self._is_share_group(group, deadline)):
             return await super()._commit(group, offsets, deadline)
 
-        def topic(name: str, starts: Dict[int, int]) -> Any:
+        def topic(name: str, starts: Dict[int, int]) -> alter.AlterShareGroupOffsetsRequestTopic:
             partitions = [
                 alter.AlterShareGroupOffsetsRequestPartition(partition_index=number, start_offset=offset)
                 for number, offset in starts.items()
             ]
             return alter.AlterShareGroupOffsetsRequestTopic(topic_name=name, partitions=partitions)
 
-        def request(these: List[TP]) -> Any:
+        def request(these: List[TP]) -> alter.AlterShareGroupOffsetsRequest:
             topics = [topic(*item) for item in by_topic({tp: offsets[tp].offset for tp in these}).items()]
             return alter.AlterShareGroupOffsetsRequest(group_id=group, topics=topics)
 
         return await self._ask_each(offsets, self._at_coordinator_of(group), request, deadline=deadline)
 
-    def handle_alter_share_group_offsets_response(self, response: Any) -> Any:
+    def handle_alter_share_group_offsets_response(
+        self, response: alter.AlterShareGroupOffsetsResponse
+    ) -> Union[Results, BrokerError]:
         """Return {(topic, partition): None or BrokerError}, or a top-level BrokerError."""
         group = response.request.group_id
         return error_of(response, "group %s" % group) or {
@@ -97,7 +101,7 @@ class ShareGroupAdmin(OffsetAdmin):
         if not (tps and await self._is_share_group(group, deadline)):
             return await super()._delete_offsets(group, tps, deadline)
 
-        def request(these: List[str]) -> Any:
+        def request(these: List[str]) -> delete.DeleteShareGroupOffsetsRequest:
             topics = [delete.DeleteShareGroupOffsetsRequestTopic(topic_name=name) for name in these]
             return delete.DeleteShareGroupOffsetsRequest(group_id=group, topics=topics)
 
@@ -108,7 +112,9 @@ class ShareGroupAdmin(OffsetAdmin):
         results.update(await self._ask_each(whole, self._at_coordinator_of(group), request, True, deadline))
         return {tp: results[tp[0]] for tp in tps}
 
-    def handle_delete_share_group_offsets_response(self, response: Any) -> Any:
+    def handle_delete_share_group_offsets_response(
+        self, response: delete.DeleteShareGroupOffsetsResponse
+    ) -> Union[Results, BrokerError]:
         """Return {topic: None or BrokerError}, or a top-level BrokerError."""
         results = {each.topic_name: error_of(each, each.topic_name) for each in response.responses}
         return error_of(response, "group %s" % response.request.group_id) or results

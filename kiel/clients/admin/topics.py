@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 import itertools
-from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Tuple, Union
+from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Union
 
 from kiel import clock, settings
 from kiel.clients.admin.arguments import (
@@ -19,19 +19,32 @@ from kiel.clients.admin.arguments import (
 )
 from kiel.clients.admin.results import Results, by_topic, checked, error_of, failures, is_error, successes
 from kiel.clients.admin.routing import UNKNOWN_SECONDS, Routing, preliminary
-from kiel.exc import ConfigurationError, UsageError
+from kiel.exc import BrokerError, ConfigurationError, UsageError
 from kiel.protocol import errors
-from kiel.protocol.create_partitions import CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsTopic
+from kiel.protocol.create_partitions import (
+    CreatePartitionsAssignment,
+    CreatePartitionsRequest,
+    CreatePartitionsResponse,
+    CreatePartitionsTopic,
+)
 from kiel.protocol.create_topics import (
     CreatableReplicaAssignment,
     CreatableTopic,
     CreatableTopicConfig,
     CreateTopicsRequest,
+    CreateTopicsResponse,
 )
-from kiel.protocol.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
-from kiel.protocol.delete_topics import DeleteTopicsRequest, DeleteTopicState
-from kiel.protocol.metadata import MetadataRequest, MetadataRequestTopic
+from kiel.protocol.delete_records import (
+    DeleteRecordsPartition,
+    DeleteRecordsRequest,
+    DeleteRecordsResponse,
+    DeleteRecordsTopic,
+)
+from kiel.protocol.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse, DeleteTopicState
+from kiel.protocol.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic
 from kiel.protocol.primitives import NO_UUID
+from kiel.protocol.structs import Struct
+from kiel.type_aliases import TP
 
 # Selects the cluster's default partition count or replication factor.
 DEFAULT = -1
@@ -90,7 +103,7 @@ class TopicAdmin(Routing):
             raise ConfigurationError("cannot combine assignment with partitions or replication; it determines both")
         check_mapping("assignment", assignment or {}, "{partition: [broker ids]}", Iterable)
         check_mapping("configs", configs or {}, "{config name: value}")
-        made = dict(
+        topic_fields = dict(
             num_partitions=DEFAULT if partitions is None else settings.whole("partitions", partitions, 1, MAX_INT32),
             replication_factor=DEFAULT
             if replication is None
@@ -106,7 +119,7 @@ class TopicAdmin(Routing):
 
         def request(these: List[str]) -> CreateTopicsRequest:
             return CreateTopicsRequest(
-                topics=[CreatableTopic(name=name, **made) for name in these],
+                topics=[CreatableTopic(name=name, **topic_fields) for name in these],
                 timeout_ms=self._broker_ms,
                 validate_only=validate_only,
             )
@@ -116,7 +129,7 @@ class TopicAdmin(Routing):
             results.update({name: None for name in names if is_error(results[name], "TOPIC_ALREADY_EXISTS")})
         checked(results)
 
-    def handle_create_topics_response(self, response: Any) -> Dict[str, Any]:
+    def handle_create_topics_response(self, response: CreateTopicsResponse) -> Dict[str, Optional[BrokerError]]:
         """Return {topic: None or BrokerError}."""
         return _outcomes(response.topics)
 
@@ -130,7 +143,7 @@ class TopicAdmin(Routing):
 
         checked(await self._ask_each(texts("topics", topics), self._at_controller, request, True))
 
-    def handle_delete_topics_response(self, response: Any) -> Dict[str, Any]:
+    def handle_delete_topics_response(self, response: DeleteTopicsResponse) -> Dict[str, Optional[BrokerError]]:
         """Return {topic: None or BrokerError}."""
         return _outcomes(response.responses)
 
@@ -191,7 +204,7 @@ class TopicAdmin(Routing):
                 break
         return found
 
-    def handle_metadata_response(self, response: Any) -> Dict[Any, Any]:
+    def handle_metadata_response(self, response: MetadataResponse) -> Dict[Any, Any]:
         """Return {topic: Topic or BrokerError}, or {None: {topic: Topic}} for a request for all topics."""
         if response.request.topics is None:
             # Omit topics that are being deleted. A topic with any other error still exists.
@@ -256,7 +269,7 @@ class TopicAdmin(Routing):
             results.update({name: None for name, topic in described.items() if len(topic.partitions) >= totals[name]})
         checked(results)
 
-    def handle_create_partitions_response(self, response: Any) -> Dict[str, Any]:
+    def handle_create_partitions_response(self, response: CreatePartitionsResponse) -> Dict[str, Optional[BrokerError]]:
         """Return {topic: None or BrokerError}."""
         return _outcomes(response.results)
 
@@ -270,7 +283,7 @@ class TopicAdmin(Routing):
             for tp, offset in partition_values("offsets", offsets).items()
         }
 
-        def request(these: List[Tuple[str, int]]) -> DeleteRecordsRequest:
+        def request(these: List[TP]) -> DeleteRecordsRequest:
             parts = by_topic({tp: wanted[tp] for tp in these})
             return DeleteRecordsRequest(
                 topics=[
@@ -287,7 +300,7 @@ class TopicAdmin(Routing):
 
         return by_topic(checked(await self._ask_each(wanted, self._at_leaders, request, True)))
 
-    def handle_delete_records_response(self, response: Any) -> Dict[Tuple[str, int], Any]:
+    def handle_delete_records_response(self, response: DeleteRecordsResponse) -> Dict[TP, Any]:
         """Return {(topic, partition): log start offset or BrokerError}."""
         return {
             (topic.name, each.partition_index): error_of(each, "%s[%d]" % (topic.name, each.partition_index))
@@ -303,7 +316,7 @@ def metadata_request(names: Optional[List[str]]) -> MetadataRequest:
     return MetadataRequest(topics=topics, allow_auto_topic_creation=False)
 
 
-def _topic(reported: Any) -> Topic:
+def _topic(reported: MetadataResponseTopic) -> Topic:
     partitions = {
         each.partition_index: TopicPartition(
             each.leader_id if each.leader_id >= 0 else None,
@@ -319,5 +332,5 @@ def _topic(reported: Any) -> Topic:
     return Topic(reported.name, topic_id, reported.is_internal, partitions)
 
 
-def _outcomes(results: Any) -> Dict[str, Any]:
+def _outcomes(results: Iterable[Struct]) -> Dict[str, Optional[BrokerError]]:
     return {each.name: error_of(each, each.name) for each in results}

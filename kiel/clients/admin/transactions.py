@@ -10,8 +10,8 @@ from kiel.clients.admin.arguments import state_names, texts
 from kiel.clients.admin.results import checked, error_of
 from kiel.clients.admin.routing import Routing
 from kiel.protocol.coordinator import TRANSACTION
-from kiel.protocol.describe_transactions import DescribeTransactionsRequest
-from kiel.protocol.list_transactions import ListTransactionsRequest
+from kiel.protocol.describe_transactions import DescribeTransactionsRequest, DescribeTransactionsResponse
+from kiel.protocol.list_transactions import ListTransactionsRequest, ListTransactionsResponse
 
 STATES = ("Empty", "Ongoing", "PrepareCommit", "PrepareAbort", "CompleteCommit", "CompleteAbort", "PrepareEpochFence")
 
@@ -67,7 +67,7 @@ class TransactionAdmin(Routing):
         by_broker = checked(await self._ask_all(request, self._deadline()))
         return dict(sorted(item for listed in by_broker.values() for item in listed.items()))
 
-    def handle_list_transactions_response(self, response: Any) -> Dict[int, Any]:
+    def handle_list_transactions_response(self, response: ListTransactionsResponse) -> Dict[int, Any]:
         """Return {broker id: {transactional id: TransactionListing} or BrokerError}."""
         broker_id = response.broker_id
         listings = [
@@ -84,7 +84,7 @@ class TransactionAdmin(Routing):
         )
         return checked(found)
 
-    def handle_describe_transactions_response(self, response: Any) -> Dict[str, Any]:
+    def handle_describe_transactions_response(self, response: DescribeTransactionsResponse) -> Dict[str, Any]:
         """Return {transactional id: TransactionDescription or BrokerError}."""
         return {
             each.transactional_id: error_of(each, each.transactional_id)

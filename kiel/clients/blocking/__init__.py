@@ -8,11 +8,12 @@ import os
 import sys
 import threading
 from concurrent.futures import Future
-from typing import Any, Dict, List, Optional, Set
+from typing import Any, Dict, List, Optional, Sequence, Set, Union
 
 from kiel import callbacks, escaping, settings
 from kiel.clients.blocking.producer_thread import ProducerThread
 from kiel.clients.producer import Producer
+from kiel.clients.record import RecordMetadata
 from kiel.clients.serializing import serialized
 from kiel.exc import ClosedError, ConfigurationError, DeadlineError, UsageError
 from kiel.serde import Deferred, Serde, without_id_header
@@ -43,7 +44,7 @@ class BlockingProducer:
     """
 
     @settings.hints_required
-    def __init__(self, brokers: Any, **options: Any) -> None:
+    def __init__(self, brokers: Union[str, Sequence[str]], **options: Any) -> None:
         for name in {"transactional_id", "transaction_timeout_ms"}.intersection(options):
             raise ConfigurationError("BlockingProducer has no transactions; remove %s, or use kiel.Producer" % name)
         unknown = set(options).difference(settings.names(Producer))
@@ -67,7 +68,7 @@ class BlockingProducer:
         partition: Optional[int] = None,
         timestamp: Any = None,
         headers: Any = None,
-    ) -> Future[Any]:
+    ) -> Future[RecordMetadata]:
         """Serialize and queue a record, and return a ``concurrent.futures.Future`` of its RecordMetadata.
 
         The arguments are those of :meth:`kiel.Producer.produce`. The call blocks while the buffer is full.
@@ -78,6 +79,7 @@ class BlockingProducer:
         """
         thread = self._thread()
         chosen = self._settings
+        value: Union[bytes, Deferred, Exception, None]
         try:
             if key is None and chosen.key_maker is not None:
                 key = callbacks.refuse_awaitable("key_maker", chosen.key_maker(message))
@@ -153,7 +155,7 @@ def _frozen(data: Any) -> Any:
     return bytes(data) if isinstance(data, (bytearray, memoryview)) else data
 
 
-def _size(data: Any) -> int:
+def _size(data: object) -> int:
     if isinstance(data, Deferred):
         return data.size
     return len(data) if isinstance(data, (bytes, bytearray, memoryview, str)) else 0

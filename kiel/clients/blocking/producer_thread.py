@@ -17,6 +17,8 @@ from typing import Any, Callable, Deque, Dict, List, NamedTuple, Optional, Tuple
 from tornado.ioloop import IOLoop
 
 from kiel import backoff, clock, escaping, futures
+from kiel.clients.producer import Producer
+from kiel.clients.record import RecordMetadata
 from kiel.consuming.topic_warnings import TopicWarnings
 from kiel.exc import BufferFullError, ClosedError, DeadlineError, NoBrokersError, ProduceError, UsageError
 
@@ -37,7 +39,7 @@ class _RecordFuture(concurrent.futures.Future):  # type: ignore[type-arg]  # gen
         self._pid = os.getpid()
         self.set_running_or_notify_cancel()
 
-    def result(self, timeout: Optional[float] = None) -> Any:
+    def result(self, timeout: Optional[float] = None) -> RecordMetadata:
         self._check_process()
         return super().result(timeout)
 
@@ -61,7 +63,7 @@ class _Queued(NamedTuple):
 class _Executor(concurrent.futures.ThreadPoolExecutor):
     """Python stops executors before ``atexit``, when the last flush may still need DNS or SCRAM."""
 
-    def submit(self, function: Callable[..., Any], *arguments: Any) -> Any:  # type: ignore[override]
+    def submit(self, function: Callable[..., Any], *arguments: Any) -> concurrent.futures.Future[Any]:  # type: ignore[override]
         try:
             return super().submit(function, *arguments)
         except RuntimeError:
@@ -80,7 +82,7 @@ class _Selector(selectors.DefaultSelector):
         super().__init__()
         self._busy = busy
 
-    def select(self, timeout: Optional[float] = None) -> Any:
+    def select(self, timeout: Optional[float] = None) -> List[Tuple[selectors.SelectorKey, int]]:
         self._busy.release()
         try:
             return super().select(timeout)
@@ -97,7 +99,7 @@ class ProducerThread:
     step, and every wait is on the condition, which releases the lock that the interrupted call holds.
     """
 
-    def __init__(self, producer: Any) -> None:
+    def __init__(self, producer: Producer) -> None:
         self.pid = os.getpid()
         self.busy = threading.RLock()
         self._producer = producer
@@ -114,7 +116,7 @@ class ProducerThread:
         self._must_flush = False
         self._is_awake = False
         self._has_ended = False
-        self._loop: Any = None
+        self._loop: Optional[asyncio.AbstractEventLoop] = None
         # The thread alone uses these.
         self._wakeup = futures.Bell()
         self._warnings = TopicWarnings(log)
@@ -126,9 +128,9 @@ class ProducerThread:
         limit = self._producer.buffer_bytes
         seconds = self._producer.delivery_timeout_ms / 1000
         # A done-callback cannot wait, because its own thread frees the space.
-        patience = 0 if threading.current_thread() is self._thread else seconds
+        max_wait = 0 if threading.current_thread() is self._thread else seconds
         with self._lock:
-            if not self._changed.wait_for(self._is_ready, patience):
+            if not self._changed.wait_for(self._is_ready, max_wait):
                 raise BufferFullError(limit, len(self._unfinished()))
             future = _RecordFuture()
             context = contextvars.copy_context()
@@ -212,13 +214,15 @@ class ProducerThread:
 
     def _run(self) -> None:
         with self.busy:
-            asyncio.set_event_loop(self._loop)
+            loop = self._loop
+            assert loop is not None
+            asyncio.set_event_loop(loop)
             executor = _Executor(thread_name_prefix="kiel-producer")
             io_loop = IOLoop.current()
-            self._loop.set_default_executor(executor)
+            loop.set_default_executor(executor)
             io_loop.set_default_executor(executor)
             try:
-                self._loop.run_until_complete(self._serve())
+                loop.run_until_complete(self._serve())
             finally:
                 with self._lock:
                     self._has_ended = True
@@ -248,9 +252,9 @@ class ProducerThread:
         # The callbacks of the last records are scheduled.
         await asyncio.sleep(0)
 
-    def _take(self, most: int) -> List[_Queued]:
+    def _take(self, limit: int) -> List[_Queued]:
         with self._lock:
-            records = [self._queue.popleft() for _ in range(min(len(self._queue), most))]
+            records = [self._queue.popleft() for _ in range(min(len(self._queue), limit))]
             for record in records:
                 self._pending[record.future] = record.total_bytes - self._taken_bytes
                 self._taken_bytes = record.total_bytes
@@ -265,11 +269,13 @@ class ProducerThread:
             else:
                 sending.add_done_callback(functools.partial(self._sent, record.future))
 
-    def _sent(self, future: _RecordFuture, sending: asyncio.Future[Any]) -> None:
+    def _sent(self, future: _RecordFuture, sending: asyncio.Future[RecordMetadata]) -> None:
         error = sending.exception()
         self._complete(future, sending.result() if error is None else None, error)
 
-    def _complete(self, future: _RecordFuture, result: Any, error: Optional[BaseException]) -> None:
+    def _complete(
+        self, future: _RecordFuture, result: Optional[RecordMetadata], error: Optional[BaseException]
+    ) -> None:
         with self._lock:
             self._freed_bytes += self._pending[future]
         if error is None:
@@ -287,7 +293,7 @@ class ProducerThread:
         producer = self._producer
         failures = 0
         retry_at = 0.0
-        attempt: Any = None
+        attempt: Optional[asyncio.Future[None]] = None
         cause: Optional[BaseException] = None
         while self._queue:
             if attempt is None and clock.now() >= retry_at:

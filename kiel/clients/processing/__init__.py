@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any, Awaitable, Callable, Collection, Dict, Optional, Set
+from typing import TYPE_CHECKING, Any, Awaitable, Callable, Collection, Dict, Optional, Set
 
 from kiel import compression, constants, escaping, futures
 from kiel.clients import internal_api
@@ -41,6 +41,13 @@ from kiel.protocol.txn_offset_commit import KNOWS_MEMBERS, TxnOffsetCommitReques
 from kiel.serde import without_id_header
 from kiel.type_aliases import TP
 
+if TYPE_CHECKING:
+    from kiel.clients.group import GroupConsumer
+    from kiel.clients.internal_api import GroupClient
+    from kiel.clients.transaction import Transaction
+    from kiel.consuming.consumer_interface import GroupMember
+    from kiel.coordination.group_context import GroupContext
+
 log = escaping.logger(__name__)
 
 
@@ -69,12 +76,12 @@ class OutputProducer(Producer):
         self._prototype = BatchBuilder(compression.number(None), None)
 
 
-def failure_topics(client_settings: Any, transactional_id: Optional[str] = None) -> FailureTopics:
+def failure_topics(client_settings: Dict[str, Any], transactional_id: Optional[str] = None) -> FailureTopics:
     """Return FailureTopics with unconnected clients."""
     return FailureTopics(OutputProducer(transactional_id, **client_settings), Admin(**client_settings))
 
 
-async def unless_closed(consumer: Any, work: Awaitable[None]) -> None:
+async def unless_closed(consumer: GroupClient, work: Awaitable[None]) -> None:
     """Await `work`, but cancel it if the consumer closes: its brokers may be unreachable."""
     task = futures.keep_quiet(asyncio.ensure_future(work))
     try:
@@ -86,7 +93,7 @@ async def unless_closed(consumer: Any, work: Awaitable[None]) -> None:
         task.result()
 
 
-async def with_retries(consumer: Any, topics: FailureTopics, step: Callable[[], Awaitable[Any]]) -> None:
+async def with_retries(consumer: GroupClient, topics: FailureTopics, step: Callable[[], Awaitable[Any]]) -> None:
     """Repeat a start-up step after retriable errors.
 
     If no broker has ever been reachable, the address may be wrong, so that raises as ``connect()`` does.
@@ -115,10 +122,10 @@ class Processing(Processor):
 
     def __init__(
         self,
-        consumer: Any,
-        group: Any,
-        take: Callable[[int], Any],
-        handler: Any,
+        consumer: GroupConsumer,
+        group: GroupContext,
+        take: Callable[[int], asyncio.Future[Any]],
+        handler: Callable[..., Any],
         chosen: Options,
         transactional_id: Optional[str],
         serializer: Optional[Callable[[Any], Any]],
@@ -145,7 +152,7 @@ class Processing(Processor):
         headers = without_id_header(output.headers, self._serializer, False)
         return output._replace(key=key, message=value, headers=without_id_header(headers, self._key_serializer, True))
 
-    async def run(self, client_settings: Any) -> None:
+    async def run(self, client_settings: Dict[str, Any]) -> None:
         """Process records until the consumer closes or a fatal error is raised."""
         consumer = self._consumer
         assignment = self._group.assignment
@@ -207,7 +214,7 @@ class Processing(Processor):
         if dead_letters is not None and not self._group.subscription.is_open:
             await dead_letters.prepare_existing(self._consumer.subscribed)
 
-    async def _send_offsets(self, transaction: Any, pending: Dict[TP, Commit], needed: Set[TP]) -> None:
+    async def _send_offsets(self, transaction: Transaction, pending: Dict[TP, Commit], needed: Set[TP]) -> None:
         """Add the offsets and their metadata to the transaction, provided that `needed` are still owned."""
         offsets = self._group.offsets
         await internal_api.add_offsets(
@@ -239,17 +246,17 @@ class Processing(Processor):
         """Return the Runner's status."""
         return self._runner.health() if self._runner is not None else dict(INITIAL_HEALTH)
 
-    async def pre_rebalance_callback(self, consumer: Any, revoked: Collection[TP]) -> None:
+    async def pre_rebalance_callback(self, consumer: GroupMember, revoked: Collection[TP]) -> None:
         if self._runner is not None and self._is_ready:
             await self._runner.rebalancer.revoke(revoked)
         await self._call(consumer.pre_rebalance_callback, revoked)
 
-    async def post_rebalance_callback(self, consumer: Any, old: Collection[TP], new: Collection[TP]) -> Any:
+    async def post_rebalance_callback(self, consumer: GroupMember, old: Collection[TP], new: Collection[TP]) -> Any:
         if self._runner is not None and self._is_ready:
             await self._runner.rebalancer.own(new)
         return await self._call(consumer.post_rebalance_callback, old, new)
 
-    async def _call(self, callback: Any, *partitions: Collection[TP]) -> Any:
+    async def _call(self, callback: Optional[Callable[..., Any]], *partitions: Collection[TP]) -> Any:
         """Return the result of an application callback. Its errors are logged and do not stop processing."""
         if callback is None:
             return None

@@ -31,9 +31,9 @@ class AssignedConsumer(BaseConsumer):
         return bool(self._is_connected)
 
     @property
-    def on_topic_recreated(self) -> List[Callable[[str], Any]]:
+    def on_topic_recreated(self) -> List[Callable[[str], None]]:
         """Callbacks that receive the name of a topic whose id has changed."""
-        callbacks: List[Callable[[str], Any]] = self._assignment.on_topic_recreated
+        callbacks: List[Callable[[str], None]] = self._assignment.on_topic_recreated
         return callbacks
 
     async def extents(self, tps: Iterable[TP]) -> Dict[TP, Tuple[int, int]]:
@@ -48,7 +48,7 @@ class AssignedConsumer(BaseConsumer):
 
     def end(self, tp: TP) -> Optional[int]:
         """Return the partition's high watermark, or None if it is unknown."""
-        end: Optional[int] = self._assignment.reader(tp).high_watermark
+        end: Optional[int] = self._assignment.assigned_reader(tp).high_watermark
         return end
 
     def assign(self, tp: TP, offset: int) -> None:

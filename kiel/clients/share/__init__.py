@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import collections
-from typing import Any, Callable, Counter, Dict, List, Optional, Sequence, Tuple, Union
+import functools
+from typing import TYPE_CHECKING, Any, Callable, Counter, Dict, List, Optional, Sequence, Tuple, Union
 
 from tornado import gen
 
@@ -19,13 +20,21 @@ from kiel.consuming.deserializer_holds import Holds
 from kiel.coordination.subscription import Subscription
 from kiel.exc import CommitFailedError, ConfigurationError, DeadlineError, KielError, UsageError
 from kiel.metrics.latency_histograms import HANDLER
+from kiel.protocol.coordinator import Coordinator, GroupCoordinatorResponse
+from kiel.protocol.describe_configs import DescribeConfigsResponse
 from kiel.protocol.records.batch import MAX_DECOMPRESSED_BYTES
+from kiel.protocol.share_acknowledge import ShareAcknowledgeResponse
+from kiel.protocol.share_fetch import ShareFetchResponse
+from kiel.protocol.share_group_heartbeat import ShareGroupHeartbeatResponse
 from kiel.share.delivery import ShareDelivery
 from kiel.share.delivery_limit import read_limit
 from kiel.share.fetcher import ShareFetcher
 from kiel.share.lock_tracker import ACCEPT, REJECT, RELEASE
 from kiel.share.member import ShareContext, check_broker
 from kiel.share.record_decoder import ShareRecord
+
+if TYPE_CHECKING:
+    from kiel.clients.share.processing import ShareProcessing
 
 __all__ = ["ShareConsumer", "ShareRecord"]
 
@@ -95,7 +104,7 @@ class ShareConsumer(Client):
         self._delivery = self._fetcher.receiver
         self._group = ShareContext(self._fetcher, self._subscription, self._delivery.abandon)
         self._delivery.member = self._group.member
-        self._processing: Any = None
+        self._processing: Optional[ShareProcessing] = None
         self._processing_failed: Optional[Tuple[Optional[BaseException], float]] = None
         self._events: Counter[str] = collections.Counter()  # of earlier process() calls
         self._has_started = False
@@ -132,7 +141,7 @@ class ShareConsumer(Client):
         self._has_started = True
         self._group.member.start()
 
-    def close(self, acknowledge: bool = False, timeout_ms: float = 30000) -> Any:  # type: ignore[override]
+    def close(self, acknowledge: bool = False, timeout_ms: float = 30000) -> asyncio.Future[None]:  # type: ignore[override]
         """Wait for running ``process()`` handlers, send the acknowledgements, and leave the group.
 
         The rest of the current batch is released, or accepted if `acknowledge` is true.
@@ -263,11 +272,10 @@ class ShareConsumer(Client):
         )
         self._processing_failed = None
         running = asyncio.ensure_future(self._processing.run(self._client_settings()))
-        running.add_done_callback(self._processed)
+        running.add_done_callback(functools.partial(self._processed, self._processing))
         return running
 
-    def _processed(self, running: asyncio.Future[None]) -> None:
-        processing = self._processing
+    def _processed(self, processing: ShareProcessing, running: asyncio.Future[None]) -> None:
         self._processing = None
         self._events.update(processing.health()["events"])
         if not running.cancelled() and running.exception() is not None:
@@ -282,7 +290,7 @@ class ShareConsumer(Client):
         ``locks`` is {topic: {partition: {"records", "oldest_offset", "oldest_ms"}}} for unacknowledged records.
         """
         member = self._group.member
-        found = dict(member.health(), is_member=member.is_assigned, assigned=self.allocation)
+        found: Dict[str, Any] = dict(member.health(), is_member=member.is_assigned, assigned=self.allocation)
         found.update(locks=self._fetcher.locks(), held=self._delivery.buffer.health())
         if self._processing is not None:
             found["processing"] = self._processing.health()
@@ -309,22 +317,22 @@ class ShareConsumer(Client):
 
     # -- responses
 
-    def handle_group_coordinator_response(self, response: Any) -> Any:
+    def handle_group_coordinator_response(self, response: GroupCoordinatorResponse) -> Union[Coordinator, KielError]:
         """Return the Coordinator, or the BrokerError."""
         return coordinator.read(response)
 
-    def handle_describe_configs_response(self, response: Any) -> Union[int, KielError, None]:
+    def handle_describe_configs_response(self, response: DescribeConfigsResponse) -> Union[int, KielError, None]:
         """Return the group's delivery limit, the BrokerError, or None if the broker does not report the limit."""
         return read_limit(response)
 
-    def handle_share_group_heartbeat_response(self, response: Any) -> None:
+    def handle_share_group_heartbeat_response(self, response: ShareGroupHeartbeatResponse) -> None:
         """Renew the membership and apply the assignment."""
         self._group.member.read(response)
 
-    def handle_share_fetch_response(self, response: Any) -> Optional[KielError]:
+    def handle_share_fetch_response(self, response: ShareFetchResponse) -> Optional[KielError]:
         """Take the acquired records and the results of acknowledgements. Return a top-level error."""
         return self._fetcher.links[response.broker_id].read(response)
 
-    def handle_share_acknowledge_response(self, response: Any) -> Optional[KielError]:
+    def handle_share_acknowledge_response(self, response: ShareAcknowledgeResponse) -> Optional[KielError]:
         """Apply the results of acknowledgements. Return a top-level error."""
         return self._fetcher.links[response.broker_id].read(response)

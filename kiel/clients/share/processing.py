@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import inspect
-from typing import TYPE_CHECKING, Any, Dict, Optional
+from typing import TYPE_CHECKING, Any, Callable, Dict, Optional
 
 from kiel import futures
 from kiel.clients import internal_api
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
     from kiel.clients.share import ShareConsumer
 
 
-def _validate(consumer: Any, given: Dict[str, Any]) -> options.Options:
+def _validate(consumer: ShareConsumer, given: Dict[str, Any]) -> options.Options:
     """Apply the defaults and checks of a consumer group's process()."""
     parameters = inspect.signature(GroupConsumer.process).parameters.values()
     values = {each.name: each.default for each in parameters if each.default is not each.empty}
@@ -43,7 +44,12 @@ class ShareProcessing:
     """One call of process()."""
 
     def __init__(
-        self, consumer: ShareConsumer, fetcher: ShareFetcher, holds: Holds, handler: Any, arguments: Dict[str, Any]
+        self,
+        consumer: ShareConsumer,
+        fetcher: ShareFetcher,
+        holds: Holds,
+        handler: Callable[..., Any],
+        arguments: Dict[str, Any],
     ) -> None:
         self._consumer = consumer
         self._fetcher = fetcher
@@ -90,7 +96,7 @@ class ShareProcessing:
             fetcher.release_all()
             member.poll_ended()
 
-    def drain(self, handler_deadline: float, deadline: float) -> Any:
+    def drain(self, handler_deadline: float, deadline: float) -> asyncio.Future[None]:
         """Stop processing. Return a Future that resolves when every record is acknowledged or released."""
         return futures.resolved(None) if self._runner is None else self._runner.drain(handler_deadline, deadline)
 

@@ -4,21 +4,39 @@ from __future__ import annotations
 
 import asyncio
 import random
-from typing import Any, AsyncIterator, Awaitable, Callable, Dict, Iterable, Iterator, List, Mapping, Optional, TypeVar
+from typing import (
+    Any,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Dict,
+    Iterable,
+    Iterator,
+    List,
+    Mapping,
+    Optional,
+    Sequence,
+    Tuple,
+    TypeVar,
+    Union,
+)
 
 from kiel import backoff, callbacks, clock, constants, escaping, futures, settings
 from kiel.clients import internal_api
+from kiel.clients.record import RecordMetadata
 from kiel.clients.single import SingleConsumer
 from kiel.clients.table.progress import Progress
 from kiel.consuming.deserializing import RunningCallback
 from kiel.consuming.topic_warnings import TopicWarnings
 from kiel.consuming.until import Until
 from kiel.exc import ClosedError, ConfigurationError, DeadlineError, NoOffsetsError, UsageError, text_of
+from kiel.protocol.records import Record
 
 log = escaping.logger(__name__)
 
 K = TypeVar("K")
 V = TypeVar("V")
+T = TypeVar("T")
 
 # A batch is deserialized and applied in one event-loop iteration, so larger ones raise event-loop lag.
 BATCH_RECORDS = 1000
@@ -46,7 +64,7 @@ class Table(Mapping[K, V]):
     @settings.hints_required
     def __init__(
         self,
-        brokers: Any,
+        brokers: Union[str, Sequence[str]],
         topic: str,
         deserializer: Optional[Callable[[bytes], Any]] = None,
         key_deserializer: Optional[Callable[[bytes], Any]] = None,
@@ -65,7 +83,7 @@ class Table(Mapping[K, V]):
         self.on_change = settings.function("on_change", on_change)
         self.load_timeout_ms = settings.number("load_timeout_ms", load_timeout_ms, 1)
         # With "none", the consumer reports missed or truncated records, and the table reloads.
-        self.client: Any = SingleConsumer(
+        self.client = SingleConsumer(
             brokers,
             "none",
             deserializer=deserializer,
@@ -75,7 +93,7 @@ class Table(Mapping[K, V]):
         )
         # Its requests do not wait behind fetches. It reads uncommitted, because the last stable offsets would miss
         # committed records behind an open transaction.
-        self._lookups: Any = SingleConsumer(brokers, **options)
+        self._lookups = SingleConsumer(brokers, **options)
         self._contents: Optional[Dict[K, V]] = None
         self._progress = Progress(self.client, self._lookups, topic)
         self._changed = futures.Bell()
@@ -141,7 +159,7 @@ class Table(Mapping[K, V]):
             self._following = asyncio.ensure_future(self._follow())
         await self._wait(lambda: self._contents is not None, deadline, "load_timeout_ms")
 
-    async def wait_for(self, sent: Any, timeout_ms: float = 30000) -> None:
+    async def wait_for(self, sent: RecordMetadata, timeout_ms: float = 30000) -> None:
         """Wait until the table includes a record, given its :class:`~kiel.RecordMetadata`.
 
         :raises DeadlineError: `timeout_ms` passed
@@ -283,14 +301,16 @@ class Table(Mapping[K, V]):
             self._apply(contents, records, None)
         else:
             async for record in _in_slices(records):
-                changes: List[Any] = []
+                changes: List[Tuple[K, Optional[V], Optional[V]]] = []
                 self._apply(contents, [record], changes)
                 for change in changes:
                     await self._report(*change)
         self.client.acknowledge(self.topic)
         return True
 
-    def _apply(self, contents: Dict[K, V], records: List[Any], changes: Optional[List[Any]]) -> None:
+    def _apply(
+        self, contents: Dict[K, V], records: List[Record], changes: Optional[List[Tuple[K, Optional[V], Optional[V]]]]
+    ) -> None:
         """Store the records, and append each (key, old, new) to `changes` unless that is None."""
         is_text = self.client.key_deserializer is None
         for record in records:
@@ -313,7 +333,7 @@ class Table(Mapping[K, V]):
             except TypeError:
                 self._skip(record, "key_deserializer returned an unhashable %s" % type(key).__name__)
 
-    def _skip(self, record: Any, reason: str) -> None:
+    def _skip(self, record: Record, reason: str) -> None:
         self._invalid_keys += 1
         text = "the Table skips %s[%d] at offset %d: %s"
         self._key_warnings.warn(self.topic, text, self.topic, record.partition, record.offset, reason)
@@ -335,7 +355,7 @@ class Table(Mapping[K, V]):
             self._callback_warnings.warn(self.topic, "on_change for topic %s failed: %r", self.topic, error)
 
 
-async def _in_slices(items: Iterable[Any]) -> AsyncIterator[Any]:
+async def _in_slices(items: Iterable[T]) -> AsyncIterator[T]:
     """Yield the items, and let the event loop run after each time slice."""
     slice_end = clock.now() + constants.SLICE_SECONDS
     for item in items:

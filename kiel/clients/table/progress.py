@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Any, Dict, Optional
+from typing import Callable, Dict, Optional
 
 from kiel import clock
+from kiel.clients.single import SingleConsumer
 from kiel.exc import UsageError
 
 # The shortest interval between two lag samples, each of which scans all partitions
@@ -17,11 +18,11 @@ class Progress:
     ``current_at`` is the last time at which the topic had no readable record that is still unapplied.
     """
 
-    def __init__(self, consumer: Any, lookups: Any, topic: str) -> None:
+    def __init__(self, consumer: SingleConsumer, lookups: SingleConsumer, topic: str) -> None:
         self._consumer = consumer
         self._lookups = lookups
         self._topic = topic
-        self._topic_id: Any = None
+        self._topic_id: Optional[bytes] = None
         self.current_at = float("-inf")
         self._sampled_at = self.current_at
         self._sampled_ends: Optional[Dict[int, int]] = None
@@ -86,7 +87,7 @@ class Progress:
         return True
 
 
-def _pop_reached(ends: Dict[int, int], offset_of: Any) -> bool:
+def _pop_reached(ends: Dict[int, int], offset_of: Callable[[int], Optional[int]]) -> bool:
     while ends:
         partition = next(reversed(ends.keys()))
         if (offset_of(partition) or 0) < ends[partition]:

@@ -13,12 +13,13 @@ from kiel.coordination import arguments
 from kiel.exc import FencedError, TransactionAbortedError, UncertainError, UsageError
 from kiel.producing.coroutines import delegating
 
-if False:  # type checking only: Python 2.7 has no typing module
-    from typing import Any, Dict, Iterable, Optional, Set  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from types import TracebackType  # noqa: F401
+    from typing import Any, Dict, Iterable, Optional, Set, Type  # noqa: F401
 
     from kiel.clients.group import GroupConsumer  # noqa: F401
+    from kiel.clients.record import RecordMetadata  # noqa: F401
     from kiel.clients.transaction.transaction_lock import TransactionSlot  # noqa: F401
-    from kiel.coordination.transaction_input import TransactionInput  # noqa: F401
     from kiel.exc import KielError  # noqa: F401
     from kiel.producing.transaction_scope import Block  # noqa: F401
 
@@ -36,25 +37,25 @@ class Transaction(object):
     ``async with`` begins the transaction and commits it when the block ends. An exception or a cancellation aborts it.
     """
 
-    def __init__(self, turn, consumer, topics=None):
+    def __init__(self, slot, consumer, topics=None):
         # type: (TransactionSlot, Optional[GroupConsumer], Optional[Iterable[str]]) -> None
-        self._slot = turn
-        self._manager = turn.manager
+        self._slot = slot
+        self._manager = slot.manager
         self._consumer = consumer
-        self._consumers = TransactionConsumers(turn.manager, consumer, topics)
+        self._consumers = TransactionConsumers(slot.manager, consumer, topics)
         self._block = None  # type: Optional[Block]
         # Futures of the produce_many() calls that are still reading their iterables
-        self._reading = set()  # type: Set[Any]
+        self._reading = set()  # type: Set[Future[Any]]
         self._state = "new"
-        self._ended = None  # type: Any  # a Future that resolves when the pending begin, commit or abort ends
+        self._ended = None  # type: Optional[Future[None]]  # resolves when the pending begin, commit or abort ends
         # Whether begin() was cancelled, which may leave nobody to end the transaction, or abort() preceded its end
         self._is_cancelled = False
         # The Future that commit() returned, and the error that left its outcome unknown
-        self._committing = None  # type: Any
+        self._committing = None  # type: Optional[Future[None]]
         self._outcome_error = None  # type: Optional[KielError]
 
     def begin(self):
-        # type: () -> Any
+        # type: () -> Future[Transaction]
         """Begin the transaction and return a Future of it. It includes the consumer's unacknowledged batches.
 
         :raises UsageError: the producer has another open transaction
@@ -62,18 +63,23 @@ class Transaction(object):
         :raises UncertainError: the outcome of the previous commit is still unknown
         :raises DeadlineError: the coordinator did not respond within ``api_timeout_ms``
         """
-        result = Handover()  # type: Any
-        result.give_back = lambda: futures.keep_quiet(self.abort())
+
+        def give_back():
+            # type: () -> None
+            futures.keep_quiet(self.abort())
+
+        result = Handover()
+        result.give_back = give_back
         if self._state == "new":
             self._is_cancelled = False
             result.on_cancel = self._cancel_begin
             self._consumers.owner = Owner()
 
         def pass_on(begun):
-            # type: (Any) -> None
+            # type: (Future[Transaction]) -> None
             if result.cancelled() and begun.exception() is None:
                 # The cancellation arrived after the transaction had begun.
-                result.give_back()
+                give_back()
             futures.pass_on(begun, result)
 
         self._begin().add_done_callback(pass_on)
@@ -112,7 +118,7 @@ class Transaction(object):
             raise TransactionAbortedError(_BEGIN_CANCELLED)
         self._slot.acquire(self, self._retry_commit, self._pending_end)
         self._state = "beginning"
-        ended = Future()  # type: Future[Any]
+        ended = Future()  # type: Future[None]
         self._ended = ended
         try:
             yield self._open()
@@ -147,7 +153,7 @@ class Transaction(object):
         self._slot.scope.opened(self._block)
 
     def produce(self, topic, message, key=None, partition=None, timestamp=None, headers=None):
-        # type: (str, Any, Any, Optional[int], Any, Any) -> Any
+        # type: (str, Any, Any, Optional[int], Any, Any) -> Future[RecordMetadata]
         """Send a record in this transaction, from any task. See :meth:`Producer.produce`.
 
         :raises UsageError: this transaction is not open. The record never joins a later transaction
@@ -164,7 +170,7 @@ class Transaction(object):
         )
 
     def produce_many(self, topic, messages, key=None, partition=None):
-        # type: (str, Iterable[Any], Any, Optional[int]) -> Any
+        # type: (str, Iterable[Any], Any, Optional[int]) -> Future[Any]
         """Send every message of an iterable in this transaction, from any task. See :meth:`Producer.produce_many`.
 
         :raises UsageError: this transaction is not open
@@ -176,14 +182,16 @@ class Transaction(object):
         return self._slot.scope.call_bound(produce_many, topic, messages, key=key, partition=partition)
 
     def _include(self, reading):
-        # type: (Any) -> None
+        # type: (Future[Any]) -> None
         """Make the commit wait until a produce_many() call has read its iterable, and fail if it cannot."""
 
         def ended(_):
-            # type: (Any) -> None
+            # type: (Future[Any]) -> None
             self._reading.remove(reading)
-            if self._slot.transaction is self and (reading.cancelled() or reading.exception() is not None):
-                self._manager.fail(CancelledError() if reading.cancelled() else reading.exception())
+            if self._slot.transaction is self:
+                error = CancelledError() if reading.cancelled() else reading.exception()
+                if error is not None:
+                    self._manager.fail(error)
 
         self._reading.add(reading)
         reading.add_done_callback(ended)
@@ -197,7 +205,7 @@ class Transaction(object):
 
     @futures.public_coroutine
     def send_offsets(self, consumer, offsets=None, metadata=None):
-        # type: (Any, Optional[Dict[str, Dict[int, int]]], Optional[str]) -> Any
+        # type: (GroupConsumer, Optional[Dict[str, Dict[int, int]]], Optional[str]) -> Any
         """Add a consumer's offsets to the transaction. ``commit`` does this for the transaction's own consumer.
 
         By default this acknowledges the current batch and adds all uncommitted offsets. An abort then redelivers every
@@ -224,7 +232,7 @@ class Transaction(object):
             raise UsageError("the transaction is not open (it is %s); begin a transaction first" % self._state)
 
     def commit(self):
-        # type: () -> Any
+        # type: () -> Future[None]
         """Wait until every record is acknowledged, then commit. Cancelling the Future does not stop the commit.
 
         :raises TransactionAbortedError: nothing was committed and the input is redelivered; begin a new transaction
@@ -237,11 +245,11 @@ class Transaction(object):
         return self._committing
 
     def _shielded(self, ending):
-        # type: (Any) -> Any
+        # type: (Future[None]) -> Future[None]
         """Return a Future of `ending` for the application. If that is cancelled, a later failure is logged."""
 
         def report(_):
-            # type: (Any) -> None
+            # type: (Future[None]) -> None
             if future.cancelled() and ending.exception() is not None:
                 text = "transactional id %s: the caller was cancelled while its transaction was ending: %s"
                 log.warning(text, self._slot.producer.transactional_id, ending.exception())
@@ -346,13 +354,13 @@ class Transaction(object):
                 source.go_back()
 
     def __aenter__(self):
-        # type: () -> Any
+        # type: () -> Future[Transaction]
         if self._state == "new":
             self._block = self._slot.scope.enter()
         return self.begin()
 
     def __aexit__(self, kind, error, trace):
-        # type: (Any, Any, Any) -> Any
+        # type: (Optional[Type[BaseException]], Optional[BaseException], Optional[TracebackType]) -> Future[None]
         self._slot.scope.leave(self._block)
         if kind is None:
             # A caller that is cancelled here misses the outcome, so abort() must report it.
@@ -362,7 +370,7 @@ class Transaction(object):
 
     @gen.coroutine
     def _leave(self, kind):
-        # type: (Any) -> Any
+        # type: (Type[BaseException]) -> Any
         # No other error may replace a cancellation. The next transaction waits for a pending commit.
         if self._state == "open" and issubclass(kind, CancelledError):
             self._slot.tasks.spawn(self._abort())

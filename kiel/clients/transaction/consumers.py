@@ -8,12 +8,13 @@ from kiel.clients import internal_api
 from kiel.clients.group import GroupConsumer
 from kiel.exc import ConfigurationError, KielError, TransactionAbortedError, UsageError
 
-if False:  # type checking only: Python 2.7 has no typing module
-    from typing import Any, Dict, Iterable, Iterator, List, Optional, Tuple  # noqa: F401
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Dict, Iterable, Iterator, List, Optional, Union  # noqa: F401
 
     from kiel.consuming.delivered_offsets import Owner  # noqa: F401
     from kiel.coordination.transaction_input import TransactionInput  # noqa: F401
     from kiel.producing.transaction_manager import TransactionManager  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
 
 
 class TransactionConsumers(object):
@@ -38,7 +39,7 @@ class TransactionConsumers(object):
         return iter(self._inputs.values())
 
     def include(self, consumer):
-        # type: (Any) -> TransactionInput
+        # type: (GroupConsumer) -> TransactionInput
         """Return the consumer's input, adding it on first use."""
         if id(consumer) not in self._inputs:
             self._inputs[id(consumer)] = internal_api.transaction_input(consumer)
@@ -48,7 +49,7 @@ class TransactionConsumers(object):
 
     @gen.coroutine
     def send_offsets(self, consumer, chosen, metadata):
-        # type: (Any, Any, Optional[str]) -> Any
+        # type: (GroupConsumer, Optional[Dict[TP, int]], Optional[str]) -> Any
         source = self.include(consumer)
         if chosen is None:
             source.begin(is_late=True)
@@ -64,7 +65,7 @@ class TransactionConsumers(object):
 
     @gen.coroutine
     def commit_offsets(self, source, offsets, metadata):
-        # type: (TransactionInput, Dict[Tuple[str, int], int], Any) -> Any
+        # type: (TransactionInput, Dict[TP, int], Union[str, Dict[TP, str], None]) -> Any
         """Add validated offsets to the transaction, and report a rejection to their TransactionInput."""
         try:
             commits = source.told(offsets, metadata)
@@ -75,7 +76,7 @@ class TransactionConsumers(object):
 
 
 def _checked_topics(consumer, topics):
-    # type: (Any, Any) -> List[str]
+    # type: (Optional[GroupConsumer], Iterable[str]) -> List[str]
     if consumer is None:
         raise ConfigurationError("topics requires a consumer; use transaction(consumer, topics=[...])")
     names = list(topics) if hasattr(topics, "__iter__") and not isinstance(topics, six.string_types) else []
@@ -87,7 +88,7 @@ def _checked_topics(consumer, topics):
 
 
 def check_consumer(consumer):
-    # type: (Any) -> None
+    # type: (object) -> None
     """Raise unless a transaction can commit this consumer's offsets."""
     if not isinstance(consumer, GroupConsumer):
         text = "a transaction requires a consumer in a group (ManagedConsumer or GroupedConsumer), not a %s"

@@ -6,7 +6,7 @@ from kiel import escaping, futures
 from kiel.exc import KielError, TransactionAbortedError, UsageError
 from kiel.producing.transaction_scope import TransactionScope
 
-if False:  # type checking only: Python 2.7 has no typing module
+if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Optional  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401

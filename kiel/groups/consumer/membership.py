@@ -28,9 +28,10 @@ from kiel.groups.machine import LEAST_PAUSE, MembershipMachine, Triggers
 from kiel.protocol import errors
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, FrozenSet, List, Mapping, Optional, Tuple  # noqa: F401
+    from typing import Any, Callable, Dict, FrozenSet, List, Mapping, Optional, Tuple, Type  # noqa: F401
 
-    from kiel.groups.machine import Settings  # noqa: F401
+    from kiel.groups.machine import Event, RequestAction, Settings  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
 
 # How long a static member waits for its instance id. A crashed holder's session lasts 45 s by default.
 RELEASE_SECONDS = 60.0
@@ -49,9 +50,10 @@ class HeartbeatMembership(MembershipMachine):
         # type: (Settings, str) -> None
         super(HeartbeatMembership, self).__init__(settings)
         self.member_id = member_id
-        self.giving_up = frozenset()  # type: FrozenSet[Tuple[str, int]]
+        self.giving_up = frozenset()  # type: FrozenSet[TP]
         self._partitions = Reconciliation()
         self._revoking = {}  # type: Dict[bytes, FrozenSet[int]]
+        self._revoking_tps = frozenset()  # type: FrozenSet[TP]
         self._topic_names = {}  # type: Mapping[bytes, str]
         self._must_report = False  # a change that the coordinator must learn immediately
         self._full_heartbeat_at = 0.0
@@ -72,7 +74,7 @@ class HeartbeatMembership(MembershipMachine):
         return self.state == "stale"
 
     def _apply(self, event):
-        # type: (Any) -> None
+        # type: (Event) -> None
         _HANDLERS[type(event)](self, event)
 
     def _move(self, trigger):
@@ -100,7 +102,7 @@ class HeartbeatMembership(MembershipMachine):
     # -- heartbeats
 
     def _next_request(self):
-        # type: () -> type
+        # type: () -> Type[RequestAction]
         if self.coordinator is None:
             return FindCoordinator
         return SendLeave if self.state in ("releasing", "leaving") else SendGroupHeartbeat
@@ -129,16 +131,16 @@ class HeartbeatMembership(MembershipMachine):
             self._ask(kind, self.member_id, self.generation, None, None)
 
     def _heartbeat_succeeded(self, event):
-        # type: (Any) -> None
+        # type: (events.GroupHeartbeatAnswered) -> None
         sent = self._sent_at[SendGroupHeartbeat]
         self._request = None
-        is_reassigned = event.assignment is not None and event.assignment != self._partitions.target
-        if is_reassigned:
+        if event.assignment is not None and event.assignment != self._partitions.target:
+            self._rebalanced_at = self.now
             self._partitions.assign(event.assignment)
             self.giving_up = self._partitions.by_name(self._partitions.surplus)
             # A revocation is reported when it is complete.
             self._must_report = self._must_report or not self.giving_up
-        if is_reassigned or event.epoch != self.generation:
+        if event.epoch != self.generation:
             self._rebalanced_at = self.now
         self.generation = event.epoch
         self.has_joined = True
@@ -159,7 +161,7 @@ class HeartbeatMembership(MembershipMachine):
             self._release_by = None
 
     def _subscription_changed(self, event):
-        # type: (Any) -> None
+        # type: (events.SubscriptionChanged) -> None
         self._topics = frozenset(event.topics)
         self._must_report = True
         self._rebalanced_at = self.now
@@ -167,7 +169,7 @@ class HeartbeatMembership(MembershipMachine):
     # -- reconciliation
 
     def _update_topic_names(self, event):
-        # type: (Any) -> None
+        # type: (events.TopicsNamed) -> None
         self._topic_names = event.names
 
     def _adopt(self):
@@ -184,15 +186,16 @@ class HeartbeatMembership(MembershipMachine):
             self._revoke(self._partitions.surplus, self.giving_up)
 
     def _revoke(self, by_id, by_name):
-        # type: (Dict[bytes, FrozenSet[int]], FrozenSet[Tuple[str, int]]) -> None
+        # type: (Dict[bytes, FrozenSet[int]], FrozenSet[TP]) -> None
         self._revoking = by_id
+        self._revoking_tps = by_name
         self._task = self._act(Revoke, by_name, False)
 
     def _revoked(self, event):
-        # type: (Any) -> None
+        # type: (events.Revoked) -> None
         self._partitions.release(self._revoking)
-        self.owned -= self._task.partitions
-        self.giving_up -= self._task.partitions
+        self.owned -= self._revoking_tps
+        self.giving_up -= self._revoking_tps
         self._task = None
         self._must_report = True
         self._is_callback_due = True
@@ -206,7 +209,7 @@ class HeartbeatMembership(MembershipMachine):
     # -- errors
 
     def _failed(self, event):
-        # type: (Any) -> None
+        # type: (events.Failed) -> None
         request = self._request
         self._request = None
         error = event.error
@@ -251,7 +254,7 @@ class HeartbeatMembership(MembershipMachine):
         self._move("unreleased id")
 
     def _commit_failed(self, event):
-        # type: (Any) -> None
+        # type: (events.CommitFailed) -> None
         if event.generation != self.generation or not self.is_settled:
             return
         reaction = verdict.reaction(event.error)
@@ -288,7 +291,7 @@ _AUTOMATIC = {
     "prepare stale": ("revoked", HeartbeatMembership._has_revoked_all),
     "leaving": ("leave completed", lambda self: not self._may_be_member or self.now >= self._leave_by),
     "stale": ("poll", HeartbeatMembership._is_back),
-}  # type: Dict[str, Tuple[str, Callable[[Any], bool]]]
+}  # type: Dict[str, Tuple[str, Callable[[HeartbeatMembership], bool]]]
 
 _ENTER = {
     "joining": HeartbeatMembership._enter_joining,
@@ -297,7 +300,7 @@ _ENTER = {
     "stale": HeartbeatMembership._enter_away,
     "failed": HeartbeatMembership._enter_failed,
     "fenced": HeartbeatMembership._enter_fenced,
-}  # type: Dict[str, Callable[[Any, str], None]]
+}  # type: Dict[str, Callable[[HeartbeatMembership, str], None]]
 
 _HANDLERS = {
     events.Start: HeartbeatMembership._start,
@@ -314,4 +317,4 @@ _HANDLERS = {
     events.Revoked: HeartbeatMembership._revoked,
     events.CommitFailed: HeartbeatMembership._commit_failed,
     events.Tick: HeartbeatMembership._tick,
-}  # type: Dict[type, Callable[[Any, Any], None]]
+}  # type: Dict[type, Callable[[HeartbeatMembership, Any], None]]

@@ -1,7 +1,9 @@
 """Compares the coordinator's assignment, which uses topic ids, with the partitions that a member owns."""
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Dict, FrozenSet, Mapping, Tuple  # noqa: F401
+    from typing import Dict, FrozenSet, Mapping  # noqa: F401
+
+    from kiel.type_aliases import TP  # noqa: F401
 
     ById = Dict[bytes, FrozenSet[int]]
 
@@ -27,7 +29,7 @@ class Reconciliation(object):
         self._compare()
 
     def adopt(self, names):
-        # type: (Mapping[bytes, str]) -> FrozenSet[Tuple[str, int]]
+        # type: (Mapping[bytes, str]) -> FrozenSet[TP]
         """Own the missing partitions of the topics in {id: name}, and return them by name."""
         added = {topic_id: partitions for topic_id, partitions in self.missing.items() if topic_id in names}
         if added:
@@ -52,7 +54,7 @@ class Reconciliation(object):
         return _union(self.owned, self.missing)
 
     def by_name(self, owned):
-        # type: (ById) -> FrozenSet[Tuple[str, int]]
+        # type: (ById) -> FrozenSet[TP]
         named = [(self._names[topic_id], partitions) for topic_id, partitions in owned.items()]
         return frozenset([(topic, partition) for topic, partitions in named for partition in partitions])
 

@@ -1,0 +1,43 @@
+"""What a BrokerMember uses of its GroupContext or ShareContext. Only type checkers read this module."""
+
+from typing import Callable, FrozenSet, Optional, Protocol
+
+from kiel.consuming.consumer_interface import AnyConsumer, GroupMember
+from kiel.coordination.subscription import Subscription
+from kiel.tasks import Tasks
+from kiel.type_aliases import TP
+
+class PartitionOwner(Protocol):
+    def adopt(self, __tps: FrozenSet[TP]) -> object: ...
+    def give_up(self, __tps: FrozenSet[TP], __then: Callable[[], None]) -> object: ...
+    def lose(self, __tps: FrozenSet[TP]) -> object: ...
+
+class MemberContext(Protocol):
+    @property
+    def client(self) -> AnyConsumer: ...
+    @property
+    def tasks(self) -> Tasks: ...
+    @property
+    def name(self) -> str: ...
+    @property
+    def subscription(self) -> Subscription: ...
+    @property
+    def ownership(self) -> PartitionOwner: ...
+    def tell(self, __error: Exception) -> None: ...
+    def member_changed(self) -> None: ...
+
+class ManagedClient(GroupMember, Protocol):
+    """The group settings of a ManagedConsumer."""
+
+    group_instance_id: Optional[str]
+    server_assignor: Optional[str]
+    session_timeout_ms: float
+    heartbeat_interval_ms: float
+    max_poll_interval_ms: float
+    rebalance_check_ms: float
+    rebalance_backoff_ms: float
+    rebalance_max_retries: int
+
+class ManagedContext(MemberContext, Protocol):
+    @property
+    def client(self) -> ManagedClient: ...
