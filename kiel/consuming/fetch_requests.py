@@ -28,7 +28,7 @@ MAX_PARTITIONS = 250
 
 # The first Fetch versions with a total response limit (KIP-74) and with sessions (KIP-227)
 BOUNDED = 3
-IN_SESSIONS = 7
+SESSIONS_VERSION = 7
 
 # The session id and epoch of a fetch outside of any session
 NO_SESSION = (0, -1)
@@ -58,7 +58,7 @@ class FetchRequests(object):
         self._turn = 0
         # {topic id: name} for the session, and for the last sessionless request
         self._names = {}  # type: Dict[bytes, str]
-        self._names_outside = {}  # type: Dict[bytes, str]
+        self._sessionless_names = {}  # type: Dict[bytes, str]
 
     def changed(self, reader, is_ready):
         # type: (PartitionReader, bool) -> None
@@ -75,7 +75,7 @@ class FetchRequests(object):
     def name_of(self, topic_id):
         # type: (bytes) -> str
         """Return the name of a topic that was requested by id, or an empty string."""
-        return self._names_outside.get(topic_id) or self._names.get(topic_id, "")
+        return self._sessionless_names.get(topic_id) or self._names.get(topic_id, "")
 
     def next(self, readers, is_complete, any_full, free):
         # type: (Collection[PartitionReader], bool, bool, int) -> FetchRequest
@@ -87,7 +87,7 @@ class FetchRequests(object):
         client = self._client
         session = self.session
         forgotten = {}  # type: Dict[TP, FetchEntry]
-        self._names_outside = {}
+        self._sessionless_names = {}
         if is_complete and self._has_sessions():
             listed, forgotten = self._session_changes(readers)
             self.asked = session.wishes
@@ -100,7 +100,7 @@ class FetchRequests(object):
             self.asked = listed
             (session_id, epoch) = NO_SESSION
             has_topic_ids = _have_topic_ids(listed)
-            names = self._names_outside
+            names = self._sessionless_names
         limit = max(client.max_bytes, self._response_bytes())
         request = FetchRequest(
             max_wait_ms=0 if any_full or not is_complete else self._wait_ms(len(readers)),
@@ -177,7 +177,7 @@ class FetchRequests(object):
         # type: () -> bool
         """Whether the broker supports sessions. A disconnected broker needs a new session in any case."""
         supported = self._client.cluster.api_versions(self._broker_id, FetchRequest.key)
-        if supported is not None and supported[1] >= IN_SESSIONS:
+        if supported is not None and supported[1] >= SESSIONS_VERSION:
             return True
         self.session.renew()
         self._pending_changes.clear()

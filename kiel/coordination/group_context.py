@@ -68,7 +68,7 @@ class GroupContext(PartitionSource):
         self.log_once = LogOnce(log)
         self._errors = ErrorPacing()
         self._idle_check = IdleCheck(self)
-        self._refusals_raised = {}  # type: Dict[str, float]  # {topic: when a call for any topic last raised its error}
+        self._topic_errors_raised = {}  # type: Dict[str, float]  # {topic: when a call for any topic last raised its error}
         assignment.on_acknowledged.append(self._commit_acknowledged)
 
     def set_up(self, member, callback_seconds, commit_seconds, keeps_offsets_in_zookeeper=False):
@@ -223,8 +223,8 @@ class GroupContext(PartitionSource):
         # type: (Optional[str], bool) -> None
         if self._errors.error is not None:
             self.raise_told()
-        if topic is None and (self.client.cluster.topic_errors or self._refusals_raised):
-            self._raise_refusal(float("inf") if has_records else AGAIN_SECONDS)
+        if topic is None and (self.client.cluster.topic_errors or self._topic_errors_raised):
+            self._raise_topic_error(float("inf") if has_records else AGAIN_SECONDS)
         self.polling.looks(topic, has_records)
         # The poll may have restarted a failed member.
         if self._errors.error is not None:
@@ -288,7 +288,7 @@ class GroupContext(PartitionSource):
         is_ignored = error is None or error.retriable or isinstance(error, UnknownTopicError)
         return None if is_ignored else error
 
-    def _raise_refusal(self, seconds):
+    def _raise_topic_error(self, seconds):
         # type: (float) -> None
         """Raise the metadata error of a subscribed topic, unless it was raised within `seconds`.
 
@@ -298,8 +298,8 @@ class GroupContext(PartitionSource):
         now = clock.now()
         unread = [topic for topic in self.client.cluster.topic_errors if not readers.get(topic)]
         refusals = {topic: self.refusal(topic) for topic in unread if topic in self.subscription.topics}
-        raised = {topic: when for topic, when in self._refusals_raised.items() if refusals.get(topic) is not None}
-        self._refusals_raised = raised
+        raised = {topic: when for topic, when in self._topic_errors_raised.items() if refusals.get(topic) is not None}
+        self._topic_errors_raised = raised
         for topic, error in sorted(refusals.items()):
             if error is not None and (topic not in raised or now >= raised[topic] + seconds):
                 raised[topic] = now

@@ -132,10 +132,10 @@ class OffsetRefresher(object):
             yield self._tasks.sleep_unless_closing(self._seconds / STEPS)
             tps = self._due.next(clock.now())
             if tps and not self._client.closing and self._group_offsets.are_forgotten():
-                yield self._commit_again(tps)
+                yield self._recommit(tps)
 
     @gen.coroutine
-    def _commit_again(self, tps):
+    def _recommit(self, tps):
         # type: (List[TP]) -> Any
         held = {tp for tp in tps if self._group_offsets.commits.holds(tp)}
         for tp in set(tps) - held:

@@ -208,7 +208,7 @@ class TransactionInput(object):
             for topic in self._covered(self._assignment.unacked):
                 self._consumer.give_back(topic)
 
-    def go_back(self):
+    def rewind_input(self):
         # type: () -> None
         """The transaction aborted: redeliver its records."""
         for (topic, partition), offset in self._end_uncommitted().items():

@@ -96,7 +96,7 @@ class MembershipMachine(object):
         self._failing_since = self._send_at
         self._renewed_until = float("-inf")
         self._rebalanced_at = self._renewed_until
-        self._back_by = None  # type: Optional[float]  # None while the application waits for records
+        self._poll_deadline = None  # type: Optional[float]  # None while the application waits for records
         self._is_idle = False  # only while ApplicationIdle is handled
         self._departure = None  # type: Optional[str]  # the trigger of a pending departure
         self._actions = []  # type: List[Action]
@@ -120,7 +120,7 @@ class MembershipMachine(object):
         """When the next Tick is due, or None."""
         times = [self._request_deadline(), self.session_ends]
         if self._is_poll_timer_running():
-            times.append(self._back_by)
+            times.append(self._poll_deadline)
         if self.state == "leaving":
             times.append(self._leave_by)
         known = [each for each in times if each is not None]
@@ -227,7 +227,7 @@ class MembershipMachine(object):
 
     def _application_back(self, event):
         # type: (events.ApplicationBack) -> None
-        self._back_by = None
+        self._poll_deadline = None
         if (self.state, self.triggers.poll) in self.transitions:
             self._move(self.triggers.poll)
             if self.state == "fenced":
@@ -239,11 +239,11 @@ class MembershipMachine(object):
 
     def _may_revoke(self):
         # type: () -> bool
-        return self._back_by is None or self._is_idle
+        return self._poll_deadline is None or self._is_idle
 
     def _application_took(self, event):
         # type: (Union[events.ApplicationTook, events.Start]) -> None
-        self._back_by = self.now + self.settings.max_poll_interval
+        self._poll_deadline = self.now + self.settings.max_poll_interval
 
     def note_poll(self, now, is_waiting, next_tick):
         # type: (float, bool, float) -> bool
@@ -251,25 +251,25 @@ class MembershipMachine(object):
 
         It is not needed while the member is stable and has a Tick coming before the poll interval could expire.
         """
-        back_by = now + self.settings.max_poll_interval
-        if self.state != "stable" or self.is_in_doubt or not (is_waiting or next_tick <= back_by):
+        poll_deadline = now + self.settings.max_poll_interval
+        if self.state != "stable" or self.is_in_doubt or not (is_waiting or next_tick <= poll_deadline):
             return False
-        self._back_by = None if is_waiting else back_by
+        self._poll_deadline = None if is_waiting else poll_deadline
         return True
 
     def _is_back(self):
         # type: () -> bool
-        return self._back_by is None
+        return self._poll_deadline is None
 
     def _is_poll_timer_running(self):
         # type: () -> bool
         # A member in doubt stays, because it could not commit before leaving.
         may_leave = (self.state, self.triggers.poll_timeout) in self.transitions and not self.is_in_doubt
-        return may_leave and self._departure is None and self._back_by is not None
+        return may_leave and self._departure is None and self._poll_deadline is not None
 
     def _tick(self, event):
         # type: (events.Tick) -> None
-        if self._back_by is not None and self.now >= self._back_by and self._is_poll_timer_running():
+        if self._poll_deadline is not None and self.now >= self._poll_deadline and self._is_poll_timer_running():
             text = (
                 "group %s: left the group because consume() was not called for %g s; consume "
                 "smaller batches or raise max_poll_interval_ms"
@@ -288,7 +288,7 @@ class MembershipMachine(object):
             # A loading coordinator cannot reassign this member's partitions.
             self._renewed_until = self._sent_at[type(request)] + self.settings.session_timeout
 
-    def _count_try(self):
+    def _count_attempt(self):
         # type: () -> None
         if not self._tries:
             self._failing_since = self.now
@@ -296,7 +296,7 @@ class MembershipMachine(object):
 
     def _try_again(self, error, trigger="retry"):
         # type: (Exception, str) -> None
-        self._count_try()
+        self._count_attempt()
         self._failures += self._counts_as_failure(error)
         is_joining = self.state in self.joining_states
         if self._tries >= self.settings.max_retries and self.state == "leaving":

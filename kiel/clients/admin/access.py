@@ -130,7 +130,7 @@ class AccessAdmin(Routing):
         def request(these: List[Acl]) -> CreateAclsRequest:
             return CreateAclsRequest(creations=[parts[acl] for acl in these])
 
-        checked(await self._ask_each(wanted, self._at_controller, request, True))
+        checked(await self._request_each(wanted, self._at_controller, request, True))
 
     def handle_create_acls_response(self, response: CreateAclsResponse) -> Dict[Acl, Optional[BrokerError]]:
         """Return {Acl: None or BrokerError}."""

@@ -91,7 +91,7 @@ class BrokerAdmin(TopicAdmin):
         if reported.spoken_by_all(DescribeQuorumRequest.key) is not None:
             # With KRaft, the metadata names an arbitrary broker as the controller.
             asked = [AskedTopic(topic_name=METADATA_TOPIC, partitions=[AskedPartition()])]
-            quorum = await self._ask_each(
+            quorum = await self._request_each(
                 ["quorum"], self._at_any, lambda _: DescribeQuorumRequest(topics=asked), deadline=deadline
             )
             # ACLs or a hosted service may deny this request. The rest of the description does not depend on it.
@@ -146,11 +146,11 @@ class BrokerAdmin(TopicAdmin):
 
         if partitions is not None:
             tps = partition_list("partitions", partitions)
-            return by_topic(checked(await self._ask_each(tps, self._at_controller, request, True, deadline)))
+            return by_topic(checked(await self._request_each(tps, self._at_controller, request, True, deadline)))
         # A request for all partitions also covers topics that ACLs hide. Its response omits unchanged partitions.
         visible = await self._all_topics(deadline)
         tps = [(name, number) for name, topic in visible.items() for number in topic.partitions]
-        outcome = await self._ask_each([None], self._at_controller, lambda _: request(None), True, deadline)
+        outcome = await self._request_each([None], self._at_controller, lambda _: request(None), True, deadline)
         if failures(outcome):
             checked(dict.fromkeys(tps, outcome[None]) or outcome)
         return by_topic(checked({**dict.fromkeys(tps, False), **outcome[None]}))
@@ -196,7 +196,7 @@ class BrokerAdmin(TopicAdmin):
                 ],
             )
 
-        checked(await self._ask_each(wanted, self._at_controller, request, True))
+        checked(await self._request_each(wanted, self._at_controller, request, True))
 
     def handle_alter_partition_reassignments_response(
         self, response: AlterPartitionReassignmentsResponse
@@ -262,7 +262,7 @@ class BrokerAdmin(TopicAdmin):
         asked = topics and [
             DescribableLogDirTopic(topic=name, partitions=list(topic.partitions)) for name, topic in topics.items()
         ]
-        return await self._ask_all(lambda: DescribeLogDirsRequest(topics=asked), deadline)
+        return await self._request_all_brokers(lambda: DescribeLogDirsRequest(topics=asked), deadline)
 
     def handle_describe_log_dirs_response(self, response: DescribeLogDirsResponse) -> Dict[int, Any]:
         """Return {broker_id: {(topic, partition): bytes}, or BrokerError}."""

@@ -82,7 +82,7 @@ class ConfigAdmin(Routing):
             )
 
         resources = _names(names)
-        return checked(await self._ask_each(resources, self._router_for(kind, resources), request))
+        return checked(await self._request_each(resources, self._router_for(kind, resources), request))
 
     def handle_describe_configs_response(self, response: DescribeConfigsResponse) -> Dict[str, Any]:
         """Return {name: {setting: Config} or BrokerError}."""
@@ -134,7 +134,7 @@ class ConfigAdmin(Routing):
             )
 
         checked(
-            await self._ask_each(
+            await self._request_each(
                 texts("changes", wanted), self._router_for(kind, wanted, True), request, not validate_only
             )
         )

@@ -126,9 +126,9 @@ class GroupAdmin(TopicAdmin):
         """
         wanted = state_names(states, STATES)
         deadline = self._deadline()
-        sources = await self._ask_all(ListGroupsRequest, deadline)
+        sources = await self._request_all_brokers(ListGroupsRequest, deadline)
         if self._observer is not None and not failures(sources):
-            sources[ZOOKEEPER] = await self._ask_zookeeper(deadline, _zookeeper_listings(self._observer))
+            sources[ZOOKEEPER] = await self._query_zookeeper(deadline, _zookeeper_listings(self._observer))
         checked(sources, first_error(sources, ZooKeeperError))
         found = {name: each for listed in sources.values() for name, each in listed.items()}
         if wanted and any(each.state is None for each in found.values()):
@@ -136,7 +136,7 @@ class GroupAdmin(TopicAdmin):
         # Brokers cannot apply the filter, because they report a running GroupedConsumer group as Empty.
         return {name: each for name, each in sorted(found.items()) if not wanted or each.state in wanted}
 
-    async def _ask_zookeeper(self, deadline: float, query: Awaitable[Any]) -> Any:
+    async def _query_zookeeper(self, deadline: float, query: Awaitable[Any]) -> Any:
         """Return the result or KielError of an Observer's query."""
         result = await self._within(deadline, query)
         return ZooKeeperError("ZooKeeper: %s" % result) if isinstance(result, DeadlineError) else result
@@ -164,7 +164,7 @@ class GroupAdmin(TopicAdmin):
         members = None
         for name in names:
             if not isinstance(members, KielError):
-                members = await self._ask_zookeeper(deadline, self._observer.members(name))
+                members = await self._query_zookeeper(deadline, self._observer.members(name))
             if isinstance(members, KielError):
                 found[name] = members
             elif members:
@@ -174,12 +174,12 @@ class GroupAdmin(TopicAdmin):
 
     async def _describe_kafka_groups(self, names: List[str], deadline: float) -> Results:
         route = self._at_coordinators
-        found = await self._ask_each(
+        found = await self._request_each(
             names, route, lambda these: DescribeGroupsRequest(groups=these), deadline=preliminary(deadline)
         )
         others = [name for name, each in found.items() if getattr(each, "code", None) == NOT_FOUND]
         if others and self.cluster.spoken_by_all(ConsumerGroupDescribeRequest.key) is not None:
-            reported = await self._ask_each(
+            reported = await self._request_each(
                 others, route, lambda these: ConsumerGroupDescribeRequest(group_ids=these), deadline=deadline
             )
             # Kafka 3.7 to 3.9 advertises the API even when it is disabled.
@@ -201,7 +201,7 @@ class GroupAdmin(TopicAdmin):
         """
         deadline = self._deadline()
         checks = await self._check_inactive(texts("groups", groups), deadline)
-        deleted = await self._ask_each(
+        deleted = await self._request_each(
             successes(checks),
             self._at_coordinators,
             lambda these: DeleteGroupsRequest(groups_names=these),
@@ -243,7 +243,7 @@ class GroupAdmin(TopicAdmin):
                 ],
             )
 
-        removed = await self._ask_each(leaving, self._at_coordinator_of(group), request, True, deadline)
+        removed = await self._request_each(leaving, self._at_coordinator_of(group), request, True, deadline)
         checked({**removed, **unknown}, first_error(unknown))
 
     def handle_leave_group_response(self, response: LeaveGroupResponse) -> Union[Results, BrokerError, None]:

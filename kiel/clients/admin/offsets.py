@@ -149,7 +149,7 @@ class OffsetAdmin(GroupAdmin):
             # These partitions have the same leader.
             return build_requests({tp: timestamps[tp] for tp in tps}, lambda *_: 0, self._reads_committed)[0]
 
-        return await self._ask_each(timestamps, self._at_leaders, request, deadline=deadline, **options)
+        return await self._request_each(timestamps, self._at_leaders, request, deadline=deadline, **options)
 
     async def _records_at(self, timestamps: Dict[TP, int], deadline: float) -> Results:
         found = await self._look_up(timestamps, deadline)
@@ -269,7 +269,7 @@ class OffsetAdmin(GroupAdmin):
             )
 
         # The commit is idempotent, so it is safe to retry.
-        return await self._ask_each(offsets, self._at_coordinator_of(group), request, deadline=deadline)
+        return await self._request_each(offsets, self._at_coordinator_of(group), request, deadline=deadline)
 
     def handle_offset_commit_response(self, response: OffsetCommitResponse) -> Dict[TP, Optional[KielError]]:
         """Return {(topic, partition): None or BrokerError}."""
@@ -307,7 +307,7 @@ class OffsetAdmin(GroupAdmin):
                 ],
             )
 
-        return await self._ask_each(tps, self._at_coordinator_of(group), request, True, deadline)
+        return await self._request_each(tps, self._at_coordinator_of(group), request, True, deadline)
 
     def handle_offset_delete_response(self, response: OffsetDeleteResponse) -> Union[Results, BrokerError, None]:
         """Return {(topic, partition): None or BrokerError}, or a top-level BrokerError."""

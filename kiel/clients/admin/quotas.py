@@ -77,7 +77,7 @@ class QuotaAdmin(Routing):
                 entries=[entries[each] for each in entities], validate_only=validate_only
             )
 
-        checked(await self._ask_each(entries, self._at_controller, request, not validate_only))
+        checked(await self._request_each(entries, self._at_controller, request, not validate_only))
 
     def handle_alter_client_quotas_response(
         self, response: client_quotas.AlterClientQuotasResponse

@@ -59,7 +59,7 @@ class Routing(OffsetLookup):
         """Return the deadline of a call that starts now."""
         return float(clock.now() + self.api_timeout_ms / 1000.0)
 
-    async def _ask_each(
+    async def _request_each(
         self,
         resources: Iterable[Any],
         route: Router,
@@ -84,7 +84,7 @@ class Routing(OffsetLookup):
             routes = await self._within(end, route(pending))
             latest = dict.fromkeys(pending, routes) if isinstance(routes, KielError) else dict(routes)
             routed = successes(latest)
-            latest.update(await self._ask_brokers(routed, request, is_change, end))
+            latest.update(await self._request_brokers(routed, request, is_change, end))
             for resource in pending:
                 # The previous attempt's error explains more than the expiry of this one.
                 is_expired = attempt and isinstance(latest[resource], DeadlineError)
@@ -110,14 +110,14 @@ class Routing(OffsetLookup):
         deadline: Optional[float] = None,
     ) -> Any:
         """Return the result of a request for one resource, or raise its error."""
-        return checked(await self._ask_each([about], route, lambda _: request, is_change, deadline))[about]
+        return checked(await self._request_each([about], route, lambda _: request, is_change, deadline))[about]
 
-    async def _ask_all(self, request: Callable[[], Request], deadline: float) -> Results:
+    async def _request_all_brokers(self, request: Callable[[], Request], deadline: float) -> Results:
         """Return {broker id: result or KielError}. Start over if a broker leaves, as others may take over its state."""
         while True:
             await self._refresh_metadata(deadline)
             asked = set(self.cluster.brokers)
-            results = await self._ask_each(sorted(asked), self._at_brokers, lambda _: request(), deadline=deadline)
+            results = await self._request_each(sorted(asked), self._at_brokers, lambda _: request(), deadline=deadline)
             if asked.issubset(self.cluster.brokers) or clock.now() >= deadline:
                 return results
 
@@ -133,7 +133,7 @@ class Routing(OffsetLookup):
         self.check_usable()
         checked({"metadata": unreachable if unreachable and isinstance(result, DeadlineError) else result})
 
-    async def _ask_brokers(
+    async def _request_brokers(
         self, routes: Dict[Any, int], request: Callable[[List[Any]], Request], is_change: bool, deadline: float
     ) -> Results:
         """Send one request to each broker of {resource: broker id}, concurrently."""

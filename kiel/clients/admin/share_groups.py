@@ -21,7 +21,7 @@ class ShareGroupAdmin(OffsetAdmin):
         """Return {name: Group or KielError}, without the groups that are known not to be share groups."""
         if self.cluster.spoken_by_all(ShareGroupDescribeRequest.key) is None:
             return {}
-        found = await self._ask_each(
+        found = await self._request_each(
             names, self._at_coordinators, lambda these: ShareGroupDescribeRequest(group_ids=these), deadline=deadline
         )
         others = "GROUP_ID_NOT_FOUND", "UNSUPPORTED_VERSION"
@@ -84,7 +84,7 @@ class ShareGroupAdmin(OffsetAdmin):
             topics = [topic(*item) for item in by_topic({tp: offsets[tp].offset for tp in these}).items()]
             return alter.AlterShareGroupOffsetsRequest(group_id=group, topics=topics)
 
-        return await self._ask_each(offsets, self._at_coordinator_of(group), request, deadline=deadline)
+        return await self._request_each(offsets, self._at_coordinator_of(group), request, deadline=deadline)
 
     def handle_alter_share_group_offsets_response(
         self, response: alter.AlterShareGroupOffsetsResponse
@@ -109,7 +109,7 @@ class ShareGroupAdmin(OffsetAdmin):
         kept = set(await self._committed(group, deadline)).difference(tps)
         results: Results = {topic: UsageError(text % (group, topic)) for topic, _ in kept}
         whole = sorted({topic for topic, _ in tps}.difference(results))
-        results.update(await self._ask_each(whole, self._at_coordinator_of(group), request, True, deadline))
+        results.update(await self._request_each(whole, self._at_coordinator_of(group), request, True, deadline))
         return {tp: results[tp[0]] for tp in tps}
 
     def handle_delete_share_group_offsets_response(

@@ -124,7 +124,7 @@ class TopicAdmin(Routing):
                 validate_only=validate_only,
             )
 
-        results = await self._ask_each(names, self._at_controller, request, not validate_only)
+        results = await self._request_each(names, self._at_controller, request, not validate_only)
         if exist_ok:
             results.update({name: None for name in names if is_error(results[name], "TOPIC_ALREADY_EXISTS")})
         checked(results)
@@ -141,7 +141,7 @@ class TopicAdmin(Routing):
                 topics=[DeleteTopicState(name=name) for name in these], timeout_ms=self._broker_ms
             )
 
-        checked(await self._ask_each(texts("topics", topics), self._at_controller, request, True))
+        checked(await self._request_each(texts("topics", topics), self._at_controller, request, True))
 
     def handle_delete_topics_response(self, response: DeleteTopicsResponse) -> Dict[str, Optional[BrokerError]]:
         """Return {topic: None or BrokerError}."""
@@ -190,7 +190,7 @@ class TopicAdmin(Routing):
 
     async def _describe_topics(self, names: Iterable[str], deadline: float) -> Results:
         """Return {name: Topic or KielError}."""
-        return await self._ask_each(names, self._at_any, metadata_request, deadline=deadline)
+        return await self._request_each(names, self._at_any, metadata_request, deadline=deadline)
 
     async def _await_partition_counts(self, counts: Mapping[str, int], deadline: float) -> Results:
         """Describe {topic: expected partition count}. Retry briefly if a broker reports fewer, as it may be stale."""
@@ -262,7 +262,7 @@ class TopicAdmin(Routing):
 
         names = texts("totals", totals)
         deadline = self._deadline()
-        results = await self._ask_each(names, self._at_controller, request, not validate_only, deadline)
+        results = await self._request_each(names, self._at_controller, request, not validate_only, deadline)
         if exist_ok:
             rejected = {name: totals[name] for name in names if is_error(results[name], "INVALID_PARTITIONS")}
             described = successes(await self._await_partition_counts(rejected, deadline))
@@ -298,7 +298,7 @@ class TopicAdmin(Routing):
                 timeout_ms=self._broker_ms,
             )
 
-        return by_topic(checked(await self._ask_each(wanted, self._at_leaders, request, True)))
+        return by_topic(checked(await self._request_each(wanted, self._at_leaders, request, True)))
 
     def handle_delete_records_response(self, response: DeleteRecordsResponse) -> Dict[TP, Any]:
         """Return {(topic, partition): log start offset or BrokerError}."""

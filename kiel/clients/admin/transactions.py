@@ -64,7 +64,7 @@ class TransactionAdmin(Routing):
             producer_id_filters=[settings.offset("producer_ids", each) for each in ids],
             duration_filter=-1 if min_duration_ms is None else settings.offset("min_duration_ms", min_duration_ms),
         )
-        by_broker = checked(await self._ask_all(request, self._deadline()))
+        by_broker = checked(await self._request_all_brokers(request, self._deadline()))
         return dict(sorted(item for listed in by_broker.values() for item in listed.items()))
 
     def handle_list_transactions_response(self, response: ListTransactionsResponse) -> Dict[int, Any]:
@@ -79,7 +79,7 @@ class TransactionAdmin(Routing):
     async def describe_transactions(self, ids: Union[str, Iterable[str]]) -> Dict[str, TransactionDescription]:
         """Return {transactional id: :class:`TransactionDescription`} for one id or several. Requires Kafka 3.0."""
         route = functools.partial(self._at_coordinators, key_type=TRANSACTION)
-        found = await self._ask_each(
+        found = await self._request_each(
             texts("ids", ids), route, lambda these: DescribeTransactionsRequest(transactional_ids=these)
         )
         return checked(found)

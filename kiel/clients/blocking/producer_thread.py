@@ -28,7 +28,7 @@ log = escaping.logger(__package__)
 OVERRUN_SECONDS = 2.0
 
 # Records passed to the Producer per event-loop iteration
-RECORDS_AT_A_TIME = 200
+RECORDS_PER_ITERATION = 200
 
 
 class _RecordFuture(concurrent.futures.Future):  # type: ignore[type-arg]  # generic at run time from Python 3.9
@@ -261,7 +261,7 @@ class ProducerThread:
         return records
 
     def _pass_on(self) -> None:
-        for record in self._take(RECORDS_AT_A_TIME):
+        for record in self._take(RECORDS_PER_ITERATION):
             try:
                 sending = record.context.run(self._producer.produce, *record.arguments)
             except Exception as error:  # the caller gets it; ending the thread would leave every Future unresolved

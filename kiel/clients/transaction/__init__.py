@@ -94,7 +94,7 @@ class Transaction(object):
             if self._state == "waiting":
                 source.give_back()
             else:
-                source.go_back()
+                source.rewind_input()
 
     @delegating
     def _begin(self):
@@ -329,7 +329,7 @@ class Transaction(object):
         try:
             # Rewind first: a cancelled caller consumes again without waiting for the coordinator.
             for source in self._consumers:
-                source.go_back()
+                source.rewind_input()
             yield self._manager.abort()
         finally:
             self._finish(is_committed=False)
@@ -351,7 +351,7 @@ class Transaction(object):
             if is_committed:
                 source.committed()
             else:
-                source.go_back()
+                source.rewind_input()
 
     def __aenter__(self):
         # type: () -> Future[Transaction]

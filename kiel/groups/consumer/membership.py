@@ -250,7 +250,7 @@ class HeartbeatMembership(MembershipMachine):
         if self.now >= self._release_by:
             return self._end_membership("non-retriable error", error)
         self._send_at = self.now + self.settings.retry_backoff(self._tries)
-        self._count_try()
+        self._count_attempt()
         self._move("unreleased id")
 
     def _commit_failed(self, event):
