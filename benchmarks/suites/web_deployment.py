@@ -32,7 +32,7 @@ ASSIGNORS = {"eager": kiel.RangeProtocol, "cooperative": kiel.CooperativeStickyP
 WARM_UP = 11000
 SECONDS = 5
 # Members send frequent heartbeats for a minute after a rebalance. The benchmark cannot wait that long.
-RESTLESS_SECONDS = 2.0
+RECENT_REBALANCE_SECONDS = 2.0
 
 
 def measure(port: int, smoke: bool) -> Rows:
@@ -41,7 +41,7 @@ def measure(port: int, smoke: bool) -> Rows:
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, 4096), hard))
     rows = [row for label in STREAMS for row in _streams(port, label, smoke)]
     deploys = [RollingDeploy("127.0.0.1:%d" % port, _topic(port, PARTITIONS), each) for each in ASSIGNORS.values()]
-    with mock.patch.object(machine, "RESTLESS_SECONDS", RESTLESS_SECONDS):
+    with mock.patch.object(machine, "RECENT_REBALANCE_SECONDS", RECENT_REBALANCE_SECONDS):
         return rows + asyncio.run(_deploys(deploys, smoke))
 
 
@@ -65,7 +65,7 @@ def _streams(port: int, label: str, smoke: bool) -> Rows:
 
 
 async def _deploys(deploys: List[RollingDeploy], smoke: bool) -> Rows:
-    size = (2, 2, 0.0) if smoke else (10, 3, RESTLESS_SECONDS + 0.5)
+    size = (2, 2, 0.0) if smoke else (10, 3, RECENT_REBALANCE_SECONDS + 0.5)
     rows: Rows = []
     for name, (first, *later) in zip(ASSIGNORS, await asyncio.gather(*[each.run(*size) for each in deploys])):
         for which, seconds, goal in ("first stall", first, HEARTBEAT_MS + 200), ("later stalls", max(later), 500):

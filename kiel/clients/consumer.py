@@ -19,7 +19,7 @@ from kiel.consuming.deserializing import RecordDeserializer
 from kiel.consuming.handover import Handover
 from kiel.consuming.iterator import RecordCall, RecordIterator
 from kiel.consuming.partition import APPLICATION
-from kiel.consuming.standalone import LEAST_WAIT_MS, Standalone
+from kiel.consuming.standalone import MIN_METADATA_WAIT_MS, Standalone
 from kiel.exc import DeadlineError, UsageError
 from kiel.protocol.list_offsets import LATEST
 from kiel.protocol.records.batch import MAX_DECOMPRESSED_BYTES
@@ -426,7 +426,7 @@ class BaseConsumer(OffsetLookup):
         if topic in self.cluster.topics:
             yield self.cluster.heal()
         try:
-            partitions = yield self.cluster.topic(topic, max(self.max_wait_time, LEAST_WAIT_MS))
+            partitions = yield self.cluster.topic(topic, max(self.max_wait_time, MIN_METADATA_WAIT_MS))
         except DeadlineError:
             # No broker has said that the topic is missing.
             partitions = yield self.cluster.topic(topic, self.api_timeout_ms)

@@ -168,7 +168,7 @@ class GroupConsumer(BaseConsumer):
 
         def is_known():
             if step is None:
-                self._group.raise_told()
+                self._group.raise_queued_error()
             held = list(self._fetcher.readers.get(topic, {}).values()) if step is None else starting.live(step)
             for reader in held:
                 if isinstance(reader.error, NoOffsetsError):

@@ -6,7 +6,7 @@ from tornado import gen
 
 from kiel import settings
 from kiel.clients.group import GroupConsumer
-from kiel.cluster.deletion_tracker import GONE_SECONDS, DeletionTracker
+from kiel.cluster.deletion_tracker import DELETED_AFTER_SECONDS, DeletionTracker
 from kiel.coordination.group_offsets import LANE
 from kiel.coordination.zookeeper_member import ZookeeperMember
 from kiel.exc import ConfigurationError, DeadlineError, KielError, ZooKeeperError
@@ -265,7 +265,7 @@ class GroupedConsumer(GroupConsumer):
         yield self.cluster.learn_of(topics)
         while self._missing(self.cluster.topics) and not self.closing:
             yield self.cluster.heal()
-            yield self._tasks.sleep_unless_closing(GONE_SECONDS)
+            yield self._tasks.sleep_unless_closing(DELETED_AFTER_SECONDS)
         self._is_making_sure = False
 
     @gen.coroutine

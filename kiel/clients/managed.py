@@ -3,7 +3,7 @@ from tornado import gen
 
 from kiel import escaping, settings
 from kiel.clients.group import GroupConsumer, check_name
-from kiel.coordination.broker_member import MOST_MS
+from kiel.coordination.broker_member import MAX_TIMEOUT_MS
 from kiel.coordination.checked_assignor import CheckedAssignor
 from kiel.coordination.classic_member import ClassicMember
 from kiel.coordination.consumer_member import ConsumerMember, require_consumer_protocol
@@ -112,11 +112,11 @@ class ManagedConsumer(GroupConsumer):
             check_name("group_instance_id", group_instance_id)
         self.group_instance_id = group_instance_id
         self._protocols = _check_protocols(membership_protocol)
-        self.session_timeout_ms = settings.whole("session_timeout_ms", session_timeout_ms, 1, MOST_MS)
+        self.session_timeout_ms = settings.whole("session_timeout_ms", session_timeout_ms, 1, MAX_TIMEOUT_MS)
         self.heartbeat_interval_ms = settings.number("heartbeat_interval_ms", heartbeat_interval_ms, 1)
         if heartbeat_interval_ms >= session_timeout_ms:
             raise ConfigurationError("heartbeat_interval_ms must be less than session_timeout_ms")
-        self.max_poll_interval_ms = settings.whole("max_poll_interval_ms", max_poll_interval_ms, 1, MOST_MS)
+        self.max_poll_interval_ms = settings.whole("max_poll_interval_ms", max_poll_interval_ms, 1, MAX_TIMEOUT_MS)
         self.rebalance_max_retries = settings.whole("rebalance_max_retries", rebalance_max_retries, 1)
         self.rebalance_backoff_ms = settings.number("rebalance_backoff_ms", rebalance_backoff_ms, 0)
         self.rebalance_check_ms = settings.number("rebalance_check_ms", rebalance_check_ms, 1)

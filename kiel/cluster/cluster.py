@@ -444,7 +444,7 @@ class Cluster(object):
                 if used is not answer.connection:
                     used.close()
         if starts_over:
-            self._topics.start_over()
+            self._topics.reset_cache()
             self.brokers = {}
         if self._unreachable:
             self._unreachable, self._failure = False, None

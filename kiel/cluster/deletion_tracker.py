@@ -6,7 +6,7 @@ if False:  # Python 2.7 has no typing module.
     from typing import Dict, Hashable, Iterable, Set, Tuple  # noqa: F401
 
 # An item counts as deleted once it has been missing for this long, and from more than one response.
-GONE_SECONDS = 1.0
+DELETED_AFTER_SECONDS = 1.0
 
 
 class DeletionTracker(object):
@@ -21,4 +21,8 @@ class DeletionTracker(object):
         """Return the `missing` items that count as deleted. `responses` is the cluster's metadata response count."""
         now = clock.now()
         self._first = {each: self._first.get(each, (now, responses)) for each in missing}
-        return {each for each, (since, then) in self._first.items() if now - since >= GONE_SECONDS and responses > then}
+        return {
+            each
+            for each, (since, then) in self._first.items()
+            if now - since >= DELETED_AFTER_SECONDS and responses > then
+        }

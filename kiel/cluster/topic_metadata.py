@@ -68,7 +68,7 @@ class TopicMetadataCache(object):
             each.pop(name, None)
         self._recreated.discard(name)
 
-    def start_over(self):
+    def reset_cache(self):
         # type: () -> None
         """Accept the next metadata unconditionally, because it may come from a different cluster."""
         self.known.clear()

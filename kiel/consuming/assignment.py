@@ -21,7 +21,7 @@ if False:  # Python 2.7 has no typing module.
     Unacked = Dict[int, Tuple[int, int]]
 
 # The error for a deleted topic is dropped if no call requests that topic within this time.
-NEWS_SECONDS = 300.0
+DELETION_ERROR_SECONDS = 300.0
 
 
 def _current(name):
@@ -350,7 +350,7 @@ class Assignment(object):
 
     # -- deleted and recreated topics
 
-    def topic_gone(self, topic, error):
+    def topic_deleted(self, topic, error):
         # type: (str, Exception) -> None
         """Record that the topic was deleted. Its next call raises `error`, once."""
         self.begun.discard(topic)
@@ -368,7 +368,7 @@ class Assignment(object):
         # type: (str) -> Optional[Exception]
         """Remove and return the topic's pending deletion error, or None."""
         if self._deleted:
-            latest = clock.now() - NEWS_SECONDS
+            latest = clock.now() - DELETION_ERROR_SECONDS
             self._deleted = {other: each for other, each in self._deleted.items() if each[1] > latest}
         error, _ = self._deleted.pop(topic, (None, None))
         return error
@@ -392,7 +392,7 @@ class Assignment(object):
             return False
         return topic in self._deleted or self.fetcher.has_buffered(topic) or self.fetcher.has_failed(topic)
 
-    def topic_made_again(self, topic):
+    def topic_recreated(self, topic):
         # type: (str) -> None
         """Discard the delivered and acknowledged offsets of a recreated topic."""
         self.pop_unacked(topic)

@@ -197,7 +197,7 @@ class BrokerLoop(object):
         request = self._requests.next(readers, readers is self._ready, bool(self._full), self._free_bytes())
         request.rack_id = self._fetcher.rack
         self.reserved, self._taking_in = request.max_bytes, None
-        self._poll_at = 0 if self._requests.are_more else clock.now() + HELD_BACK_SECONDS
+        self._poll_at = 0 if self._requests.has_more else clock.now() + HELD_BACK_SECONDS
         if readers is self._ready:
             self._asked_at = clock.now()
         self._answered = answered

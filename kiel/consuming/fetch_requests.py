@@ -20,7 +20,7 @@ MIN_WAIT_MS = 50
 RESPONSE_BYTES = 2 * 1024 * 1024
 
 # With a round trip this long, waiting for a response takes longer than decoding it, so the limit is doubled.
-DISTANT_SECONDS = 0.005
+HIGH_LATENCY_SECONDS = 0.005
 
 # Limits encoding and decoding time, which blocks the event loop. A session gets the remaining partitions in the
 # following requests. Without a session, requests rotate through the partitions.
@@ -39,7 +39,7 @@ FetchEntry = collections.namedtuple("FetchEntry", "reader moves fetch_offset lea
 class FetchRequests(object):
     """The request state for one broker.
 
-    ``asked`` is {(topic, partition): FetchEntry} for the request in flight. ``are_more`` means that some partitions
+    ``asked`` is {(topic, partition): FetchEntry} for the request in flight. ``has_more`` means that some partitions
     did not fit into it.
 
     :param client: the consumer
@@ -54,7 +54,7 @@ class FetchRequests(object):
         self._broker_id = broker_id
         self._reads_committed = reads_committed
         self._pending_changes = collections.OrderedDict()  # type: OrderedDict[TP, Optional[PartitionReader]]
-        self.are_more = False
+        self.has_more = False
         self._turn = 0
         # {topic id: name} for the session, and for the last sessionless request
         self._names = {}  # type: Dict[bytes, str]
@@ -124,14 +124,14 @@ class FetchRequests(object):
     def _response_bytes(self):
         # type: () -> int
         connection = self._client.cluster.connected(self._broker_id)
-        is_distant = connection is not None and connection.round_trip >= DISTANT_SECONDS
+        is_distant = connection is not None and connection.round_trip >= HIGH_LATENCY_SECONDS
         return 2 * RESPONSE_BYTES if is_distant else RESPONSE_BYTES
 
     def _wait_ms(self, count):
         # type: (int) -> int
         """Return the broker-side wait for `count` fetchable partitions."""
         wait_ms = max(MIN_WAIT_MS, self._client.max_wait_time / 2.0)
-        if not self.are_more:
+        if not self.has_more:
             return int(wait_ms)
         # A session gets the remaining partitions immediately. Otherwise a full rotation must fit into the wait.
         return 0 if self.session.is_open else int(wait_ms * MAX_PARTITIONS / count)
@@ -153,7 +153,7 @@ class FetchRequests(object):
         if any(reader and self._needs_new_session(tp, reader) for tp, reader in changes.items()):
             session.renew()
         if session.is_open:
-            self.are_more = bool(self._pending_changes)
+            self.has_more = bool(self._pending_changes)
             return session.go_on({tp: self._entry(reader) if reader else None for tp, reader in changes.items()})
         listed = self._entries(readers)
         self._pending_changes.clear()
@@ -189,8 +189,8 @@ class FetchRequests(object):
         entries = collections.OrderedDict()  # type: Dict[TP, FetchEntry]
         limit = self._partition_bytes(min(len(readers), MAX_PARTITIONS))
         extra = max(self._client.max_bytes, RESPONSE_BYTES)
-        self.are_more = len(readers) > MAX_PARTITIONS
-        self._turn += MAX_PARTITIONS if self.are_more else 1
+        self.has_more = len(readers) > MAX_PARTITIONS
+        self._turn += MAX_PARTITIONS if self.has_more else 1
         for reader in _rotated(list(readers), self._turn)[:MAX_PARTITIONS]:
             if reader.cut_size > limit:
                 if entries and reader.cut_size > extra:

@@ -364,7 +364,7 @@ class Fetcher(object):
         }
         for topic in self._absences.lasting(unknown, cluster.answers) - self.gone:
             self.gone.add(topic)
-            self.assignment.topic_gone(topic, cluster.topic_errors[topic])
+            self.assignment.topic_deleted(topic, cluster.topic_errors[topic])
         for topic in list(self.readers):
             error = cluster.topic_errors.get(topic)
             if topic in cluster.topics:
@@ -406,7 +406,7 @@ class Fetcher(object):
         log.info("topic %s was deleted and recreated; consuming it from the beginning", topic)
         for reader in self.readers[topic].values():
             reader.seek_by(EARLIEST)
-        self.assignment.topic_made_again(topic)
+        self.assignment.topic_recreated(topic)
 
 
 def _same(error, other):

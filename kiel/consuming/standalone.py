@@ -25,7 +25,7 @@ if False:  # Python 2.7 has no typing module.
 log = escaping.logger("kiel.clients.single")
 
 # A topic counts as unknown only after this long, however short max_wait_time is.
-LEAST_WAIT_MS = 1000
+MIN_METADATA_WAIT_MS = 1000
 
 # A failed attempt to start a topic is repeated after this long.
 REFUSED_SECONDS = 1.0
@@ -245,7 +245,7 @@ class Standalone(PartitionSource):
         deadline = clock.now() + consumer.api_timeout_ms / 1000.0
         while True:
             try:
-                yield consumer.cluster.topic(topic, max(consumer.max_wait_time, LEAST_WAIT_MS))
+                yield consumer.cluster.topic(topic, max(consumer.max_wait_time, MIN_METADATA_WAIT_MS))
                 return
             except (DeadlineError, NoBrokersError):
                 if consumer.closing or clock.now() > deadline:

@@ -40,7 +40,7 @@ MOST_ITERATIONS = 30
 LEAST_ITERATIONS = 3
 
 # The longest timeout that a request can carry
-MOST_MS = 2**31 - 1
+MAX_TIMEOUT_MS = 2**31 - 1
 
 
 def machine_settings(group, cooperative):
@@ -67,7 +67,7 @@ def machine_settings(group, cooperative):
 def rebalance_timeout_ms(client):
     # type: (ManagedClient) -> int
     """Allow one session beyond max_poll_interval_ms, because a member may learn of a rebalance that late."""
-    return int(min(MOST_MS, client.max_poll_interval_ms + client.session_timeout_ms))
+    return int(min(MAX_TIMEOUT_MS, client.max_poll_interval_ms + client.session_timeout_ms))
 
 
 class BrokerMember(Member):
@@ -87,7 +87,7 @@ class BrokerMember(Member):
         self.machine = machine
         self._session_timeout_ms = int(round(1000 * machine.settings.session_timeout))
         # The timeout for a request that the coordinator answers immediately
-        self._answer_ms = min(
+        self._response_timeout_ms = min(
             self._client.request_timeout_ms,
             max(1000 * machine.settings.heartbeat_interval, self._session_timeout_ms / 2.0),
         )
@@ -199,7 +199,7 @@ class BrokerMember(Member):
         lanes = [each for each in (OFFSETS_LANE, LANE) if self._client.cluster.connected(machine.coordinator, each)]
         if lanes and machine.coordinator is not None and machine.member_id and not machine.settings.static:
             request = self._build_leave(actions.SendLeave(0, machine.member_id))
-            futures.keep_quiet(self._client.send({machine.coordinator: request}, self._answer_ms, lanes[0]))
+            futures.keep_quiet(self._client.send({machine.coordinator: request}, self._response_timeout_ms, lanes[0]))
 
     def _build_leave(self, action):
         # type: (actions.SendLeave) -> Request
@@ -307,7 +307,7 @@ class BrokerMember(Member):
     @gen.coroutine
     def _find_coordinator(self, action):
         # type: (actions.FindCoordinator) -> Any
-        found = yield self.look_up(self._client, GROUP, self._group.name, LANE, self._answer_ms)
+        found = yield self.look_up(self._client, GROUP, self._group.name, LANE, self._response_timeout_ms)
         if isinstance(found, KielError):
             self.post(events.Failed(action.attempt, found))
         else:
@@ -353,7 +353,7 @@ class BrokerMember(Member):
     def _connection(self, broker_id):
         # type: (int) -> Any
         """Wait only briefly for a connection: the coordinator may have moved, and the session runs out there."""
-        wait_ms = min(self._answer_ms, max(1000 * coordinator.PATIENCE, self._session_timeout_ms / 10.0))
+        wait_ms = min(self._response_timeout_ms, max(1000 * coordinator.PATIENCE, self._session_timeout_ms / 10.0))
         try:
             connection = yield futures.within(wait_ms / 1000.0, self._client.cluster.connection(broker_id, LANE))
         except util.TimeoutError:

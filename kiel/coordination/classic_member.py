@@ -101,7 +101,7 @@ class ClassicMember(BrokerMember):
         if action.is_wary:
             self._tasks.spawn(self._beat_when_loaded(action))
         else:
-            self._ask(action, self._build_heartbeat, self._answer_ms)
+            self._ask(action, self._build_heartbeat, self._response_timeout_ms)
 
     @gen.coroutine
     def _beat_when_loaded(self, action):
@@ -115,7 +115,7 @@ class ClassicMember(BrokerMember):
         except KielError as failure:
             error = failure
         else:
-            found = yield self._send(broker_id, request, self._answer_ms, SIDE_LANE)
+            found = yield self._send(broker_id, request, self._response_timeout_ms, SIDE_LANE)
             error = found.get(tp) if isinstance(found, dict) else found
         is_away = isinstance(error, KielError) and verdict.reaction(error) == errors.FIND_COORDINATOR
         if self.machine.coordinator is None and not is_away:
@@ -124,13 +124,13 @@ class ClassicMember(BrokerMember):
         if is_away or verdict.is_loading(error):
             self.post(events.Failed(action.attempt, error))
         elif action in self.machine.outstanding:
-            self._ask(action, self._build_heartbeat, self._answer_ms)
+            self._ask(action, self._build_heartbeat, self._response_timeout_ms)
 
     def _build_heartbeat(self, action):
         return classic_requests.heartbeat(self._group.name, self.instance_id, action)
 
     def _leave(self, action):
-        self._ask(action, self._build_leave, self._answer_ms)
+        self._ask(action, self._build_leave, self._response_timeout_ms)
 
     def _build_leave(self, action):
         return classic_requests.leave(self._group.name, self.instance_id, action)
@@ -153,7 +153,7 @@ class ClassicMember(BrokerMember):
             if action.attempt not in self._in_flight or self._client.closing:
                 return
             sent = clock.now()
-            error = yield self._send(broker_id, heartbeat, self._answer_ms, SIDE_LANE)
+            error = yield self._send(broker_id, heartbeat, self._response_timeout_ms, SIDE_LANE)
             if action.attempt not in self._in_flight:
                 return
             if error is not None and not _shows_life(error, self.machine.owned):

@@ -222,13 +222,13 @@ class GroupContext(PartitionSource):
     def poll(self, topic, has_records):
         # type: (Optional[str], bool) -> None
         if self._errors.error is not None:
-            self.raise_told()
+            self.raise_queued_error()
         if topic is None and (self.client.cluster.topic_errors or self._topic_errors_raised):
             self._raise_topic_error(float("inf") if has_records else AGAIN_SECONDS)
         self.polling.looks(topic, has_records)
         # The poll may have restarted a failed member.
         if self._errors.error is not None:
-            self.raise_told()
+            self.raise_queued_error()
 
     def barrier(self):
         # type: () -> Optional[Future[None]]
@@ -274,7 +274,7 @@ class GroupContext(PartitionSource):
             self.assignment.fetcher.bells.ring(topic)
         self.assignment.fetcher.wake()
 
-    def raise_told(self):
+    def raise_queued_error(self):
         # type: () -> None
         """Raise the queued error if it is due."""
         error = self._errors.take(clock.now())

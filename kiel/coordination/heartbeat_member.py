@@ -62,11 +62,11 @@ class HeartbeatMember(BrokerMember):
 
     def _heartbeat(self, action):
         # type: (actions.SendGroupHeartbeat) -> None
-        self._ask(action, self._build_heartbeat, self._answer_ms)
+        self._ask(action, self._build_heartbeat, self._response_timeout_ms)
 
     def _leave(self, action):
         # type: (actions.SendLeave) -> None
-        self._ask(action, self._build_leave, self._answer_ms)
+        self._ask(action, self._build_leave, self._response_timeout_ms)
 
     def _build_leave(self, action):
         # type: (actions.SendLeave) -> Request

@@ -36,7 +36,7 @@ if False:  # Python 2.7 has no typing module.
 LEAST_PAUSE = 0.1  # between two requests of one kind
 RESTART_SECONDS = 1.0  # between a raised error and the next attempt to join
 LEAVING_SECONDS = 2.0  # after this, a member stops trying to leave and lets its session expire
-RESTLESS_SECONDS = 60.0  # within this time of a rebalance another is likely, as in a rolling deploy
+RECENT_REBALANCE_SECONDS = 60.0  # within this time of a rebalance another is likely, as in a rolling deploy
 
 # `cooperative`: all assignors are cooperative. `static`: the member has a group_instance_id. `max_retries` counts
 # consecutive failures; a coordinator that is starting or moving causes none for `coordinator_timeout`. The backoffs map
@@ -200,7 +200,7 @@ class MembershipMachine(object):
 
     def _heartbeat_pause(self, sent):
         # type: (float) -> float
-        recently_rebalanced = sent - self._rebalanced_at < RESTLESS_SECONDS
+        recently_rebalanced = sent - self._rebalanced_at < RECENT_REBALANCE_SECONDS
         return float(self.settings.rebalance_check if recently_rebalanced else self.settings.heartbeat_interval)
 
     def _watch_session(self):
@@ -257,7 +257,7 @@ class MembershipMachine(object):
         self._poll_deadline = None if is_waiting else poll_deadline
         return True
 
-    def _is_back(self):
+    def _is_polling(self):
         # type: () -> bool
         return self._poll_deadline is None
 
@@ -294,7 +294,7 @@ class MembershipMachine(object):
             self._failing_since = self.now
         self._tries += 1
 
-    def _try_again(self, error, trigger="retry"):
+    def _retry_request(self, error, trigger="retry"):
         # type: (Exception, str) -> None
         self._count_attempt()
         self._failures += self._counts_as_failure(error)
@@ -364,7 +364,7 @@ class MembershipMachine(object):
         self._request = None
         self._move(self.triggers.left)
 
-    def _enter_away(self, before):
+    def _enter_absent(self, before):
         # type: (str) -> None
         self._drop()
         self._say_goodbye()
@@ -375,7 +375,7 @@ class MembershipMachine(object):
         if isinstance(self.error, BrokerConnectionError):
             # A request to leave would fail too. The member keeps its id, so that its return needs no session timeout.
             self.coordinator = None
-        self._enter_away(before)
+        self._enter_absent(before)
         self._actions.append(Tell(self.error))
 
     def _enter_fenced(self, before):

@@ -28,7 +28,7 @@ class _Partition(object):
 
 
 # The maximum number of idle topics whose counters are kept.
-MOST_IDLE = 1000
+MAX_IDLE_TOPICS = 1000
 
 
 class ProducerCounts(object):
@@ -85,11 +85,11 @@ class ProducerCounts(object):
 
     def rest(self, topics):
         # type: (Set[str]) -> None
-        """Mark topics as idle, and evict the oldest beyond MOST_IDLE."""
+        """Mark topics as idle, and evict the oldest beyond MAX_IDLE_TOPICS."""
         for topic in topics:
             self._idle[topic] = None
         evicted = set()  # type: Set[str]
-        while len(self._idle) > MOST_IDLE:
+        while len(self._idle) > MAX_IDLE_TOPICS:
             evicted.add(self._idle.popitem(last=False)[0])
         for tp in [tp for tp in self._partitions if tp[0] in evicted] if evicted else ():
             del self._partitions[tp]

@@ -74,7 +74,7 @@ class Committer:
         """Wait between two commits."""
         await asyncio.sleep(seconds)
 
-    async def commit_last(self) -> None:
+    async def commit_final(self) -> None:
         """Commit finished records before their partitions are revoked."""
         end = clock.now() + LAST_SECONDS
         while True:
@@ -141,10 +141,10 @@ class TransactionalCommitter(Committer):
     async def _pause(self, seconds: float) -> None:
         await futures.until_set(self._abort_requested, seconds)
 
-    async def commit_last(self) -> None:
+    async def commit_final(self) -> None:
         try:
             # A commit in flight continues after the timeout; see _commit.
-            await asyncio.wait_for(super().commit_last(), LAST_SECONDS)
+            await asyncio.wait_for(super().commit_final(), LAST_SECONDS)
         except asyncio.TimeoutError:
             text = "group %s: the outcome of the final transaction is unknown; uncommitted records will be redelivered"
             log.warning(text, self._group.name)

@@ -132,7 +132,7 @@ class Rebalancer:
         await self._wait(lambda: self._handlers.handling(tasks, has_returned=True), LAST_SECONDS)
         await self._handlers.end(tasks)
         await self._wait(lambda: self._failure_policy.of(owned), LAST_SECONDS)
-        await self._committer.commit_last()
+        await self._committer.commit_final()
         if self._group.client.closing and self._group.offsets.are_in_zookeeper:
             # These offsets have no metadata, so a later consume() cannot detect waiting retries.
             self._retry_consumer.warn_if_stranded()

@@ -186,7 +186,7 @@ class Runner(BaseRunner):
                 await asyncio.gather(*jobs, *self._failure_policy.cancel(), return_exceptions=True)
                 if self.feeder.begun and not self._consumer.cluster.stopped:
                     self._tracker.close(self._tracker.of(self._tracker.sources()))
-                    await self._committer.commit_last()
+                    await self._committer.commit_final()
 
     async def _warn_while_blocked(self) -> None:
         while True:

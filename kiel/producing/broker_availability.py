@@ -64,7 +64,7 @@ class Availability(object):
         return since is not None and 0 < self.timeout < now - since
 
     @property
-    def has_silent(self):
+    def has_unresponsive(self):
         # type: () -> bool
         """Whether `silent` would return any broker."""
         return len(self._since) != len(self._in_flight)

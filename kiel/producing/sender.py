@@ -125,9 +125,9 @@ class Sender(object):
                 self._tasks.spawn(self._ask_identity())
             else:
                 wake_at = min(wake_at, self._ask_identity_at)
-        if self._accumulator.unconnected or self._availability.has_silent:
+        if self._accumulator.unconnected or self._availability.has_unresponsive:
             self._connections.open_needed()
-        self._wake(min(wake_at, self._accumulator.wake_at(), self._turns.end_some(now)))
+        self._wake(min(wake_at, self._accumulator.wake_at(), self._turns.end_expired_turns(now)))
 
     def _wake(self, when):
         """See to it that the pump runs at `when`, if it isn't to run earlier."""

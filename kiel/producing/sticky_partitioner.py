@@ -158,7 +158,7 @@ class StickyPartitioner(object):
         self._open.add(topic)
         return True
 
-    def end_some(self, now):
+    def end_expired_turns(self, now):
         # type: (float) -> float
         """End the expired turns, and return when the next one expires."""
         next_end = NEVER

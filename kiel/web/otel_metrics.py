@@ -36,7 +36,7 @@ COLLECT_SECONDS = 1.0 + metric_definitions.LAG_SECONDS
 LAG_POLL_SECONDS = 1.0
 
 # The maximum number of inactive series kept per counter.
-MOST_PAST = 2000
+MAX_INACTIVE_SERIES = 2000
 
 
 def instrument(*clients: ClientLike, meter_provider: Any = None) -> None:
@@ -154,9 +154,9 @@ class Total:
             self._past[series] = self._past.pop(series, 0) + value
         if now:
             self._now[group] = now
-        if len(self._past) > MOST_PAST:
+        if len(self._past) > MAX_INACTIVE_SERIES:
             idle = [series for series in self._past if not any(series in each for each in self._now.values())]
-            for series in idle[:-MOST_PAST]:
+            for series in idle[:-MAX_INACTIVE_SERIES]:
                 del self._past[series]
 
     def samples(self) -> List[Sample]:

@@ -15,7 +15,7 @@ from kiel.web.metric_definitions import COUNTER, HISTOGRAM, Instrument, Sample
 SUFFIXES = {"s": "_seconds", "By": "_bytes"}
 
 # Samples formatted per step, which takes about a millisecond.
-SAMPLES_AT_A_TIME = 200
+SAMPLES_PER_STEP = 200
 
 
 class MetricsHandler(web.RequestHandler):
@@ -62,8 +62,8 @@ class MetricsHandler(web.RequestHandler):
 def texts(library: Any, found: Dict[Instrument, List[Sample]]) -> Iterator[bytes]:
     """Yield the Prometheus text format in chunks that are quick to generate."""
     for instrument, samples in found.items():
-        for start in range(0, len(samples), SAMPLES_AT_A_TIME):
-            metric = _metric(library, instrument, samples[start : start + SAMPLES_AT_A_TIME])
+        for start in range(0, len(samples), SAMPLES_PER_STEP):
+            metric = _metric(library, instrument, samples[start : start + SAMPLES_PER_STEP])
             text: bytes = library.generate_latest(_Registry([metric]))
             # Only the first chunk keeps the HELP and TYPE lines.
             yield text if start == 0 else text.split(b"\n", 2)[2]

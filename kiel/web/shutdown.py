@@ -30,24 +30,24 @@ log = escaping.logger(__name__)
 TIMEOUT_MS = 25000
 
 # The fraction of the timeout available to HTTP requests; clients need the rest.
-SHARE_OF_REQUESTS = 0.4
+REQUESTS_FRACTION = 0.4
 
 # The last part of the timeout is reserved for producers: consumed records can be redelivered, unsent ones cannot.
-SHARE_OF_PRODUCERS = 0.2
+PRODUCERS_FRACTION = 0.2
 
 # How long a client may take to report that its own timeout has expired.
 OVERRUN_SECONDS = 1.0
 
 # How long to wait for delivered records to be acknowledged. A task may still be processing them, or may have finished
 # and consume again much later. With a short timeout, the fraction leaves consumers time to commit.
-RECORDS_SECONDS = 3.0
-SHARE_OF_RECORDS = 0.8
+ACKNOWLEDGE_WAIT_SECONDS = 3.0
+ACKNOWLEDGE_FRACTION = 0.8
 POLL_SECONDS = 0.02
 # A longer wait for acknowledgements is logged.
-MOMENT_SECONDS = 0.5
+LOG_AFTER_SECONDS = 0.5
 
 # Grace period for application tasks after one fails, and after consumers close. Some never finish.
-PARTS_SECONDS = 1.0
+TASK_GRACE_SECONDS = 1.0
 
 # Poll interval for the parent process, which forwards no signal if it is killed.
 PARENT_POLL_SECONDS = 1.0
@@ -192,8 +192,8 @@ class _Shutdown:
         if self._delay:
             log.info("failing readiness, and serving requests for %.1f s more", self._delay)
             await asyncio.sleep(self._delay)
-        await self._stop_serving(end - seconds * (1 - SHARE_OF_REQUESTS))
-        await self._close_consumers(end - seconds * SHARE_OF_PRODUCERS if self._producers else end)
+        await self._stop_serving(end - seconds * (1 - REQUESTS_FRACTION))
+        await self._close_consumers(end - seconds * PRODUCERS_FRACTION if self._producers else end)
         for each in self._others:
             self._start_closing(each, each.close(timeout_ms=_seconds_until(end) * 1000))
         await _wait(list(self._closing), end + OVERRUN_SECONDS)
@@ -217,7 +217,7 @@ class _Shutdown:
         await _wait([self._start_closing(each, self._close_consumer(each, end)) for each in self._consumers], end)
         if self._consumers:
             # A consuming task may still have something to produce, such as an aggregate.
-            await _wait(self._tasks, min(end, clock.now() + PARTS_SECONDS))
+            await _wait(self._tasks, min(end, clock.now() + TASK_GRACE_SECONDS))
 
     async def _close_consumer(self, consumer: Union[BaseConsumer, ShareConsumer], end: float) -> None:
         # close() itself waits for process() handlers. Without a consumer group nothing is committed, and records may
@@ -228,8 +228,8 @@ class _Shutdown:
             and internal_api.is_on_loop(consumer)
         ):
             # A task that has already finished will never acknowledge its records.
-            seconds = PARTS_SECONDS if self._has_finished_task else RECORDS_SECONDS
-            ack_end = clock.now() + min(seconds, _seconds_until(end) * SHARE_OF_RECORDS)
+            seconds = TASK_GRACE_SECONDS if self._has_finished_task else ACKNOWLEDGE_WAIT_SECONDS
+            ack_end = clock.now() + min(seconds, _seconds_until(end) * ACKNOWLEDGE_FRACTION)
             await _finish_records(consumer, self._tasks, ack_end)
         await consumer.close(timeout_ms=_seconds_until(end) * 1000)
 
@@ -277,7 +277,7 @@ async def _finish_records(
 ) -> None:
     """Pause delivery and wait until delivered records are acknowledged, usually by the next consume()."""
     polls = 0
-    log_at = clock.now() + MOMENT_SECONDS
+    log_at = clock.now() + LOG_AFTER_SECONDS
     # Poll twice: a call that found records before the first poll has delivered them by the second.
     while polls < 2 and clock.now() < end and not consumer.closing and not all(each.done() for each in parts):
         topics = ", ".join(_pause_delivery(consumer))

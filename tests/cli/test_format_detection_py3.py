@@ -314,7 +314,7 @@ def test_csv_row_with_wrong_column_count_is_rejected_with_line_number():
     ids=range(7),
 )
 def test_rejected_multiline_csv_row_is_skipped_entirely(row, before, chunk_size, monkeypatch):
-    monkeypatch.setattr(csv_to_json, "LONGEST_CELL", 100)
+    monkeypatch.setattr(csv_to_json, "MAX_CELL_LENGTH", 100)
     text = "id,name\n%s%s\n2,Bob\n" % (before, row)
     sent, _, lines, ((line, cause),) = read(text, "people.csv", chunk_size)
     assert [json.loads(value)["name"] for value in sent] == ["Zoe"] * bool(before) + ["Bob"]
@@ -332,8 +332,8 @@ def test_unclosed_quote_rejects_the_rest_of_the_file(rest, chunk_size):
 
 @pytest.mark.parametrize("start, line", [('id,name\n1,"Ann\n', 2), ('"id,name\n', 1)])
 def test_unclosed_quote_in_an_endless_pipe_is_reported(monkeypatch, start, line):
-    monkeypatch.setattr(csv_to_json, "LONGEST_CELL", 100)
-    monkeypatch.setattr(csv_to_json, "LONGEST_LINE", 1000)
+    monkeypatch.setattr(csv_to_json, "MAX_CELL_LENGTH", 100)
+    monkeypatch.setattr(csv_to_json, "MAX_LINE_LENGTH", 1000)
     reader = format_detection.Reader("standard input", format_detection.Settings(format="csv"))
     with pytest.raises(UsageError, match="line %d: unclosed quote" % line):
         for chunk in [start] + ["2,Bob\n" * 10] * 30:
@@ -398,11 +398,11 @@ def test_encoding_that_contradicts_byte_order_mark_is_rejected():
 @pytest.mark.parametrize("byte", [b"x", b" "])
 def test_oversized_first_line_is_not_rescanned(byte):
     # Rescanning the buffer for each of these 16,000 chunks would process 256 GiB.
-    assert "line 1 is longer than 32 MiB" in error_message(byte * (text_decoding.LONGEST_LINE + 1), chunk_size=2048)
+    assert "line 1 is longer than 32 MiB" in error_message(byte * (text_decoding.MAX_LINE_LENGTH + 1), chunk_size=2048)
 
 
 def test_oversized_unterminated_line_raises_error_with_line_number(monkeypatch):
-    monkeypatch.setattr(text_decoding, "LONGEST_LINE", 1000)
+    monkeypatch.setattr(text_decoding, "MAX_LINE_LENGTH", 1000)
     assert "line 1 is longer" in error_message(b"a" * 3000, chunk_size=100)
     assert "line 2 is longer" in error_message(b"a\n" + b"a" * 3000, chunk_size=100)
 

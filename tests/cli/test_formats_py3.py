@@ -9,8 +9,8 @@ from kiel import Record
 from kiel.cli.commands.records import formats
 from kiel.exc import ConfigurationError
 
-PIPE = formats.shown_on(False)
-TERMINAL = formats.shown_on(True)
+PIPE = formats.renderer_for(False)
+TERMINAL = formats.renderer_for(True)
 UNPRINTABLE = b"a\x1b[2J\nb\xff\xc3\xa4"
 
 

@@ -330,7 +330,7 @@ def test_a_topic_that_is_made_again_while_it_is_given_up(cluster, monkeypatch):
     consumer._group.ownership.give_up(frozenset(tps("many", 300)), lambda: None)
     yield until(lambda: len(consumer.allocation["many"]) < 300)
     assert consumer.allocation["many"]
-    consumer._assignment.topic_made_again("many")
+    consumer._assignment.topic_recreated("many")
     yield until(lambda: not consumer.allocation["many"])
     yield gen.moment
     error = yield failure(consumer.commit_offsets({"many": {0: 5}}))
@@ -400,7 +400,7 @@ def test_a_topic_that_is_made_again_is_committed_from_its_beginning(cluster, wri
     yield handled(consumer, "events", 3)
     cluster.push_errors("offset_commit", ["COORDINATOR_LOAD_IN_PROGRESS"] * 6)
     asked = consumer.consume("events")
-    consumer._assignment.topic_made_again("events")
+    consumer._assignment.topic_recreated("events")
     yield asked
     yield consumer.close()
     another = yield member_of(cluster, "group", ["events"], **SHORT)

@@ -101,7 +101,7 @@ def leaked_state(cluster, consumers, by_name):
 def short_expiry(monkeypatch):
     monkeypatch.setattr(subscription, "LOST_SECONDS", 0.5)
     monkeypatch.setattr(cluster_module, "FORGET_SECONDS", 1.3)
-    monkeypatch.setattr(assignment, "NEWS_SECONDS", 0.5)
+    monkeypatch.setattr(assignment, "DELETION_ERROR_SECONDS", 0.5)
 
 
 @pytest.mark.parametrize("members, by_name", [(1, True), (2, False)], ids=["by name", "any topic"])

@@ -1,7 +1,7 @@
 """A topic or partition counts as deleted only if it stays missing from the metadata."""
 
 from kiel import clock
-from kiel.cluster.deletion_tracker import GONE_SECONDS, DeletionTracker
+from kiel.cluster.deletion_tracker import DELETED_AFTER_SECONDS, DeletionTracker
 
 
 def test_topic_is_deleted_only_after_grace_period_and_newer_response(monkeypatch):
@@ -13,10 +13,10 @@ def test_topic_is_deleted_only_after_grace_period_and_newer_response(monkeypatch
         return tracker.lasting(missing, responses)
 
     assert deleted_after(0, ["t", "u"], 1) == set()
-    assert deleted_after(GONE_SECONDS / 2, ["t", "u"], 2) == set()
-    assert deleted_after(GONE_SECONDS, ["t", "u"], 2) == {"t", "u"}
+    assert deleted_after(DELETED_AFTER_SECONDS / 2, ["t", "u"], 2) == set()
+    assert deleted_after(DELETED_AFTER_SECONDS, ["t", "u"], 2) == {"t", "u"}
     # A topic that reappeared restarts its timer. Elapsed time proves nothing without a newer metadata response.
-    assert deleted_after(GONE_SECONDS, ["t"], 3) == {"t"}
-    assert deleted_after(10 * GONE_SECONDS, ["t", "u"], 3) == {"t"}
-    assert deleted_after(20 * GONE_SECONDS, ["u"], 3) == set()
-    assert deleted_after(20 * GONE_SECONDS, ["u"], 4) == {"u"}
+    assert deleted_after(DELETED_AFTER_SECONDS, ["t"], 3) == {"t"}
+    assert deleted_after(10 * DELETED_AFTER_SECONDS, ["t", "u"], 3) == {"t"}
+    assert deleted_after(20 * DELETED_AFTER_SECONDS, ["u"], 3) == set()
+    assert deleted_after(20 * DELETED_AFTER_SECONDS, ["u"], 4) == {"u"}

@@ -140,7 +140,7 @@ def test_invalid_replication_factor_is_retriable_but_authorization_error_is_not(
 
 def test_start_over_accepts_older_leader_epoch():
     topics = cache_after((metadata([(1, 5)]), "a"))
-    topics.start_over()
+    topics.reset_cache()
     topics.take(metadata([(2, 0)]), LATEST, "b", False)
     assert leaders(topics) == [(2, 0)]
 

@@ -13,7 +13,7 @@ def test_counters_continue_after_a_topic_was_idle():
 
 
 def test_oldest_idle_topic_is_evicted_beyond_the_limit(monkeypatch):
-    monkeypatch.setattr(producer_counts, "MOST_IDLE", 2)
+    monkeypatch.setattr(producer_counts, "MAX_IDLE_TOPICS", 2)
     counts = ProducerCounts()
     for topic in "abcd":
         counts.acknowledged(topic, 0, 1)

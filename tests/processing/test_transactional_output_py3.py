@@ -145,7 +145,7 @@ def test_cancelled_commit_is_not_repeated():
             await asyncio.sleep(0)
         running.cancel()
         await asyncio.wait([running])
-        await committer.commit_last()
+        await committer.commit_final()
         assert cluster.output == ["0-0"] and cluster.offsets[TPS[0]].offset == 1
         await member.end(is_graceful=True)
 

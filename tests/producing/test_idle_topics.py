@@ -43,7 +43,7 @@ def strings_in(root):
 @on_loop(timeout=20)
 def test_producer_keeps_no_state_for_idle_topics(acks, monkeypatch):
     """metrics() normally keeps the counters of the most recent idle topics, so this test disables that."""
-    monkeypatch.setattr(producer_counts, "MOST_IDLE", 0)
+    monkeypatch.setattr(producer_counts, "MAX_IDLE_TOPICS", 0)
     with ScriptedCluster() as cluster:
         cluster.auto_create = 2
         producer = Producer(

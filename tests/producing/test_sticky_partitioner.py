@@ -80,7 +80,7 @@ class Simulation(object):
                 latency = self.latency[batch.partition]
                 if latency is not None:
                     self.in_flight.append((self.now + latency, broker_id, batch))
-        self.partitioner.end_some(self.now)
+        self.partitioner.end_expired_turns(self.now)
 
 
 def is_even(assigned_bytes, tolerance=0):
@@ -224,7 +224,7 @@ def test_sticky_state_releases_batch_after_it_is_sent():
     simulation.put(10)
     simulation.advance(0)
     simulation.advance(1)
-    assert simulation.topic.turn.batch is None and simulation.partitioner.end_some(100) == float("inf")
+    assert simulation.topic.turn.batch is None and simulation.partitioner.end_expired_turns(100) == float("inf")
 
 
 def test_recovered_partition_is_not_flooded():

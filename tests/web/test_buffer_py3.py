@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kiel.web.stream.buffer import StreamBuffer
-from kiel.web.stream.event_ids import MAX_LENGTH, advance, as_mark, encode, read_mark
+from kiel.web.stream.event_ids import MAX_LENGTH, advance, encode, format_event_id, parse_event_id
 
 Record = collections.namedtuple("Record", "partition offset")
 
@@ -29,7 +29,7 @@ def test_buffer_and_key_index_hold_newest_entries(records, max_records, max_byte
         assert buffer.entries() == kept and buffer.size == sum(each.size for each in kept)
         assert buffer.entries("ab") == [each for each in kept if each.routing_keys & {"a", "b"}]
         assert set(buffer._by_key) == {key for each in kept for key in each.routing_keys}
-        assert read_mark(added[-1].mark) == offsets
+        assert parse_event_id(added[-1].mark) == offsets
 
 
 def test_record_size_counts_toward_byte_limit_but_event_id_does_not():
@@ -69,8 +69,8 @@ def test_idle_and_unknown_partitions_need_no_duplicate_check():
     for offset in range(10):
         buffer.add(Record(0, offset), "x")
     buffer.add(Record(2, 3), "x")
-    assert buffer.seen_here(read_mark("6.7.4" + ".1" * 1000)) == {2: 4}
-    assert buffer.seen_here(read_mark("8.7.3")) == {0: 8}
+    assert buffer.seen_here(parse_event_id("6.7.4" + ".1" * 1000)) == {2: 4}
+    assert buffer.seen_here(parse_event_id("8.7.3")) == {0: 8}
 
 
 def test_event_id_offsets_only_move_forward():
@@ -78,24 +78,24 @@ def test_event_id_offsets_only_move_forward():
 
 
 def test_event_id_is_not_compacted_within_length_limit():
-    assert as_mark(dict.fromkeys(range(1000), 1234567)) == ".".join(["1234567"] * 1000)
+    assert format_event_id(dict.fromkeys(range(1000), 1234567)) == ".".join(["1234567"] * 1000)
 
 
 def test_compact_id_fits_1000_partitions_with_12_digits():
     offsets = {partition: partition**7 % 10**12 for partition in range(1000)}
-    mark = as_mark(offsets)
-    assert mark.startswith("~") and len(mark) <= MAX_LENGTH and read_mark(mark) == offsets
+    mark = format_event_id(offsets)
+    assert mark.startswith("~") and len(mark) <= MAX_LENGTH and parse_event_id(mark) == offsets
 
 
 @given(st.dictionaries(st.integers(0, 800), st.integers(0, 2**63 - 1)))
 def test_compact_event_id_round_trips(changes):
     offsets = {**dict.fromkeys(range(100, 600), 10**18), **changes}
-    assert read_mark(as_mark(offsets)) == offsets
+    assert parse_event_id(format_event_id(offsets)) == offsets
 
 
 @pytest.mark.parametrize("mark", ["", "x", "1\n", "-1", "~", "~1.AAA", "~.AAAAAAAA", "~1." + "_" * 520, "1" * 20])
 def test_invalid_event_id_is_ignored(mark):
-    assert read_mark(mark) is None
+    assert parse_event_id(mark) is None
 
 
 def test_encoded_events_are_shared_only_for_the_same_entries():

@@ -92,7 +92,7 @@ def test_prometheus_exports_all_clients(kiel_cluster):
 
 
 def test_chunked_scrape_exports_all_partitions_or_their_sum():
-    count = 2 * prometheus.SAMPLES_AT_A_TIME + 1
+    count = 2 * prometheus.SAMPLES_PER_STEP + 1
 
     class ManyPartitionsClient:
         """A fake client with more partitions than fit in one chunk of the response."""
@@ -261,7 +261,7 @@ def test_new_client_with_same_id_continues_counter(kiel_cluster):
 
 
 def test_counter_totals_are_monotonic_and_old_series_are_evicted(monkeypatch):
-    monkeypatch.setattr(otel_metrics, "MOST_PAST", 2)
+    monkeypatch.setattr(otel_metrics, "MAX_INACTIVE_SERIES", 2)
     total = otel_metrics.Total()
     loop_clients = object()
 

@@ -226,7 +226,7 @@ def test_task_cancelled_during_shutdown_is_not_an_error(brokers):
 
 
 def test_consuming_task_finishes_delivered_records(kiel_cluster, brokers, monkeypatch):
-    for name in "RECORDS_SECONDS", "PARTS_SECONDS":
+    for name in "ACKNOWLEDGE_WAIT_SECONDS", "TASK_GRACE_SECONDS":
         monkeypatch.setattr(shutdown, name, 1000)
     kiel_cluster.create_topic("bills")
     billed = []
@@ -256,8 +256,8 @@ def test_consuming_task_finishes_delivered_records(kiel_cluster, brokers, monkey
 
 @pytest.mark.parametrize("acknowledges", [False, True])
 def test_shutdown_waits_for_record_acknowledgement_or_timeout(brokers, caplog, monkeypatch, acknowledges):
-    monkeypatch.setattr(shutdown, "RECORDS_SECONDS", 1000 if acknowledges else 0.1)
-    for name in "MOMENT_SECONDS", "PARTS_SECONDS":
+    monkeypatch.setattr(shutdown, "ACKNOWLEDGE_WAIT_SECONDS", 1000 if acknowledges else 0.1)
+    for name in "LOG_AFTER_SECONDS", "TASK_GRACE_SECONDS":
         monkeypatch.setattr(shutdown, name, 0.01)
 
     async def scenario():
@@ -281,8 +281,8 @@ def test_shutdown_waits_for_record_acknowledgement_or_timeout(brokers, caplog, m
 
 
 def test_failed_task_does_not_delay_shutdown(brokers, monkeypatch):
-    monkeypatch.setattr(shutdown, "RECORDS_SECONDS", 1000)
-    monkeypatch.setattr(shutdown, "PARTS_SECONDS", 0.05)
+    monkeypatch.setattr(shutdown, "ACKNOWLEDGE_WAIT_SECONDS", 1000)
+    monkeypatch.setattr(shutdown, "TASK_GRACE_SECONDS", 0.05)
 
     async def fail(consumer):
         async for _ in consumer.records("orders"):
@@ -445,7 +445,7 @@ def test_records_that_expire_before_close_count_as_lost(logbook):
 
 def test_stuck_consumer_leaves_time_for_producer_to_flush(monkeypatch):
     # The consumer gets only 60 ms. The rest of the timeout is long enough for the producer on any machine.
-    monkeypatch.setattr(shutdown, "SHARE_OF_PRODUCERS", 0.999)
+    monkeypatch.setattr(shutdown, "PRODUCERS_FRACTION", 0.999)
 
     async def scenario():
         class Stuck(kiel.SingleConsumer):

@@ -110,7 +110,7 @@ def test_backfill_fetches_little_more_than_buffer_can_hold(brokers):
 
 
 def test_backfill_timeout_keeps_new_records(monkeypatch, logbook):
-    monkeypatch.setattr(backfill, "MORE_SECONDS", 0.5)
+    monkeypatch.setattr(backfill, "OLDER_RECORDS_SECONDS", 0.5)
 
     async def scenario():
         with ScriptedCluster(brokers=2) as cluster:
@@ -324,7 +324,7 @@ def test_browser_far_ahead_of_process_gets_no_duplicates(monkeypatch, logbook):
                 await page.until(1)
                 assert (page.data, page.missed) == (["5"], 0)
                 # The wait is limited. After that, the response ends and the browser keeps its event id.
-                monkeypatch.setattr(web_stream, "MOST_BEHIND_SECONDS", 1.2)
+                monkeypatch.setattr(web_stream, "MAX_BEHIND_SECONDS", 1.2)
                 stream.client.pause("flights")
                 cluster.append("flights", 0, batches.batch([b"6"] * 1000))
                 page = Page(site, "1006")
@@ -338,7 +338,7 @@ def test_browser_far_ahead_of_process_gets_no_duplicates(monkeypatch, logbook):
 def test_browsers_ahead_of_process_share_polling_budget(monkeypatch):
     """Otherwise their polls and requests starve the stream that they are waiting for."""
     monkeypatch.setattr(web_stream, "BEHIND_SECONDS", 0.5)
-    monkeypatch.setattr(web_stream, "MOST_BEHIND_SECONDS", 600)
+    monkeypatch.setattr(web_stream, "MAX_BEHIND_SECONDS", 600)
     pages = 1000
 
     async def scenario():

@@ -78,7 +78,7 @@ class ConsumeCommand:
         self._begin = offset_bounds.parse("--from", args.begin or "end")
         self._until = None if args.until is None else offset_bounds.parse_until(args.until)
         self._filters = filters.of(args)
-        self._show = formats.shown_on(sys.stdout.isatty())
+        self._show = formats.renderer_for(sys.stdout.isatty())
         self._rows = formats.rows(args.format, self._show)
         self._is_values_only = args.format == formats.VALUE and not self._filters
         # The records in the final batch that follow the last printed one.

@@ -24,7 +24,7 @@ partition. By default, stop at the end offsets found when the command starts."""
 
 # Records per batch, and batches in flight. Each record has about 1 KB of memory overhead.
 BATCH_RECORDS = 2000
-BATCHES = 10
+MAX_BATCHES_IN_FLIGHT = 10
 
 
 def add_to(commands: running.Subparsers) -> None:
@@ -168,7 +168,7 @@ class Copy:
                 records = await reader.records(BATCH_RECORDS)
                 sent.append(self._send(records))
                 reader.handled()
-                if len(sent) == BATCHES:
+                if len(sent) == MAX_BATCHES_IN_FLIGHT:
                     await self._await_first(sent)
                     if clock.now() >= reported_at + output.PROGRESS_SECONDS:
                         reported_at = clock.now()

@@ -322,7 +322,7 @@ class Membership(MembershipMachine):
     def _react(self, word, error):
         """Go where `word`, an error's, leads from here."""
         if word == "retry":
-            self._try_again(error)
+            self._retry_request(error)
         elif self.state == "leaving":
             self._move("gone")
         elif word == "rebalance":
@@ -332,7 +332,7 @@ class Membership(MembershipMachine):
             if verdict.reaction(error) == errors.REJOIN_AS_NEW:
                 self.member_id = ""
             if self.state in TRYING:
-                self._try_again(error)
+                self._retry_request(error)
             else:
                 self._move("lost")
         else:
@@ -381,7 +381,7 @@ WHEN = {
     "parting": ("given up", Membership._has_given_up),
     "withdrawing": ("given up", Membership._has_given_up),
     "leaving": ("gone", Membership._is_off),
-    "away": ("application back", Membership._is_back),
+    "away": ("application back", Membership._is_polling),
 }
 
 # {state: what has to be given up in it}
@@ -396,7 +396,7 @@ _ENTER = {
     "joining": Membership._enter_joining,
     "leaving": Membership._enter_leaving,
     "left": Membership._enter_left,
-    "away": Membership._enter_away,
+    "away": Membership._enter_absent,
     "failed": Membership._enter_failed,
     "fenced": Membership._enter_fenced,
 }

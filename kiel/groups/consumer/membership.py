@@ -219,7 +219,7 @@ class HeartbeatMembership(MembershipMachine):
         if self.state == "releasing" or (self.state == "leaving" and trigger != "retry"):
             self._move("leave completed")
         elif trigger == "retry":
-            self._try_again(error)
+            self._retry_request(error)
         elif isinstance(request, FindCoordinator):
             self._end_membership("non-retriable error", error)
         elif self.state != "joining":
@@ -228,7 +228,7 @@ class HeartbeatMembership(MembershipMachine):
             self._await_release(error)
         elif trigger == "lost":
             # A coordinator that still has this member's previous epoch may fence epoch 0.
-            self._try_again(error, "unreleased id")
+            self._retry_request(error, "unreleased id")
         else:
             self._end_membership(trigger, error)
 
@@ -290,14 +290,14 @@ _AUTOMATIC = {
     "prepare leaving": ("revoked", HeartbeatMembership._has_revoked_all),
     "prepare stale": ("revoked", HeartbeatMembership._has_revoked_all),
     "leaving": ("leave completed", lambda self: not self._may_be_member or self.now >= self._leave_by),
-    "stale": ("poll", HeartbeatMembership._is_back),
+    "stale": ("poll", HeartbeatMembership._is_polling),
 }  # type: Dict[str, Tuple[str, Callable[[HeartbeatMembership], bool]]]
 
 _ENTER = {
     "joining": HeartbeatMembership._enter_joining,
     "revoking": HeartbeatMembership._enter_revoking,
     "leaving": HeartbeatMembership._enter_leaving,
-    "stale": HeartbeatMembership._enter_away,
+    "stale": HeartbeatMembership._enter_absent,
     "failed": HeartbeatMembership._enter_failed,
     "fenced": HeartbeatMembership._enter_fenced,
 }  # type: Dict[str, Callable[[HeartbeatMembership, str], None]]

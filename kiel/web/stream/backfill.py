@@ -26,7 +26,7 @@ GROWTH = 4
 BATCH_RECORDS = 500
 
 # The time limit for reading records older than those that a new browser receives.
-MORE_SECONDS = 5.0
+OLDER_RECORDS_SECONDS = 5.0
 
 # A seek must wait for the fetch in flight, which an idle broker holds for half of this time.
 MAX_WAIT_MS = 20
@@ -99,7 +99,7 @@ class Backfill:
             if not wanted:
                 break
             try:
-                await self._read_older(wanted, began + MORE_SECONDS)
+                await self._read_older(wanted, began + OLDER_RECORDS_SECONDS)
             except Exception as error:  # the application's `on_error` may raise anything
                 if consumer.closing:
                     raise

@@ -57,12 +57,12 @@ def encode(blocks: Blocks) -> str:
     return min(plain, "".join(map(_pack, blocks)), key=len)
 
 
-def as_mark(offsets: Dict[int, int]) -> str:
+def format_event_id(offsets: Dict[int, int]) -> str:
     """Return the mark for {partition: next offset}."""
     return encode(advance((), offsets))
 
 
-def read_mark(mark: str) -> Optional[Dict[int, int]]:
+def parse_event_id(mark: str) -> Optional[Dict[int, int]]:
     """Parse a mark into {partition: next offset}; return None if it is invalid."""
     if _COMPACT.fullmatch(mark):
         mark = ".".join(map(_unpack, mark[1:].split("~")))

@@ -28,7 +28,7 @@ RETRY_SECONDS = 1.0
 # A process usually lags another only briefly. After the first limit it fetches end offsets: a browser position beyond
 # them belongs to a deleted topic. The second limit bounds the whole wait, since proxies may time out at 60 s.
 BEHIND_SECONDS = 1.0
-MOST_BEHIND_SECONDS = 30.0
+MAX_BEHIND_SECONDS = 30.0
 POLL_SECONDS = 0.1
 # All waiting browsers together poll at most this often. Otherwise they starve the task that they are waiting for.
 POLLS_PER_SECOND = 1000
@@ -247,7 +247,7 @@ class TopicStream:
         async with self._connecting:
             # Wait for the backfill.
             pass
-        seen = event_ids.read_mark(mark) or {}
+        seen = event_ids.parse_event_id(mark) or {}
         began = clock.now()
         while self.window.ahead(seen) and not (self._consumer.closing or self.failure):
             if clock.now() >= began + BEHIND_SECONDS:
@@ -276,7 +276,7 @@ class TopicStream:
         topic = self.topic
         ahead = self.window.ahead(seen)
         lookup = self._end_offsets(began)
-        deadline = began + MOST_BEHIND_SECONDS
+        deadline = began + MAX_BEHIND_SECONDS
         while ahead and not consumer.closing:
             error = lookup.exception() if lookup.done() else None
             if error is not None or clock.now() >= deadline:
@@ -296,7 +296,7 @@ class TopicStream:
                 for partition, offset in self.window.ahead(seen).items()
                 if (topic, partition) not in ends or offset <= ends[topic, partition].offset
             }
-        return event_ids.as_mark(seen)
+        return event_ids.format_event_id(seen)
 
     def add(
         self, handler: BrowserConnection, record_filter: RecordFilter, keys: Optional[RoutingKeys], mark: Optional[str]
@@ -307,7 +307,7 @@ class TopicStream:
             handler.end()
             return None
         subscriber = Subscriber(self._fanout, self.window, handler, record_filter, keys)
-        seen = event_ids.read_mark(mark)
+        seen = event_ids.parse_event_id(mark)
         if seen is None:
             subscriber.begin_with(self._latest)
         else:

@@ -13,7 +13,7 @@ import re
 from typing import Iterator, List, NamedTuple, Optional, Tuple
 
 from kiel.cli.commands.files.line_formats import NOTHING, Pair, Records, Refused, records_of, shown, to_bytes
-from kiel.cli.commands.files.text_decoding import LONGEST_LINE
+from kiel.cli.commands.files.text_decoding import MAX_LINE_LENGTH
 from kiel.exc import UsageError
 
 # The delimiters that spreadsheets use.
@@ -23,7 +23,7 @@ DELIMITERS = ",;\t|"
 SAMPLE = 200
 
 # A row with a larger cell is rejected.
-LONGEST_CELL = 1024 * 1024
+MAX_CELL_LENGTH = 1024 * 1024
 
 # A cell with only these characters is a number or a date, not a column name.
 _NUMERIC_CHARACTERS = "0123456789 +-.,:/%"
@@ -47,7 +47,7 @@ class InvalidRow:
     def __init__(self, error: csv.Error, first_line: str, delimiter: str, is_spaced: bool) -> None:
         reason = "unclosed quote, or text after a closing quote (%s)" % error
         if "field limit" in str(error):
-            reason = "unclosed quote, or a cell of more than %d characters" % LONGEST_CELL
+            reason = "unclosed quote, or a cell of more than %d characters" % MAX_CELL_LENGTH
         self._text = "%s: %s" % (reason, shown(first_line.rstrip("\n")))
         # The group is empty if the cell continues on the next line.
         start = "(?:^|%s)%s" % (re.escape(delimiter), " *" if is_spaced else "")
@@ -109,7 +109,7 @@ def _with_end(lines: List[str], begin: int, is_last: bool) -> Iterator[str]:
 def rows(lines: List[str], is_last: bool, delimiter: str, is_spaced: bool = False) -> Iterator[RowParts]:
     """Yield the rows in `lines`. An incomplete final row is omitted, unless it is already invalid."""
     begin = 0
-    csv.field_size_limit(LONGEST_CELL)
+    csv.field_size_limit(MAX_CELL_LENGTH)
     while begin < len(lines):
         first = begin
         reader = csv.reader(
@@ -170,7 +170,7 @@ class CsvParser:
         if self._unfinished is not None:
             number, (_, _, _, invalid) = self._unfinished
             assert invalid is not None
-            if invalid.size > LONGEST_LINE:
+            if invalid.size > MAX_LINE_LENGTH:
                 raise UsageError("line %d: %s; stopped reading" % (number, invalid))
             self._drop(invalid.extend(self._lines, 0))
             found.append(self._unfinished)
@@ -221,7 +221,7 @@ class CsvParser:
         found = self._find(self._lines[:SAMPLE], is_last and len(self._lines) <= SAMPLE)
         if found is None and len(self._lines) > SAMPLE:
             # One of the first rows extends beyond the sample.
-            found = self._find(self._lines, is_last or sum(map(len, self._lines)) > 2 * LONGEST_CELL)
+            found = self._find(self._lines, is_last or sum(map(len, self._lines)) > 2 * MAX_CELL_LENGTH)
         if found is not None:
             self._use_header(found)
         return found is not None

@@ -89,8 +89,8 @@ class _FirstLineBuffer:
         # A trailing \r may be the start of \r\n.
         if "\n" in text or "\r" in text[:-1]:
             return True
-        if self._size > text_decoding.LONGEST_LINE:
-            raise UsageError("line 1 is longer than %d MiB" % (text_decoding.LONGEST_LINE >> 20))
+        if self._size > text_decoding.MAX_LINE_LENGTH:
+            raise UsageError("line 1 is longer than %d MiB" % (text_decoding.MAX_LINE_LENGTH >> 20))
         return False
 
     def take(self) -> str:

@@ -13,7 +13,7 @@ from kiel.exc import ConfigurationError, UsageError
 BINARY = "binary"
 
 # Input with a longer line is not treated as text. No record can be that large.
-LONGEST_LINE = 32 * 1024 * 1024
+MAX_LINE_LENGTH = 32 * 1024 * 1024
 
 _BOM_ENCODINGS = "utf-8-sig", "utf-16", "utf-32"
 _NOT_TEXT = {
@@ -124,5 +124,5 @@ class LineSplitter:
     def _keep(self, text: str) -> None:
         self._rest.append(text)
         self._size += len(text)
-        if self._size > LONGEST_LINE:
-            raise UsageError("line %d is longer than %d MiB" % (self.next, LONGEST_LINE >> 20))
+        if self._size > MAX_LINE_LENGTH:
+            raise UsageError("line %d is longer than %d MiB" % (self.next, MAX_LINE_LENGTH >> 20))

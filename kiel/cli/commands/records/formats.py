@@ -35,7 +35,7 @@ def _escaped(data: Optional[bytes]) -> bytes:
     return NULL if data is None else output.plain(data.decode("utf-8", "backslashreplace")).encode("utf-8")
 
 
-def shown_on(is_terminal: bool) -> Render:
+def renderer_for(is_terminal: bool) -> Render:
     """Return the function that renders a key, value or header for output."""
     return _escaped if is_terminal else _raw
 
