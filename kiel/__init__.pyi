@@ -65,7 +65,7 @@ from kiel.processing.current_attempt import current_attempt as current_attempt
 from kiel.processing.events import ProcessingEvent as ProcessingEvent
 from kiel.processing.output_records import Message as Message
 from kiel.sasl import Mechanism
-from kiel.serde import Serde
+from kiel.serde_interface import Serde
 from kiel.web.shutdown import run_until_stopped as run_until_stopped
 from kiel.zookeeper import PartitionAllocator as PartitionAllocator
 from kiel.zookeeper import _Allocator

@@ -12,13 +12,13 @@ ROOT = os.path.dirname(os.path.abspath(kiel.__file__))
 PURE = ("protocol", "compression", "groups", os.path.join("metrics", "producer_counts.py")) + tuple(
     os.path.join("producing", name + ".py")
     for name in (
-        "broker_availability", "batch", "batching", "producer_buffer", "leader_checks", "sequences", "partitioner",
-        "sticky_partitioner", "transaction_protocol", "transaction_state", "completion", "pipelining",
-        "batch_size_estimator",
+        "broker_availability", "batch", "batching", "producer_buffer", "acks_zero_leader_checks", "partitioner",
+        "sequence_numbers", "sticky_partitioner", "transaction_requests", "transaction_state", "batch_completion",
+        "pipelining", "batch_size_estimator",
     )  # fmt: skip
 )
 if six.PY3:
-    names = "batches", "offset_tracker", "key_queues", "circuit_breaker", "partition", "commit_metadata"
+    names = "handler_batches", "offset_tracker", "key_queues", "circuit_breaker", "partition_state", "commit_metadata"
     names += "deferred_records", "record_scheduler", "record_buffer", "tracked_partitions", "delay_queue"
     PURE += tuple(os.path.join("processing", name + ".py") for name in names)
     PURE += os.path.join("share", "lock_tracker.py"), os.path.join("share", "session.py")
@@ -26,9 +26,9 @@ if six.PY3:
 FLOORS = ["cli", "web", "schemas", "properties", "clients", "processing", "share"]
 FLOORS += ["coordination", "consuming", "producing", "cluster"]
 FLOORS += ["connection", "groups", "zookeeper", "protocol", "sasl", "compression", "metrics", "the ground"]
-GROUND = {"exc", "constants", "settings", "backoff", "clock", "process", "futures", "libraries", "tasks", "loops"}
-GROUND |= {"__version__", "tracing", "callbacks", "serde", "config_files", "signals", "escaping"}
-GROUND |= {"log_once", "type_aliases"}
+GROUND = {"exc", "constants", "settings", "backoff", "clock", "process", "futures", "libraries"}
+GROUND |= {"__version__", "tracing", "callbacks", "serde_interface", "config_files", "signals", "escaping"}
+GROUND |= {"background_tasks", "log_once", "loop_affinity", "type_aliases"}
 # What Python 2.7 can't read
 PYTHON3 = (os.path.join("cli", "commands"), os.path.join("clients", "admin"), os.path.join("clients", "processing"))
 PYTHON3 += (os.path.join("clients", "share"), "share", "processing", "schemas", "web")

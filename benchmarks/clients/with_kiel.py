@@ -3,7 +3,7 @@ import asyncio
 
 import kiel
 from benchmarks.clients import handling, single_records
-from kiel.groups import machine
+from kiel.groups import base_state_machine
 
 
 def _tls(job):
@@ -86,7 +86,7 @@ async def echo(job, meter):
 
 async def quiet(job, meter):
     # (It is a minute until a member takes its group for quiet.)
-    machine.RECENT_REBALANCE_SECONDS = 1.0
+    base_state_machine.RECENT_REBALANCE_SECONDS = 1.0
     consumer = kiel.ManagedConsumer(job.brokers, job.group, job.topics)
     await consumer.connect()
     await single_records.quiet(meter, lambda: consumer.consume(job.topics[0]))

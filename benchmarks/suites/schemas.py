@@ -174,7 +174,7 @@ async def schema_calls_without_formats(brokers: str, count: int) -> int:
         with cProfile.Profile() as profile:
             await produce(producer, topic, VALUE, count)
             await consume(consumer, topic, count)
-    paths = os.path.dirname(kiel.schemas.__file__), kiel.serde.__file__
+    paths = os.path.dirname(kiel.schemas.__file__), kiel.serde_interface.__file__
     return sum(each.callcount for each in profile.getstats() if getattr(each.code, "co_filename", "").startswith(paths))
 
 

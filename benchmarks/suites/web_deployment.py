@@ -9,7 +9,7 @@ from typing import Any, Dict, List
 from unittest import mock
 
 import kiel
-from kiel.groups import machine
+from kiel.groups import base_state_machine
 from tests.support import admin
 from tests.support.rolling_deploy import HEARTBEAT_MS, PARTITIONS, RollingDeploy
 from tests.support.stream_load import StreamLoad
@@ -41,7 +41,7 @@ def measure(port: int, smoke: bool) -> Rows:
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, 4096), hard))
     rows = [row for label in STREAMS for row in _streams(port, label, smoke)]
     deploys = [RollingDeploy("127.0.0.1:%d" % port, _topic(port, PARTITIONS), each) for each in ASSIGNORS.values()]
-    with mock.patch.object(machine, "RECENT_REBALANCE_SECONDS", RECENT_REBALANCE_SECONDS):
+    with mock.patch.object(base_state_machine, "RECENT_REBALANCE_SECONDS", RECENT_REBALANCE_SECONDS):
         return rows + asyncio.run(_deploys(deploys, smoke))
 
 

@@ -6,7 +6,7 @@ import six
 
 from kiel import __version__, escaping
 from kiel.cli import doctor, error_rewriting, help_examples, options
-from kiel.cli.arguments import Parser
+from kiel.cli.command_parser import CommandParser
 from kiel.exc import AuthenticationError, KielError, NoBrokersError, text_of
 
 if six.PY3:
@@ -17,7 +17,7 @@ else:
 
 def parser():
     """Build the parser. In its result, ``run`` is a function that takes that result and returns the exit status."""
-    root = Parser(prog="kiel" if os.path.basename(sys.argv[0]) == "kiel" else "python -m kiel")
+    root = CommandParser(prog="kiel" if os.path.basename(sys.argv[0]) == "kiel" else "python -m kiel")
     root.add_argument("--version", action="version", version="kiel %s" % __version__)
     commands = root.add_subparsers(metavar="COMMAND", dest="command")
     commands.required = True

@@ -7,7 +7,7 @@ import re
 import sys
 
 from kiel import __version__, sasl, settings
-from kiel.cli import config
+from kiel.cli import config_file
 from kiel.connection import Settings, address_map, tls
 from kiel.exc import ConfigurationError
 
@@ -50,7 +50,7 @@ def add_to(parser, reserved=()):
         "-F", "--command-config", metavar="FILE", help="client.properties file, in Java's or librdkafka's spelling"
     )
     connection.add_argument(
-        "--cluster", metavar="NAME", help="read connection options from this section of %s" % config.DEFAULT_PATH
+        "--cluster", metavar="NAME", help="read connection options from this section of %s" % config_file.DEFAULT_PATH
     )
     connection.add_argument(
         "--address-map", action="append", metavar="HOST:PORT=HOST:PORT",
@@ -94,7 +94,7 @@ def complete(options, inherit=True):
     `inherit` is whether the config file's [DEFAULT] section applies.
     """
     inherit = inherit and options.command_config is None
-    stored = config.read(options.cluster, NAMES, ("tls",), inherit)
+    stored = config_file.read(options.cluster, NAMES, ("tls",), inherit)
     if inherit and options.cluster is None and os.environ.get(BROKERS):
         stored["brokers"] = os.environ[BROKERS]
     for name, variable in (("password", PASSWORD), ("key_password", KEY_PASSWORD)):

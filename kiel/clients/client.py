@@ -6,8 +6,9 @@ import six
 from tornado import gen
 from tornado.concurrent import Future
 
-from kiel import __version__, backoff, escaping, futures, loops, process, settings
-from kiel.clients import unclosed
+from kiel import __version__, backoff, escaping, futures, loop_affinity, process, settings
+from kiel.background_tasks import BackgroundTasks
+from kiel.clients import exit_hooks
 from kiel.clients.pending_responses import Dispatch, PendingResponse
 from kiel.cluster import Cluster
 from kiel.connection import Settings, tls
@@ -15,10 +16,9 @@ from kiel.connection.address_map import parse as parse_address_map
 from kiel.consuming.handover import Handover
 from kiel.exc import ClosedError, DeadlineError, KielError, UnhandledResponseError, UsageError
 from kiel.metrics import loop_delay
-from kiel.metrics.latency_histograms import REQUEST, Durations
+from kiel.metrics.latency_histograms import REQUEST, LatencyHistograms
 from kiel.protocol.records import chosen
 from kiel.sasl import Mechanism
-from kiel.tasks import Tasks
 
 log = escaping.logger(__name__)
 
@@ -89,13 +89,13 @@ class Client(object):
         self.closing = False
         self.heal_cluster = False
         self._process = self._home = None
-        self._exit_hooks = unclosed.ExitHooks(self._loop_is_closing, self._end_unclosed)
+        self._exit_hooks = exit_hooks.ExitHooks(self._loop_is_closing, self._end_unclosed)
         # The Future of the last attempt to connect, and those that the application waits for
         self._connecting, self._await_connection, self._has_given_up = None, set(), False
         self._is_connected = False
-        self._tasks = Tasks(self)
+        self._tasks = BackgroundTasks(self)
         self._close_ended = None
-        self._durations, self._addresses = Durations(), {}
+        self._durations, self._addresses = LatencyHistograms(), {}
 
     def connect(self):
         """Connect to the cluster. A group consumer starts joining its consumer group.
@@ -109,7 +109,7 @@ class Client(object):
         :raises ZooKeeperError: a GroupedConsumer could not connect to ZooKeeper within `api_timeout_ms`. The consumer
             is closed and cannot be reused
         """
-        loops.ensure_current()
+        loop_affinity.ensure_current()
         asked, before = Future(), self._connecting
         if self.closing:
             asked.set_exception(ClosedError("this %s is closed; create a new one" % type(self).__name__))
@@ -145,7 +145,7 @@ class Client(object):
         """All that it takes until the client can be used."""
         if self.closing:
             raise ClosedError("this %s is closed" % type(self).__name__)
-        self._home, self._process = loops.LoopAffinity(), process.current_id()
+        self._home, self._process = loop_affinity.LoopAffinity(), process.current_id()
         self.loop = self._home.loop
         cluster = Cluster(
             self.brokers,
@@ -211,7 +211,7 @@ class Client(object):
         # (On Python 2 nothing could be collected that has such a method, and refers to itself.)
         def __del__(self):
             if self.__dict__.get("_is_connected") and not self.closing and self._process == process.current_id():
-                unclosed.warn(self)
+                exit_hooks.warn(self)
 
     def _before_first_metadata(self):
         """There is a cluster that hasn't been asked for anything: say what of it is wanted from the start."""
@@ -254,7 +254,7 @@ class Client(object):
 
     def _at_home(self, call):
         """A Future of what `call` gives on the loop of this client."""
-        loops.ensure_current()
+        loop_affinity.ensure_current()
         if self._process is not None and self._process != process.current_id():
             # The sockets are copies; all else belongs to the parent.
             Client._abandon(self)

@@ -8,18 +8,18 @@ import time
 from tornado import gen
 
 from kiel import callbacks, constants, escaping, futures, settings
+from kiel.clients.attribute_snapshots import Allocation, OffsetsAttribute, ReportingSet
 from kiel.clients.json_values import from_json
 from kiel.clients.lookup import OffsetLookup
-from kiel.clients.snapshots import Allocation, OffsetsAttribute, ReportingSet
-from kiel.consuming import overrides
+from kiel.consuming import subclass_overrides
 from kiel.consuming.assignment import Assignment
 from kiel.consuming.consume_call import ConsumeCall
 from kiel.consuming.delivery import Delivery, as_records, as_values
-from kiel.consuming.deserializing import RecordDeserializer
 from kiel.consuming.handover import Handover
 from kiel.consuming.iterator import RecordCall, RecordIterator
 from kiel.consuming.partition import APPLICATION
-from kiel.consuming.standalone import MIN_METADATA_WAIT_MS, Standalone
+from kiel.consuming.record_deserializer import RecordDeserializer
+from kiel.consuming.standalone_assignment import MIN_METADATA_WAIT_MS, StandaloneAssignment
 from kiel.exc import DeadlineError, UsageError
 from kiel.protocol.list_offsets import LATEST
 from kiel.protocol.records.batch import MAX_DECOMPRESSED_BYTES
@@ -109,13 +109,13 @@ class BaseConsumer(OffsetLookup):
         self._assignment = Assignment(self, self._tasks)
         self._fetcher = self._assignment.fetcher
         self._overrides = self._assignment.overrides
-        self._source = Standalone(self, self._tasks, self._assignment)
+        self._source = StandaloneAssignment(self, self._tasks, self._assignment)
         self._offsets = OffsetsAttribute(self, self._assignment, lambda: self._source)
         self._leaving = None
 
     # -- the steps that subclasses override
 
-    @overrides.default
+    @subclass_overrides.default
     @property
     def allocation(self):
         """The consumer's partitions, as {topic: [partitions]}. An unassigned topic gives an empty list.
@@ -125,11 +125,11 @@ class BaseConsumer(OffsetLookup):
         advice = "changing allocation has no effect; use pause(), partitions=, or override the property"
         return Allocation(self._source.allocation(), functools.partial(self._overrides.warn_once, advice))
 
-    @overrides.default
+    @subclass_overrides.default
     def check_topic(self, topic):
         """Raise unless the topic may be consumed. Every call that names a topic runs this, and awaits a coroutine."""
 
-    @overrides.default
+    @subclass_overrides.default
     @gen.coroutine
     def determine_offsets(self, topic, start=None):
         """Assign ``self.offsets[topic][partition]`` for the partitions that are starting. Subclasses implement this.
@@ -249,7 +249,7 @@ class BaseConsumer(OffsetLookup):
         return RecordIterator(functools.partial(self._start_call, topic, start, 1, as_records))
 
     def _consume_until(self, topic, until, max_records=None, form=as_records):
-        """Like ``consume_records``, for a call that an Until bounds or ends."""
+        """Like ``consume_records``, for a call that a StopCondition bounds or ends."""
         return self._start_call(topic, None, max_records, form, None, Handover(), until)
 
     def _start_call(self, topic, start, max_records, form, iterator, future, until=None):

@@ -6,14 +6,14 @@ import six
 from tornado import gen
 
 from kiel import clock, escaping, futures, settings
+from kiel.clients.attribute_snapshots import ReportingSet
 from kiel.clients.consumer import BaseConsumer
-from kiel.clients.snapshots import ReportingSet
 from kiel.cluster import coordinator
-from kiel.consuming import overrides
-from kiel.consuming.delivered_offsets import Uncommitted
+from kiel.consuming import subclass_overrides
+from kiel.consuming.delivered_offsets import UncommittedOffsets
 from kiel.consuming.delivery import as_records
 from kiel.consuming.handover import Handover
-from kiel.coordination import arguments, handler_overrides
+from kiel.coordination import arguments, legacy_response_handlers
 from kiel.coordination.group_context import GroupContext
 from kiel.coordination.subscription import Subscription
 from kiel.coordination.transaction_input import TransactionInput
@@ -83,7 +83,7 @@ class GroupConsumer(BaseConsumer):
         self._source = self._group = GroupContext(
             self, self._tasks, self._assignment, self._subscription, self._find_offsets
         )
-        self._assignment.uncommitted = Uncommitted()
+        self._assignment.uncommitted = UncommittedOffsets()
         self._assignment.on_start.append(self._started)
         self._assignment.on_topic_recreated.append(self._forget_offsets)
 
@@ -129,7 +129,7 @@ class GroupConsumer(BaseConsumer):
 
     # -- the steps that subclasses override
 
-    @overrides.default
+    @subclass_overrides.default
     def check_topic(self, topic):
         """Raise UsageError unless this consumer is subscribed to the topic.
 
@@ -138,7 +138,7 @@ class GroupConsumer(BaseConsumer):
         """
         self._subscription.check(topic)
 
-    @overrides.default
+    @subclass_overrides.default
     @futures.public_coroutine
     def determine_coordinator(self):
         """Look up the group coordinator unless it is known, and return its broker id.
@@ -149,7 +149,7 @@ class GroupConsumer(BaseConsumer):
         self.check_usable()
         raise gen.Return((yield self._group.coordinator.wait()))
 
-    @overrides.default
+    @subclass_overrides.default
     @futures.public_coroutine
     def determine_offsets(self, topic, start=None):
         """Wait until partitions of the topic are assigned, and start them at the group's committed offsets.
@@ -177,7 +177,7 @@ class GroupConsumer(BaseConsumer):
 
         yield self._group.until(is_known, "the starting offsets for topic %s" % topic)
 
-    @overrides.default
+    @subclass_overrides.default
     @futures.public_coroutine
     def commit_offsets(self, offsets=None, metadata=None):
         """Commit {topic: {partition: offset of the next record}}; by default, the acknowledged offsets.
@@ -490,10 +490,10 @@ class GroupConsumer(BaseConsumer):
         if getattr(request, "is_internal", False):
             name = "handle_%s_response" % request.api
             if self._overrides.has(name):
-                return functools.partial(handler_overrides.call, self._group, name, getattr(GroupConsumer, name))
+                return functools.partial(legacy_response_handlers.call, self._group, name, getattr(GroupConsumer, name))
         return handler
 
-    @overrides.default
+    @subclass_overrides.default
     def handle_group_coordinator_response(self, response):
         """Return the Coordinator, or the BrokerError. That of the consumer's own group sets ``coordinator_id``."""
         found = coordinator.read(response)
@@ -501,12 +501,12 @@ class GroupConsumer(BaseConsumer):
             self._group.coordinator.note(found)
         return found
 
-    @overrides.default
+    @subclass_overrides.default
     def handle_offset_fetch_response(self, response):
         """Return {(topic, partition): committed offset, None or BrokerError}, or a BrokerError for the group."""
         return self._group.offsets.read_fetch(response)
 
-    @overrides.default
+    @subclass_overrides.default
     def handle_offset_commit_response(self, response):
         """Return {(topic, partition): None or BrokerError}."""
         return self._group.offsets.read_commit(response)

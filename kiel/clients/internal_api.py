@@ -8,13 +8,14 @@ these functions instead. No other module reads a client's private attributes.
 # ruff: noqa: SLF001
 
 from kiel.consuming.delivery import as_records
-from kiel.consuming.until import UntilOffsets
+from kiel.consuming.stop_condition import StopAtOffsets
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Dict, Optional, Tuple, Union  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401
 
+    from kiel.background_tasks import BackgroundTasks  # noqa: F401
     from kiel.clients.client import Client  # noqa: F401
     from kiel.clients.consumer import BaseConsumer  # noqa: F401
     from kiel.clients.group import GroupConsumer  # noqa: F401
@@ -23,12 +24,11 @@ if False:  # Python 2.7 has no typing module.
     from kiel.clients.transaction import Transaction  # noqa: F401
     from kiel.consuming.assignment import Assignment  # noqa: F401
     from kiel.consuming.offsets import OffsetAndTimestamp  # noqa: F401
-    from kiel.consuming.until import Until  # noqa: F401
+    from kiel.consuming.stop_condition import StopCondition  # noqa: F401
     from kiel.coordination.group_context import GroupContext  # noqa: F401
     from kiel.coordination.transaction_input import TransactionInput  # noqa: F401
-    from kiel.metrics.latency_histograms import Durations  # noqa: F401
+    from kiel.metrics.latency_histograms import LatencyHistograms  # noqa: F401
     from kiel.share.delivery import ShareDelivery  # noqa: F401
-    from kiel.tasks import Tasks  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
     GroupClient = Union[GroupConsumer, ShareConsumer]
@@ -56,12 +56,12 @@ def has_closed(client):
 
 
 def tasks(client):
-    # type: (Client) -> Tasks
+    # type: (Client) -> BackgroundTasks
     return client._tasks
 
 
 def durations(client):
-    # type: (Client) -> Durations
+    # type: (Client) -> LatencyHistograms
     """Return the latency histograms of the client's requests, commits and handlers."""
     return client._durations
 
@@ -112,13 +112,13 @@ def find_offsets(consumer, timestamps):
 
 
 def until_offsets(consumer, topic, ends):
-    # type: (BaseConsumer, str, Dict[int, int]) -> UntilOffsets
+    # type: (BaseConsumer, str, Dict[int, int]) -> StopAtOffsets
     """Return the bound for `consume_until` that stops each partition before its offset in `ends`."""
-    return UntilOffsets(consumer, consumer._assignment, topic, ends)
+    return StopAtOffsets(consumer, consumer._assignment, topic, ends)
 
 
 def consume_until(consumer, topic, until, max_records=None, form=as_records):
-    # type: (BaseConsumer, str, Optional[Until], Optional[int], Callable[..., Any]) -> Future[Any]
+    # type: (BaseConsumer, str, Optional[StopCondition], Optional[int], Callable[..., Any]) -> Future[Any]
     """Like ``consume_records``, for a call that `until` bounds or ends."""
     return consumer._consume_until(topic, until, max_records, form)
 

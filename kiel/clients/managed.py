@@ -6,7 +6,7 @@ from kiel.clients.group import GroupConsumer, check_name
 from kiel.coordination.broker_member import MAX_TIMEOUT_MS
 from kiel.coordination.checked_assignor import CheckedAssignor
 from kiel.coordination.classic_member import ClassicMember
-from kiel.coordination.consumer_member import ConsumerMember, require_consumer_protocol
+from kiel.coordination.consumer_protocol_member import ConsumerProtocolMember, require_consumer_protocol
 from kiel.coordination.watchdog import Watchdog
 from kiel.exc import ConfigurationError, UnsupportedVersionError
 from kiel.groups import CooperativeStickyProtocol, RangeProtocol, RoundRobinProtocol, StickyProtocol
@@ -150,7 +150,7 @@ class ManagedConsumer(GroupConsumer):
         if self.group_protocol == "classic":
             return ClassicMember(self._group, self._protocols)
         if self.group_protocol == "consumer":
-            return ConsumerMember(self._group, None)
+            return ConsumerProtocolMember(self._group, None)
         if any(type(each) not in _BUILT_IN_ASSIGNORS for each in self._protocols):
             return self._classic_instead("membership_protocol has a custom assignor")
         try:
@@ -158,7 +158,7 @@ class ManagedConsumer(GroupConsumer):
         except UnsupportedVersionError as error:
             return self._classic_instead(error)
         log.info("group %s: using the consumer group protocol (KIP-848)", self.group_name)
-        return ConsumerMember(self._group, self._fall_back)
+        return ConsumerProtocolMember(self._group, self._fall_back)
 
     def _classic_instead(self, reason):
         log.info("group %s: using the classic group protocol (%s)", self.group_name, reason)

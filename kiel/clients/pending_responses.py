@@ -14,11 +14,11 @@ if False:  # Python 2.7 has no typing module.
     from types import TracebackType  # noqa: F401
     from typing import Any, Callable, Dict, Optional, Tuple  # noqa: F401
 
+    from kiel.background_tasks import BackgroundTasks  # noqa: F401
     from kiel.clients.client import Client  # noqa: F401
     from kiel.connection.connection import Connection  # noqa: F401
-    from kiel.metrics.latency_histograms import Durations  # noqa: F401
+    from kiel.metrics.latency_histograms import LatencyHistograms  # noqa: F401
     from kiel.protocol.schema import Request, Response  # noqa: F401
-    from kiel.tasks import Tasks  # noqa: F401
 
     ExcInfo = Tuple[Optional[type], Optional[BaseException], Optional[TracebackType]]
 
@@ -30,7 +30,7 @@ class Dispatch(object):
     """One call. ``ended`` is the Future of its results, and ``waits_for`` counts the outstanding ones."""
 
     def __init__(self, client, tasks, durations, requests, lane):
-        # type: (Client, Tasks, Durations, Dict[int, Request], Optional[str]) -> None
+        # type: (Client, BackgroundTasks, LatencyHistograms, Dict[int, Request], Optional[str]) -> None
         self.ended = Future()  # type: Future[Dict[int, Any]]
         self.client = client
         self.tasks = tasks

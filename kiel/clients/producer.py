@@ -16,27 +16,27 @@ from kiel import compression as codecs
 from kiel.clients.client import Client
 from kiel.clients.json_values import to_json
 from kiel.clients.record import RecordMetadata
-from kiel.clients.serializing import serialized, serialized_key
+from kiel.clients.record_serialization import serialized, serialized_key
 from kiel.clients.times import milliseconds
 from kiel.clients.transaction import Transaction
-from kiel.clients.transaction.transaction_lock import TransactionSlot
+from kiel.clients.transaction.transaction_lock import TransactionLock
 from kiel.cluster import coordinator
 from kiel.exc import BufferFullError, ConfigurationError, DeadlineError, KielError, UsageError
 from kiel.metrics.producer_counts import ProducerCounts
-from kiel.producing import batching, sender, transaction_protocol
+from kiel.producing import batching, sender, transaction_requests
 from kiel.producing import partitioner as partitioning
-from kiel.producing.broker_availability import Availability
-from kiel.producing.coroutines import delegating
+from kiel.producing.broker_availability import BrokerAvailability
+from kiel.producing.coroutine_delegation import delegating
 from kiel.producing.intake import Intake
 from kiel.producing.outcomes import Outcomes, Tally
 from kiel.producing.produce_many import ProduceMany, is_sized
-from kiel.producing.sequences import Sequences, TransactionalSequences
-from kiel.producing.spans import Traced, future_to_produce
+from kiel.producing.sequence_numbers import SequenceNumbers, TransactionalSequenceNumbers
+from kiel.producing.spans import SpanFuture, future_to_produce
 from kiel.producing.sticky_partitioner import StickyPartitioner
 from kiel.producing.transaction_manager import TransactionManager
 from kiel.protocol import records
 from kiel.protocol.produce import ProduceRequest, newest_magic
-from kiel.serde import Deferred, Serde, placeholder, without_id_header
+from kiel.serde_interface import Deferred, Serde, placeholder, without_id_header
 
 log = escaping.logger(__name__)
 
@@ -163,7 +163,7 @@ class Producer(Client):
         # {Tally: Future} of the produce_many() calls that are still reading a sized collection
         self._collections = {}
         self._turns = StickyPartitioner(
-            self._accumulator, Availability(self.partitioner_availability_timeout_ms / 1000.0),
+            self._accumulator, BrokerAvailability(self.partitioner_availability_timeout_ms / 1000.0),
             lambda *tp: self.cluster.leader(*tp), self.linger_ms / 1000.0, random.random,
         )  # fmt: skip
         self._sent_counts = ProducerCounts()
@@ -181,7 +181,7 @@ class Producer(Client):
                 transactional_id, transaction_timeout_ms,
             )  # fmt: skip
             self._outcomes.on_failure = self._transactor.record_failed
-            self._slot = TransactionSlot(self, self._transactor, self._tasks)
+            self._slot = TransactionLock(self, self._transactor, self._tasks)
 
     def _check_transactional(self, required_acks):
         if not settings.text("transactional_id", self.transactional_id):
@@ -193,9 +193,9 @@ class Producer(Client):
 
     def _numbering(self):
         if self.transactional_id is not None:
-            return TransactionalSequences()
+            return TransactionalSequenceNumbers()
         is_on = self.required_acks == -1 and self.enable_idempotence is not False
-        return Sequences(is_on, is_needed=bool(self.enable_idempotence))
+        return SequenceNumbers(is_on, is_needed=bool(self.enable_idempotence))
 
     def _new_builder(self, topic, partition):
         """For the message format that the leader takes, as far as it is connected."""
@@ -467,7 +467,7 @@ class Producer(Client):
                     headers = without_id_header(headers, self.key_serializer, True)
             if partition is not None or type(topic) is not str:
                 _check_partition(topic, partition)
-            if type(waiter) is Traced or type(value) is Deferred or type(key) is Deferred:
+            if type(waiter) is SpanFuture or type(value) is Deferred or type(key) is Deferred:
                 headers, size, cost = self._measure(waiter, topic, placeholder(key), placeholder(value), headers, cost)
             else:
                 size = records.record_size(key, value, headers)
@@ -490,7 +490,7 @@ class Producer(Client):
         Neither the span's memory nor its trace headers can make the record too large.
         """
         span_bytes = 0
-        if type(waiter) is Traced:
+        if type(waiter) is SpanFuture:
             traced = waiter.begin(self.client_id, topic, key, value, headers)
             if records.record_size(key, value, traced) <= self.max_request_bytes:
                 headers = traced
@@ -509,7 +509,7 @@ class Producer(Client):
     def handle_init_producer_id_response(self, response):
         """Store the producer id, or return the BrokerError."""
         if response.request.transactional_id is not None:
-            return transaction_protocol.read_error(response)
+            return transaction_requests.read_error(response)
         return self._sender.take_init_producer_id_response(response)
 
     def handle_group_coordinator_response(self, response):
@@ -522,19 +522,19 @@ class Producer(Client):
 
     def handle_add_offsets_to_txn_response(self, response):
         """Return the response, or the BrokerError."""
-        return transaction_protocol.read_error(response)
+        return transaction_requests.read_error(response)
 
     def handle_txn_offset_commit_response(self, response):
         """Return the most severe partition error, or None."""
-        return transaction_protocol.read_offsets(response)
+        return transaction_requests.read_offsets(response)
 
     def handle_end_txn_response(self, response):
         """Return the response, or the BrokerError."""
-        return transaction_protocol.read_error(response)
+        return transaction_requests.read_error(response)
 
     def handle_describe_transactions_response(self, response):
         """Return an error while the previous transaction is still completing, otherwise None."""
-        return transaction_protocol.read_completion(response)
+        return transaction_requests.read_completion(response)
 
     def _fail_everything(self, error):
         self._intake.fail_all(error)

@@ -8,11 +8,11 @@ from tornado import gen
 from kiel import escaping, futures, settings
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.times import ago, milliseconds
-from kiel.consuming import new_partition_offsets, overrides
+from kiel.consuming import new_partition_offsets, subclass_overrides
 from kiel.consuming.delivery import as_records
 from kiel.consuming.iterator import RecordIterator
-from kiel.consuming.standalone import Standalone
-from kiel.consuming.until import UntilOffsets
+from kiel.consuming.standalone_assignment import StandaloneAssignment
+from kiel.consuming.stop_condition import StopAtOffsets
 from kiel.exc import ConfigurationError, UnknownTopicError, UsageError
 from kiel.protocol.list_offsets import EARLIEST, LATEST
 
@@ -77,9 +77,9 @@ class SingleConsumer(BaseConsumer):
         if until is None:
             return super(SingleConsumer, self).records(topic, start)
         start_call = functools.partial(self._start_call, topic, start, 1, as_records)
-        return RecordIterator(start_call, UntilOffsets(self, self._assignment, topic, _check_until(until)))
+        return RecordIterator(start_call, StopAtOffsets(self, self._assignment, topic, _check_until(until)))
 
-    @overrides.default
+    @subclass_overrides.default
     def determine_offsets(self, topic, start=None):
         """Look up each partition's offset for `start` (ListOffsets API) and seek to it.
 
@@ -143,7 +143,7 @@ class SingleConsumer(BaseConsumer):
         raise gen.Return({partition: result.offset for (_, partition), result in found.items() if result is not None})
 
 
-class _SingleSource(Standalone):
+class _SingleSource(StandaloneAssignment):
     """Adds `start` and `partitions`."""
 
     _mentioned = frozenset()  # the topics whose ignored `start` has been logged

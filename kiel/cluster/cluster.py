@@ -7,7 +7,7 @@ from tornado import gen, ioloop
 from kiel import clock, escaping, futures
 from kiel.cluster.broker_rotation import BrokerRotation
 from kiel.cluster.lookup_queue import LookupQueue
-from kiel.cluster.reconnect_backoff import Reachability, no_brokers
+from kiel.cluster.reconnect_backoff import ReconnectBackoff, no_brokers
 from kiel.cluster.topic_metadata import API, TopicMetadataCache, read_partitions
 from kiel.connection.attempts import Attempts
 from kiel.exc import (
@@ -90,7 +90,7 @@ class Cluster(object):
         self._connections = {}
         self._attempts = Attempts(settings)
         self._opening = {}
-        self._reach = Reachability(reconnect_delay)
+        self._reach = ReconnectBackoff(reconnect_delay)
         self._turns = collections.defaultdict(BrokerRotation)
         self._source = None  # the address that metadata came from last
         self.metadata_source = None  # that broker's Connection, possibly closed, for its versions and features

@@ -19,7 +19,7 @@ UNREACHABLE_SECONDS = 30.0
 NEVER_REACHED_SECONDS = 3.0
 
 
-class Reachability(object):
+class ReconnectBackoff(object):
     """Tracks connection failures. ``delay(attempt)`` returns the reconnect backoff in seconds."""
 
     def __init__(self, delay):

@@ -5,7 +5,7 @@ import collections
 from kiel import clock
 from kiel.exc import UnknownTopicError
 from kiel.protocol import errors
-from kiel.protocol.chunked_codec import finish
+from kiel.protocol.chunked_decoder import finish
 from kiel.protocol.primitives import NO_UUID
 
 if False:  # Python 2.7 has no typing module.

@@ -2,20 +2,20 @@
 
 from kiel import clock
 from kiel.consuming.fetcher import Fetcher
-from kiel.consuming.overrides import Overrides
 from kiel.consuming.partition import BACKPRESSURE
-from kiel.consuming.starting import StartingPartitions
+from kiel.consuming.starting_partitions import StartingPartitions
+from kiel.consuming.subclass_overrides import SubclassOverrides
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Dict, Iterable, List, Optional, Sequence, Set, Tuple  # noqa: F401
 
+    from kiel.background_tasks import BackgroundTasks  # noqa: F401
     from kiel.consuming.consume_call import ConsumeCall  # noqa: F401
     from kiel.consuming.consumer_interface import Consumer  # noqa: F401
-    from kiel.consuming.delivered_offsets import DeliveredOffsets, Runs, Uncommitted  # noqa: F401
+    from kiel.consuming.delivered_offsets import DeliveredOffsets, Runs, UncommittedOffsets  # noqa: F401
     from kiel.consuming.iterator import Cursor  # noqa: F401
     from kiel.consuming.partition import PartitionReader  # noqa: F401
     from kiel.consuming.processor_interface import Processor  # noqa: F401
-    from kiel.tasks import Tasks  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
     Unacked = Dict[int, Tuple[int, int]]
@@ -55,7 +55,7 @@ class Assignment(object):
     - ``runs`` is {topic: ``Delivery.runs`` of its last batch}
     - ``acknowledged`` is {topic: {partition: next offset}}
     - ``taken`` is the DeliveredOffsets of the consumer's current transaction, or None
-    - ``uncommitted`` is a group member's Uncommitted, or None; it stays empty with autocommit
+    - ``uncommitted`` is a group member's UncommittedOffsets, or None; it stays empty with autocommit
 
     Listener lists:
 
@@ -70,10 +70,10 @@ class Assignment(object):
     runs = _current("_runs")  # type: Dict[str, Runs]
     acknowledged = _current("_acknowledged")  # type: Dict[str, Dict[int, int]]
     taken = _current("_taken")  # type: Optional[DeliveredOffsets]
-    uncommitted = _current("_uncommitted")  # type: Uncommitted  # None unless the consumer is in a group
+    uncommitted = _current("_uncommitted")  # type: UncommittedOffsets  # None unless the consumer is in a group
 
     def __init__(self, client, tasks):
-        # type: (Consumer, Tasks) -> None
+        # type: (Consumer, BackgroundTasks) -> None
         self.topics = set()  # type: Set[str]
         self.begun = set()  # type: Set[Optional[str]]
         self.calls = {}  # type: Dict[Optional[str], ConsumeCall]
@@ -84,14 +84,14 @@ class Assignment(object):
         self._runs = {}  # type: Dict[str, Runs]
         self._acknowledged = {}  # type: Dict[str, Dict[int, int]]
         self._taken = None  # type: Optional[DeliveredOffsets]
-        self._uncommitted = None  # type: Optional[Uncommitted]
+        self._uncommitted = None  # type: Optional[UncommittedOffsets]
         self.processor = None  # type: Optional[Processor]  # set while process() is running
         self.on_start = []  # type: List[Callable[[TP, int, Optional[int]], None]]
         self.on_acknowledged = []  # type: List[Callable[[str, Dict[int, int]], None]]
         self.on_topic_deleted = []  # type: List[Callable[[str, Exception], None]]
         self.on_topic_recreated = []  # type: List[Callable[[str], None]]
         self.fetcher = Fetcher(client, tasks, self)
-        self.overrides = Overrides(client, tasks)
+        self.overrides = SubclassOverrides(client, tasks)
         self.starting = StartingPartitions(client, tasks, self)
         self._client = client
         self._deleted = {}  # type: Dict[str, Tuple[Exception, float]]  # {topic: (error, time)}

@@ -43,7 +43,7 @@ class BrokerLoop(object):
     say, or has an error to tell.
 
     :param client: the consumer
-    :param tasks: its Tasks
+    :param tasks: its BackgroundTasks
     :param fetcher: the Fetcher that has the readers
     """
 

@@ -2,7 +2,7 @@
 
 from kiel import clock, escaping
 from kiel.consuming.delivery import NEXT_ITERATION
-from kiel.consuming.wait_policy import Awaited, WaitPolicy
+from kiel.consuming.poll_timeout import FirstPollProgress, PollTimeout
 from kiel.exc import ClosedError, NoOffsetsError
 
 if False:  # Python 2.7 has no typing module.
@@ -15,8 +15,8 @@ if False:  # Python 2.7 has no typing module.
     from kiel.consuming.handover import Handover  # noqa: F401
     from kiel.consuming.partition import PartitionReader  # noqa: F401
     from kiel.consuming.partition_source import PartitionSource  # noqa: F401
-    from kiel.consuming.starting import Start  # noqa: F401
-    from kiel.consuming.until import Until  # noqa: F401
+    from kiel.consuming.starting_partitions import Start  # noqa: F401
+    from kiel.consuming.stop_condition import StopCondition  # noqa: F401
 
     # A Future, or the seconds to sleep unless the topic changes
     Wait = Union[Future[Any], float]
@@ -46,7 +46,7 @@ class ConsumeCall(object):
         self._is_running = False
 
     def start(self, future, start, check, until=None):
-        # type: (Handover, Start, Optional[Future[Any]], Optional[Until]) -> None
+        # type: (Handover, Start, Optional[Future[Any]], Optional[StopCondition]) -> None
         """Begin the call, which resolves the Handover `future`. `check` is the running ``check_topic``, if any."""
         assignment = self._assignment
         self._future = future
@@ -69,14 +69,14 @@ class ConsumeCall(object):
         self._consumer.acknowledge(topic)
 
     def _run(self, start, check, until):
-        # type: (Start, Optional[Future[Any]], Optional[Until]) -> Iterator[Wait]
+        # type: (Start, Optional[Future[Any]], Optional[StopCondition]) -> Iterator[Wait]
         requested = self._requested
         source = self._source
         fetcher = self._fetcher
         delivery = self.delivery
         is_first = requested not in self._assignment.begun
-        awaited = Awaited(self._readers, lambda: source.has_assignment) if is_first else None
-        wait = WaitPolicy(self._consumer.max_wait_time, awaited)
+        awaited = FirstPollProgress(self._readers, lambda: source.has_assignment) if is_first else None
+        wait = PollTimeout(self._consumer.max_wait_time, awaited)
         if check is not None:
             # The override may wait for a rebalance, which must not wait for this call.
             source.poll(requested, False)

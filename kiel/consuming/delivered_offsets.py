@@ -48,7 +48,7 @@ def _current_task():
     return None if task is None else weakref.ref(task)
 
 
-class Owner(object):
+class TransactionOwner(object):
     """The code that begins a transaction. Create it synchronously in that call: it marks the calling context."""
 
     def __init__(self):
@@ -88,7 +88,7 @@ class BatchOwners(object):
         _context.set((mark, requests))
 
     def _own(self, owner):
-        # type: (Owner) -> Set[str]
+        # type: (TransactionOwner) -> Set[str]
         return {
             topic
             for topic, request in self._latest.items()
@@ -96,7 +96,7 @@ class BatchOwners(object):
         }
 
     def foreign(self, owner):
-        # type: (Owner) -> Set[str]
+        # type: (TransactionOwner) -> Set[str]
         """The topics that tasks independent of `owner` consume."""
         own = self._own(owner)
         if not own:
@@ -114,7 +114,7 @@ class BatchOwners(object):
         return {topic for topic, request in self._latest.items() if topic not in own and is_independent(request)}
 
     def unattributed(self, owner):
-        # type: (Owner) -> Set[str]
+        # type: (TransactionOwner) -> Set[str]
         """The topics that other code requested, perhaps on behalf of `owner`."""
         return set(self._latest) - self._own(owner) - self.foreign(owner)
 
@@ -148,7 +148,7 @@ class DeliveredOffsets(object):
                 self.gone.add(tp)
 
 
-class Uncommitted(object):
+class UncommittedOffsets(object):
     """Delivered records, acknowledged or not, whose offsets are not committed.
 
     ``first`` is {(topic, partition): first such offset}. Revoked or recreated partitions move to ``gone``, with their

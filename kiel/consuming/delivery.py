@@ -1,11 +1,11 @@
 """One call of consume(): taking deserialized records from readers, without holding the loop for long."""
 from kiel import callbacks, constants, escaping
-from kiel.consuming import collector_pause
-from kiel.consuming.deserializer_holds import BAD_RECORD, UNUSABLE_SCHEMA, Hold, classify
-from kiel.consuming.deserializing import RunningCallback, deserialize
+from kiel.consuming import gc_pause
+from kiel.consuming.deserializer_holds import BAD_RECORD, UNUSABLE_SCHEMA, DeserializerHold, classify
 from kiel.consuming.partition import WORKING
+from kiel.consuming.record_deserializer import RunningCallback, deserialize
 from kiel.exc import DeserializationError, UsageError
-from kiel.serde import NotReady
+from kiel.serde_interface import NotReady
 
 log = escaping.logger(__name__)
 
@@ -110,7 +110,7 @@ class Delivery(object):
             finally:
                 if self._pauses_collector:
                     self._pauses_collector = False
-                    collector_pause.end()
+                    gc_pause.end()
             if wait is None:
                 return
             yield wait
@@ -153,8 +153,8 @@ class Delivery(object):
             records = [piece.ahead.pop() for _ in range(min(most, len(piece.ahead)))]
             self._deliver(reader, piece, [each.value for each in records] if self._form is as_values else records)
         elif hold is None or not hold.has_attempt:
-            if most >= collector_pause.MIN_RECORDS and not self._pauses_collector:
-                self._pauses_collector = collector_pause.begin()
+            if most >= gc_pause.MIN_RECORDS and not self._pauses_collector:
+                self._pauses_collector = gc_pause.begin()
             self._deserialize(reader, piece, most)
         elif hold.status.offset != piece.columns.offset(piece.start) or hold.deserializer is not self._deserializer:
             # Compaction has removed the record, or the deserializer was replaced.
@@ -189,7 +189,7 @@ class Delivery(object):
             offset = piece.columns.offset(start + len(values))
             if reader.hold is not None and reader.hold.status.offset != offset:
                 reader.hold.end()
-            (reader.hold or Hold(self._fetcher.holds, reader, offset)).begin_attempt(deserializer, obstacle)
+            (reader.hold or DeserializerHold(self._fetcher.holds, reader, offset)).begin_attempt(deserializer, obstacle)
 
     def _accept(self, reader, piece, values, most):
         """Deliver up to `most` of the deserializer's results, and leave the others in the piece."""

@@ -10,19 +10,19 @@ import random
 from tornado.concurrent import Future
 
 from kiel import backoff, clock, escaping, futures
-from kiel.consuming.deserializing import RecordDeserializer, RunningCallback, is_transient  # noqa: F401
-from kiel.consuming.topic_warnings import TopicWarnings
+from kiel.consuming.rate_limited_warnings import RateLimitedWarnings
+from kiel.consuming.record_deserializer import RecordDeserializer, RunningCallback, is_transient  # noqa: F401
 from kiel.exc import Retry, SchemaError, text_of
-from kiel.serde import NotReady
+from kiel.serde_interface import NotReady
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Dict, Iterable, Optional, Set, Tuple  # noqa: F401
 
+    from kiel.background_tasks import BackgroundTasks  # noqa: F401
     from kiel.consuming.consumer_interface import AnyConsumer  # noqa: F401
     from kiel.consuming.fetcher import Fetcher  # noqa: F401
     from kiel.consuming.partition import PartitionReader  # noqa: F401
     from kiel.protocol.records import Record  # noqa: F401
-    from kiel.tasks import Tasks  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
 log = escaping.logger(__name__)
@@ -51,7 +51,7 @@ class HoldStatus(object):
     """The backoff, logging and health report of one hold, in any consumer."""
 
     def __init__(self, holds, tp, offset):
-        # type: (Holds, TP, int) -> None
+        # type: (DeserializerHolds, TP, int) -> None
         self.tp = tp
         self.offset = offset
         self.since = clock.now()
@@ -107,17 +107,17 @@ def report(statuses):
     return found
 
 
-class Holds(object):
+class DeserializerHolds(object):
     """All holds of one consumer. ``bytes_kept`` is the fetched data that held partitions keep buffered."""
 
     def __init__(self, client, tasks, fetcher):
-        # type: (AnyConsumer, Tasks, Optional[Fetcher]) -> None
+        # type: (AnyConsumer, BackgroundTasks, Optional[Fetcher]) -> None
         self.client = client
         self.tasks = tasks
         self.fetcher = fetcher
-        self.active = set()  # type: Set[Hold]
+        self.active = set()  # type: Set[DeserializerHold]
         self.bytes_kept = 0
-        self.warnings = TopicWarnings(log)
+        self.warnings = RateLimitedWarnings(log)
 
     def adopt_requests(self, obstacle):
         # type: (object) -> None
@@ -135,14 +135,14 @@ class Holds(object):
         return report(hold.status for hold in self.active if hold.reader.held or hold.status.attempts)
 
 
-class Hold(object):
+class DeserializerHold(object):
     """The unfinished deserialization of a reader's next record. It outlives the ``consume()`` that started it.
 
     The reader is ``held`` only during a wait. Afterwards the next call collects the outcome or retries.
     """
 
     def __init__(self, holds, reader, offset):
-        # type: (Holds, PartitionReader, int) -> None
+        # type: (DeserializerHolds, PartitionReader, int) -> None
         assert holds.fetcher is not None  # only a ShareConsumer has none, and it has no readers
         self._fetcher = holds.fetcher
         self.reader = reader

@@ -12,10 +12,10 @@ if False:  # Python 2.7 has no typing module.
 
     from tornado.concurrent import Future  # noqa: F401
 
+    from kiel.background_tasks import BackgroundTasks  # noqa: F401
     from kiel.consuming.consumer_interface import Consumer  # noqa: F401
     from kiel.consuming.fetcher import Fetcher  # noqa: F401
     from kiel.consuming.partition import PartitionReader  # noqa: F401
-    from kiel.tasks import Tasks  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
 # The lookup interval, and how long lookups continue after lag was last requested.
@@ -31,12 +31,12 @@ FRESH_SECONDS = 2.0
 
 class EndOffsets(object):
     """:param client: the consumer
-    :param tasks: its Tasks
+    :param tasks: its BackgroundTasks
     :param fetcher: its Fetcher, which has the readers
     """
 
     def __init__(self, client, tasks, fetcher):
-        # type: (Consumer, Tasks, Fetcher) -> None
+        # type: (Consumer, BackgroundTasks, Fetcher) -> None
         self._client = client
         self._tasks = tasks
         self._fetcher = fetcher

@@ -12,12 +12,12 @@ from kiel import clock, escaping, futures
 from kiel.cluster.deletion_tracker import DeletionTracker
 from kiel.consuming import delivery
 from kiel.consuming.broker_loop import BrokerLoop
-from kiel.consuming.deserializer_holds import Holds
+from kiel.consuming.deserializer_holds import DeserializerHolds
 from kiel.consuming.end_offsets import EndOffsets
 from kiel.consuming.partition import Gate, PartitionReader
+from kiel.consuming.rate_limited_warnings import RateLimitedWarnings
 from kiel.consuming.ready_partitions import OpenBatches, ReadyPartitions
-from kiel.consuming.topic_warnings import TopicWarnings
-from kiel.consuming.wakeups import TopicWakeups
+from kiel.consuming.topic_wakeups import TopicWakeups
 from kiel.exc import BrokerError, KielError, NoOffsetsError, UnknownTopicError
 from kiel.metrics.consumer_counts import ConsumerCounts
 from kiel.metrics.latency_histograms import HANDLER
@@ -40,7 +40,7 @@ NO_RACK_SECONDS = 30.0
 
 class Fetcher(object):
     """:param client: the consumer that this works for
-    :param tasks: its Tasks
+    :param tasks: its BackgroundTasks
     :param assignment: its Assignment, which hears of topics that are gone or made again
 
     ``readers`` is {topic: {partition: PartitionReader}}, in order of partitions; ``gone`` has those of its topics that
@@ -61,7 +61,7 @@ class Fetcher(object):
         self._client, self._tasks = client, tasks
         self._open_batches = OpenBatches(client.prefetch_bytes // 2)
         self._ready, self._gate = ReadyPartitions(self._open_batches), Gate()
-        self.holds, self.skip_warnings = Holds(client, tasks, self), TopicWarnings(delivery.log)
+        self.holds, self.skip_warnings = DeserializerHolds(client, tasks, self), RateLimitedWarnings(delivery.log)
         self._leaderless = set()
         self._no_rack_until = 0
         self.bells = TopicWakeups()
@@ -71,7 +71,7 @@ class Fetcher(object):
         self._absences = DeletionTracker()  # of topics
         self.end_offsets = EndOffsets(client, tasks, self)
         self._topic_ids = {}
-        self._untils = {}  # {topic: the Until of its last call, if that had one}
+        self._untils = {}  # {topic: the StopCondition of its last call, if that had one}
 
     @property
     def prefetch_bytes(self):
@@ -126,7 +126,7 @@ class Fetcher(object):
             self._leaderless.discard(reader)
 
     def read_until(self, topic, until):
-        """Bound the topic's readers by an Until, or remove their limits if that is None."""
+        """Bound the topic's readers by a StopCondition, or remove their limits if that is None."""
         if self._untils.get(topic) is not until:
             self._untils[topic] = until
             if until is None:

@@ -18,7 +18,7 @@ if False:  # for type checkers only: Python 2.7 has no typing module
     from kiel.consuming.delivery import Delivery  # noqa: F401
     from kiel.consuming.partition import PartitionReader  # noqa: F401
     from kiel.consuming.partition_source import PartitionSource  # noqa: F401
-    from kiel.consuming.until import UntilOffsets  # noqa: F401
+    from kiel.consuming.stop_condition import StopAtOffsets  # noqa: F401
 
 # More would outlive the garbage collector's youngest generation, and cost more than they save.
 MAX_READ_AHEAD = 64
@@ -78,7 +78,7 @@ class RecordIterator(object):
     """
 
     def __init__(self, start_call, until=None):
-        # type: (Callable[[RecordIterator, Handover, Optional[UntilOffsets]], object], Optional[UntilOffsets]) -> None
+        # type: (Callable[[RecordIterator, Handover, Optional[StopAtOffsets]], object], Optional[StopAtOffsets]) -> None
         self._start_call, self.until = start_call, until
         self._cursor = None  # type: Optional[Cursor]
         self.slice_end = float("-inf")

@@ -3,7 +3,7 @@ import collections
 
 from tornado import gen
 
-from kiel.consuming.epochs import UNKNOWN
+from kiel.consuming.leader_epochs import UNKNOWN
 from kiel.exc import KielError
 from kiel.protocol import errors
 from kiel.protocol.list_offsets import EARLIEST, LATEST, ListOffsetsPartition, ListOffsetsTopic, OffsetRequest

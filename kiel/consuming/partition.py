@@ -4,9 +4,9 @@ import operator
 
 import six
 
-from kiel.consuming.epochs import UNKNOWN, Epochs
+from kiel.consuming.leader_epochs import UNKNOWN, LeaderEpochs
+from kiel.consuming.poll_timeout import FETCHES, POSITIONS
 from kiel.consuming.ready_partitions import OpenBatches
-from kiel.consuming.wait_policy import FETCHES, POSITIONS
 from kiel.exc import (
     CorruptRecordError,
     MissingDependencyError,
@@ -142,7 +142,7 @@ class PartitionReader(object):
     ``replica`` is the id of the broker that it is fetched from until ``replica_until``, if the leader has named one
     that is nearer. ``loop`` is the BrokerLoop that fetches it, and ``watcher`` a function of the reader that is called
     when it has something to hand out or to fetch, or no longer.
-    ``hold`` is the Hold on its next record, or None, and ``held`` is true while that waits. ``open_bytes`` is the
+    ``hold`` is its next record's DeserializerHold, or None; ``held`` is true while that waits. ``open_bytes`` is the
     decompressed size of the batch being read, which `open_batches` accounts for, and ``piece`` its current Piece.
     Nothing is fetched while it ``is_starting``: the application may still choose its position. ``origin`` is the
     position after the last seek, and ``reset_from`` the out-of-range offset that a pending ``reset`` replaces.
@@ -185,7 +185,7 @@ class PartitionReader(object):
         self._chunks = collections.deque()
         self._steps = None
         self.piece = None
-        self._epochs = Epochs()
+        self._epochs = LeaderEpochs()
         self._compression_ratio = CAUTIOUS_RATIO
 
     def set_paused(self, reason, paused):

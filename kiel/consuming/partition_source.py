@@ -6,7 +6,7 @@ if False:  # Python 2.7 has no typing module.
     from tornado.concurrent import Future  # noqa: F401
 
     from kiel.consuming.assignment import Assignment  # noqa: F401
-    from kiel.consuming.starting import Start  # noqa: F401
+    from kiel.consuming.starting_partitions import Start  # noqa: F401
 
 
 class PartitionSource(object):

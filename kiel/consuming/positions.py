@@ -10,7 +10,7 @@ from tornado import gen
 
 from kiel import clock, escaping, futures
 from kiel.consuming import offsets, partition_errors
-from kiel.consuming.epochs import UNKNOWN
+from kiel.consuming.leader_epochs import UNKNOWN
 from kiel.exc import BrokerConnectionError, KielError, NoOffsetsError, UnsupportedVersionError
 from kiel.protocol import errors
 from kiel.protocol.list_offsets import EARLIEST, LATEST

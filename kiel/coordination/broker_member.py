@@ -12,7 +12,7 @@ from kiel.coordination.group_offsets import CommitGeneration
 from kiel.coordination.member_interface import Member
 from kiel.exc import BrokerConnectionError, KielError
 from kiel.groups import actions, events
-from kiel.groups.machine import Settings
+from kiel.groups.base_state_machine import Settings
 from kiel.protocol.coordinator import GROUP
 
 if False:  # Python 2.7 has no typing module.
@@ -22,7 +22,7 @@ if False:  # Python 2.7 has no typing module.
 
     from kiel.connection.connection import Connection  # noqa: F401
     from kiel.coordination.context_interface import ManagedClient, ManagedContext, MemberContext  # noqa: F401
-    from kiel.groups.machine import Event, MembershipMachine, RequestAction  # noqa: F401
+    from kiel.groups.base_state_machine import BaseStateMachine, Event, RequestAction  # noqa: F401
     from kiel.protocol.schema import Request  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
@@ -74,13 +74,13 @@ class BrokerMember(Member):
     """A member of a group that a broker coordinates. A subclass adds its protocol's actions to ``_performers``.
 
     :param group: a GroupContext or ShareContext
-    :param machine: a MembershipMachine
+    :param machine: a BaseStateMachine
     """
 
     group_protocol = ""
 
     def __init__(self, group, machine):
-        # type: (MemberContext, MembershipMachine) -> None
+        # type: (MemberContext, BaseStateMachine) -> None
         self._group = group
         self._client = group.client
         self._tasks = group.tasks

@@ -7,7 +7,7 @@ from kiel import clock
 from kiel.coordination import classic_requests, group_offsets
 from kiel.coordination.broker_member import LANE, BrokerMember, machine_settings, rebalance_timeout_ms
 from kiel.coordination.checked_assignor import CheckedAssignor
-from kiel.coordination.leader import Leader
+from kiel.coordination.group_leader import GroupLeader
 from kiel.exc import AllocationError, BrokerConnectionError, KielError, ProtocolError
 from kiel.groups import actions, events, verdict
 from kiel.groups.classic.membership import Membership
@@ -33,7 +33,7 @@ class ClassicMember(BrokerMember):
         super(ClassicMember, self).__init__(group, Membership(machine_settings(group, cooperative)))
         self.instance_id = group.client.group_instance_id
         self._protocols = collections.OrderedDict((each.name, CheckedAssignor(each)) for each in protocols)
-        self._leader = Leader(group, self._protocols)
+        self._leader = GroupLeader(group, self._protocols)
         self._rebalance_timeout_ms = rebalance_timeout_ms(group.client)
         self._previous = None, -1  # the last assignment, and its generation
         self._rebalance_response_at = None  # the coordinator's last sign of life during a rebalance

@@ -2,9 +2,9 @@
 
 from typing import Callable, FrozenSet, Optional, Protocol
 
+from kiel.background_tasks import BackgroundTasks
 from kiel.consuming.consumer_interface import AnyConsumer, GroupMember
 from kiel.coordination.subscription import Subscription
-from kiel.tasks import Tasks
 from kiel.type_aliases import TP
 
 class PartitionOwner(Protocol):
@@ -16,7 +16,7 @@ class MemberContext(Protocol):
     @property
     def client(self) -> AnyConsumer: ...
     @property
-    def tasks(self) -> Tasks: ...
+    def tasks(self) -> BackgroundTasks: ...
     @property
     def name(self) -> str: ...
     @property

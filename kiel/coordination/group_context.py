@@ -5,13 +5,13 @@ from tornado import gen
 
 from kiel import clock, escaping, futures, settings
 from kiel.consuming.partition_source import PartitionSource
-from kiel.coordination.coordinator_step import CoordinatorStep
+from kiel.coordination.coordinator_lookup import CoordinatorLookup
 from kiel.coordination.error_pacing import AGAIN_SECONDS, ErrorPacing
 from kiel.coordination.group_offsets import GroupOffsets
-from kiel.coordination.idle_application import IdleCheck
+from kiel.coordination.idle_application_check import IdleApplicationCheck
 from kiel.coordination.ownership import Ownership
 from kiel.coordination.polling import Polling
-from kiel.coordination.stranded_retries import StrandedRetries
+from kiel.coordination.stranded_retry_warning import StrandedRetryWarning
 from kiel.exc import DeadlineError, UnknownTopicError, UsageError
 from kiel.log_once import LogOnce
 
@@ -20,15 +20,15 @@ if False:  # Python 2.7 has no typing module.
 
     from tornado.concurrent import Future  # noqa: F401
 
+    from kiel.background_tasks import BackgroundTasks  # noqa: F401
     from kiel.consuming.assignment import Assignment  # noqa: F401
     from kiel.consuming.consumer_interface import GroupMember  # noqa: F401
     from kiel.consuming.processor_interface import Processor  # noqa: F401
-    from kiel.consuming.starting import Start  # noqa: F401
+    from kiel.consuming.starting_partitions import Start  # noqa: F401
     from kiel.coordination.broker_member import BrokerMember  # noqa: F401
     from kiel.coordination.member_interface import Member  # noqa: F401
     from kiel.coordination.subscription import Subscription  # noqa: F401
     from kiel.exc import BrokerError  # noqa: F401
-    from kiel.tasks import Tasks  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
 log = escaping.logger(__name__)
@@ -44,14 +44,14 @@ class GroupContext(PartitionSource):
     acquires and revokes partitions, ``offsets`` commits, and ``polling`` tracks the application's calls.
 
     :param client: the consumer; components use only its public settings, cluster and ``send``
-    :param tasks: its Tasks
+    :param tasks: its BackgroundTasks
     :param assignment: its Assignment
     :param subscription: its Subscription
     :param find_offsets: its lookup of offsets by timestamp
     """
 
     def __init__(self, client, tasks, assignment, subscription, find_offsets):
-        # type: (GroupMember, Tasks, Assignment, Subscription, Callable[..., Future[Dict[TP, Any]]]) -> None
+        # type: (GroupMember, BackgroundTasks, Assignment, Subscription, Callable[..., Future[Dict[TP, Any]]]) -> None
         super(GroupContext, self).__init__(assignment)
         self.client = client
         self.tasks = tasks
@@ -62,12 +62,12 @@ class GroupContext(PartitionSource):
         self.offsets = _NOT_SET_UP  # type: GroupOffsets
         self.ownership = _NOT_SET_UP  # type: Ownership
         self.polling = _NOT_SET_UP  # type: Polling
-        self.stranded_retries = StrandedRetries(self)
-        self.coordinator = CoordinatorStep(self)
+        self.stranded_retries = StrandedRetryWarning(self)
+        self.coordinator = CoordinatorLookup(self)
         self.is_processing = False  # from the call of process(), which becomes the Assignment's processor later
         self.log_once = LogOnce(log)
         self._errors = ErrorPacing()
-        self._idle_check = IdleCheck(self)
+        self._idle_check = IdleApplicationCheck(self)
         self._topic_errors_raised = {}  # type: Dict[str, float]  # {topic: when a call for any topic last raised its error}
         assignment.on_acknowledged.append(self._commit_acknowledged)
 

@@ -4,10 +4,10 @@ import collections
 from tornado import gen, locks
 
 from kiel import clock, escaping, futures
-from kiel.consuming.epochs import UNKNOWN
-from kiel.coordination.commit_step import CommitStep
+from kiel.consuming.leader_epochs import UNKNOWN
+from kiel.coordination.commit_override import CommitOverride
 from kiel.coordination.commits import Commits, Committed, is_passing
-from kiel.coordination.offset_recommit import OffsetRefresher
+from kiel.coordination.offset_recommit import OffsetRecommitter
 from kiel.exc import (
     BrokerConnectionError,
     BrokerError,
@@ -89,8 +89,8 @@ class GroupOffsets(object):
     def __init__(self, group, in_zookeeper):
         client = group.client
         self.commits = Commits(client.auto_commit_interval_ms / 1000.0, group.tasks.backoff)
-        self.refresh = OffsetRefresher(client, group.tasks, self, client.offset_refresh_ms / 1000.0)
-        self.step = CommitStep(group, self.commits)
+        self.refresh = OffsetRecommitter(client, group.tasks, self, client.offset_refresh_ms / 1000.0)
+        self.step = CommitOverride(group, self.commits)
         # How many characters the shortest text had that a broker has found too long; None if none has
         self.shortest_refused_text = None
         self._group, self._client, self._tasks = group, client, group.tasks

@@ -16,7 +16,7 @@ if False:  # Python 2.7 has no typing module.
     from typing import Any  # noqa: F401
 
     from kiel.coordination.context_interface import MemberContext  # noqa: F401
-    from kiel.groups.machine import Settings  # noqa: F401
+    from kiel.groups.base_state_machine import Settings  # noqa: F401
     from kiel.protocol.schema import Request, Response  # noqa: F401
 
 log = escaping.logger(__name__)

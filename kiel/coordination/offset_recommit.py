@@ -18,9 +18,9 @@ from kiel.log_once import LogOnce
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Dict, Iterable, List, Optional  # noqa: F401
 
+    from kiel.background_tasks import BackgroundTasks  # noqa: F401
     from kiel.consuming.consumer_interface import GroupMember  # noqa: F401
     from kiel.coordination.group_offsets import GroupOffsets  # noqa: F401
-    from kiel.tasks import Tasks  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
 log = escaping.logger(__name__)
@@ -34,7 +34,7 @@ AT_A_TIME = 100
 _Known = collections.namedtuple("_Known", ("since", "offsets"))
 
 
-class RefreshSchedule(object):
+class RecommitSchedule(object):
     """Selects the partitions to recommit. It performs no I/O and reads no clock.
 
     Offsets of unknown age fill a step's spare capacity. Others are due at an age between half of `seconds` and
@@ -92,20 +92,20 @@ def _first(tps, count):
     return list(itertools.islice(tps, count))
 
 
-class OffsetRefresher(object):
+class OffsetRecommitter(object):
     """:param client: the consumer
-    :param tasks: its Tasks
+    :param tasks: its BackgroundTasks
     :param group_offsets: its GroupOffsets
     :param seconds: the maximum age of a committed offset
     """
 
     def __init__(self, client, tasks, group_offsets, seconds):
-        # type: (GroupMember, Tasks, GroupOffsets, float) -> None
+        # type: (GroupMember, BackgroundTasks, GroupOffsets, float) -> None
         self._client = client
         self._tasks = tasks
         self._group_offsets = group_offsets
         self._seconds = seconds
-        self._due = RefreshSchedule(seconds)
+        self._due = RecommitSchedule(seconds)
         self._log_once = LogOnce(log)
 
     def note(self, tp, offset, is_certain=True):

@@ -11,7 +11,7 @@ from kiel.consuming.offsets import RESETS
 from kiel.exc import ConfigurationError, KielError, NoOffsetsError, UsageError
 from kiel.groups import verdict
 from kiel.groups.protocol import by_topic
-from kiel.protocol.chunked_codec import finish
+from kiel.protocol.chunked_decoder import finish
 from kiel.protocol.list_offsets import LATEST
 
 log = escaping.logger(__name__)

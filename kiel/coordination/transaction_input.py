@@ -3,12 +3,12 @@
 from kiel.consuming.delivered_offsets import DeliveredOffsets
 from kiel.exc import ClosedError, CommitFailedError, DeadlineError, KielError, UsageError
 from kiel.groups import verdict
-from kiel.producing.transaction_protocol import GroupMetadata
+from kiel.producing.transaction_requests import GroupMetadata
 
 if False:  # Python 2.7 has no typing module.
     from typing import Collection, Dict, Optional, Set, Union  # noqa: F401
 
-    from kiel.consuming.delivered_offsets import Owner  # noqa: F401
+    from kiel.consuming.delivered_offsets import TransactionOwner  # noqa: F401
     from kiel.coordination.commits import Committed  # noqa: F401
     from kiel.coordination.group_context import GroupContext  # noqa: F401
     from kiel.coordination.group_offsets import CommitGeneration  # noqa: F401
@@ -38,7 +38,7 @@ class TransactionInput(object):
         self._generation = None  # type: Optional[CommitGeneration]
         self._required = set()  # type: Set[TP]
         self._taken = None  # type: Optional[DeliveredOffsets]
-        self._owner = None  # type: Optional[Owner]
+        self._owner = None  # type: Optional[TransactionOwner]
         self._topics = None  # type: Optional[Collection[str]]
         self._is_late = False  # type: bool
         self._rewound = set()  # type: Set[str]
@@ -47,7 +47,7 @@ class TransactionInput(object):
         self._is_sealed = False
 
     def limit(self, owner, topics):
-        # type: (Optional[Owner], Optional[Collection[str]]) -> None
+        # type: (Optional[TransactionOwner], Optional[Collection[str]]) -> None
         """Cover only `topics` or, if that is None, all topics except those that other tasks than `owner` consume."""
         self._owner = owner
         self._topics = topics

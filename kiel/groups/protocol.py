@@ -4,7 +4,7 @@ import collections
 import six
 
 from kiel.groups.java_order import in_map_order, string_hash, utf16
-from kiel.protocol.chunked_codec import finish
+from kiel.protocol.chunked_decoder import finish
 from kiel.protocol.consumer_protocol import (
     AssignedTopicPartitions,
     ConsumerProtocolAssignment,

@@ -42,7 +42,7 @@ class Histogram(object):
         return {"count": count + self.counts[-1], "seconds": self.seconds, "buckets": buckets}
 
 
-class Durations(object):
+class LatencyHistograms(object):
     """One Histogram per operation and error type.
 
     ``listeners`` are called with (what, which, error name or None, seconds) for every measurement.

@@ -11,24 +11,24 @@ from typing import TYPE_CHECKING, Any, Awaitable, Callable, Dict, List, Optional
 from tornado.ioloop import IOLoop
 
 from kiel import clock, escaping, futures
-from kiel.consuming.deserializer_holds import Holds
-from kiel.consuming.deserializing import RecordDeserializer
+from kiel.consuming.deserializer_holds import DeserializerHolds
+from kiel.consuming.record_deserializer import RecordDeserializer
 from kiel.exc import DeserializationError, HandlerTimeoutError, KielError, Reject, Retry, SchemaError
-from kiel.metrics.latency_histograms import Durations
+from kiel.metrics.latency_histograms import LatencyHistograms
 from kiel.processing import events
-from kiel.processing.batches import Batches
 from kiel.processing.callback_results import RefusedResultError
 from kiel.processing.circuit_breaker import CircuitBreaker
 from kiel.processing.dead_letters import DeadLetters
 from kiel.processing.deserialization import Deserialization
 from kiel.processing.events import describe, summarize
 from kiel.processing.failure_policy import FailurePolicy
-from kiel.processing.handlers import Handlers
+from kiel.processing.handler_batches import HandlerBatches
+from kiel.processing.handler_calls import HandlerCalls
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.options import Options
 from kiel.processing.output_records import NotSentError
-from kiel.processing.partition import RUNNING, TO_FOLLOW, UNDECIDED, Task
-from kiel.processing.record_scheduler import Schedule
+from kiel.processing.partition_state import RUNNING, TO_FOLLOW, UNDECIDED, Task
+from kiel.processing.record_scheduler import RecordScheduler
 from kiel.processing.retry_topics import RetryTopics
 from kiel.processing.spans import Spans, in_trace_of
 
@@ -44,9 +44,9 @@ FATAL_ERRORS = (NotSentError, RefusedResultError, SchemaError)
 CHECK_SECONDS = 0.5
 
 
-def new_schedule(options: Options) -> Schedule:
+def new_schedule(options: Options) -> RecordScheduler:
     breaker = CircuitBreaker(options.backoff, options.breaker_threshold, options.breaker_max_open)
-    return Schedule(options.backoff, breaker, options.rate, lambda when: time.time() + when - clock.now())
+    return RecordScheduler(options.backoff, breaker, options.rate, lambda when: time.time() + when - clock.now())
 
 
 class BaseRunner:
@@ -59,10 +59,10 @@ class BaseRunner:
     def __init__(
         self,
         consumer: GroupClient,
-        durations: Durations,
+        durations: LatencyHistograms,
         tracker: OffsetTracker,
         deserialize: RecordDeserializer,
-        holds: Holds,
+        holds: DeserializerHolds,
         handler: Callable[..., Any],
         options: Options,
         dead_letters: Optional[DeadLetters],
@@ -78,10 +78,10 @@ class BaseRunner:
         self._batches = None
         if options.batch_size is not None:
             is_by_partition = options.ordering == "partition"
-            self._batches = Batches(tracker, options.batch_size, options.batch_wait, is_by_partition)
-        self._reporter = events.Reporter(options.on_event, durations, self._start_soon)
+            self._batches = HandlerBatches(tracker, options.batch_size, options.batch_wait, is_by_partition)
+        self._reporter = events.EventReporter(options.on_event, durations, self._start_soon)
         self._deserialization = Deserialization(deserialize, holds, tracker, self._start_soon)
-        self._handlers = Handlers(
+        self._handlers = HandlerCalls(
             handler,
             self._batches is not None,
             self._deserialization,

@@ -20,7 +20,7 @@ import collections
 import math
 from typing import Callable, Deque, List, NamedTuple, Optional, Set, Tuple
 
-from kiel.processing.partition import DONE, EXHAUSTED, RUNNING, Task
+from kiel.processing.partition_state import DONE, EXHAUSTED, RUNNING, Task
 from kiel.type_aliases import TP
 
 # The longest pause between two probes with suspended records

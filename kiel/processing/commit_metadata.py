@@ -23,7 +23,7 @@ import math
 import zlib
 from typing import Dict, Iterator, List, Mapping, NamedTuple, Tuple
 
-from kiel.coordination.stranded_retries import MARK
+from kiel.coordination.stranded_retry_warning import MARK
 from kiel.exc import ProtocolError
 from kiel.protocol.primitives import uvarint
 from kiel.protocol.records import varints

@@ -9,7 +9,7 @@ from kiel import clock, escaping, futures
 from kiel.exc import CommitFailedError, FencedError, KielError, TransactionAbortedError
 from kiel.processing import commit_metadata
 from kiel.processing.offset_tracker import OffsetTracker
-from kiel.processing.partition import Commit
+from kiel.processing.partition_state import Commit
 from kiel.processing.transactional_output import Outbox
 from kiel.type_aliases import TP
 

@@ -6,7 +6,7 @@ import contextvars
 from typing import TYPE_CHECKING, List, NamedTuple, Optional
 
 from kiel.exc import UsageError
-from kiel.processing.partition import Task
+from kiel.processing.partition_state import Task
 
 if TYPE_CHECKING:
     from kiel.protocol.records.record_interface import Record

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Dict, List, Optional, Tuple
 from kiel.exc import ConfigurationError, ProduceError, RecordTooLargeError
 from kiel.processing import retry_topics
 from kiel.processing.events import message_of
-from kiel.processing.failure_producer import FailureTopics
-from kiel.processing.partition import Partition
-from kiel.processing.topic_admin import TopicSpec
-from kiel.processing.topic_names import RENAME, TopicNames, check_distinct
+from kiel.processing.failure_producer import FailureProducer
+from kiel.processing.failure_topic_admin import TopicSpec
+from kiel.processing.failure_topic_names import RENAME, FailureTopicNames, check_distinct
+from kiel.processing.partition_state import PartitionState
 
 if TYPE_CHECKING:
     from kiel.protocol.records.record_interface import Record
@@ -37,7 +37,7 @@ SHARE_DELIVERIES = KIEL + "share.delivery.count"
 
 
 def headers_of(
-    record: Record, names: TopicNames, attempts: int, error: BaseException, is_short: bool
+    record: Record, names: FailureTopicNames, attempts: int, error: BaseException, is_short: bool
 ) -> List[Tuple[str, Optional[bytes]]]:
     """Return the record's headers followed by those that describe its origin and failure."""
     trace = "".join(traceback.format_exception(type(error), error, error.__traceback__))
@@ -96,7 +96,7 @@ def _number(value: Optional[bytes], limit: int) -> int:
 class DeadLetters:
     """The dead-letter topics of a consumer group."""
 
-    def __init__(self, names: TopicNames, topics: FailureTopics) -> None:
+    def __init__(self, names: FailureTopicNames, topics: FailureProducer) -> None:
         self._names = names
         self._topics = topics
 
@@ -123,7 +123,7 @@ class DeadLetters:
                 raise ConfigurationError("dead-letter topic %s is also a retry topic; %s" % (min(retry_names), RENAME))
         await self._topics.admin.prepare(specs)
 
-    async def put(self, record: Record, attempts: int, error: BaseException, origin: Partition) -> None:
+    async def put(self, record: Record, attempts: int, error: BaseException, origin: PartitionState) -> None:
         """Produce a dead letter with the record's key, raw value and headers. Raises KielError on failure."""
         await self.prepare([record.topic])
         name = self._names.dead_letter(record.topic)

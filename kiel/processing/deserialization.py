@@ -10,8 +10,8 @@ import asyncio
 from typing import TYPE_CHECKING, Any, Callable, Dict, List, Optional, Tuple
 
 from kiel import clock, futures
-from kiel.consuming.deserializer_holds import OUTAGE, UNUSABLE_SCHEMA, Holds, HoldStatus, classify, report
-from kiel.consuming.deserializing import (
+from kiel.consuming.deserializer_holds import OUTAGE, UNUSABLE_SCHEMA, DeserializerHolds, HoldStatus, classify, report
+from kiel.consuming.record_deserializer import (
     RecordDeserializer,
     RunningCallback,
     deserialize,
@@ -19,7 +19,7 @@ from kiel.consuming.deserializing import (
 )
 from kiel.exc import DeserializationError
 from kiel.processing.offset_tracker import OffsetTracker
-from kiel.processing.partition import PartitionHold, Task
+from kiel.processing.partition_state import PartitionHold, Task
 from kiel.protocol.records import with_content
 
 if TYPE_CHECKING:
@@ -28,12 +28,16 @@ if TYPE_CHECKING:
 
 class Deserialization:
     """:param deserializer: the application's deserializer
-    :param holds: the consumer's Holds
+    :param holds: the consumer's DeserializerHolds
     :param changed: called when a hold begins or ends, which may let other records start
     """
 
     def __init__(
-        self, deserializer: RecordDeserializer, holds: Holds, tracker: OffsetTracker, changed: Callable[[], None]
+        self,
+        deserializer: RecordDeserializer,
+        holds: DeserializerHolds,
+        tracker: OffsetTracker,
+        changed: Callable[[], None],
     ) -> None:
         self._deserializer = deserializer
         self._holds = holds

@@ -14,10 +14,10 @@ from tornado import gen
 from kiel import callbacks, clock, escaping
 from kiel.exc import text_of
 from kiel.log_once import LogOnce
-from kiel.metrics.latency_histograms import HANDLER, Durations
+from kiel.metrics.latency_histograms import HANDLER, LatencyHistograms
 from kiel.processing.circuit_breaker import CircuitBreaker
 from kiel.processing.offset_tracker import OffsetTracker
-from kiel.processing.partition import Task
+from kiel.processing.partition_state import Task
 
 log = escaping.logger(__name__)
 
@@ -62,7 +62,7 @@ class ProcessingEvent(NamedTuple):
     error: Optional[BaseException]
 
 
-class Reporter:
+class EventReporter:
     """Counts events and passes them to the application.
 
     :param on_event: callback that receives each ProcessingEvent, or None
@@ -71,7 +71,10 @@ class Reporter:
     """
 
     def __init__(
-        self, on_event: Optional[Callable[[ProcessingEvent], Any]], durations: Durations, resume: Callable[[], None]
+        self,
+        on_event: Optional[Callable[[ProcessingEvent], Any]],
+        durations: LatencyHistograms,
+        resume: Callable[[], None],
     ) -> None:
         self._on_event = on_event
         self._durations = durations

@@ -11,7 +11,7 @@ from kiel.processing import events
 from kiel.processing.callback_results import RefusedResultError, resolve
 from kiel.processing.dead_letters import DeadLetters, is_too_large
 from kiel.processing.events import describe
-from kiel.processing.partition import Task
+from kiel.processing.partition_state import Task
 from kiel.processing.retry_topics import RetryTopics
 from kiel.processing.transactional_output import RECORD_ERRORS
 from kiel.type_aliases import TP
@@ -44,7 +44,7 @@ class FailurePolicy:
         dead_letters: Optional[DeadLetters],
         retries: RetryTopics,
         backoff: Callable[[int], float],
-        reporter: events.Reporter,
+        reporter: events.EventReporter,
         done: Callable[[Task], None],
         note_retry: Callable[[Task, int, int], None],
         stop: Callable[[BaseException], None],

@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING, Any, Awaitable, Callable, List, Optional, Sequ
 
 from kiel import escaping
 from kiel.exc import ConfigurationError, DeadlineError, KielError, ProduceError
+from kiel.processing.failure_topic_admin import FailureTopicAdmin
+from kiel.processing.failure_topic_names import RENAME, FailureTopicNames
 from kiel.processing.output_records import Message
-from kiel.processing.partition import Partition
-from kiel.processing.topic_admin import FailureTopicAdmin
-from kiel.processing.topic_names import RENAME, TopicNames
+from kiel.processing.partition_state import PartitionState
 
 if TYPE_CHECKING:
     from kiel.processing.client_interfaces import Admin, OutputProducer
@@ -24,10 +24,10 @@ _COMPRESSION_REFUSED = "UNSUPPORTED_COMPRESSION_TYPE", "UNSUPPORTED_FOR_MESSAGE_
 MAX_RESENDS = 3
 
 
-class FailureTopics:
+class FailureProducer:
     """Owns the clients that manage and write to retry and dead-letter topics. ``admin`` is their FailureTopicAdmin.
 
-    ``send`` takes a Message, the input record's Partition and a callback for the RecordMetadata. It returns once the
+    ``send`` takes a Message, the input's PartitionState and a callback for the RecordMetadata. It returns once the
     message is stored. With transactions, it goes through an Outbox.
 
     :param producer: an unconnected OutputProducer
@@ -38,7 +38,7 @@ class FailureTopics:
         self.producer = producer
         self._admin = admin
         self.admin = FailureTopicAdmin(admin)
-        self.send: Callable[[Message, Partition, Callable[[RecordMetadata], None]], Awaitable[None]] = self._send
+        self.send: Callable[[Message, PartitionState, Callable[[RecordMetadata], None]], Awaitable[None]] = self._send
         self.has_connected = False  # whether any broker has responded
 
     async def connect(self) -> None:
@@ -47,7 +47,7 @@ class FailureTopics:
         await self.producer.connect()
 
     async def check_other_groups(
-        self, names: TopicNames, sources: List[str], delays: Sequence[int], has_dead_letters: bool
+        self, names: FailureTopicNames, sources: List[str], delays: Sequence[int], has_dead_letters: bool
     ) -> None:
         """Raise ConfigurationError if truncation gives a new group another group's retry or dead-letter topic.
 
@@ -57,7 +57,7 @@ class FailureTopics:
         sources = sources or [""]
 
         def default_names(group: str) -> Set[str]:
-            defaults = TopicNames(group)
+            defaults = FailureTopicNames(group)
             found = set()
             if has_dead_letters and names.dead_letter_template is None:
                 found = {defaults.dead_letter(topic) for topic in sources}
@@ -92,13 +92,13 @@ class FailureTopics:
         record: Record,
         headers: List[Tuple[str, Optional[bytes]]],
         *,
-        origin: Optional[Partition] = None,
+        origin: Optional[PartitionState] = None,
         partition: Optional[int] = None,
         stored: Callable[[RecordMetadata], None] = lambda metadata: None,
     ) -> None:
         """Produce the record's key and raw value to topic `name`, and call `stored` with the RecordMetadata.
 
-        `origin` is the input Partition, if this write finishes one of its records.
+        `origin` is the input's PartitionState, if this write finishes one of its records.
         """
         message = Message(name, record.value, record.key, partition, None, headers)
         try:
@@ -118,7 +118,7 @@ class FailureTopics:
                 self.producer.disable_compression()
         await send(*arguments)
 
-    async def _send(self, message: Message, _: Partition, stored: Callable[[RecordMetadata], None]) -> None:
+    async def _send(self, message: Message, _: PartitionState, stored: Callable[[RecordMetadata], None]) -> None:
         stored(await self.producer.produce(*message))
 
     async def close(self) -> None:

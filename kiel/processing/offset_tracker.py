@@ -15,7 +15,7 @@ import collections
 from typing import Callable, Dict, List, Optional
 
 from kiel.processing import commit_metadata
-from kiel.processing.partition import (
+from kiel.processing.partition_state import (
     BLOCKED,
     DONE,
     EXHAUSTED,
@@ -23,12 +23,12 @@ from kiel.processing.partition import (
     TO_FOLLOW,
     UNDECIDED,
     WAITING,
-    Partition,
     PartitionHold,
+    PartitionState,
     Task,
 )
 from kiel.processing.record_buffer import RecordBuffer
-from kiel.processing.record_scheduler import Schedule
+from kiel.processing.record_scheduler import RecordScheduler
 from kiel.processing.tracked_partitions import TrackedPartitions, refund_attempts
 
 
@@ -48,7 +48,7 @@ class OffsetTracker(TrackedPartitions):
         self,
         concurrency: int,
         max_attempts: int,
-        schedule: Schedule,
+        schedule: RecordScheduler,
         max_characters: int = commit_metadata.MAX_CHARACTERS,
         is_exact: bool = False,
         buffer: Optional[RecordBuffer] = None,
@@ -119,7 +119,7 @@ class OffsetTracker(TrackedPartitions):
             if not task.partition.is_over:
                 self._dirty[task.partition] = None
 
-    def _next(self, partition: Partition, now: float) -> Optional[Task]:
+    def _next(self, partition: PartitionState, now: float) -> Optional[Task]:
         """Return the next Task of a partition with ready records, or None if it must wait."""
         if partition.hold is not None and partition.hold.is_blocking:
             return None
@@ -169,7 +169,7 @@ class OffsetTracker(TrackedPartitions):
         self._run(task)
         return task
 
-    def _yield_to_older(self, partition: Partition) -> None:
+    def _yield_to_older(self, partition: PartitionState) -> None:
         """Release keys to older records from retry topics, because no ready record has the budget to start.
 
         Otherwise the two partitions could deadlock.

@@ -12,7 +12,7 @@ from tornado import gen
 from kiel import backoff, settings
 from kiel.exc import ConfigurationError
 from kiel.processing import events
-from kiel.processing.topic_names import TopicNames, check_template
+from kiel.processing.failure_topic_names import FailureTopicNames, check_template
 
 if TYPE_CHECKING:
     from kiel.processing.client_interfaces import GroupClient
@@ -38,7 +38,7 @@ class Options(NamedTuple):
     on_event: Optional[Callable[[events.ProcessingEvent], Any]]
     executor: Optional[concurrent.futures.Executor]
     rate: Optional[float]
-    names: TopicNames
+    names: FailureTopicNames
     breaker_threshold: Optional[int]
     breaker_max_open: Optional[float]
 
@@ -87,7 +87,7 @@ def validate(
         settings.function("on_event", on_event),
         _executor(executor),
         None if rate is None else settings.number("max_records_per_second", rate, 0.0001),
-        TopicNames(
+        FailureTopicNames(
             consumer.group_name,
             check_template("retry_topic", retry_topic, has_delay=True),
             check_template("dead_letter_topic", dead_letter_topic, has_delay=False),

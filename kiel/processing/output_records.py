@@ -7,7 +7,7 @@ from typing import Any, Callable, List, NamedTuple, Optional
 from kiel import futures
 from kiel.exc import ConfigurationError, UsageError
 from kiel.processing.callback_results import RefusedResultError
-from kiel.serde import Deferred, NotReady, encoded
+from kiel.serde_interface import Deferred, NotReady, encoded
 
 
 class Message(NamedTuple):

@@ -9,7 +9,7 @@ from kiel import clock, escaping, futures
 from kiel.exc import KielError
 from kiel.processing.committer import LAST_SECONDS, Committer, TransactionalCommitter
 from kiel.processing.failure_policy import FailurePolicy
-from kiel.processing.handlers import CANCELLED_SECONDS, Handlers
+from kiel.processing.handler_calls import CANCELLED_SECONDS, HandlerCalls
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.record_feeder import FINAL, RETRY_SECONDS, RecordFeeder
 from kiel.processing.retry_consumer import RetryConsumer
@@ -24,7 +24,7 @@ log = escaping.logger(__name__)
 CHECK_SECONDS = 0.5
 
 
-class Rebalancer:
+class RebalanceListener:
     """:param group: the consumer's GroupContext
     :param drain: seconds that a revocation waits for running handlers
     :param start_soon: called when more records may be able to start
@@ -37,7 +37,7 @@ class Rebalancer:
         tracker: OffsetTracker,
         feeder: RecordFeeder,
         retry_consumer: RetryConsumer,
-        handlers: Handlers,
+        handlers: HandlerCalls,
         failure_policy: FailurePolicy,
         committer: Committer,
         drain: float,

@@ -6,7 +6,7 @@ import math
 from typing import Hashable, Optional
 
 from kiel.processing.deferred_records import DeferredRecords
-from kiel.processing.partition import NONE, Partition, Task
+from kiel.processing.partition_state import NONE, PartitionState, Task
 
 # A key with fewer waiting records is deferred only when memory is short, because rereading is expensive.
 HOT_KEY_RECORDS = 100
@@ -36,7 +36,7 @@ class RecordBuffer:
         self.load = 0.0
         self.parked = 0.0
 
-    def is_full(self, partition: Partition, capacity: int, partitions: int) -> bool:
+    def is_full(self, partition: PartitionState, capacity: int, partitions: int) -> bool:
         """Whether one of this many `partitions` has used its part of a total weight of `capacity`.
 
         It may use half of what the others leave free, and a minimum part even if they leave nothing.
@@ -47,7 +47,7 @@ class RecordBuffer:
             return True
         return partition.load >= max((capacity - self.load + partition.load) / 2, capacity / partitions / 4)
 
-    def is_parked_full(self, partition: Partition, partitions: int) -> bool:
+    def is_parked_full(self, partition: PartitionState, partitions: int) -> bool:
         """Whether one of this many `partitions` has used its part of the budget for parked records."""
         return self.parked >= self._max_parked and partition.parked * partitions >= self._max_parked
 
@@ -75,12 +75,12 @@ class RecordBuffer:
                 break
             self.park(task)
 
-    def charge(self, partition: Partition, weight: float) -> None:
+    def charge(self, partition: PartitionState, weight: float) -> None:
         """Add to the partition's parked weight."""
         partition.parked += weight
         self.parked += weight
 
-    def defer(self, partition: Partition, key: Optional[Hashable], offset: int) -> bool:
+    def defer(self, partition: PartitionState, key: Optional[Hashable], offset: int) -> bool:
         """Defer a new record if its key's backlog must not grow. Return whether it was deferred."""
         if partition.overflow is None or key not in partition.overflow.keys:
             head = partition.queues.head(key)
@@ -93,7 +93,7 @@ class RecordBuffer:
         partition.overflow.defer(key, offset)
         return True
 
-    def next_seek(self, partition: Partition) -> Optional[int]:
+    def next_seek(self, partition: PartitionState) -> Optional[int]:
         """Return the offset to which the consumer must seek, to begin, shorten or end a reread, or None."""
         overflow = partition.overflow
         if overflow is None:

@@ -31,7 +31,7 @@ from kiel.exc import (
     UsageError,
 )
 from kiel.processing.offset_tracker import OffsetTracker
-from kiel.processing.partition import Entry
+from kiel.processing.partition_state import Entry
 from kiel.protocol.records import content_size
 from kiel.type_aliases import TP
 

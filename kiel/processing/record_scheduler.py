@@ -12,7 +12,7 @@ import math
 from typing import Callable, List, Optional, Tuple
 
 from kiel.processing.circuit_breaker import CircuitBreaker
-from kiel.processing.partition import BACKOFF, Task
+from kiel.processing.partition_state import BACKOFF, Task
 
 # Timers fire late. The rate limit makes up for this much lost time.
 BURST_SECONDS = 0.02
@@ -30,7 +30,7 @@ class RateLimit:
         self.next_start = max(self.next_start, now - BURST_SECONDS) + count / self._rate
 
 
-class Schedule:
+class RecordScheduler:
     """Holds the records in retry backoff; its length is their number. No record may start before ``next_start``.
 
     :param backoff: number of failed attempts (from 1) -> seconds until the next one

@@ -23,15 +23,15 @@ from typing import (
 from tornado.ioloop import IOLoop
 
 from kiel import clock, escaping, futures
-from kiel.coordination import stranded_retries
+from kiel.coordination import stranded_retry_warning
 from kiel.exc import KielError
 from kiel.processing import commit_metadata
 from kiel.processing.delay_queue import DelayQueue, DueTimes
+from kiel.processing.failure_topic_admin import needs_permission
 from kiel.processing.offset_tracker import OffsetTracker
+from kiel.processing.pending_retry_scan import PendingRetryScan
 from kiel.processing.record_feeder import next_records
-from kiel.processing.retry_scan import RetryScan
 from kiel.processing.retry_topics import Original, RetryTopics, is_follower, original
-from kiel.processing.topic_admin import needs_permission
 from kiel.protocol.records import content_size
 from kiel.type_aliases import TP
 
@@ -108,7 +108,7 @@ class RetryConsumer:
         self._due = DelayQueue()
         self._due_times: Dict[TP, DueTimes] = {}
         self._alarm = clock.Alarm(IOLoop.current(), self.deliver_due)
-        self._scans: Dict[TP, RetryScan] = {}
+        self._scans: Dict[TP, PendingRetryScan] = {}
         self._scanned: asyncio.Future[None] = self._loop.create_future()
         # {source partition: {offset: timestamp}} of uncommitted records that are already in a retry topic
         self._forwarded: Dict[TP, Dict[int, Optional[int]]] = {}
@@ -206,7 +206,7 @@ class RetryConsumer:
                 if offset < end and (delay or redelivered[source]):
                     source_commit = committed[source]
                     start = source_commit.offset if source_commit else 0
-                    self._scans[tp] = RetryScan(
+                    self._scans[tp] = PendingRetryScan(
                         source[0], self._group.name, end, start, redelivered[source], self._key_of
                     )
         return {source.tp for tp, source in new.items() if tp not in extents or source.tp not in redelivered}
@@ -236,7 +236,7 @@ class RetryConsumer:
         offsets = self._tracker.offsets()
         ends = {tp: self._reader.end(tp) for tp in self._sources}
         lags = {tp: end - offsets[tp] for tp, end in ends.items() if end is not None}
-        stranded_retries.warn(self._group.name, lags)
+        stranded_retry_warning.warn(self._group.name, lags)
 
     def _begin(self, tp: TP, source: _Source, offset: int, text: str, end: int) -> None:
         self._sources[tp] = source

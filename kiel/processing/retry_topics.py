@@ -11,10 +11,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Callable, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Tuple
 
-from kiel.processing.failure_producer import FailureTopics
-from kiel.processing.partition import Task
-from kiel.processing.topic_admin import TopicSpec
-from kiel.processing.topic_names import REPLAY_DELAY, TopicNames, check_distinct
+from kiel.processing.failure_producer import FailureProducer
+from kiel.processing.failure_topic_admin import TopicSpec
+from kiel.processing.failure_topic_names import REPLAY_DELAY, FailureTopicNames, check_distinct
+from kiel.processing.partition_state import Task
 from kiel.type_aliases import TP
 
 if TYPE_CHECKING:
@@ -122,7 +122,11 @@ class RetryTopics:
     """
 
     def __init__(
-        self, names: TopicNames, topics: FailureTopics, delays: Sequence[int], subscribed: Callable[[], List[str]]
+        self,
+        names: FailureTopicNames,
+        topics: FailureProducer,
+        delays: Sequence[int],
+        subscribed: Callable[[], List[str]],
     ) -> None:
         self._names = names
         self._topics = topics

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Collection, Dict, Hashable, Iterable, List, Op
 
 from kiel.processing import commit_metadata
 from kiel.processing.key_queues import KeyQueues
-from kiel.processing.partition import NONE, RUNNING, WAITING, Commit, Entry, Partition, Task
+from kiel.processing.partition_state import NONE, RUNNING, WAITING, Commit, Entry, PartitionState, Task
 from kiel.processing.record_buffer import RecordBuffer
-from kiel.processing.record_scheduler import Schedule
+from kiel.processing.record_scheduler import RecordScheduler
 from kiel.type_aliases import TP
 
 if TYPE_CHECKING:
@@ -21,7 +21,7 @@ class TrackedPartitions:
     """The part of the OffsetTracker that starts no records. See there for the parameters."""
 
     def __init__(
-        self, concurrency: int, schedule: Schedule, max_characters: int, is_exact: bool, buffer: RecordBuffer
+        self, concurrency: int, schedule: RecordScheduler, max_characters: int, is_exact: bool, buffer: RecordBuffer
     ) -> None:
         self._concurrency = concurrency
         self._is_exact = is_exact
@@ -30,11 +30,11 @@ class TrackedPartitions:
         self.buffer = buffer
         self.running = 0
         # Partitions with ready records, in round-robin order
-        self._turns: collections.OrderedDict[Partition, None] = collections.OrderedDict()
-        self._partitions: Dict[TP, Partition] = {}
+        self._turns: collections.OrderedDict[PartitionState, None] = collections.OrderedDict()
+        self._partitions: Dict[TP, PartitionState] = {}
         self._queues: Dict[TP, KeyQueues[Task]] = {}
         # Partitions that may have changed since their last commit
-        self._dirty: Dict[Partition, None] = collections.OrderedDict()
+        self._dirty: Dict[PartitionState, None] = collections.OrderedDict()
         self.limit_metadata(max_characters)
 
     def limit_metadata(self, max_characters: int) -> None:
@@ -58,7 +58,7 @@ class TrackedPartitions:
             # There was no record that could have crashed a process.
             earlier = earlier._replace(begun=0)
         queues = self._queues.setdefault(source or tp, KeyQueues())
-        partition = Partition(tp, earlier, self._concurrency, queues, source or tp, delay)
+        partition = PartitionState(tp, earlier, self._concurrency, queues, source or tp, delay)
         partition.earlier_successes = self.breaker.successes
         if self._is_exact:
             partition.reset_budget()
@@ -111,11 +111,11 @@ class TrackedPartitions:
         """Return a retry partition's source partition, or `tp` itself for any other."""
         return self._partitions[tp].source if tp in self._partitions else tp
 
-    def partitions(self) -> List[Partition]:
+    def partitions(self) -> List[PartitionState]:
         """Return the tracked partitions, sorted by topic and number."""
         return [self._partitions[tp] for tp in sorted(self._partitions)]
 
-    def partition(self, tp: TP) -> Partition:
+    def partition(self, tp: TP) -> PartitionState:
         """Return a tracked partition."""
         return self._partitions[tp]
 
@@ -235,7 +235,7 @@ class TrackedPartitions:
         task.partition.may_block_older = True
         self._make_ready(task)
 
-    def _give_turn(self, partition: Partition) -> None:
+    def _give_turn(self, partition: PartitionState) -> None:
         if partition.ready and not (partition.is_closing or partition.is_held):
             self._turns[partition] = None
 

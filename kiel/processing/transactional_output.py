@@ -22,10 +22,10 @@ from kiel.exc import (
     UncertainError,
     UnknownTopicError,
 )
-from kiel.processing.failure_producer import FailureTopics
+from kiel.processing.failure_producer import FailureProducer
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.output_records import Message
-from kiel.processing.partition import Commit, Partition
+from kiel.processing.partition_state import Commit, PartitionState
 from kiel.producing.batching import may_pass
 from kiel.type_aliases import TP
 
@@ -72,7 +72,7 @@ class OutboxEntry:
 
     def __init__(
         self,
-        partitions: Collection[Partition],
+        partitions: Collection[PartitionState],
         messages: Sequence[Message],
         stored: Optional[Callable[[RecordMetadata], None]],
     ) -> None:
@@ -131,7 +131,7 @@ class Outbox:
 
     async def send(
         self,
-        partitions: Collection[Partition],
+        partitions: Collection[PartitionState],
         messages: Sequence[Message],
         stored: Optional[Callable[[RecordMetadata], None]] = None,
     ) -> None:
@@ -366,7 +366,7 @@ class TransactionalOutput(NamedTuple):
     Messages that handlers return.
     """
 
-    topics: FailureTopics
+    topics: FailureProducer
     send_offsets: SendOffsets
     serialize: Callable[[Message], Message]
 
@@ -374,7 +374,7 @@ class TransactionalOutput(NamedTuple):
         """Create the Outbox, and route retries and dead letters through it."""
         outbox = Outbox(self.topics.producer, self.send_offsets, tracker.source_of, wake, stop)
 
-        async def send(message: Message, origin: Partition, stored: Callable[[RecordMetadata], None]) -> None:
+        async def send(message: Message, origin: PartitionState, stored: Callable[[RecordMetadata], None]) -> None:
             await outbox.send([origin], [message], stored)
 
         self.topics.send = send

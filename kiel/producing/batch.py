@@ -13,7 +13,7 @@ if False:  # Python 2.7 has no typing module.
     from _typeshed import MaybeNone  # noqa: F401
 
     from kiel.exc import KielError  # noqa: F401
-    from kiel.producing.completion import Result  # noqa: F401
+    from kiel.producing.batch_completion import Result  # noqa: F401
     from kiel.producing.producer_interface import Waiter  # noqa: F401
 
     Builder = Union[records.BatchBuilder, records.MessageSetBuilder]
@@ -61,7 +61,7 @@ class Batch(object):
     ``result`` is the latest attempt's Result until it takes effect, and ``is_pipelined`` is whether that attempt
     followed an in-flight batch. ``in_doubt`` means that some attempt may have been appended, or may still be.
     ``is_overtaken`` means that a later batch was acknowledged. A batch with a ``search_range`` of (first offset, end
-    offset) is searched for there instead of sent. oversized.py explains ``is_oversized`` and ``disconnects``.
+    offset) is searched for there instead of sent. oversized_requests.py explains ``is_oversized`` and ``disconnects``.
     """
 
     __slots__ = (
@@ -224,7 +224,7 @@ class Batch(object):
 
 
 class Queue(object):
-    """A partition's batches, oldest first: ``unresolved`` (see completion.py), ``in_flight`` and ``waiting``.
+    """A partition's batches, oldest first: ``unresolved`` (see batch_completion.py), ``in_flight`` and ``waiting``.
 
     ``sequence`` is the next sequence number for ``identity``. The last acknowledged batch ended before ``end_offset``.
     ``confirmed`` is its (identity, broker id), or None after a failure. A request that got no response may still

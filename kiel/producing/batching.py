@@ -1,8 +1,8 @@
 """The record accumulator: collects records in per-partition batches, and decides which batches to send.
 
 It has no I/O, clock or randomness. Callers pass the time in seconds, and receive finished records as Outcomes.
-A batch gets its sequence number when it is first sent (sequences.py). pipelining.py decides whether it may follow
-in-flight batches, and completion.py handles its result.
+A batch gets its sequence number when it is first sent (sequence_numbers.py). pipelining.py decides whether it may
+follow in-flight batches, and batch_completion.py handles its result.
 """
 import collections
 import itertools
@@ -17,9 +17,9 @@ from kiel.exc import (
     ProtocolError,
     UnsupportedVersionError,
 )
-from kiel.producing import completion, oversized, pipelining
+from kiel.producing import batch_completion, oversized_requests, pipelining
 from kiel.producing.batch import Batch, Queue, needed
-from kiel.producing.batch_size_estimator import SizeLimit
+from kiel.producing.batch_size_estimator import BatchSizeEstimator
 from kiel.protocol import errors, records
 
 # When nothing is due.
@@ -44,7 +44,7 @@ class Accumulator(object):
     :param linger: seconds that a batch waits for more records
     :param max_request_bytes: the most bytes of the batches in a request (a larger batch gets its own request)
     :param backoff: attempt (from 0) -> seconds until a batch is sent again to the same broker
-    :param numbering: the producer's Sequences
+    :param numbering: the producer's SequenceNumbers
     :param max_in_flight: the maximum number of in-flight requests per broker
     :param delivery_timeout: returns the delivery timeout in seconds
 
@@ -62,13 +62,13 @@ class Accumulator(object):
         self._new_builder, self._batch_size, self._batch_bytes = new_builder, batch_size, batch_bytes
         self._linger, self._max_request_bytes, self._max_in_flight = linger, max_request_bytes, max_in_flight
         self.numbering, self.windows = numbering, collections.defaultdict(lambda: pipelining.PipelineWindow(0))
-        self._completion = completion.BatchCompletion(numbering, backoff, self._release)
+        self._completion = batch_completion.BatchCompletion(numbering, backoff, self._release)
         self.used_bytes = self.stranded_bytes = self._accepted_bytes = 0
         self.stranded = {}
         self.generation = 0
         self.lacks_leader, self.unconnected, self.is_buffer_full = set(), set(), False
         self._queues = {}
-        # {topic: SizeLimit}, where a batch was too large
+        # {topic: BatchSizeEstimator}, where a batch was too large
         self._limits = {}
         # The queues whose next batch need not wait for a response; the longest waiting first.
         self._sendable = collections.OrderedDict()
@@ -240,7 +240,7 @@ class Accumulator(object):
             if broker_id not in requests and (broker_id in self.unconnected or not connection(broker_id)):
                 self.unconnected.add(broker_id)
                 continue
-            size, limit = batch.builder.size, oversized.request_bytes(batch, self._max_request_bytes)
+            size, limit = batch.builder.size, oversized_requests.request_bytes(batch, self._max_request_bytes)
             if broker_id in requests:
                 size, limit = size + sizes[broker_id][0], min(limit, sizes[broker_id][1])
                 if size > limit:
@@ -313,31 +313,31 @@ class Accumulator(object):
 
     def answered(self, batch, answer, now):
         """Return the Outcomes that follow from a batch's PartitionProduceResponse."""
-        return self.complete(batch, completion.read_result(batch, answer), now)
+        return self.complete(batch, batch_completion.read_result(batch, answer), now)
 
     def unanswered(self, batch, error, now):
         """Return the Outcomes that follow when a batch's request fails without a response."""
         if isinstance(error, UnsupportedVersionError):
             return self.unsent(batch, error, now)
-        kind = completion.UNCONFIRMED if may_pass(error) else completion.FAILED
-        if oversized.is_disconnect(error):
+        kind = batch_completion.UNCONFIRMED if may_pass(error) else batch_completion.FAILED
+        if oversized_requests.is_disconnect(error):
             batch.disconnects += 1
-            if oversized.is_suspect(batch, self._accepted_bytes, now):
-                error = oversized.explain(batch, error)
-                if oversized.blocks_smaller_records(self._queues[batch.topic, batch.partition], batch):
-                    kind = completion.FAILED
-        return self.complete(batch, completion.Result(kind, error, None), now)
+            if oversized_requests.is_suspect(batch, self._accepted_bytes, now):
+                error = oversized_requests.explain(batch, error)
+                if oversized_requests.blocks_smaller_records(self._queues[batch.topic, batch.partition], batch):
+                    kind = batch_completion.FAILED
+        return self.complete(batch, batch_completion.Result(kind, error, None), now)
 
     def unsent(self, batch, error, now):
         """Return the Outcomes that follow when a batch's request fails before it is written."""
-        kind = completion.RETRIABLE if may_pass(error) else completion.REJECTED
-        return self.complete(batch, completion.Result(kind, error, None), now)
+        kind = batch_completion.RETRIABLE if may_pass(error) else batch_completion.REJECTED
+        return self.complete(batch, batch_completion.Result(kind, error, None), now)
 
     def complete(self, batch, result, now):
         """Return the Outcomes that follow from an in-flight batch's Result. They may be those of other batches."""
-        if batch.sent_bytes and (self._limits or result.kind == completion.TOO_LARGE):
+        if batch.sent_bytes and (self._limits or result.kind == batch_completion.TOO_LARGE):
             self._update_size_limit(batch, result.kind, now)
-        if batch.sent_bytes > self._accepted_bytes and result.kind == completion.ACKNOWLEDGED:
+        if batch.sent_bytes > self._accepted_bytes and result.kind == batch_completion.ACKNOWLEDGED:
             self._accepted_bytes = batch.sent_bytes
         queue = self._queues[batch.topic, batch.partition]
         outcomes = self._completion.complete(queue, batch, result, now)
@@ -352,10 +352,10 @@ class Accumulator(object):
 
     def _update_size_limit(self, batch, kind, now):
         # In an uncompressed message set, the limit applies to each message.
-        if kind == completion.TOO_LARGE and (batch.builder.magic == 2 or batch.builder.codec):
-            limit = self._limits.setdefault(batch.topic, SizeLimit(self._batch_bytes))
+        if kind == batch_completion.TOO_LARGE and (batch.builder.magic == 2 or batch.builder.codec):
+            limit = self._limits.setdefault(batch.topic, BatchSizeEstimator(self._batch_bytes))
             limit.refuse(batch.builder.size, batch.sent_bytes, now)
-        elif kind == completion.ACKNOWLEDGED and batch.topic in self._limits:
+        elif kind == batch_completion.ACKNOWLEDGED and batch.topic in self._limits:
             limit = self._limits[batch.topic]
             limit.accept(batch.builder.size, batch.sent_bytes, now)
             if limit.is_over:

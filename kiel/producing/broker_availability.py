@@ -4,7 +4,7 @@ if False:  # Python 2.7 has no typing module.
     from typing import Dict, List  # noqa: F401
 
 
-class Availability(object):
+class BrokerAvailability(object):
     """Records how long each broker has had a response outstanding.
 
     A failed request stays outstanding until the broker responds to another: a stalled broker times out every request

@@ -12,10 +12,10 @@ from kiel.producing import transaction_state
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Dict, Optional, Tuple  # noqa: F401
 
+    from kiel.background_tasks import BackgroundTasks  # noqa: F401
     from kiel.connection import Connection  # noqa: F401
     from kiel.producing.producer_interface import Producer  # noqa: F401
     from kiel.protocol.schema import Request  # noqa: F401
-    from kiel.tasks import Tasks  # noqa: F401
 
     MakeRequest = Callable[[Connection], Request]
 
@@ -27,15 +27,15 @@ _CONCURRENT = "CONCURRENT_TRANSACTIONS"
 _CONCURRENT_MS = 0.5
 
 
-class Coordinators(object):
+class CoordinatorClient(object):
     """:param client: whose ``send`` it uses
-    :param tasks: its Tasks
+    :param tasks: its BackgroundTasks
 
     ``has_lost_request`` is set when a request gets no response. It may have been applied, or may still arrive.
     """
 
     def __init__(self, client, tasks):
-        # type: (Producer, Tasks) -> None
+        # type: (Producer, BackgroundTasks) -> None
         self._client = client
         self._tasks = tasks
         self.has_lost_request = False

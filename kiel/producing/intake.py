@@ -11,7 +11,7 @@ from kiel.producing.missing_topic_log import MissingTopicLog
 from kiel.producing.producer_buffer import ProducerBuffer
 from kiel.producing.sticky_partitioner import StickyState
 from kiel.protocol import records
-from kiel.serde import Deferred, NotReady, encoded
+from kiel.serde_interface import Deferred, NotReady, encoded
 
 
 class TopicState(object):
@@ -51,7 +51,7 @@ class Intake(object):
     ``sender`` is the producer's Sender. ``topics`` is {name: TopicState}, and ``buffer`` is the ProducerBuffer.
 
     :param client: the producer
-    :param tasks: its Tasks
+    :param tasks: its BackgroundTasks
     :param accumulator: where records go
     :param turns: the StickyPartitioner that chooses partitions for records without a key
     :param outcomes: the Outcomes that hear of those that fail here

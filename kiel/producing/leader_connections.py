@@ -14,11 +14,11 @@ from kiel.exc import KielError
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Dict, Optional, Set  # noqa: F401
 
+    from kiel.background_tasks import BackgroundTasks  # noqa: F401
     from kiel.connection import Connection  # noqa: F401
     from kiel.producing.batching import Accumulator  # noqa: F401
-    from kiel.producing.broker_availability import Availability  # noqa: F401
+    from kiel.producing.broker_availability import BrokerAvailability  # noqa: F401
     from kiel.producing.producer_interface import Producer  # noqa: F401
-    from kiel.tasks import Tasks  # noqa: F401
 
     OnFailure = Callable[[int, KielError], None]
 
@@ -32,7 +32,7 @@ class LeaderConnections(object):
     """
 
     def __init__(self, client, tasks, accumulator, availability, on_ready, on_failure):
-        # type: (Producer, Tasks, Accumulator, Availability, Callable[[], None], OnFailure) -> None
+        # type: (Producer, BackgroundTasks, Accumulator, BrokerAvailability, Callable[[], None], OnFailure) -> None
         self._client = client
         self._tasks = tasks
         self._accumulator = accumulator

@@ -8,7 +8,7 @@ from tornado import gen
 
 from kiel import clock, constants
 from kiel.protocol import records
-from kiel.serde import Deferred, placeholder
+from kiel.serde_interface import Deferred, placeholder
 
 
 def is_sized(messages):

@@ -12,9 +12,9 @@ from tornado import gen, locks
 from kiel import clock, constants, escaping
 from kiel.compression import SMALL_BYTES
 from kiel.exc import MOST_NAMED, BrokerConnectionError, KielError, ProtocolError, UnsupportedVersionError
-from kiel.producing import batching, completion, log_search
+from kiel.producing import batch_completion, batching, written_batch_search
+from kiel.producing.acks_zero_leader_checks import AcksZeroLeaderChecks
 from kiel.producing.batch import Identity, UnsupportedRecords, split_indexes
-from kiel.producing.leader_checks import LeaderChecks
 from kiel.producing.leader_connections import LeaderConnections
 from kiel.producing.pipelining import PipelineWindow
 from kiel.protocol import errors
@@ -33,7 +33,7 @@ _NO_ANSWER = ProtocolError("the request ended without a response", "produce")
 class Sender(object):
     """Sends what an Accumulator has ready, by `client`'s ``send``.
 
-    :param tasks: the client's Tasks
+    :param tasks: the client's BackgroundTasks
     :param settle: called with a list of Outcomes whenever records have ended
     :param tend: called with the time by each pump; gives when it is to be called again at the latest
     :param acks: -1, 0 or 1
@@ -63,7 +63,7 @@ class Sender(object):
         self._requests = {}
         # {broker_id: the connection that its PipelineWindow measures}
         self._measured = {}
-        self._checks = LeaderChecks()
+        self._checks = AcksZeroLeaderChecks()
         self._loading, self._slice_started = locks.Lock(), 0
         self._is_scheduled = self._is_refreshing = self._is_asking = False
         self._timer, self._timer_at = None, None
@@ -227,7 +227,7 @@ class Sender(object):
             self._availability.failed(broker_id)
         for batch in batches:
             if failure is None:
-                self._complete(batch, completion.ACKNOWLEDGED, None, (-1, -1))
+                self._complete(batch, batch_completion.ACKNOWLEDGED, None, (-1, -1))
             elif sent_at is None:
                 self._settle(self._accumulator.unsent(batch, failure, now))
             else:
@@ -235,7 +235,7 @@ class Sender(object):
         self.schedule()
 
     def _complete(self, batch, kind, error, detail):
-        self._settle(self._accumulator.complete(batch, completion.Result(kind, error, detail), clock.now()))
+        self._settle(self._accumulator.complete(batch, batch_completion.Result(kind, error, detail), clock.now()))
 
     def _is_slice_over(self):
         return clock.now() - self._slice_started > constants.SLICE_SECONDS
@@ -298,16 +298,16 @@ class Sender(object):
                     yield
             batches.remove(batch)
             if batch.waiters and not unsupported:
-                self._complete(batch, completion.SPLIT, None, (groups, builders))
+                self._complete(batch, batch_completion.SPLIT, None, (groups, builders))
             elif batch.waiters:
-                self._complete(batch, completion.BAD_RECORDS, unsupported[min(unsupported)], unsupported)
+                self._complete(batch, batch_completion.BAD_RECORDS, unsupported[min(unsupported)], unsupported)
             else:
                 # Its time was over before it was written.
-                self._complete(batch, completion.FAILED, _NO_ANSWER, None)
+                self._complete(batch, batch_completion.FAILED, _NO_ANSWER, None)
 
     @gen.coroutine
     def _search_log(self, batch):
-        result = yield log_search.search(self._client, batch)
+        result = yield written_batch_search.search(self._client, batch)
         self._settle(self._accumulator.complete(batch, result, clock.now()))
         self.schedule()
 

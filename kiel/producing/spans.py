@@ -18,7 +18,7 @@ if False:  # Python 2.7 has no typing module.
 SPAN_BYTES = 3500
 
 
-class Traced(Future):  # type: ignore[type-arg]  # Future is generic at run time only from Python 3.9.
+class SpanFuture(Future):  # type: ignore[type-arg]  # Future is generic at run time only from Python 3.9.
     """The Future of a traced record.
 
     ``are_headers_optional`` means that it has only trace headers, which are dropped for a message format without
@@ -66,14 +66,14 @@ class Traced(Future):  # type: ignore[type-arg]  # Future is generic at run time
 
 def future_to_produce():
     # type: () -> Future[RecordMetadata]
-    """Return a Future for a new record: a Traced if the caller is inside a span."""
+    """Return a Future for a new record: a SpanFuture if the caller is inside a span."""
     if tracing.API not in sys.modules:
         # This check is the only cost for applications without OpenTelemetry.
         return Future()
     trace = tracing.api()
     span = trace.get_current_span()
     is_traced = span is not trace.INVALID_SPAN and span.get_span_context().is_valid and not tracing.is_suppressed()
-    return Traced() if is_traced else Future()
+    return SpanFuture() if is_traced else Future()
 
 
 def _end(span, sending):

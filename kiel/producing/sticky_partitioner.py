@@ -4,7 +4,7 @@ Records stick to one partition for a "turn". A turn ends when its batch is sent 
 that slow partitions do not receive more. The next partition is drawn at random, weighted against its load:
 unacknowledged plus recently assigned bytes. Partitions that keep up therefore receive equal bytes.
 
-A partition is late if its batch or its broker has had a response outstanding for longer than the Availability timeout.
+A partition is late if its batch or its broker has had a response outstanding for longer than the availability timeout.
 Late partitions are skipped unless all are late.
 """
 
@@ -17,7 +17,7 @@ if False:  # Python 2.7 has no typing module.
 
     from kiel.producing.batch import Batch  # noqa: F401
     from kiel.producing.batching import Accumulator  # noqa: F401
-    from kiel.producing.broker_availability import Availability  # noqa: F401
+    from kiel.producing.broker_availability import BrokerAvailability  # noqa: F401
     from kiel.producing.intake import TopicState  # noqa: F401
 
 # The maximum length of a turn, in addition to the linger time.
@@ -120,14 +120,14 @@ class StickyPartitioner(object):
     """Chooses the sticky partition of each topic.
 
     :param accumulator: the Accumulator with the partitions' batches
-    :param availability: the Availability of their brokers
+    :param availability: the BrokerAvailability of their brokers
     :param leader: (topic name, partition) -> broker id or None
     :param linger: the linger time in seconds
     :param chance: returns a random number in [0, 1)
     """
 
     def __init__(self, accumulator, availability, leader, linger, chance):
-        # type: (Accumulator, Availability, Callable[[str, int], Optional[int]], float, Callable[[], float]) -> None
+        # type: (Accumulator, BrokerAvailability, Callable[[str, int], Optional[int]], float, Callable[[], float]) -> None
         self.availability = availability
         self._accumulator = accumulator
         self._leader = leader

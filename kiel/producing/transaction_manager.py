@@ -21,9 +21,9 @@ from kiel.exc import (
 )
 from kiel.producing import transaction_state
 from kiel.producing.batch import Identity
-from kiel.producing.coordinator_client import Coordinators
-from kiel.producing.coroutines import delegating
-from kiel.producing.transaction_protocol import EpochBumpUnsupportedError, TransactionRequests, refused_partitions
+from kiel.producing.coordinator_client import CoordinatorClient
+from kiel.producing.coroutine_delegation import delegating
+from kiel.producing.transaction_requests import EpochBumpUnsupportedError, TransactionRequests, refused_partitions
 from kiel.protocol import errors
 from kiel.protocol.coordinator import GROUP, TRANSACTION
 
@@ -32,18 +32,18 @@ if False:  # Python 2.7 has no typing module.
 
     from tornado.concurrent import Future  # noqa: F401
 
+    from kiel.background_tasks import BackgroundTasks  # noqa: F401
     from kiel.connection import Connection  # noqa: F401
     from kiel.producing.coordinator_client import MakeRequest  # noqa: F401
     from kiel.producing.producer_interface import Committed, Producer  # noqa: F401
     from kiel.producing.sender import Sender  # noqa: F401
-    from kiel.producing.sequences import TransactionalSequences  # noqa: F401
-    from kiel.producing.transaction_protocol import GroupMetadata  # noqa: F401
+    from kiel.producing.sequence_numbers import TransactionalSequenceNumbers  # noqa: F401
+    from kiel.producing.transaction_requests import GroupMetadata  # noqa: F401
     from kiel.protocol.add_partitions_to_txn import AddPartitionsToTxnResponse  # noqa: F401
     from kiel.protocol.end_txn import EndTxnRequest, EndTxnResponse  # noqa: F401
     from kiel.protocol.init_producer_id import InitProducerIdResponse  # noqa: F401
     from kiel.protocol.produce import ProduceRequest  # noqa: F401
     from kiel.protocol.txn_offset_commit import TxnOffsetCommitRequest  # noqa: F401
-    from kiel.tasks import Tasks  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
 log = escaping.logger(__name__)
@@ -70,14 +70,14 @@ class TransactionManager(object):
     """Runs one producer's transactions. ``machine`` is its TransactionState.
 
     :param client: the Producer, which sends the requests
-    :param tasks: its Tasks
-    :param sequences: its TransactionalSequences
+    :param tasks: its BackgroundTasks
+    :param sequences: its TransactionalSequenceNumbers
     :param sender: its Sender
     :param flush: returns a generator that waits until every accepted record is acknowledged or has failed
     """
 
     def __init__(self, client, tasks, sequences, sender, flush, transactional_id, timeout_ms):
-        # type: (Producer, Tasks, TransactionalSequences, Sender, Callable[[], Any], str, int) -> None
+        # type: (Producer, BackgroundTasks, TransactionalSequenceNumbers, Sender, Callable[[], Any], str, int) -> None
         self.machine = transaction_state.TransactionState(transactional_id)
         self._client = client
         self._tasks = tasks
@@ -87,7 +87,7 @@ class TransactionManager(object):
         self._id = transactional_id
         self._timeout_ms = timeout_ms
         self._requests = TransactionRequests(transactional_id, timeout_ms)
-        self._coordinators = Coordinators(client, tasks)
+        self._coordinators = CoordinatorClient(client, tasks)
         self._lock = locks.Lock()
         self._alarm = clock.Alarm(lambda: client.loop, self._timed_out)
         # _is_known: whether the coordinator may know of the transaction

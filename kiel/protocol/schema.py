@@ -20,7 +20,7 @@ decoding.
 import six
 
 from kiel.exc import ProtocolError
-from kiel.protocol.chunked_codec import compile_steps
+from kiel.protocol.chunked_decoder import compile_steps
 from kiel.protocol.compiled_codec import compile_plan
 from kiel.protocol.structs import Field, Struct
 

@@ -29,7 +29,7 @@ from kiel.schemas import json_comments, model_adapters, wire_format
 from kiel.schemas.lookup_cache import LookupCache
 from kiel.schemas.registry import IdLookup, Registry, ResolvedSchema, SchemaReference, SchemaSource, store_of
 from kiel.schemas.wire_format import Headers
-from kiel.serde import Deferred, NotReady, Serde
+from kiel.serde_interface import Deferred, NotReady, Serde
 
 T = TypeVar("T")
 Read = Callable[[bytes], Any]
@@ -48,7 +48,7 @@ PARTS = ("value", "key")
 class Format(Serde, Generic[T]):
     """A Serde whose decoded values have the type T."""
 
-    _model: Optional[model_adapters.Model] = None
+    _model: Optional[model_adapters.ModelAdapter] = None
 
     def __call__(self, data: bytes) -> T:
         return super().__call__(data)

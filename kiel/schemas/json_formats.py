@@ -23,7 +23,7 @@ from kiel.schemas.base_format import (
     json_source,
     mismatch,
 )
-from kiel.schemas.model_classes import child_of, layout_of
+from kiel.schemas.model_introspection import child_of, layout_of
 from kiel.schemas.registry import Registry, ResolvedSchema
 from kiel.schemas.wire_format import Headers
 
@@ -42,10 +42,10 @@ class Json(Format[T]):
     :param model: a pydantic 2 model, a msgspec Struct or a dataclass. It validates values in both directions
     """
 
-    _model: model_adapters.Model
+    _model: model_adapters.ModelAdapter
 
     def __init__(self, model: Type[T]) -> None:
-        self._model = model_adapters.Model(model)
+        self._model = model_adapters.ModelAdapter(model)
         self._validates_itself = hasattr(model, "__pydantic_validator__")
 
     def encode(self, value: Any, topic: str, is_key: bool) -> bytes:
@@ -111,7 +111,7 @@ class JsonSchema(RegistryFormat[T]):
         references: References = None,
     ) -> None:
         _library()
-        self._model = None if model is None else model_adapters.Model(model)
+        self._model = None if model is None else model_adapters.ModelAdapter(model)
         super().__init__(registry, json_source("JSON", schema, references), register, subject)
 
     def _record_name(self, text: str) -> Optional[str]:
@@ -125,7 +125,7 @@ class JsonSchema(RegistryFormat[T]):
         return compile_reader(writer, reader, self._model)
 
 
-def compile_writer(schema: ResolvedSchema, model: Optional[model_adapters.Model] = None) -> Write:
+def compile_writer(schema: ResolvedSchema, model: Optional[model_adapters.ModelAdapter] = None) -> Write:
     validator = _validator(schema)
 
     def write(value: Any) -> bytes:
@@ -185,7 +185,7 @@ def _is_omissible(value: Any, path: Tuple[Any, ...]) -> bool:
 
 
 def compile_reader(
-    writer: ResolvedSchema, reader: Optional[ResolvedSchema] = None, model: Optional[model_adapters.Model] = None
+    writer: ResolvedSchema, reader: Optional[ResolvedSchema] = None, model: Optional[model_adapters.ModelAdapter] = None
 ) -> Read:
     _library()
     try:

@@ -9,7 +9,7 @@ from typing import Any, Mapping, Optional
 from kiel.clients.json_values import from_json
 from kiel.exc import SchemaError
 from kiel.schemas import exact_json, json_comments, json_formats, model_adapters
-from kiel.schemas.avro import json_form, reading, writing
+from kiel.schemas.avro import json_representation, reading, value_checks
 from kiel.schemas.avro.schema import PRIMITIVES, AvroSchema
 from kiel.schemas.avro.unions import AmbiguousValue
 from kiel.schemas.base_format import Read, RegistryFormat, Write
@@ -19,7 +19,11 @@ from kiel.schemas.registry import Registry, ResolvedSchema, SchemaSource
 JSON = "json"
 CSV = "csv"
 DUMP = "dump"
-_CHECKS = {JSON: json_form.JsonChecks, CSV: json_form.CsvChecks, DUMP: json_form.DumpChecks}
+_CHECKS = {
+    JSON: json_representation.JsonChecks,
+    CSV: json_representation.CsvChecks,
+    DUMP: json_representation.DumpChecks,
+}
 _ONLY_AVRO = "record", "error", "enum", "fixed", "map", "int", "long", "float", "double", "bytes"
 
 
@@ -53,14 +57,16 @@ class JsonTranscoder(RegistryFormat[bytes]):
         if not _is_avro(schema):
             return _json_schema_writer(schema)
         root = AvroSchema(schema).root
-        writers = {key: writing.payload_writer(root, checks(), self._legacy_bytes) for key, checks in _CHECKS.items()}
+        writers = {
+            key: value_checks.payload_writer(root, checks(), self._legacy_bytes) for key, checks in _CHECKS.items()
+        }
 
         def write_text(text: bytes) -> bytes:
             write = writers[getattr(text, "origin", JSON)]
             types = getattr(text, "types", None)
             try:
                 value = exact_json.loads(text)
-                return write(json_form.with_branches(value, types, root) if types else value)
+                return write(json_representation.with_branches(value, types, root) if types else value)
             except ValueError as error:
                 if types or isinstance(error, AmbiguousValue) or _is_document(text):
                     raise
@@ -83,7 +89,7 @@ class JsonTranscoder(RegistryFormat[bytes]):
             value = read(data)
             types = dict(root_type)
             if has_branches:
-                value = json_form.without_branches(value, types)
+                value = json_representation.without_branches(value, types)
             return json_text(model_adapters.display_json(value), DUMP, types)
 
         return read_text

@@ -13,7 +13,7 @@ from typing import Any, Awaitable, Callable, Dict, Hashable, Optional, TypeVar
 
 from kiel import backoff, clock, futures
 from kiel.exc import KielError, SchemaError, SchemaMismatchError
-from kiel.serde import NotReady
+from kiel.serde_interface import NotReady
 
 FIRST_BACKOFF_SECONDS = 0.1
 MAX_BACKOFF_SECONDS = 5.0

@@ -14,7 +14,7 @@ from typing import Any, Callable, List, Mapping, Optional
 
 from kiel import libraries, settings
 from kiel.exc import ConfigurationError
-from kiel.schemas.model_classes import Hint, annotations_of, layout_of, serialized
+from kiel.schemas.model_introspection import Hint, annotations_of, layout_of, serialized
 from kiel.schemas.pydantic_adapter import PydanticAdapter
 
 MAX_ERROR_CHARACTERS = 500
@@ -66,7 +66,7 @@ def explain(error: Any) -> str:
     return text if text.isprintable() else repr(text)[1:-1]
 
 
-class Model:
+class ModelAdapter:
     """The conversions for one model, by its own library. ``classes`` lists the model classes that it contains."""
 
     from_json: Callable[[bytes], Any]
@@ -130,9 +130,9 @@ class Model:
         self.to_jsonable = msgspec.to_builtins
         self.display = self.to_json
 
-    def part(self, kind: type) -> Model:
+    def part(self, kind: type) -> ModelAdapter:
         """Return the conversions for one of its classes, by the same library."""
-        return Model(kind, self._uses_pydantic)
+        return ModelAdapter(kind, self._uses_pydantic)
 
     def instance(self, value: Any) -> Any:
         """Return an instance unchanged, and validate and convert anything else."""

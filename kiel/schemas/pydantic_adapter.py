@@ -10,7 +10,7 @@ from typing import Any, Dict, FrozenSet, Iterator, List, Mapping, Tuple
 
 from kiel import libraries
 from kiel.schemas import exact_json
-from kiel.schemas.model_classes import Hint, annotations_of, child_of, field_hint, is_root_model, layout_of
+from kiel.schemas.model_introspection import Hint, annotations_of, child_of, field_hint, is_root_model, layout_of
 
 Path = Tuple[Any, ...]
 

@@ -15,8 +15,8 @@ from urllib.parse import quote
 from kiel import clock, escaping, settings
 from kiel.exc import SchemaError, SchemaMismatchError
 from kiel.schemas.lookup_cache import LookupCache, NotRegistered, RegistryUnavailable, T, UnknownSchemaId
-from kiel.schemas.transport import RegistryTransport
-from kiel.serde import NotReady
+from kiel.schemas.registry_transport import RegistryTransport
+from kiel.serde_interface import NotReady
 
 log = escaping.logger(__name__)
 

@@ -8,9 +8,16 @@ import time
 from typing import TYPE_CHECKING, Any, Awaitable, Callable, Deque, Dict, List, Optional
 
 from kiel import callbacks, clock, constants, escaping
-from kiel.consuming.deserializer_holds import BAD_RECORD, UNUSABLE_SCHEMA, Holds, HoldStatus, classify, report
-from kiel.consuming.deserializing import RecordDeserializer, RunningCallback, deserialize
-from kiel.consuming.topic_warnings import TopicWarnings
+from kiel.consuming.deserializer_holds import (
+    BAD_RECORD,
+    UNUSABLE_SCHEMA,
+    DeserializerHolds,
+    HoldStatus,
+    classify,
+    report,
+)
+from kiel.consuming.rate_limited_warnings import RateLimitedWarnings
+from kiel.consuming.record_deserializer import RecordDeserializer, RunningCallback, deserialize
 from kiel.exc import DeserializationError
 from kiel.share.lock_tracker import REJECT, RELEASE
 from kiel.share.record_decoder import RecordSlice
@@ -55,13 +62,13 @@ class ShareBuffer:
     :param wake: called when an awaitable has finished
     """
 
-    def __init__(self, client: ShareConsumer, holds: Holds, wake: Callable[[], None]) -> None:
+    def __init__(self, client: ShareConsumer, holds: DeserializerHolds, wake: Callable[[], None]) -> None:
         self._client = client
         self._holds = holds
         self._wake = wake
         self._raw: List[RawSlice] = []
         self._deserializer = RecordDeserializer(self._client.deserializer, self._client.key_deserializer)
-        self._warnings = TopicWarnings(log)
+        self._warnings = RateLimitedWarnings(log)
         self._schema_error: Optional[Exception] = None  # raised once the preceding records are delivered
         self.ready: Deque[RecordSlice] = collections.deque()
 

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any, Dict, List, Optional, Set, Tuple
 
 from kiel import clock, escaping
 from kiel.consuming.delivery import AWAIT_SECONDS
-from kiel.consuming.deserializer_holds import Holds
+from kiel.consuming.deserializer_holds import DeserializerHolds
 from kiel.consuming.handover import Handover
-from kiel.consuming.wait_policy import FETCHES, POSITIONS, WaitPolicy
+from kiel.consuming.poll_timeout import FETCHES, POSITIONS, PollTimeout
 from kiel.exc import UsageError
 from kiel.share.buffer import ShareBuffer
 from kiel.share.fetcher import ShareFetcher
@@ -32,7 +32,7 @@ class ShareDelivery:
 
     member: ShareMember  # set by the consumer, because the member is created later
 
-    def __init__(self, fetcher: ShareFetcher, holds: Holds) -> None:
+    def __init__(self, fetcher: ShareFetcher, holds: DeserializerHolds) -> None:
         self._fetcher = fetcher
         self._client = fetcher.client
         self.buffer = ShareBuffer(fetcher.client, holds, self._poll)
@@ -58,7 +58,7 @@ class ShareDelivery:
         self._return_by = math.inf
         # The request goes first, so that the remaining work overlaps with the broker's.
         self._fetcher.dispatch()
-        self._wait = WaitPolicy(self._client.max_wait_time, self._awaited if self.returned_at == math.inf else None)
+        self._wait = PollTimeout(self._client.max_wait_time, self._awaited if self.returned_at == math.inf else None)
         # Always yielding to the event loop keeps acknowledgements and renewals flowing.
         self._client.loop.asyncio_loop.call_soon(self._poll)
         if not self._continue_poll():

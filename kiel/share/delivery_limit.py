@@ -12,8 +12,8 @@ from kiel.protocol import errors
 from kiel.protocol.describe_configs import DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse
 
 if TYPE_CHECKING:
+    from kiel.background_tasks import BackgroundTasks
     from kiel.share.consumer_interface import ShareConsumer
-    from kiel.tasks import Tasks
 
 log = escaping.logger(__name__)
 
@@ -43,7 +43,7 @@ def read_limit(response: DescribeConfigsResponse) -> Union[int, KielError, None]
 class DeliveryLimit:
     """``value`` is the group's limit, or Kafka's default. ``is_ready`` means that the first lookup has ended."""
 
-    def __init__(self, client: ShareConsumer, tasks: Tasks, ready: Callable[[], None]) -> None:
+    def __init__(self, client: ShareConsumer, tasks: BackgroundTasks, ready: Callable[[], None]) -> None:
         self._client = client
         self._tasks = tasks
         self._ready = ready

@@ -12,22 +12,22 @@ import math
 from typing import TYPE_CHECKING, Any, Callable, Counter, Dict, FrozenSet, List, Optional, Protocol, Set, Tuple, Union
 
 from kiel import clock, escaping, futures
-from kiel.consuming.topic_warnings import TopicWarnings
+from kiel.consuming.rate_limited_warnings import RateLimitedWarnings
 from kiel.coordination.error_pacing import ErrorPacing
 from kiel.exc import BrokerError, ConfigurationError, DecompressionLimitError, ProtocolError
 from kiel.log_once import LogOnce
 from kiel.share.delivery_limit import DeliveryLimit
 from kiel.share.lock_tracker import FAILED, HELD, OUTCOMES, Acks, Acquisition, LockTracker, SharePartition
-from kiel.share.record_decoder import AcquiredDecoder, RecordSlice
+from kiel.share.record_decoder import RecordSlice, ShareRecordDecoder
 from kiel.share.session import ShareSession
-from kiel.share.session_handler import LeaderLink
+from kiel.share.session_handler import ShareSessionHandler
 from kiel.type_aliases import TP
 
 if TYPE_CHECKING:
     from _typeshed import MaybeNone
 
+    from kiel.background_tasks import BackgroundTasks
     from kiel.share.consumer_interface import ShareConsumer
-    from kiel.tasks import Tasks
 
 log = escaping.logger(__name__)
 
@@ -63,11 +63,11 @@ class Receiver(Protocol):
 class ShareFetcher:
     receiver: Receiver
 
-    def __init__(self, client: ShareConsumer, tasks: Tasks) -> None:
+    def __init__(self, client: ShareConsumer, tasks: BackgroundTasks) -> None:
         self.client = client
         self.tasks = tasks
         self.member_id = ""
-        self.links: Dict[int, LeaderLink] = {}
+        self.links: Dict[int, ShareSessionHandler] = {}
         self.outcomes: Counter[str] = collections.Counter(dict.fromkeys([*OUTCOMES.values(), FAILED], 0))
         self.consumed: Dict[TP, Dict[str, int]] = collections.defaultdict(lambda: dict(records=0, bytes=0, fetches=0))
         self.has_fetched = False
@@ -84,7 +84,7 @@ class ShareFetcher:
         self._retry_at: Dict[TP, float] = {}
         self._failures: Counter[TP] = collections.Counter()
         self._errors = ErrorPacing()
-        self._warnings = TopicWarnings(log)
+        self._warnings = RateLimitedWarnings(log)
         self._changed = futures.Bell()
         self._fatal: Optional[Exception] = None
         self._alarm = clock.Alarm(lambda: client.loop, self.dispatch)
@@ -123,7 +123,7 @@ class ShareFetcher:
             session = ShareSession(self.client.group_name, self.member_id)
             max_idle = self.client.connections_max_idle_ms / 1000.0
             locks = LockTracker(self.outcomes, self.wake, self._acknowledgement_failed, self._unfinished, max_idle)
-            self.links[broker_id] = LeaderLink(self, broker_id, session, locks)
+            self.links[broker_id] = ShareSessionHandler(self, broker_id, session, locks)
         for broker_id, link in self.links.items():
             link.assigned = frozenset(by_leader.get(broker_id, ()))
 
@@ -170,7 +170,7 @@ class ShareFetcher:
         self._set_timer(now)
         self._changed.ring()
 
-    def _fetch(self, idle: List[Tuple[LeaderLink, Acks]]) -> None:
+    def _fetch(self, idle: List[Tuple[ShareSessionHandler, Acks]]) -> None:
         """Leaders that had records split the demand, and the others get one record each."""
         demand = self.receiver.demand() if self.may_fetch and self.limit.is_ready else 0
         recent = clock.now() - STALLED_SECONDS
@@ -231,7 +231,7 @@ class ShareFetcher:
         counts["bytes"] += size
         counts["fetches"] += 1
 
-    def receive(self, decoders: List[AcquiredDecoder]) -> None:
+    def receive(self, decoders: List[ShareRecordDecoder]) -> None:
         """A link has finished its request."""
         slices = [each for decoder in decoders for each in decoder.slices]
         for decoder in decoders:
@@ -246,7 +246,7 @@ class ShareFetcher:
         self.receiver.receive(slices)
         self.wake()
 
-    def _check_overfetch(self, decoder: AcquiredDecoder) -> None:
+    def _check_overfetch(self, decoder: ShareRecordDecoder) -> None:
         topic = decoder.tp.topic
         self._fetched_bytes[topic] += decoder.size
         self._acquired_bytes[topic] += decoder.acquired_size
@@ -358,7 +358,7 @@ class ShareFetcher:
         self.release_all()
         self.wake()
 
-        def is_closed(link: LeaderLink) -> bool:
+        def is_closed(link: ShareSessionHandler) -> bool:
             return link.connection is None or not (link.is_busy or link.locks or link.session.is_open)
 
         await self._until(lambda: all(map(is_closed, self.links.values())), deadline)

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Callable, FrozenSet
 
 from kiel.coordination.heartbeat_member import HeartbeatMember
 from kiel.exc import ConfigurationError, UnknownTopicError, UnsupportedVersionError
-from kiel.groups.machine import Settings
+from kiel.groups.base_state_machine import Settings
 from kiel.protocol.share_acknowledge import ShareAcknowledgeRequest
 from kiel.protocol.share_fetch import ShareFetchRequest
 from kiel.protocol.share_group_heartbeat import ShareGroupHeartbeatRequest

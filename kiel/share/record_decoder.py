@@ -95,7 +95,7 @@ class RecordSlice:
         return map(_new_record, rows)
 
 
-class AcquiredDecoder:
+class ShareRecordDecoder:
     """Decodes one partition's data into ``slices``, and acknowledges acquired offsets without a record as gaps.
 
     It releases the records of an unreadable batch, and sets ``error``. ``size`` is the length of the data, and

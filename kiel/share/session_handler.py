@@ -12,7 +12,7 @@ from kiel.connection.pending_requests import MAX_THROTTLE_SECONDS
 from kiel.exc import BrokerConnectionError, BrokerError, KielError, ProtocolError
 from kiel.protocol import errors
 from kiel.share.lock_tracker import AckRange, Acks, LockTracker, SharePartition
-from kiel.share.record_decoder import AcquiredDecoder
+from kiel.share.record_decoder import ShareRecordDecoder
 from kiel.share.session import ShareSession
 
 if TYPE_CHECKING:
@@ -37,7 +37,7 @@ MAX_ACQUIRED_OFFSETS = 2**26
 QUOTA_WINDOW_SECONDS = 11.0
 
 
-class LeaderLink:
+class ShareSessionHandler:
     """The session and locks at one leader. Its ShareFetcher decides when it sends and how much it acquires.
 
     ``requested`` is the record limit of the fetch in flight. ``had_records`` and ``is_drained`` describe the previous
@@ -62,7 +62,7 @@ class LeaderLink:
         self.sent_at = self.not_before
         self.connection: Optional[Connection] = None
         self._acks: Acks = {}
-        self._decoders: List[AcquiredDecoder] = []
+        self._decoders: List[ShareRecordDecoder] = []
 
     def connect(self) -> None:
         self.is_busy = True
@@ -211,7 +211,7 @@ class LeaderLink:
             raise ProtocolError("invalid acquired offsets for %s[%d]" % tp[:2], "share_fetch")
         # After a blocked event loop, the locks are older than the response seems.
         acquisitions = self.locks.acquire(tp, ranges, min(clock.now(), self.sent_at + wait))
-        self._decoders.append(AcquiredDecoder(result.records, acquisitions, self._client.max_decompressed_bytes))
+        self._decoders.append(ShareRecordDecoder(result.records, acquisitions, self._client.max_decompressed_bytes))
         self._fetcher.fetched(tp, len(result.records))
 
     def _partition_failed(

@@ -10,9 +10,9 @@ import six
 from tornado import gen
 from tornado.concurrent import Future
 
-from kiel import callbacks, clock, futures, serde, settings
+from kiel import callbacks, clock, futures, serde_interface, settings
 from kiel.clients.json_values import from_json, to_json
-from kiel.clients.serializing import serialized
+from kiel.clients.record_serialization import serialized
 from kiel.clients.times import milliseconds
 from kiel.exc import ConfigurationError, DeadlineError, DeserializationError, SchemaError, UsageError
 from kiel.producing import partitioner
@@ -250,7 +250,9 @@ class CatchUpWait(object):
 def _encode(topic, message, key, timestamp, headers, serializer, key_serializer):
     # type: (str, Any, Any, Any, Any, Callable[[Any], Any], Any) -> Row
     callbacks.refuse_awaitable("key", key)
-    headers = serde.without_id_header(serde.without_id_header(headers, serializer, False), key_serializer, True)
+    headers = serde_interface.without_id_header(
+        serde_interface.without_id_header(headers, serializer, False), key_serializer, True
+    )
     pairs = headers.items() if isinstance(headers, dict) else headers or ()
     try:
         if key is not None and key_serializer is not None:
@@ -268,21 +270,21 @@ def _encode(topic, message, key, timestamp, headers, serializer, key_serializer)
 def _serialize(value, serializer, topic, is_key):
     # type: (Any, Callable[[Any], Any], str, bool) -> Any
     data = serialized(value, serializer, topic, is_key)
-    return _blocking(data.encode) if isinstance(data, serde.Deferred) else data
+    return _blocking(data.encode) if isinstance(data, serde_interface.Deferred) else data
 
 
 def _deserialize(records, deserializer, is_key):
     # type: (List[Any], Any, bool) -> List[Any]
     """Return the records with their keys or values deserialized."""
     field, name = ("key", "key_deserializer") if is_key else ("value", "deserializer")
-    is_serde = isinstance(deserializer, serde.Serde)  # type: bool
+    is_serde = isinstance(deserializer, serde_interface.Serde)  # type: bool
     done = []  # type: List[Any]
 
     def decode(record, data):
         # type: (Any, bytes) -> Any
         try:
             return deserializer.decoder(record.topic, is_key)(data, record.headers) if is_serde else deserializer(data)
-        except (serde.NotReady, SchemaError):
+        except (serde_interface.NotReady, SchemaError):
             raise
         except Exception as error:
             raise DeserializationError(record, error)
@@ -305,6 +307,6 @@ def _blocking(function):
     """Return the result of a format's `function`, waiting for its registry on another event loop."""
     thread = LoopThread()
     try:
-        return thread.submit(serde.when_ready, function, REGISTRY_TIMEOUT_MS).result()
+        return thread.submit(serde_interface.when_ready, function, REGISTRY_TIMEOUT_MS).result()
     finally:
         thread.stop()

@@ -7,7 +7,7 @@ import six
 from tornado import gen
 from tornado.ioloop import IOLoop
 
-from kiel import callbacks, clock, futures, loops
+from kiel import callbacks, clock, futures, loop_affinity
 from kiel.exc import UsageError
 
 if False:  # Python 2.7 has no typing module.
@@ -27,9 +27,9 @@ class InlineExecutor(object):
 
     def __init__(self):
         # type: () -> None
-        if loops.running() is None:
+        if loop_affinity.running() is None:
             raise UsageError("threaded=False needs a running event loop; create the cluster in a coroutine")
-        self._affinity = loops.LoopAffinity()
+        self._affinity = loop_affinity.LoopAffinity()
 
     def submit(self, function, *args):
         # type: (Callable[..., Any], *Any) -> Any

@@ -19,10 +19,10 @@ from kiel.clients.share import ShareConsumer
 from kiel.clients.table import Table
 from kiel.exc import ConfigurationError
 from kiel.metrics.latency_histograms import REQUEST
-from kiel.processing.partition import RUNNING, WAITING
+from kiel.processing.partition_state import RUNNING, WAITING
 from kiel.share.member import SESSION_SECONDS
 from kiel.type_aliases import TP
-from kiel.web.arguments import ClientLike, ClientOrStream, client_list
+from kiel.web.client_list_validation import ClientLike, ClientOrStream, client_list
 from kiel.web.shutdown import is_shutting_down
 from kiel.web.stream.topic_stream import TopicStream
 

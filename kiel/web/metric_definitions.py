@@ -18,7 +18,7 @@ from kiel.clients.table import Table
 from kiel.consuming.end_offsets import EndOffsets
 from kiel.metrics.latency_histograms import COMMIT, HANDLER, REQUEST
 from kiel.tracing import PARTITION, TOPIC
-from kiel.web.arguments import ClientOrStream
+from kiel.web.client_list_validation import ClientOrStream
 from kiel.web.stream.topic_stream import TopicStream
 
 Attributes = Dict[str, Union[str, int]]
@@ -183,7 +183,7 @@ def client_attributes(name: str, group: Optional[str]) -> Attributes:
 def operation_metric(
     common: Attributes, brokers: Mapping[int, Tuple[str, int]], what: str, which: Any, error: Optional[str]
 ) -> Tuple[Instrument, Attributes]:
-    """Return the Instrument and attributes for a Durations key. `brokers` maps ids to addresses."""
+    """Return the Instrument and attributes for a LatencyHistograms key. `brokers` maps ids to addresses."""
     attributes = dict(common)
     if error is not None:
         attributes[ERROR] = error
@@ -279,7 +279,7 @@ def _by_address(snapshot: Mapping[str, Any]) -> Dict[Tuple[int, str], Mapping[st
 
 
 def _merge_durations(one: Mapping[str, Any], other: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Merge two entries of Durations.snapshot."""
+    """Merge two entries of LatencyHistograms.snapshot."""
     errors = dict(one["errors"])
     for name, histogram in other["errors"].items():
         errors[name] = _merge_histograms(errors[name], histogram) if name in errors else histogram

@@ -10,15 +10,15 @@ from typing import Any, Callable, Dict, Iterable, Iterator, List, MutableMapping
 
 from tornado import ioloop
 
-from kiel import __version__, escaping, exc, futures, libraries, loops
+from kiel import __version__, escaping, exc, futures, libraries, loop_affinity
 from kiel.clients import internal_api
 from kiel.clients.client import Client
 from kiel.log_once import LogOnce
 from kiel.metrics import loop_delay
 from kiel.metrics.latency_histograms import BOUNDS
-from kiel.protocol.chunked_codec import finish
+from kiel.protocol.chunked_decoder import finish
 from kiel.web import metric_definitions
-from kiel.web.arguments import ClientLike, ClientOrStream, client_list
+from kiel.web.client_list_validation import ClientLike, ClientOrStream, client_list
 from kiel.web.metric_definitions import COUNTER, HISTOGRAM, INSTRUMENTS, LOOP_DELAY, Attributes, Instrument, Sample
 from kiel.web.stream.topic_stream import TopicStream
 
@@ -201,7 +201,7 @@ class _LoopClients:
 
     def collect(self) -> None:
         """Collect the samples, on the clients' event loop if possible."""
-        if loops.running() is not self._loop and self._loop.is_running():
+        if loop_affinity.running() is not self._loop and self._loop.is_running():
             collecting = asyncio.run_coroutine_threadsafe(self._collect_on_loop(), self._loop)
             try:
                 collecting.result(COLLECT_SECONDS)

@@ -9,7 +9,7 @@ from tornado import iostream, web
 
 from kiel import clock, constants, futures, libraries
 from kiel.web import metric_definitions
-from kiel.web.arguments import ClientLike, ClientOrStream, client_list
+from kiel.web.client_list_validation import ClientLike, ClientOrStream, client_list
 from kiel.web.metric_definitions import COUNTER, HISTOGRAM, Instrument, Sample
 
 SUFFIXES = {"s": "_seconds", "By": "_bytes"}

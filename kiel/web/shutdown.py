@@ -21,7 +21,7 @@ from kiel.clients.table import Table
 from kiel.exc import ClosedError, ConfigurationError, KielError
 from kiel.process import original_parent_id
 from kiel.web.active_requests import ActiveRequests
-from kiel.web.arguments import ClientLike, ClientOrStream
+from kiel.web.client_list_validation import ClientLike, ClientOrStream
 from kiel.web.stream.topic_stream import TopicStream
 
 log = escaping.logger(__name__)

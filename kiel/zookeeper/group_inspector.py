@@ -27,7 +27,7 @@ def _all(requests):
     return gen.multi(requests, quiet_exceptions=KielError)
 
 
-class Observer(object):
+class GroupInspector(object):
     """A read-only ZooKeeper client that connects on first use.
 
     :param zk_hosts: as for PartitionAllocator, like `zk_options`

@@ -8,7 +8,7 @@ from kazoo.exceptions import BadVersionError, KazooException, NodeExistsError, N
 from tornado import gen
 
 from kiel import futures
-from kiel.zookeeper.znode_limits import Writer
+from kiel.zookeeper.size_limited_writer import SizeLimitedWriter
 
 # No node gets to it.
 NO_VERSION = 2 ** 31 - 1
@@ -27,7 +27,7 @@ class Party(object):
         self.name, self.id = name, uuid.uuid4().hex
         self.node = "%s/%s" % (path, name)
         self._link, self._path, self._on_change = link, path, on_change
-        self._writer = Writer(link, self.node, "this member's subscribed topics")
+        self._writer = SizeLimitedWriter(link, self.node, "this member's subscribed topics")
         self._wanted = {}  # as `members` gave it last
         self._current = set()  # those of whom it is still so
 

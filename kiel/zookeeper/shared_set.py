@@ -8,7 +8,7 @@ from tornado import gen
 from kiel import futures
 from kiel.exc import ZooKeeperError
 from kiel.zookeeper import shares
-from kiel.zookeeper.znode_limits import Writer
+from kiel.zookeeper.size_limited_writer import SizeLimitedWriter
 
 # So many partitions are looked at in one step.
 AT_A_TIME = 500
@@ -23,7 +23,7 @@ class SharedSet(object):
     def __init__(self, link, path, on_change):
         self.tps, self.numbers = {}, {}
         self._link, self._path, self._on_change = link, path, on_change
-        self._writer = Writer(link, path, "the names of all partitions")
+        self._writer = SizeLimitedWriter(link, path, "the names of all partitions")
         self._items, self._is_current = None, False
 
     @gen.coroutine

@@ -6,7 +6,7 @@ import zlib
 
 import pytest
 
-from kiel.cli.commands import copying
+from kiel.cli.commands import copy_topic
 from tests.cli.test_consume_py3 import UNKNOWN_TOPIC_ERROR
 from tests.support import commands
 from tests.support.embedded import embedded_cluster
@@ -120,7 +120,7 @@ def test_failed_copy_resumes_from_reported_offsets(cluster, logbook, kiel_cli, m
             assert received == (0, b"".join(value + b"\n" for value in values[number::2]).decode(), "")
         other.create_topic("numbers", 2)
         # Otherwise all records could share the one request that succeeds.
-        monkeypatch.setattr(copying, "MAX_BATCHES_IN_FLIGHT", 2)
+        monkeypatch.setattr(copy_topic, "MAX_BATCHES_IN_FLIGHT", 2)
         other.push_errors("produce", [0, "TOPIC_AUTHORIZATION_FAILED"])
         status, out, err = kiel_cli(cluster, "copy", "numbers", "numbers", "--to-brokers", other.bootstrap)
         assert (status, out) == (1, "")

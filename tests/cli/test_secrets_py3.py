@@ -4,7 +4,7 @@ import traceback
 
 import pytest
 
-from kiel.cli import config, options
+from kiel.cli import config_file, options
 from kiel.exc import ConfigurationError
 from tests.support.secrets import PASSWORD, TOKEN_HEADER, found_in
 
@@ -91,17 +91,17 @@ def test_secret_in_config_value_rejected_by_broker_is_not_printed(kafka, check, 
 def test_secret_in_malformed_config_line_is_not_in_traceback(ini, text, hint):
     ini.write_binary(("[DEFAULT]\n" + text.format(PASSWORD)).encode("latin-1"))
     with pytest.raises(ConfigurationError, match=hint) as caught:
-        config.read(None, options.NAMES, ["tls"])
+        config_file.read(None, options.NAMES, ["tls"])
     assert found_in(*traceback.format_exception(caught.type, caught.value, None)) == []
 
 
 def test_config_contents_given_as_path_are_hidden(monkeypatch):
-    monkeypatch.setenv(config.VARIABLE, "[DEFAULT]\npassword = " + PASSWORD)
+    monkeypatch.setenv(config_file.VARIABLE, "[DEFAULT]\npassword = " + PASSWORD)
     with pytest.raises(ConfigurationError, match="cannot read") as caught:
-        config.read(None, options.NAMES, ["tls"])
+        config_file.read(None, options.NAMES, ["tls"])
     assert found_in(str(caught.value)) == []
 
 
 def test_config_accepts_multiline_brokers_and_any_password(ini):
     ini.write("[DEFAULT]\nbrokers = a:1,\n  b:2\npassword = my password: x=\n")
-    assert config.read(None, options.NAMES, ["tls"]) == {"brokers": "a:1,\nb:2", "password": "my password: x="}
+    assert config_file.read(None, options.NAMES, ["tls"]) == {"brokers": "a:1,\nb:2", "password": "my password: x="}

@@ -8,7 +8,7 @@ from tornado import gen
 
 import kiel
 from kiel.clients.client import Client
-from kiel.protocol.chunked_codec import finish
+from kiel.protocol.chunked_decoder import finish
 from kiel.protocol.metadata import MetadataRequest
 from kiel.zookeeper import shares
 from tests.support.clients import GROUP, member_of

@@ -5,7 +5,7 @@ from tornado import gen
 
 from kiel import exc
 from kiel.coordination.commits import Committed
-from kiel.producing.transaction_protocol import GroupMetadata
+from kiel.producing.transaction_requests import GroupMetadata
 from tests.support.clients import member_of
 from tests.support.logs import numbers_in, values_in
 from tests.support.loop import on_loop

@@ -6,7 +6,7 @@ from tornado import gen, ioloop
 
 from kiel import Record, SingleConsumer, futures
 from kiel.consuming.delivery import NEXT_ITERATION, Delivery, as_records, as_values
-from kiel.consuming.deserializing import RecordDeserializer
+from kiel.consuming.record_deserializer import RecordDeserializer
 from kiel.exc import DeserializationError
 from kiel.protocol import records
 from tests.consuming.test_partition import ABORT, batch, damaged, fed, in_transaction, marker, reader_at

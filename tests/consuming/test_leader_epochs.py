@@ -3,12 +3,12 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kiel.consuming.epochs import MAX_RUNS, UNKNOWN, Epochs
+from kiel.consuming.leader_epochs import MAX_RUNS, UNKNOWN, LeaderEpochs
 
 
 def consumed(*steps):
-    """Consume from offset 0 in steps of (record count, leader epoch), and return (Epochs, position)."""
-    epochs = Epochs()
+    """Consume from offset 0 in steps of (record count, leader epoch), and return (LeaderEpochs, position)."""
+    epochs = LeaderEpochs()
     position = 0
     epochs.move(None, 0, UNKNOWN)
     for count, epoch in steps:
@@ -24,7 +24,7 @@ def test_offset_has_the_leader_epoch_of_the_preceding_record():
 
 
 def test_start_offset_has_the_epoch_passed_to_the_seek():
-    epochs = Epochs()
+    epochs = LeaderEpochs()
     epochs.move(None, 7, 2)
     assert (epochs.last, epochs.before(7, 7), epochs.before(6, 7), epochs.before(8, 7)) == (2, 2, -1, -1)
     epochs.advance(7, 4)
@@ -61,7 +61,7 @@ def test_rereading_one_record_does_not_evict_epoch_history():
 @given(st.lists(st.tuples(st.booleans(), st.integers(1, 9)), max_size=MAX_RUNS))
 def test_epoch_is_correct_or_unknown_after_random_reads_and_seeks(steps):
     """The leader epoch changes every three records."""
-    epochs = Epochs()
+    epochs = LeaderEpochs()
     position = 0
     max_position = 0
     read_last = ()

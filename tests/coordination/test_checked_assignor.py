@@ -8,7 +8,7 @@ from kiel import RangeProtocol
 from kiel.coordination.checked_assignor import CheckedAssignor
 from kiel.exc import AllocationError, ProtocolError
 from kiel.groups import Subscription
-from kiel.protocol.chunked_codec import finish
+from kiel.protocol.chunked_decoder import finish
 from kiel.protocol.join_group import JoinGroupResponse
 from tests.support.clients import member_of
 from tests.support.group_scripts import Bearing, append, scripted_group

@@ -2,7 +2,7 @@
 
 import collections
 
-from kiel.coordination.offset_recommit import AT_A_TIME, STEPS, RefreshSchedule
+from kiel.coordination.offset_recommit import AT_A_TIME, STEPS, RecommitSchedule
 
 A = ("t", 0)
 B = ("t", 1)
@@ -10,7 +10,7 @@ C = ("t", 2)
 
 
 def test_offset_is_recommitted_only_near_the_end_of_the_interval():
-    schedule = RefreshSchedule(60)
+    schedule = RecommitSchedule(60)
     schedule.note(A, 5, 0, True)
     assert schedule.next(57) == []
     assert schedule.next(58) == [A]
@@ -19,7 +19,7 @@ def test_offset_is_recommitted_only_near_the_end_of_the_interval():
 
 
 def test_offset_of_unknown_age_is_recommitted_immediately():
-    schedule = RefreshSchedule(60)
+    schedule = RecommitSchedule(60)
     schedule.note(A, 5, 0, True)
     schedule.note(B, 7, None, True)
     assert schedule.next(1) == [B]
@@ -28,7 +28,7 @@ def test_offset_of_unknown_age_is_recommitted_immediately():
 
 
 def test_unconfirmed_commit_matches_both_old_and_new_offset():
-    schedule = RefreshSchedule(60)
+    schedule = RecommitSchedule(60)
     schedule.note(A, 5, 0, True)
     schedule.note(A, 8, 10, False)
     assert (
@@ -41,7 +41,7 @@ def test_unconfirmed_commit_matches_both_old_and_new_offset():
 
 
 def test_failing_partitions_do_not_starve_the_others():
-    schedule = RefreshSchedule(60)
+    schedule = RecommitSchedule(60)
     tps = [("t", number) for number in range(2 * AT_A_TIME)]
     for tp in tps:
         schedule.note(tp, 5, 0, True)
@@ -56,7 +56,7 @@ def test_failing_partitions_do_not_starve_the_others():
 
 def test_ten_thousand_partitions_are_recommitted_on_time_without_bursts():
     """Simulate six hours in one-minute steps. All offsets start with the same age, and one is committed every step."""
-    schedule = RefreshSchedule(3600)
+    schedule = RecommitSchedule(3600)
     hour = 3600
     tps = [("t", number) for number in range(10000)]
     for tp in tps:

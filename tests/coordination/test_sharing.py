@@ -6,7 +6,7 @@ from kiel.coordination.checked_assignor import CheckedAssignor
 from kiel.exc import AllocationError
 from kiel.groups import RangeProtocol, StickyProtocol
 from kiel.groups.protocol import GroupMembershipProtocol, Subscription
-from kiel.protocol.chunked_codec import finish
+from kiel.protocol.chunked_decoder import finish
 from kiel.protocol.join_group import JoinGroupResponseMember
 
 MEMBERS = {"a": Subscription(["t", "u"]), "b": Subscription(["t"])}

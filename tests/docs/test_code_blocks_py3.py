@@ -441,7 +441,7 @@ def test_web_application_exits_when_its_worker_fails(kiel_cluster, code):
 @with_blocks("docs/admin.rst", "async with kiel.Admin", "except kiel.AdminError", "reset_offsets")
 def test_admin_examples_create_topics_and_reset_offsets(kafka, capsys, monkeypatch, code):
     # The first example describes a topic that it has just created, and a busy broker's metadata can lag.
-    monkeypatch.setattr("kiel.clients.admin.routing.UNKNOWN_SECONDS", 60)
+    monkeypatch.setattr("kiel.clients.admin.request_router.UNKNOWN_SECONDS", 60)
     application = Application(kafka.bootstrap)
 
     async def scenario():

@@ -9,8 +9,8 @@ import random
 
 from kiel.exc import BrokerConnectionError
 from kiel.groups import events
+from kiel.groups.base_state_machine import Settings
 from kiel.groups.classic.membership import Membership
-from kiel.groups.machine import Settings
 from kiel.protocol import errors
 
 SESSION, HEARTBEAT, CHECK, MAX_POLL = 6.0, 2.0, 0.2, 20.0

@@ -6,9 +6,9 @@ import pytest
 
 from kiel.exc import BrokerConnectionError, RebalanceError
 from kiel.groups import actions, events
+from kiel.groups.base_state_machine import Settings
 from kiel.groups.consumer.membership import RELEASE_SECONDS, HeartbeatMembership
 from kiel.groups.consumer.transitions import TRANSITIONS
-from kiel.groups.machine import Settings
 from kiel.protocol import errors
 
 SETTINGS = Settings(

@@ -23,6 +23,7 @@ from kiel.groups.actions import (
     Tell,
     Warn,
 )
+from kiel.groups.base_state_machine import Settings
 from kiel.groups.classic.membership import Membership
 from kiel.groups.classic.transitions import SPEAKS, TRANSITIONS
 from kiel.groups.events import (
@@ -43,7 +44,6 @@ from kiel.groups.events import (
     Synced,
     Tick,
 )
-from kiel.groups.machine import Settings
 from kiel.protocol import errors
 
 T0, T1, T2, U0 = ("t", 0), ("t", 1), ("t", 2), ("u", 0)

@@ -11,10 +11,10 @@ import pytest
 
 from kiel.exc import BrokerConnectionError, UnsupportedVersionError
 from kiel.groups import actions, events
+from kiel.groups.base_state_machine import Settings
 from kiel.groups.classic import membership
 from kiel.groups.classic.membership import Membership
 from kiel.groups.classic.transitions import SPEAKS, TRANSITIONS
-from kiel.groups.machine import Settings
 from kiel.protocol import errors
 
 RESTING = ("idle", "left", "failed", "fenced", "away")

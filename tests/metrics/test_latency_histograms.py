@@ -2,7 +2,7 @@
 
 from kiel import exc
 from kiel.exc import error_name
-from kiel.metrics.latency_histograms import HANDLER, REQUEST, Durations, Histogram
+from kiel.metrics.latency_histograms import HANDLER, REQUEST, Histogram, LatencyHistograms
 
 
 def test_histogram_buckets_are_cumulative():
@@ -15,7 +15,7 @@ def test_histogram_buckets_are_cumulative():
 
 
 def test_failed_requests_are_counted_separately_by_error_name():
-    durations = Durations()
+    durations = LatencyHistograms()
     events = []
     durations.listeners.append(lambda *event: events.append(event))
     error = exc.BrokerError(6, "NOT_LEADER_OR_FOLLOWER", True)

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import kiel
-from kiel.clients.serializing import serialized
+from kiel.clients.record_serialization import serialized
 from kiel.processing import events
 from kiel.processing.callback_results import RefusedResultError, resolve
 from kiel.processing.output_records import to_messages

@@ -14,9 +14,9 @@ import pytest
 from kiel import backoff
 from kiel.processing.circuit_breaker import CircuitBreaker
 from kiel.processing.offset_tracker import OffsetTracker
-from kiel.processing.partition import DONE, EXHAUSTED
+from kiel.processing.partition_state import DONE, EXHAUSTED
 from kiel.processing.record_buffer import RecordBuffer
-from kiel.processing.record_scheduler import Schedule
+from kiel.processing.record_scheduler import RecordScheduler
 
 TP = ("orders", 0)
 BUFFER = 200
@@ -34,7 +34,7 @@ class Simulation:
             return backoff.delay(attempts - 1, 1, 30, rng.random())
 
         self.breaker = CircuitBreaker(delay, **breaker)
-        schedule = Schedule(delay, self.breaker, rate)
+        schedule = RecordScheduler(delay, self.breaker, rate)
         buffer = RecordBuffer(BUFFER, parked_weight, can_defer=True)
         self.tracker = OffsetTracker([1, 10, 100][seed % 3], 5, schedule, buffer=buffer)
         self.tracker.begin(TP, 0, "", 0)

@@ -7,7 +7,7 @@ import random
 import pytest
 
 import kiel
-from kiel.processing import committer, runner
+from kiel.processing import committer, consumer_group_runner
 from tests.support.clients import SCRIPTED
 from tests.support.processing_helpers import until
 from tests.support.scripted import Error
@@ -71,7 +71,7 @@ def run(scenario):
 
 
 def test_full_metadata_is_logged_and_restart_produces_no_duplicates(logbook, monkeypatch):
-    monkeypatch.setattr(runner, "BLOCKED_WARNING_SECONDS", 0.1)
+    monkeypatch.setattr(consumer_group_runner, "BLOCKED_WARNING_SECONDS", 0.1)
 
     async def scenario(cluster):
         limit = MetadataLimit(cluster, 300)

@@ -10,7 +10,7 @@ import pytest
 import kiel
 from kiel import clock
 from kiel.coordination.subscription import Subscription
-from kiel.processing.topic_names import TopicNames
+from kiel.processing.failure_topic_names import FailureTopicNames
 from tests.support.processing_helpers import SHORT_BACKOFF, member, produce_orders, total_committed, until
 
 
@@ -108,9 +108,13 @@ def test_pattern_subscription_excludes_retry_and_dlq_topics_unless_named():
         return subscription.topics
 
     assert set(topics) - set(subscribed(".*orders")) == {"retry.b.orders.1s"}
-    assert subscribed(".*orders", TopicNames("a", dead_letter="{topic}.DLT")) == ["orders", "orders-60s"]
-    assert subscribed("retry|dlq", TopicNames("a")) == subscribed("retry|dlq") == ["dlq.b.orders", "retry.b.orders.1s"]
-    assert subscribed("retry|dlq", TopicNames("b")) == []
+    assert subscribed(".*orders", FailureTopicNames("a", dead_letter="{topic}.DLT")) == ["orders", "orders-60s"]
+    assert (
+        subscribed("retry|dlq", FailureTopicNames("a"))
+        == subscribed("retry|dlq")
+        == ["dlq.b.orders", "retry.b.orders.1s"]
+    )
+    assert subscribed("retry|dlq", FailureTopicNames("b")) == []
 
 
 @pytest.mark.parametrize("batch_size", [None, 1])

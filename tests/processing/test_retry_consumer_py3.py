@@ -8,7 +8,7 @@ import pytest
 
 import kiel
 from kiel.processing import retry_topics
-from kiel.processing.topic_names import TopicNames
+from kiel.processing.failure_topic_names import FailureTopicNames
 from tests.support.processing_helpers import (
     SHORT_BACKOFF,
     dead_letters,
@@ -163,9 +163,9 @@ def test_invalid_retry_options_raise_configuration_error(brokers, options, text)
 
 
 def test_retry_topic_names_are_valid_and_headers_restore_the_original():
-    name = TopicNames("web shop").retry("orders", 90000)
+    name = FailureTopicNames("web shop").retry("orders", 90000)
     assert name == "retry.web-20shop.orders.90s"
-    long_names = [TopicNames("g").retry("t" * 249, delay) for delay in (0, 1500, 86400000)]
+    long_names = [FailureTopicNames("g").retry("t" * 249, delay) for delay in (0, 1500, 86400000)]
     assert len(set(long_names)) == 3 and max(map(len, long_names)) <= 249
     record = kiel.Record("orders", 2, 17, 1000, "create", b"k", b"v", [("a", b"1"), ("kiel.record.offset", b"3")])
     retry_record = record._replace(

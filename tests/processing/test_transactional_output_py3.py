@@ -13,7 +13,7 @@ from kiel.processing import transactional_output
 from kiel.processing.committer import TransactionalCommitter
 from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.output_records import Message
-from kiel.processing.record_scheduler import Schedule
+from kiel.processing.record_scheduler import RecordScheduler
 from kiel.processing.transactional_output import Outbox
 from kiel.protocol import errors
 from tests.support.fake_transactional_producer import FakeTransactionalProducer
@@ -43,7 +43,7 @@ class Member:
     def __init__(self, cluster, tps=TPS):
         self.cluster = cluster
         self.jobs = []
-        self.tracker = OffsetTracker(8, 5, Schedule(lambda attempts: 0.001), is_exact=True)
+        self.tracker = OffsetTracker(8, 5, RecordScheduler(lambda attempts: 0.001), is_exact=True)
         self.outbox = Outbox(
             cluster.producer,
             lambda transaction, commits, _: transaction.send_offsets(commits),

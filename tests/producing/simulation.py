@@ -4,10 +4,10 @@ import collections
 import random
 
 from kiel.exc import UncertainError
-from kiel.producing import completion, pipelining
+from kiel.producing import batch_completion, pipelining
 from kiel.producing.batch import Identity, split_indexes
-from kiel.producing.sequences import Sequences, TransactionalSequences
-from kiel.protocol.chunked_codec import finish
+from kiel.producing.sequence_numbers import SequenceNumbers, TransactionalSequenceNumbers
+from kiel.protocol.chunked_decoder import finish
 from kiel.protocol.produce import BatchIndexAndErrorMessage
 from tests.producing.test_batching import HUNG_UP, accumulator, answer, put
 
@@ -17,7 +17,7 @@ MAX_MESSAGE_BYTES = 100
 OVERSIZED = b"o" * (MAX_MESSAGE_BYTES + 1)
 INVALID = b"invalid"
 LARGE = b"l" * 60
-UNVERIFIED = completion.Result(completion.FAILED, UncertainError(HUNG_UP), None)
+UNVERIFIED = batch_completion.Result(batch_completion.FAILED, UncertainError(HUNG_UP), None)
 
 # A batch as it was written. The producer may renumber the Batch while a delayed request still carries this.
 WireBatch = collections.namedtuple("WireBatch", "partition identity sequence values")
@@ -62,7 +62,7 @@ class LeaderLog(object):
         start, end = batch.search_range
         for offset, identity, sequence in self.headers:
             if start <= offset < end and (identity, sequence) == (batch.identity, batch.sequence):
-                return completion.Result(completion.ACKNOWLEDGED, None, (offset, -1))
+                return batch_completion.Result(batch_completion.ACKNOWLEDGED, None, (offset, -1))
         return UNVERIFIED
 
     def restart(self):
@@ -73,7 +73,7 @@ class LeaderLog(object):
 class Simulation(object):
     """Runs random steps. `faults` are names of the methods that inject them."""
 
-    sequences = Sequences
+    sequences = SequenceNumbers
 
     def __init__(self, seed, faults, **settings):
         self.rng = random.Random(seed)
@@ -164,13 +164,13 @@ class Simulation(object):
         if batch.search_range:
             self._searching.append(batch)
             return False
-        result = completion.Result(completion.FAILED, HUNG_UP, None)
+        result = batch_completion.Result(batch_completion.FAILED, HUNG_UP, None)
         if batch.waiters:
             batch.build()
             groups = split_indexes(batch.builder.count, self.accumulator.parts(batch))
             if len(groups) == 1:
                 return True
-            result = completion.Result(completion.SPLIT, None, (groups, finish(batch.regroup(groups))))
+            result = batch_completion.Result(batch_completion.SPLIT, None, (groups, finish(batch.regroup(groups))))
         self.settle(self.accumulator.complete(batch, result, self.now))
         return False
 
@@ -204,7 +204,7 @@ class Simulation(object):
     def _end_search(self, batch):
         result = self.logs[batch.partition].search(batch) if self._may_read else UNVERIFIED
         if self.rng.random() < 0.3:
-            result = completion.Result(completion.RETRIABLE, HUNG_UP, None)
+            result = batch_completion.Result(batch_completion.RETRIABLE, HUNG_UP, None)
         self.settle(self.accumulator.complete(batch, result, self.now))
 
     # -- the brokers
@@ -303,7 +303,7 @@ class TransactionSimulation(Simulation):
     ``transactions`` has one (values produced, values appended meanwhile) pair per committed transaction.
     """
 
-    sequences = TransactionalSequences
+    sequences = TransactionalSequenceNumbers
 
     def __init__(self, seed, faults):
         super(TransactionSimulation, self).__init__(seed, faults)

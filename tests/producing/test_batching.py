@@ -10,7 +10,7 @@ from kiel.exc import (
 )
 from kiel.producing.batch import Identity
 from kiel.producing.batching import Accumulator
-from kiel.producing.sequences import Sequences
+from kiel.producing.sequence_numbers import SequenceNumbers
 from kiel.protocol import errors, records
 from kiel.protocol.primitives import Span
 from kiel.protocol.produce import BatchIndexAndErrorMessage, PartitionProduceResponse
@@ -22,7 +22,7 @@ HUNG_UP = BrokerConnectionError("kafka:9092", "closed", "the broker hung up")
 def accumulator(**changes):
     options = dict(
         new_builder=lambda topic, partition: records.BatchBuilder(), batch_size=100, batch_bytes=10000, linger=0,
-        max_request_bytes=100000, backoff=lambda attempt: BACKOFF * 2 ** attempt, numbering=Sequences(),
+        max_request_bytes=100000, backoff=lambda attempt: BACKOFF * 2 ** attempt, numbering=SequenceNumbers(),
     )  # fmt: skip
     options.update(changes)
     made = Accumulator(**options)
@@ -227,7 +227,7 @@ def test_batches_wait_for_a_producer_id_where_they_need_one():
     assert box.ready(0, leader_is(1)) == {}
     box.numbering.identity = Identity(8, 3)
     assert content(only_batch(box))[0] == (8, 3, 0)
-    plain = accumulator(numbering=Sequences(is_on=False))
+    plain = accumulator(numbering=SequenceNumbers(is_on=False))
     put(plain, b"x")
     assert content(only_batch(plain))[0] == (-1, -1, -1)
 

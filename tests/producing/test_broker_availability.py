@@ -1,8 +1,8 @@
-from kiel.producing.broker_availability import Availability
+from kiel.producing.broker_availability import BrokerAvailability
 
 
 def test_broker_is_late_when_response_exceeds_timeout():
-    brokers = Availability(0.1)
+    brokers = BrokerAvailability(0.1)
     assert not brokers.is_late(1, 1000)
     brokers.sent(1, 1000)
     assert not brokers.is_late(1, 1000.09) and brokers.is_late(1, 1000.2) and not brokers.is_late(2, 1000.2)
@@ -11,7 +11,7 @@ def test_broker_is_late_when_response_exceeds_timeout():
 
 
 def test_response_restarts_timer_for_other_requests_in_flight():
-    brokers = Availability(0.1)
+    brokers = BrokerAvailability(0.1)
     brokers.sent(1, 0)
     brokers.sent(1, 0.05)
     brokers.answered(1, 0.09)
@@ -19,7 +19,7 @@ def test_response_restarts_timer_for_other_requests_in_flight():
 
 
 def test_failed_request_keeps_broker_late_until_failure_is_cleared():
-    brokers = Availability(0.1)
+    brokers = BrokerAvailability(0.1)
     brokers.sent(1, 0)
     assert brokers.silent() == []
     brokers.failed(1)
@@ -33,6 +33,6 @@ def test_failed_request_keeps_broker_late_until_failure_is_cleared():
 
 
 def test_zero_timeout_never_marks_broker_late():
-    brokers = Availability(0)
+    brokers = BrokerAvailability(0)
     brokers.sent(1, 0)
     assert not brokers.is_late(1, 1000)

@@ -4,7 +4,7 @@ import pytest
 
 from kiel.exc import BrokerError, UncertainError
 from kiel.producing.batch import Identity
-from kiel.producing.sequences import Sequences
+from kiel.producing.sequence_numbers import SequenceNumbers
 from kiel.protocol.leaders import LeaderIdAndEpoch
 from kiel.protocol.produce import BatchIndexAndErrorMessage
 from tests.producing.test_batching import HUNG_UP, accumulator, answer, answered, content, hung_up, only_batch, put
@@ -93,7 +93,7 @@ def test_waiting_batch_fails_as_uncertain_only_if_it_is_in_doubt():
 
 
 def test_parts_of_an_in_doubt_batch_fail_as_uncertain_without_idempotence():
-    acc = accumulator(numbering=Sequences(is_on=False))
+    acc = accumulator(numbering=SequenceNumbers(is_on=False))
     put(acc, b"a", b"b")
     hung_up(acc, only_batch(acc))
     assert answered(acc, only_batch(acc, now=1), "MESSAGE_TOO_LARGE") == []

@@ -3,7 +3,7 @@
 import pytest
 
 from kiel.exc import DeadlineError, UncertainError
-from kiel.producing.sequences import Sequences
+from kiel.producing.sequence_numbers import SequenceNumbers
 from tests.producing.simulation import INVALID, OVERSIZED, Simulation, TransactionSimulation
 
 TRANSIENT = ["disconnect", "restart", "move_leader", "reject", "time_out", "other_producer"]
@@ -86,6 +86,6 @@ def test_leader_changes_need_no_log_search(seeds):
 
 
 def test_no_pipelining_without_idempotence():
-    simulation = Simulation(1, ["reject", "move_leader", "bad_records"], numbering=Sequences(is_on=False)).run()
+    simulation = Simulation(1, ["reject", "move_leader", "bad_records"], numbering=SequenceNumbers(is_on=False)).run()
     check(simulation, may_fail=False)
     assert simulation.peak_in_flight == 1

@@ -7,8 +7,8 @@ import pytest
 
 from kiel.producing.batch import Identity
 from kiel.producing.batching import Accumulator
-from kiel.producing.broker_availability import Availability
-from kiel.producing.sequences import Sequences
+from kiel.producing.broker_availability import BrokerAvailability
+from kiel.producing.sequence_numbers import SequenceNumbers
 from kiel.producing.sticky_partitioner import TURN_SECONDS, StickyPartitioner, StickyState, draw
 from kiel.protocol import errors, records
 from kiel.protocol.produce import PartitionProduceResponse
@@ -41,10 +41,10 @@ class Simulation(object):
             0,
             10**7,
             lambda attempt: 0.01,
-            Sequences(),
+            SequenceNumbers(),
         )
         self.accumulator.numbering.identity = Identity(7, 0)
-        self.availability = Availability(timeout)
+        self.availability = BrokerAvailability(timeout)
         self.leader = (lambda topic, partition: partition % 2) if is_shared else (lambda topic, partition: partition)
         self.partitioner = StickyPartitioner(
             self.accumulator, self.availability, self.leader, 0, random.Random(seed).random
@@ -258,7 +258,7 @@ def test_partition_choice_cost_is_independent_of_queue_length():
 
     simulation = Simulation({0: 1, 1: 1})
     simulation.accumulator = Accumulator(
-        lambda *tp: Builder(), 1, BATCH_BYTES, 0, 10**7, lambda attempt: 0.01, Sequences()
+        lambda *tp: Builder(), 1, BATCH_BYTES, 0, 10**7, lambda attempt: 0.01, SequenceNumbers()
     )
     simulation.partitioner = StickyPartitioner(
         simulation.accumulator, simulation.availability, simulation.leader, 0, random.Random(1).random

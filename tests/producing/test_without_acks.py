@@ -5,7 +5,7 @@ from tornado import gen
 
 from kiel import exc
 from kiel.clients.producer import Producer
-from kiel.producing.leader_checks import LeaderChecks
+from kiel.producing.acks_zero_leader_checks import AcksZeroLeaderChecks
 from tests.support.logs import values_in
 from tests.support.loop import on_loop
 from tests.support.scripted import Error, HangUp, ScriptedCluster
@@ -149,21 +149,21 @@ def test_unauthorized_topic_raises_authorization_error(logbook):
     ],
 )
 def test_leader_check_applies_to_one_partition_on_one_connection(connection, broker_id, tps, acks):
-    checks = LeaderChecks()
+    checks = AcksZeroLeaderChecks()
     checks.passed(1, "first", ("t", 0))
     checks.passed(1, "first", ("u", 0))
     assert checks.acks(broker_id, connection, tps) == acks
 
 
 def test_response_from_closed_connection_does_not_pass_leader_check():
-    checks = LeaderChecks()
+    checks = AcksZeroLeaderChecks()
     checks.passed(1, None, ("t", 0))
     assert checks.acks(1, "next", [("t", 0)]) == 1
     assert checks.acks(1, None, [("t", 0)]) == 1
 
 
 def test_forget_clears_leader_checks_of_topic():
-    checks = LeaderChecks()
+    checks = AcksZeroLeaderChecks()
     for topic in ("t", "u"):
         checks.passed(1, "first", (topic, 0))
     checks.forget({"t"})

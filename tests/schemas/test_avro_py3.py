@@ -15,7 +15,7 @@ from hypothesis import strategies
 
 import kiel
 from kiel.schemas import Avro
-from kiel.schemas.avro import reading, writing
+from kiel.schemas.avro import reading, value_checks
 from kiel.schemas.avro.schema import AvroSchema
 from kiel.schemas.registry import ResolvedSchema
 from tests.support.schemas import ORDER, TIMESTAMP, async_test, decode, encode, framed, record
@@ -36,7 +36,7 @@ def compiled(schema):
 
 
 def write(schema, value):
-    return writing.compile_writer(compiled(schema))(value)
+    return value_checks.compile_writer(compiled(schema))(value)
 
 
 def read(schema, data, reader=None):

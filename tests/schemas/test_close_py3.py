@@ -7,7 +7,7 @@ import ssl
 import pytest
 
 import kiel
-from kiel.schemas import Avro, Registry, transport
+from kiel.schemas import Avro, Registry, registry_transport
 from kiel.web import TopicStream
 from tests.support.schemas import async_test, framed, share_member
 from tests.support.waiting import until
@@ -17,7 +17,7 @@ EARLIEST = {"auto_offset_reset": "earliest", "max_wait_time": 50}
 
 @pytest.fixture(autouse=True)
 def no_timeout(monkeypatch):
-    monkeypatch.setattr(transport, "TIMEOUT_SECONDS", 600)
+    monkeypatch.setattr(registry_transport, "TIMEOUT_SECONDS", 600)
 
 
 @contextlib.asynccontextmanager

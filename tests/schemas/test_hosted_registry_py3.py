@@ -8,9 +8,9 @@ import pytest
 from tornado import httpserver, netutil, web
 
 import kiel
-from kiel import serde
+from kiel import serde_interface
 from kiel.schemas import Avro, Json, JsonSchema, Protobuf, Registry
-from kiel.serde import NotReady
+from kiel.serde_interface import NotReady
 from tests.schemas.test_formats_py3 import dataclass
 from tests.support.schemas import ORDER, async_test, decode, encode, framed, nested_message, record
 
@@ -52,7 +52,9 @@ async def test_schema_id_and_references_resolve_in_subject_context(padding):
         avro = Avro(Registry(url))
         data = framed(1, b"\2")
         for topic, value in [("payments", {"cents": 1}), ("users", {"id": 1})] * 2:
-            assert await serde.when_ready(lambda topic=topic: avro.decoder(topic, False)(data), 60000) == value
+            assert (
+                await serde_interface.when_ready(lambda topic=topic: avro.decoder(topic, False)(data), 60000) == value
+            )
         assert avro(data) == {"id": 1}
 
 
@@ -143,7 +145,7 @@ async def test_register_latest_uses_message_indexes_of_registered_protobuf(kiel_
 
 def test_schema_id_header_is_dropped_only_for_registry_formats(registry):
     headers = {b"__value_schema_id": b"v", "__key_schema_id": b"k"}
-    assert serde.without_id_header(headers, Avro(registry), False) == [("__key_schema_id", b"k")]
-    assert serde.without_id_header(headers, Avro(registry), True) == [(b"__value_schema_id", b"v")]
+    assert serde_interface.without_id_header(headers, Avro(registry), False) == [("__key_schema_id", b"k")]
+    assert serde_interface.without_id_header(headers, Avro(registry), True) == [(b"__value_schema_id", b"v")]
     for serializer in bytes, Json(dataclass("Order")):
-        assert serde.without_id_header(headers, serializer, False) is headers
+        assert serde_interface.without_id_header(headers, serializer, False) is headers

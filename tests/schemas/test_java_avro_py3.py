@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from kiel.schemas import Registry, json_transcoder
-from kiel.schemas.avro import reading, writing
+from kiel.schemas.avro import reading, value_checks
 from kiel.schemas.avro.schema import AvroSchema
 from kiel.schemas.avro.unions import Branch
 from kiel.schemas.registry import ResolvedSchema
@@ -43,7 +43,7 @@ def cases():
             # Confluent's serializers, not Avro, define the form of top-level bytes.
             writer = record("Top", value=writer)
         values = [source.value(writer) for _ in range(VALUES_PER_SCHEMA)]
-        write = writing.compile_writer(AvroSchema(resolved(writer)))
+        write = value_checks.compile_writer(AvroSchema(resolved(writer)))
         requests.append(
             {
                 "writer": with_names(writer),
@@ -133,7 +133,7 @@ def test_consumed_value_is_produced_with_the_same_branches(cases):
 
     for case in cases:
         schema = AvroSchema(case.writer)
-        reencoded = writing.compile_writer(schema)(reading.compile_reader(schema)(case.payload))
+        reencoded = value_checks.compile_writer(schema)(reading.compile_reader(schema)(case.payload))
         read = reading.compile_reader(schema, names_branches=True)
         assert normalized(read, reencoded) == normalized(read, case.payload), case
 

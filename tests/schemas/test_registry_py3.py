@@ -10,8 +10,8 @@ from tornado import gen, httpclient, simple_httpclient
 
 import kiel
 from kiel import clock
-from kiel.schemas import Avro, Registry, lookup_cache, transport
-from kiel.serde import NotReady
+from kiel.schemas import Avro, Registry, lookup_cache, registry_transport
+from kiel.serde_interface import NotReady
 from kiel.testing import EmbeddedRegistry
 from tests.support.certificates import Authority, server_context
 from tests.support.schemas import ORDER, async_test, decode, encode, framed
@@ -167,7 +167,7 @@ async def test_queued_requests_avoid_failed_url(kiel_registry, logbook):
         broken.down()
         avro = Avro(Registry([broken.url, kiel_registry.url]), "int")
         await asyncio.gather(*[encode(avro, 1, f"topic-{number}") for number in range(12)])
-        assert len(broken.requests()) == transport.MAX_CONCURRENT_REQUESTS
+        assert len(broken.requests()) == registry_transport.MAX_CONCURRENT_REQUESTS
     logbook.expect("unreachable")
 
 
@@ -201,7 +201,7 @@ def test_each_event_loop_starts_its_own_request_once(registry):
 
 @async_test
 async def test_unresponsive_registry_times_out(monkeypatch, logbook):
-    monkeypatch.setattr(transport, "TIMEOUT_SECONDS", 0.1)
+    monkeypatch.setattr(registry_transport, "TIMEOUT_SECONDS", 0.1)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         assert "Timeout" in await failure_after(1, Avro(Registry("http://%s:%d" % silent.getsockname())))
     logbook.expect("unreachable")

@@ -6,7 +6,7 @@ import pytest
 
 from kiel.protocol.primitives import Span
 from kiel.share.lock_tracker import ACCEPT, GAP, REJECT, RELEASE, RENEW, LockTracker, SharePartition
-from kiel.share.record_decoder import AcquiredDecoder
+from kiel.share.record_decoder import ShareRecordDecoder
 from kiel.testing.state.batch_format import at_offset
 from tests.support.batches import batch
 
@@ -75,7 +75,7 @@ def test_released_and_expired_offsets_are_reported_as_unfinished_once(locks, unf
 def test_only_acquired_records_are_decoded_and_missing_offsets_are_gaps(locks):
     data = b"".join(at_offset(batch([b"%d" % (base + n) for n in range(3)]), base) for base in (0, 5, 10))
     acquired = locks.acquire(TP, [(1, 5, 2), (7, 8, 1), (9, 10, 1), (12, 14, 1)], 0)
-    decoder = AcquiredDecoder(Span(data, 0, len(data)), acquired, 2**20)
+    decoder = ShareRecordDecoder(Span(data, 0, len(data)), acquired, 2**20)
     list(decoder.steps())
     records = [(int(record.value), record.delivery_count) for each in decoder.slices for record in each.records()]
     assert records == [(1, 2), (2, 2), (5, 2), (7, 1), (10, 1), (12, 1)]

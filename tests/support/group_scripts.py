@@ -12,7 +12,7 @@ from tests.support.scripted import ScriptedCluster
 # In the order in which a member asks them
 APIS = ("group_coordinator", "join_group", "sync_group", "offset_fetch", "heartbeat", "offset_commit", "leave_group")
 
-# So often at most, in any one second, by API: LEAST_PAUSE in kiel.groups.machine, and the back-off above
+# So often at most, in any one second, by API: LEAST_PAUSE in kiel.groups.base_state_machine, and the back-off above
 MOST_PER_SECOND = dict.fromkeys(APIS, 11)
 MOST_PER_SECOND.update(offset_commit=21, offset_fetch=21)
 

@@ -7,7 +7,7 @@ import struct
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format, timestamp_pb2
 
 import kiel
-from kiel import serde
+from kiel import serde_interface
 
 
 def async_test(test):
@@ -37,11 +37,11 @@ def framed(schema_id, payload=b""):
 
 async def encode(form, value, topic="orders", is_key=False):
     data = form.encode(value, topic, is_key)
-    return await serde.when_ready(lambda: serde.encoded(data), 60000)
+    return await serde_interface.when_ready(lambda: serde_interface.encoded(data), 60000)
 
 
 async def decode(form, data, headers=None):
-    return await serde.when_ready(lambda: form.decoder("orders", False)(data, headers), 60000)
+    return await serde_interface.when_ready(lambda: form.decoder("orders", False)(data, headers), 60000)
 
 
 async def share_member(cluster, deserializer, **options):

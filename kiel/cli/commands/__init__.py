@@ -5,7 +5,7 @@ from kiel.cli.commands import (
     cluster,
     configs,
     consume,
-    copying,
+    copy_topic,
     groups,
     produce,
     quotas,
@@ -15,4 +15,4 @@ from kiel.cli.commands import (
     users,
 )
 
-COMMANDS = (topics, groups, produce, consume, copying, replay, configs, acls, users, quotas, transactions, cluster)
+COMMANDS = (topics, groups, produce, consume, copy_topic, replay, configs, acls, users, quotas, transactions, cluster)

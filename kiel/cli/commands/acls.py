@@ -7,16 +7,16 @@ import functools
 from typing import Any, Callable, Dict, Iterable, List
 
 from kiel import Acl, Admin
-from kiel.cli.commands import output, running
-from kiel.clients.admin.access import OPERATIONS, PATTERNS, PERMISSIONS, RESOURCES
+from kiel.cli.commands import command_runner, output
+from kiel.clients.admin.acls_and_users import OPERATIONS, PATTERNS, PERMISSIONS, RESOURCES
 from kiel.exc import ConfigurationError
 
 # The options that identify an ACL and have no default.
 REQUIRED = ("principal", "operation", "resource", "name")
 
 
-def add_to(commands: running.Subparsers) -> None:
-    action = running.actions(commands, "acls", "list, add and remove ACLs", reserved=["--principal"])
+def add_to(commands: command_runner.Subparsers) -> None:
+    action = command_runner.actions(commands, "acls", "list, add and remove ACLs", reserved=["--principal"])
     listed = action("list", _list, "list ACLs that match the filter (default: all)")
     added = action("add", _add, "add an ACL that allows or denies an operation")
     removed = action("remove", _remove, "remove all ACLs that match the filter")
@@ -26,7 +26,7 @@ def add_to(commands: running.Subparsers) -> None:
     removed.add_argument(
         "--exact", action="store_true", help="remove only the ACLs that `acls add` creates from the same options"
     )
-    running.add_yes(removed)
+    command_runner.add_yes(removed)
 
 
 def _run(run: Callable[[argparse.Namespace], int], args: argparse.Namespace) -> int:
@@ -90,7 +90,7 @@ def _exact_acls(args: argparse.Namespace) -> List[Acl]:
 
 
 def _show(args: argparse.Namespace, acls: List[Acl]) -> None:
-    running.present(args, acls, [name.upper() for name in Acl._fields], acls)
+    command_runner.present(args, acls, [name.upper() for name in Acl._fields], acls)
 
 
 async def _list(args: argparse.Namespace, admin: Admin) -> None:
@@ -116,7 +116,7 @@ async def _remove(args: argparse.Namespace, admin: Admin) -> None:
             output.warn(text)
         if warnings and not args.exact:
             output.warn("to keep these rules, pass --exact, or --permission allow --pattern literal")
-        running.confirm(args, "Remove %d matching ACL(s)?" % len(found))
+        command_runner.confirm(args, "Remove %d matching ACL(s)?" % len(found))
         found = [acl for each in filters for acl in await admin.delete_acls(**each)]
     if args.json:
         _show(args, found)

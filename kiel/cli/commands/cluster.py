@@ -7,20 +7,20 @@ import re
 from typing import Dict, List, Optional, Set, Tuple
 
 from kiel import Admin
-from kiel.cli.commands import output, running
+from kiel.cli.commands import command_runner, output
 from kiel.exc import ConfigurationError
 from kiel.type_aliases import TP
 
 
-def add_to(commands: running.Subparsers) -> None:
-    action = running.actions(commands, "cluster", "describe the cluster, elect leaders, reassign partitions")
+def add_to(commands: command_runner.Subparsers) -> None:
+    action = command_runner.actions(commands, "cluster", "describe the cluster, elect leaders, reassign partitions")
     action("describe", _describe, "show brokers, the controller, and features")
     elect_parser = action("elect", _elect, "run a preferred leader election")
     elect_parser.add_argument("partitions", metavar="TOPIC[:N]", nargs="*", help="topics or partitions (default: all)")
     elect_parser.add_argument(
         "--unclean", action="store_true", help="elect out-of-sync replicas for leaderless partitions; may lose records"
     )
-    running.add_yes(elect_parser)
+    command_runner.add_yes(elect_parser)
     reassign_parser = action("reassign", _reassign, "reassign partitions to other brokers")
     reassign_parser.add_argument(
         "moves",
@@ -28,7 +28,7 @@ def add_to(commands: running.Subparsers) -> None:
         nargs="+",
         help="replica broker ids, preferred leader first; an empty list cancels the reassignment",
     )
-    running.add_yes(reassign_parser)
+    command_runner.add_yes(reassign_parser)
     action("reassignments", _reassignments, "show the progress of partition reassignments")
 
 
@@ -66,8 +66,8 @@ async def _elect(args: argparse.Namespace, admin: Admin) -> None:
         else:
             wanted.setdefault(each, set()).update((await admin.describe_topics(each))[each].partitions)
     if args.unclean:
-        running.confirm(args, "An unclean leader election may lose records. Continue?")
-    async with running.successes(admin.elect_leaders(wanted or None, args.unclean)) as changed:
+        command_runner.confirm(args, "An unclean leader election may lose records. Continue?")
+    async with command_runner.successes(admin.elect_leaders(wanted or None, args.unclean)) as changed:
         _show_election(args, changed)
 
 
@@ -90,8 +90,8 @@ async def _reassign(args: argparse.Namespace, admin: Admin) -> None:
         if not equals or not all(re.fullmatch("[0-9]+", part.strip()) for part in brokers):
             raise ConfigurationError("invalid replicas for %s; use TOPIC:N=ID,ID, such as events:0=1,2" % where)
         moves.setdefault(topic, {})[number] = [int(part) for part in brokers] or None
-    running.confirm(args, "Reassign %d partition(s)?" % sum(map(len, moves.values())))
-    await running.do(
+    command_runner.confirm(args, "Reassign %d partition(s)?" % sum(map(len, moves.values())))
+    await command_runner.do(
         args, "begun", args.moves, admin.reassign_partitions(moves), "reassignment submitted", _partition_of_move
     )
 
@@ -107,7 +107,7 @@ async def _reassignments(args: argparse.Namespace, admin: Admin) -> None:
         for topic, parts in found.items()
         for number, each in parts.items()
     ]
-    running.present(args, found, ("TOPIC", "PARTITION", "REPLICAS", "ADDING", "REMOVING", "COPIED"), rows)
+    command_runner.present(args, found, ("TOPIC", "PARTITION", "REPLICAS", "ADDING", "REMOVING", "COPIED"), rows)
 
 
 def _percent(fraction: Optional[float]) -> Optional[str]:

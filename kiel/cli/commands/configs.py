@@ -6,13 +6,13 @@ import argparse
 import difflib
 
 from kiel import Admin
-from kiel.cli.commands import output, running
+from kiel.cli.commands import command_runner, output
 from kiel.clients.admin.configs import KINDS, OWN
 from kiel.exc import ConfigurationError
 
 
-def add_to(commands: running.Subparsers) -> None:
-    action = running.actions(commands, "configs", "describe and alter topic, broker and group configs")
+def add_to(commands: command_runner.Subparsers) -> None:
+    action = command_runner.actions(commands, "configs", "describe and alter topic, broker and group configs")
     shown = action("describe", _describe, "show config overrides")
     shown.add_argument("--all", action="store_true", help="include default and static configs")
     changed = action("set", _set, "set configs, leaving the others unchanged")
@@ -32,15 +32,15 @@ async def _describe(args: argparse.Namespace, admin: Admin) -> None:
     found = (await admin.describe_configs(args.kind, args.name))[args.name]
     wanted = {name: each for name, each in found.items() if args.all or each.source in OWN}
     rows = [(name, "(secret)" if each.is_secret else each.value, each.source) for name, each in wanted.items()]
-    running.present(args, wanted, ("CONFIG", "VALUE", "SOURCE"), rows)
+    command_runner.present(args, wanted, ("CONFIG", "VALUE", "SOURCE"), rows)
 
 
 async def _set(args: argparse.Namespace, admin: Admin) -> None:
-    changes = running.parse_configs(args.settings)
+    changes = command_runner.parse_configs(args.settings)
     if args.action != "set" and len(changes) < len(args.settings):
         raise ConfigurationError("name each config once, and separate its items with commas")
     await admin.alter_configs(args.kind, {args.name: changes}, operation=args.action)
-    running.done(args, "set" if args.action == "set" else args.action + "ed", list(changes))
+    command_runner.done(args, "set" if args.action == "set" else args.action + "ed", list(changes))
 
 
 async def _unset(args: argparse.Namespace, admin: Admin) -> None:
@@ -54,7 +54,7 @@ async def _unset(args: argparse.Namespace, admin: Admin) -> None:
             hint = "did you mean %s?" % similar[0] if similar else "see `kiel configs describe --all`"
             raise ConfigurationError("topic %s has no config %s; %s" % (args.name, output.plain(name), hint))
     await admin.alter_configs(args.kind, {args.name: dict.fromkeys(args.settings)})
-    running.done(args, "unset", args.settings)
+    command_runner.done(args, "unset", args.settings)
     for name in args.settings:
         if name not in current or current[name].source != (args.kind if args.name else "all brokers"):
             output.warn("%s %s had no override for %s" % (args.kind, args.name or "defaults", name))

@@ -10,10 +10,10 @@ from typing import Any, Dict, List, Set
 
 from kiel import Admin, Record, settings
 from kiel.cli import options
-from kiel.cli.commands import output, running, signals
-from kiel.cli.commands.records import filters, formats, offset_bounds, schema_options
+from kiel.cli.commands import command_runner, output, signals
+from kiel.cli.commands.records import filters, offset_bounds, output_formats, schema_registry_options
 from kiel.cli.commands.records.range_reader import BOUNDED_WAIT_MS, RangeReader, RangeResolver
-from kiel.cli.commands.records.stdout_writer import Printer
+from kiel.cli.commands.records.stdout_writer import StdoutWriter
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.managed import ManagedConsumer
 from kiel.clients.single import SingleConsumer
@@ -25,14 +25,14 @@ Print the records of a topic. By default, print new records until Ctrl-C. Use --
 --until or --count to stop."""
 
 
-def add_to(commands: running.Subparsers) -> None:
+def add_to(commands: command_runner.Subparsers) -> None:
     parser = commands.add_parser("consume", help="print the records of a topic", description=DESCRIPTION)
     parser.add_argument("topic", metavar="TOPIC")
     offset_bounds.add_to(parser, "end", "never")
     parser.add_argument("-c", "--count", "--max-messages", type=int, metavar="N", help="stop after N records")
     parser.add_argument(
         "--format",
-        default=formats.VALUE,
+        default=output_formats.VALUE,
         metavar="FORMAT",
         help="value (default), json (one object per line), or a template such as '{offset} {key}: {value}\\n'. Other "
         "fields: {topic}, {partition}, {timestamp} (ms) and {headers}",
@@ -50,7 +50,7 @@ def add_to(commands: running.Subparsers) -> None:
         default="read_uncommitted",
         help="isolation level; read_committed omits open and aborted transactions (default: read_uncommitted)",
     )
-    schema_options.add_to(parser, is_producer=False)
+    schema_registry_options.add_to(parser, is_producer=False)
     options.add_to(parser)
     parser.set_defaults(run=run)
 
@@ -61,7 +61,7 @@ def run(args: argparse.Namespace) -> int:
     if args.count is not None:
         settings.whole("--count", args.count, 1)
     command = ConsumeCommand(args, options.client_settings(args))
-    return running.run(lambda: signals.until_stopped(command.run()), logs_warnings=False)
+    return command_runner.run(lambda: signals.until_stopped(command.run()), logs_warnings=False)
 
 
 class ConsumeCommand:
@@ -78,9 +78,9 @@ class ConsumeCommand:
         self._begin = offset_bounds.parse("--from", args.begin or "end")
         self._until = None if args.until is None else offset_bounds.parse_until(args.until)
         self._filters = filters.of(args)
-        self._show = formats.renderer_for(sys.stdout.isatty())
-        self._rows = formats.rows(args.format, self._show)
-        self._is_values_only = args.format == formats.VALUE and not self._filters
+        self._show = output_formats.renderer_for(sys.stdout.isatty())
+        self._rows = output_formats.rows(args.format, self._show)
+        self._is_values_only = args.format == output_formats.VALUE and not self._filters
         # The records in the final batch that follow the last printed one.
         self._unhandled: List[Record] = []
         self._has_nothing_to_read = False
@@ -91,7 +91,7 @@ class ConsumeCommand:
             max_wait_time=1000 if self._until is None else BOUNDED_WAIT_MS,
         )
         self._has_skipped = False
-        transcoder = schema_options.of(args)
+        transcoder = schema_registry_options.of(args)
         if transcoder is not None:
             common.update(deserializer=transcoder.values, key_deserializer=transcoder.keys, on_error=self._skip)
         self._consumer = (
@@ -137,7 +137,7 @@ class ConsumeCommand:
             # Until now, warnings would only have repeated the error that ends the command.
             logging.getLogger().setLevel(logging.WARNING)
             reader = await self._open_range()
-            with contextlib.closing(Printer(sys.stdout.fileno())) as printer:
+            with contextlib.closing(StdoutWriter(sys.stdout.fileno())) as printer:
                 await self._print(reader, printer)
             if self._remaining != 0 and reader.unassigned:
                 text = "skipped partition %s of topic %s, assigned to other members of group %s"
@@ -160,7 +160,7 @@ class ConsumeCommand:
             return await found.open(self._consumer, topic)
         return RangeReader(self._consumer, topic, found.ends)
 
-    async def _print(self, reader: RangeReader, printer: Printer) -> None:
+    async def _print(self, reader: RangeReader, printer: StdoutWriter) -> None:
         while not (reader.is_finished or self._has_nothing_to_read or self._remaining == 0):
             data = await (self._values(reader) if self._is_values_only else self._records(reader))
             try:
@@ -177,7 +177,7 @@ class ConsumeCommand:
         values = await reader.values(self._remaining)
         if self._remaining is not None:
             self._remaining -= len(values)
-        return formats.lines(values, self._show)
+        return output_formats.lines(values, self._show)
 
     async def _records(self, reader: RangeReader) -> bytes:
         records = await reader.records(None if self._filters else self._remaining)

@@ -9,19 +9,21 @@ import sys
 from typing import Tuple
 
 from kiel import Admin
-from kiel.cli.commands import offset_reset, output, running
+from kiel.cli.commands import command_runner, offset_reset, output
 from kiel.clients.admin.groups import NOT_FOUND, GroupMember
-from kiel.clients.admin.results import Results, checked, successes
+from kiel.clients.admin.per_resource_results import Results, checked, successes
 from kiel.exc import BrokerError, UsageError
 
 # Clears the terminal and moves the cursor to the top.
 CLEAR = "\x1b[H\x1b[2J"
 
 
-def add_to(commands: running.Subparsers) -> None:
-    add = running.actions(commands, "groups", "manage consumer groups and share groups, show lag, reset offsets")
+def add_to(commands: command_runner.Subparsers) -> None:
+    add = command_runner.actions(commands, "groups", "manage consumer groups and share groups, show lag, reset offsets")
 
-    def action(name: str, work: running.Action, text: str, *arguments: Tuple[str, str]) -> argparse.ArgumentParser:
+    def action(
+        name: str, work: command_runner.Action, text: str, *arguments: Tuple[str, str]
+    ) -> argparse.ArgumentParser:
         parser = add(name, work, text)
         parser.add_argument("--zookeeper", metavar="HOST:PORT,...", help="ZooKeeper hosts, for GroupedConsumer groups")
         for dest, number in arguments:
@@ -39,7 +41,7 @@ def add_to(commands: running.Subparsers) -> None:
         action("reset", offset_reset.reset, "reset the offsets of an inactive consumer group", ("group", ""))
     )
     text = "delete a group's offsets for topics that it no longer consumes"
-    running.add_yes(action("delete-offsets", _delete_offsets, text, ("group", ""), ("topics", "+")))
+    command_runner.add_yes(action("delete-offsets", _delete_offsets, text, ("group", ""), ("topics", "+")))
     remove_parser = action(
         "remove-members",
         _remove_members,
@@ -47,23 +49,23 @@ def add_to(commands: running.Subparsers) -> None:
         ("group", ""),
         ("members", "*"),
     )
-    running.add_yes(remove_parser)
-    running.add_yes(action("delete", _delete, "delete consumer groups and their offsets", ("groups", "+")))
+    command_runner.add_yes(remove_parser)
+    command_runner.add_yes(action("delete", _delete, "delete consumer groups and their offsets", ("groups", "+")))
 
 
 async def _list(args: argparse.Namespace, admin: Admin) -> None:
     found = await admin.list_groups(args.state)
-    running.present(args, found, ("GROUP", "STATE", "KIND"), found.values())
+    command_runner.present(args, found, ("GROUP", "STATE", "KIND"), found.values())
 
 
 async def _describe(args: argparse.Namespace, admin: Admin) -> None:
-    async with running.successes(admin.describe_groups(args.groups)) as found:
+    async with command_runner.successes(admin.describe_groups(args.groups)) as found:
         rows = [
-            (name, group.state, each.id, each.host, running.partitions_text(each.partitions))
+            (name, group.state, each.id, each.host, command_runner.partitions_text(each.partitions))
             for name, group in found.items()
             for each in group.members or [GroupMember("-", None, None, None, {})]
         ]
-        running.present(args, found, ("GROUP", "STATE", "MEMBER", "HOST", "PARTITIONS"), rows)
+        command_runner.present(args, found, ("GROUP", "STATE", "MEMBER", "HOST", "PARTITIONS"), rows)
 
 
 async def _lag(args: argparse.Namespace, admin: Admin) -> None:
@@ -87,7 +89,7 @@ async def _lag(args: argparse.Namespace, admin: Admin) -> None:
             for topic, parts in lag.items()
             for number, each in parts.items()
         ]
-        running.present(args, found, ("GROUP", "TOPIC", "PARTITION", "COMMITTED", "END", "LAG"), rows)
+        command_runner.present(args, found, ("GROUP", "TOPIC", "PARTITION", "COMMITTED", "END", "LAG"), rows)
         checked(results)
         if not args.watch:
             return
@@ -101,19 +103,19 @@ async def _delete_offsets(args: argparse.Namespace, admin: Admin) -> None:
     if missing:
         raise UsageError("group %s has no committed offsets for %s" % (args.group, ", ".join(missing)))
     offsets = {topic: committed[topic] for topic in args.topics}
-    running.confirm(args, "Delete the offsets of group %s for %s?" % (args.group, ", ".join(offsets)))
+    command_runner.confirm(args, "Delete the offsets of group %s for %s?" % (args.group, ", ".join(offsets)))
     offset_reset.show_undo(args.group, offsets)
     await admin.delete_offsets(args.group, offsets)
-    running.done(args, "deleted", list(offsets), "offsets deleted")
+    command_runner.done(args, "deleted", list(offsets), "offsets deleted")
 
 
 async def _remove_members(args: argparse.Namespace, admin: Admin) -> None:
     members = "members %s" % ", ".join(args.members) if args.members else "all members"
-    running.confirm(args, "Remove %s from group %s?" % (members, args.group))
+    command_runner.confirm(args, "Remove %s from group %s?" % (members, args.group))
     await admin.remove_members(args.group, args.members or None)
-    running.done(args, "removed", args.members or ["all members"])
+    command_runner.done(args, "removed", args.members or ["all members"])
 
 
 async def _delete(args: argparse.Namespace, admin: Admin) -> None:
-    running.confirm(args, "Delete %s, including all committed offsets?" % ", ".join(args.groups))
-    await running.do(args, "deleted", args.groups, admin.delete_groups(args.groups))
+    command_runner.confirm(args, "Delete %s, including all committed offsets?" % ", ".join(args.groups))
+    await command_runner.do(args, "deleted", args.groups, admin.delete_groups(args.groups))

@@ -10,7 +10,7 @@ from typing import Dict, List, Mapping, Optional, Union
 from urllib.parse import quote, unquote
 
 from kiel import Admin, settings
-from kiel.cli.commands import output, running
+from kiel.cli.commands import command_runner, output
 from kiel.cli.commands.records import offset_bounds
 from kiel.clients.admin import OffsetAndMetadata
 from kiel.exc import ConfigurationError
@@ -39,7 +39,7 @@ def add_to(parser: argparse.ArgumentParser) -> None:
         "and none deletes an offset; repeatable",
     )
     parser.add_argument("--dry-run", action="store_true", help="show the new offsets without committing them")
-    running.add_yes(parser)
+    command_runner.add_yes(parser)
 
 
 async def reset(args: argparse.Namespace, admin: Admin) -> None:
@@ -52,14 +52,14 @@ async def reset(args: argparse.Namespace, admin: Admin) -> None:
     before = {topic: {n: committed.get(topic, {}).get(n) for n in each} for topic, each in planned.items()}
     if not args.dry_run:
         question = "Reset the offsets of group %s for %d partition(s) of %s?"
-        running.confirm(args, question % (args.group, sum(map(len, planned.values())), ", ".join(planned)))
+        command_runner.confirm(args, question % (args.group, sum(map(len, planned.values())), ", ".join(planned)))
         # This comes first, because the commit may fail for only some partitions.
         show_undo(args.group, before)
         await admin.set_offsets(args.group, planned)
     old = _without_metadata(before)
     new = _without_metadata(planned)
     rows = [(topic, n, old[topic][n], offset) for topic, each in new.items() for n, offset in each.items()]
-    running.present(args, new, ("TOPIC", "PARTITION", "BEFORE", "OFFSET"), rows)
+    command_runner.present(args, new, ("TOPIC", "PARTITION", "BEFORE", "OFFSET"), rows)
 
 
 def _without_metadata(offsets: Offsets) -> Dict[str, Dict[int, Optional[int]]]:
@@ -85,7 +85,7 @@ def show_undo(group: str, offsets: Mapping[str, Mapping[int, Optional[OffsetAndM
 def _default_topics(args: argparse.Namespace, names: List[str]) -> List[str]:
     """Omit retry topics unless the reset skips to the end. Rewinding them would redeliver finished retries."""
     # The processing package is slow to import, and most commands do not need it.
-    from kiel.processing.topic_names import is_retry_topic
+    from kiel.processing.failure_topic_names import is_retry_topic
 
     retries = [name for name in names if is_retry_topic(name)]
     is_to_end = args.to is not None and offset_bounds.parse("--to", args.to).time == offset_bounds.END

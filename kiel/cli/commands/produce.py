@@ -9,14 +9,14 @@ from typing import BinaryIO, Optional, Sequence, Tuple
 
 from kiel import settings
 from kiel.cli import options
-from kiel.cli.arguments import ShortUsage
-from kiel.cli.commands import running, signals
-from kiel.cli.commands.files import format_detection
+from kiel.cli.command_parser import ShortUsage
+from kiel.cli.commands import command_runner, signals
+from kiel.cli.commands.files import format_detector
 from kiel.cli.commands.files.background_reader import STDIN, BackgroundReader, source
 from kiel.cli.commands.files.line_formats import Records
-from kiel.cli.commands.files.produce_report import Report
+from kiel.cli.commands.files.produce_report import ProduceReport
 from kiel.cli.commands.files.record_sender import RecordSender
-from kiel.cli.commands.records import offset_bounds, producer_options, schema_options
+from kiel.cli.commands.records import offset_bounds, producer_options, schema_registry_options
 from kiel.exc import ConfigurationError, DeadlineError, KielError, UsageError, text_of
 
 DESCRIPTION = """\
@@ -35,7 +35,7 @@ class _RawHelp(ShortUsage, argparse.RawDescriptionHelpFormatter):
     """Keeps the line breaks of the description and the epilog."""
 
 
-def add_to(commands: running.Subparsers) -> None:
+def add_to(commands: command_runner.Subparsers) -> None:
     parser = commands.add_parser(
         "produce",
         help="send lines, JSON or CSV as records",
@@ -48,7 +48,7 @@ def add_to(commands: running.Subparsers) -> None:
     records = parser.add_argument_group("records")
     records.add_argument(
         "--format",
-        choices=format_detection.FORMATS,
+        choices=format_detector.FORMATS,
         help="input format (default: by file extension, .csv, .tsv, .json, .jsonl or .ndjson; otherwise json if the "
         "first line is a JSON object, else lines)",
     )
@@ -94,7 +94,7 @@ def add_to(commands: running.Subparsers) -> None:
         "--header-line", type=int, metavar="N", help="line number of the CSV header (detected by default)"
     )
     parser.add_argument("--json", action="store_true", help="print the summary as JSON")
-    schema_options.add_to(parser, is_producer=True)
+    schema_registry_options.add_to(parser, is_producer=True)
     options.add_to(parser, reserved=["--key"])
     parser.set_defaults(run=run)
 
@@ -106,7 +106,7 @@ def run(args: argparse.Namespace) -> int:
         settings.whole("--partition", args.partition)
     if args.header_line is not None:
         settings.whole("--header-line", args.header_line, 1)
-    input_settings = format_detection.Settings(
+    input_settings = format_detector.Settings(
         args.format,
         args.field,
         _unescaped(args.delimiter),
@@ -115,10 +115,10 @@ def run(args: argparse.Namespace) -> int:
         args.null_marker,
         args.restore,
     )
-    format_detection.check(input_settings)
-    reader = format_detection.Reader(args.file or STDIN, input_settings)
-    command = ProduceCommand(args, reader, schema_options.of(args), source(args.file))
-    return running.run(lambda: signals.until_stopped(command.run()), logs_warnings=False)
+    format_detector.check(input_settings)
+    reader = format_detector.FormatDetector(args.file or STDIN, input_settings)
+    command = ProduceCommand(args, reader, schema_registry_options.of(args), source(args.file))
+    return command_runner.run(lambda: signals.until_stopped(command.run()), logs_warnings=False)
 
 
 def _unescaped(text: Optional[str]) -> Optional[str]:
@@ -137,14 +137,14 @@ class ProduceCommand:
     def __init__(
         self,
         args: argparse.Namespace,
-        reader: format_detection.Reader,
-        transcoder: Optional[schema_options.RecordTranscoder],
+        reader: format_detector.FormatDetector,
+        transcoder: Optional[schema_registry_options.RecordTranscoder],
         file: BinaryIO,
     ) -> None:
         self._args = args
         self._reader = reader
         self._file = file
-        self._headers: Sequence[Tuple[str, str]] = running.pairs(args.headers, "--headers must be NAME=VALUE")
+        self._headers: Sequence[Tuple[str, str]] = command_runner.pairs(args.headers, "--headers must be NAME=VALUE")
         if transcoder is not None:
             self._headers = transcoder.without_id_headers(self._headers)
         self._producer = producer_options.create_producer(args, options.client_settings(args), args.restore)
@@ -170,7 +170,7 @@ class ProduceCommand:
                 await self._producer.close()
 
     async def _send(self, topic: str, number: Optional[int]) -> int:
-        report = Report(topic, self._args.json)
+        report = ProduceReport(topic, self._args.json)
         chunks = BackgroundReader(self._file, self._reader)
         sender = RecordSender(self._producer, topic, number, self._headers, report.refuse, chunks.stop)
         if self._file.isatty():
@@ -204,7 +204,7 @@ class ProduceCommand:
             pass
         await sender.finish()
 
-    async def _feed(self, chunks: BackgroundReader, sender: RecordSender, report: Report) -> Optional[KielError]:
+    async def _feed(self, chunks: BackgroundReader, sender: RecordSender, report: ProduceReport) -> Optional[KielError]:
         """Send all input and wait for the outcomes. Return the error that stopped reading, or None."""
         error = None
         try:

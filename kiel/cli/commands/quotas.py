@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 
 from kiel import Admin, settings
-from kiel.cli.commands import output, running
+from kiel.cli.commands import command_runner, output
 from kiel.clients.admin import DEFAULT_ENTITY, QuotaEntity
 from kiel.exc import ConfigurationError
 
@@ -15,8 +15,8 @@ QUOTAS = (
 )
 
 
-def add_to(commands: running.Subparsers) -> None:
-    action = running.actions(commands, "quotas", "list, set and unset client quotas")
+def add_to(commands: command_runner.Subparsers) -> None:
+    action = command_runner.actions(commands, "quotas", "list, set and unset client quotas")
     listed = action("list", _list, "list quotas (default: all)")
     changed = action("set", _set, "set quotas for a user, a client id, both, or an IP address")
     removed = action("unset", _unset, "remove quotas")
@@ -41,17 +41,17 @@ async def _list(args: argparse.Namespace, admin: Admin) -> None:
         for name, value in sorted(quotas.items())
     ]
     document = [dict(entity._asdict(), quotas=quotas) for entity, quotas in found.items()]
-    running.present(args, document, ("USER", "CLIENT ID", "IP", "QUOTA", "VALUE"), rows)
+    command_runner.present(args, document, ("USER", "CLIENT ID", "IP", "QUOTA", "VALUE"), rows)
 
 
 async def _set(args: argparse.Namespace, admin: Admin) -> None:
     message = "a quota must be NAME=NUMBER, such as producer_byte_rate=1048576"
     try:
-        quotas = {name: settings.number(name, float(text)) for name, text in running.pairs(args.quotas, message)}
+        quotas = {name: settings.number(name, float(text)) for name, text in command_runner.pairs(args.quotas, message)}
     except ValueError:
         raise ConfigurationError(message) from None
     await admin.alter_quotas({_entity(args): quotas})
-    running.done(args, "set", list(quotas))
+    command_runner.done(args, "set", list(quotas))
 
 
 async def _unset(args: argparse.Namespace, admin: Admin) -> None:
@@ -60,6 +60,6 @@ async def _unset(args: argparse.Namespace, admin: Admin) -> None:
     entity = _entity(args)
     current = (await admin.describe_quotas(*entity)).get(entity, {})
     await admin.alter_quotas({entity: dict.fromkeys(args.quotas)})
-    running.done(args, "unset", args.quotas)
+    command_runner.done(args, "unset", args.quotas)
     for name in sorted(set(args.quotas).difference(current)):
         output.warn("quota %s was not set for this entity; see `kiel quotas list`" % name)

@@ -6,7 +6,7 @@ import argparse
 
 from kiel import settings
 from kiel.cli import options
-from kiel.cli.commands import running, signals
+from kiel.cli.commands import command_runner, signals
 from kiel.cli.commands.records import filters, offset_bounds
 
 DESCRIPTION = """\
@@ -14,7 +14,7 @@ Redeliver records from a dead-letter topic (DLQ) through the topic retry.GROUP.T
 group that failed to process them receives them. Records that were already replayed are skipped."""
 
 
-def add_to(commands: running.Subparsers) -> None:
+def add_to(commands: command_runner.Subparsers) -> None:
     parser = commands.add_parser("replay", help="redeliver records from a dead-letter topic", description=DESCRIPTION)
     parser.add_argument("topic", metavar="TOPIC", help="dead-letter topic, such as dlq.GROUP.TOPIC")
     offset_bounds.add_to(parser, "beginning", "end")
@@ -35,7 +35,7 @@ def run(args: argparse.Namespace) -> int:
     """Run the command and return its exit status."""
     settings.check_topic(args.topic)
     # The processing package is slow to import, and no other command needs it.
-    from kiel.cli.commands.records.dead_letter_replay import Replay
+    from kiel.cli.commands.records.dead_letter_replay import DeadLetterReplay
 
-    replay = Replay(args, options.client_settings(args))
-    return running.run(lambda: signals.until_stopped(replay.run()), logs_warnings=False)
+    replay = DeadLetterReplay(args, options.client_settings(args))
+    return command_runner.run(lambda: signals.until_stopped(replay.run()), logs_warnings=False)

@@ -7,16 +7,16 @@ import datetime
 from typing import Dict, Optional
 
 from kiel import Admin, settings
-from kiel.cli.commands import output, running
+from kiel.cli.commands import command_runner, output
 from kiel.cli.commands.records import offset_bounds
-from kiel.clients.admin.arguments import MAX_INT32
+from kiel.clients.admin.argument_validation import MAX_INT32
 from kiel.exc import AdminError, ConfigurationError, KielError
 
 TIMES = "a time (2024-05-01T12:00 or epoch milliseconds) or an age (2h)"
 
 
-def add_to(commands: running.Subparsers) -> None:
-    action = running.actions(commands, "topics", "list, describe, create, change and delete topics")
+def add_to(commands: command_runner.Subparsers) -> None:
+    action = command_runner.actions(commands, "topics", "list, describe, create, change and delete topics")
     list_parser = action("list", _list, "list all topics")
     list_parser.add_argument("--internal", action="store_true", help="include internal topics")
     describe_parser = action("describe", _describe, "show partitions, with their leaders and replicas")
@@ -55,10 +55,10 @@ def add_to(commands: running.Subparsers) -> None:
     delete_records_parser.add_argument(
         "--partition", type=int, action="append", metavar="N", help="only this partition; repeatable"
     )
-    running.add_yes(delete_records_parser)
+    command_runner.add_yes(delete_records_parser)
     delete_parser = action("delete", _delete, "delete topics and all their records")
     delete_parser.add_argument("topics", metavar="TOPIC", nargs="+")
-    running.add_yes(delete_parser)
+    command_runner.add_yes(delete_parser)
 
 
 async def _list(args: argparse.Namespace, admin: Admin) -> None:
@@ -76,39 +76,39 @@ async def _describe(args: argparse.Namespace, admin: Admin) -> None:
         unavailable=args.unavailable_partitions,
         internal=args.internal,
     )
-    async with running.successes(describing) as found:
+    async with command_runner.successes(describing) as found:
         rows = [
             (name, number, each.leader, each.replicas, each.isr, each.offline)
             for name, topic in found.items()
             for number, each in topic.partitions.items()
         ]
-        running.present(args, found, ("TOPIC", "PARTITION", "LEADER", "REPLICAS", "ISR", "OFFLINE"), rows)
+        command_runner.present(args, found, ("TOPIC", "PARTITION", "LEADER", "REPLICAS", "ISR", "OFFLINE"), rows)
 
 
 async def _offsets(args: argparse.Namespace, admin: Admin) -> None:
     if args.at is not None:
         await _offsets_at(args, admin)
         return
-    async with running.successes(admin.list_offsets(args.topics)) as found:
+    async with command_runner.successes(admin.list_offsets(args.topics)) as found:
         rows = [
             (topic, number, first, end, end - first)
             for topic, parts in found.items()
             for number, (first, end) in parts.items()
         ]
-        running.present(args, found, ("TOPIC", "PARTITION", "START", "END", "DIFFERENCE"), rows)
+        command_runner.present(args, found, ("TOPIC", "PARTITION", "START", "END", "DIFFERENCE"), rows)
 
 
 async def _offsets_at(args: argparse.Namespace, admin: Admin) -> None:
     time = offset_bounds.parse("--at", "@" + args.at if args.at.isdigit() else args.at, TIMES).time
     if not isinstance(time, datetime.datetime):
         raise ConfigurationError("--at must be " + TIMES)
-    async with running.successes(admin.offsets_at(args.topics, time)) as found:
+    async with command_runner.successes(admin.offsets_at(args.topics, time)) as found:
         rows = [
             (topic, number, each and each.offset, each and output.time_text(each.timestamp))
             for topic, parts in found.items()
             for number, each in parts.items()
         ]
-        running.present(args, found, ("TOPIC", "PARTITION", "OFFSET", "TIMESTAMP"), rows)
+        command_runner.present(args, found, ("TOPIC", "PARTITION", "OFFSET", "TIMESTAMP"), rows)
 
 
 async def _create(args: argparse.Namespace, admin: Admin) -> None:
@@ -116,13 +116,13 @@ async def _create(args: argparse.Namespace, admin: Admin) -> None:
         settings.whole("--partitions", args.partitions, 1, MAX_INT32)
     if args.replication_factor is not None:
         settings.whole("--replication-factor", args.replication_factor, 1, 0x7FFF)
-    configs = running.parse_configs(args.config)
+    configs = command_runner.parse_configs(args.config)
     creating = admin.create_topics(
         args.topics, args.partitions, args.replication_factor, configs=configs, validate_only=args.dry_run
     )
     key, label = ("can be made", "can be created") if args.dry_run else ("made", "created")
     if not args.if_not_exists:
-        await running.do(args, key, args.topics, creating, label)
+        await command_runner.do(args, key, args.topics, creating, label)
         return
     # Admin's exist_ok would not report which topics exist.
     results: Dict[str, Optional[KielError]] = dict.fromkeys(args.topics)
@@ -135,8 +135,8 @@ async def _create(args: argparse.Namespace, admin: Admin) -> None:
     if args.json:
         output.show_json({key: created, "existing": existing})
     else:
-        running.done(args, label, created)
-        running.done(args, "already exists; unchanged", existing)
+        command_runner.done(args, label, created)
+        command_runner.done(args, "already exists; unchanged", existing)
     failures = [str(result) for name, result in results.items() if result is not None and name not in existing]
     if failures:
         raise KielError("; ".join(failures))
@@ -144,7 +144,7 @@ async def _create(args: argparse.Namespace, admin: Admin) -> None:
 
 async def _add_partitions(args: argparse.Namespace, admin: Admin) -> None:
     await admin.create_partitions({args.topic: args.total})
-    running.done(args, "changed", [args.topic], "partitions added")
+    command_runner.done(args, "changed", [args.topic], "partitions added")
 
 
 async def _delete_records(args: argparse.Namespace, admin: Admin) -> None:
@@ -152,13 +152,13 @@ async def _delete_records(args: argparse.Namespace, admin: Admin) -> None:
         settings.offset("--before", args.before)
     partitions = args.partition or (await admin.describe_topics(args.topic))[args.topic].partitions
     before = "all records" if args.before is None else "records before offset %d" % args.before
-    running.confirm(args, "Delete %s in %d partition(s) of %s?" % (before, len(partitions), args.topic))
+    command_runner.confirm(args, "Delete %s in %d partition(s) of %s?" % (before, len(partitions), args.topic))
     deleting = admin.delete_records({args.topic: dict.fromkeys(partitions, args.before)})
-    async with running.successes(deleting) as found:
+    async with command_runner.successes(deleting) as found:
         rows = [(args.topic,) + each for each in found[args.topic].items()]
-        running.present(args, found, ("TOPIC", "PARTITION", "START OFFSET"), rows)
+        command_runner.present(args, found, ("TOPIC", "PARTITION", "START OFFSET"), rows)
 
 
 async def _delete(args: argparse.Namespace, admin: Admin) -> None:
-    running.confirm(args, "Delete %s, including all records?" % ", ".join(args.topics))
-    await running.do(args, "deleted", args.topics, admin.delete_topics(args.topics))
+    command_runner.confirm(args, "Delete %s, including all records?" % ", ".join(args.topics))
+    await command_runner.do(args, "deleted", args.topics, admin.delete_topics(args.topics))

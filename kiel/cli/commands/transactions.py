@@ -5,11 +5,11 @@ from __future__ import annotations
 import argparse
 
 from kiel import Admin, settings
-from kiel.cli.commands import output, running
+from kiel.cli.commands import command_runner, output
 
 
-def add_to(commands: running.Subparsers) -> None:
-    action = running.actions(commands, "transactions", "list and describe transactions")
+def add_to(commands: command_runner.Subparsers) -> None:
+    action = command_runner.actions(commands, "transactions", "list and describe transactions")
     listed = action("list", _list, "list transactional ids and their states")
     listed.add_argument("--state", action="append", help="only this state, such as ongoing; repeatable")
     listed.add_argument("--producer-id", type=int, action="append", metavar="ID", help="only this producer; repeatable")
@@ -24,11 +24,11 @@ async def _list(args: argparse.Namespace, admin: Admin) -> None:
     for producer_id in args.producer_id or ():
         settings.offset("--producer-id", producer_id)
     found = await admin.list_transactions(args.state, args.producer_id, args.min_duration_ms)
-    running.present(args, found, ("TRANSACTIONAL ID", "STATE", "PRODUCER", "COORDINATOR"), found.values())
+    command_runner.present(args, found, ("TRANSACTIONAL ID", "STATE", "PRODUCER", "COORDINATOR"), found.values())
 
 
 async def _describe(args: argparse.Namespace, admin: Admin) -> None:
-    async with running.successes(admin.describe_transactions(args.ids)) as found:
+    async with command_runner.successes(admin.describe_transactions(args.ids)) as found:
         rows = [
             (
                 each.id,
@@ -37,9 +37,9 @@ async def _describe(args: argparse.Namespace, admin: Admin) -> None:
                 each.producer_epoch,
                 each.timeout_ms,
                 output.time_text(each.start_time_ms),
-                running.partitions_text(each.partitions),
+                command_runner.partitions_text(each.partitions),
             )
             for each in found.values()
         ]
         names = "TRANSACTIONAL ID", "STATE", "PRODUCER", "EPOCH", "TIMEOUT MS", "STARTED", "PARTITIONS"
-        running.present(args, found, names, rows)
+        command_runner.present(args, found, names, rows)

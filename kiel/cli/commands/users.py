@@ -8,16 +8,16 @@ import os
 import sys
 
 from kiel import Admin
-from kiel.cli.commands import running
-from kiel.clients.admin.access import MECHANISMS
+from kiel.cli.commands import command_runner
+from kiel.clients.admin.acls_and_users import MECHANISMS
 from kiel.exc import ConfigurationError
 
 # The environment variable that holds a user's new password.
 NEW_PASSWORD = "KIEL_NEW_PASSWORD"
 
 
-def add_to(commands: running.Subparsers) -> None:
-    action = running.actions(commands, "users", "manage SCRAM credentials")
+def add_to(commands: command_runner.Subparsers) -> None:
+    action = command_runner.actions(commands, "users", "manage SCRAM credentials")
     action("list", _list, "list users and their SCRAM mechanisms")
     set_parser = action("set-password", _set_password, "set a user's password from a prompt or $" + NEW_PASSWORD)
     delete_parser = action("delete-password", _delete_password, "delete a user's SCRAM credentials")
@@ -30,18 +30,18 @@ def add_to(commands: running.Subparsers) -> None:
             default="SCRAM-SHA-256",
             help="default: %(default)s",
         )
-    running.add_yes(delete_parser)
+    command_runner.add_yes(delete_parser)
 
 
 async def _list(args: argparse.Namespace, admin: Admin) -> None:
     found = await admin.scram_users()
     rows = [(user, name, count) for user, each in found.items() for name, count in sorted(each.items())]
-    running.present(args, found, ("USER", "MECHANISM", "ITERATIONS"), rows)
+    command_runner.present(args, found, ("USER", "MECHANISM", "ITERATIONS"), rows)
 
 
 async def _set_password(args: argparse.Namespace, admin: Admin) -> None:
     await admin.set_scram_password(args.user, _new_password(args.user), args.mechanism)
-    running.done(args, "has the new password", [args.user], "password set")
+    command_runner.done(args, "has the new password", [args.user], "password set")
 
 
 def _new_password(user: str) -> str:
@@ -51,13 +51,13 @@ def _new_password(user: str) -> str:
         raise ConfigurationError(
             "cannot prompt for the new password because stdin is not a terminal; set %s" % NEW_PASSWORD
         )
-    password = running.interruptible(lambda: getpass.getpass("New password for %s: " % user))
-    if running.interruptible(lambda: getpass.getpass("Repeat the password: ")) != password:
+    password = command_runner.interruptible(lambda: getpass.getpass("New password for %s: " % user))
+    if command_runner.interruptible(lambda: getpass.getpass("Repeat the password: ")) != password:
         raise ConfigurationError("the passwords do not match; nothing was changed")
     return password
 
 
 async def _delete_password(args: argparse.Namespace, admin: Admin) -> None:
-    running.confirm(args, "Delete the password of user %s for %s?" % (args.user, args.mechanism))
+    command_runner.confirm(args, "Delete the password of user %s for %s?" % (args.user, args.mechanism))
     await admin.delete_scram_password(args.user, args.mechanism)
-    running.done(args, "has no password any more", [args.user], "password deleted")
+    command_runner.done(args, "has no password any more", [args.user], "password deleted")

@@ -6,7 +6,7 @@ import asyncio
 from typing import Any, Dict, List, Optional, Union
 
 from kiel import settings
-from kiel.clients.admin.access import AccessAdmin, Acl
+from kiel.clients.admin.acls_and_users import Acl, AclAndUserAdmin
 from kiel.clients.admin.brokers import Broker, BrokerAdmin, ClusterDescription, Feature, Reassignment
 from kiel.clients.admin.configs import Config, ConfigAdmin
 from kiel.clients.admin.groups import Group, GroupListing, GroupMember, OffsetAndMetadata
@@ -15,14 +15,14 @@ from kiel.clients.admin.quotas import DEFAULT_ENTITY, QuotaAdmin, QuotaEntity
 from kiel.clients.admin.share_groups import ShareGroupAdmin
 from kiel.clients.admin.topics import Topic, TopicPartition
 from kiel.clients.admin.transactions import TransactionAdmin, TransactionDescription, TransactionListing
-from kiel.zookeeper.group_inspector import Observer
+from kiel.zookeeper.group_inspector import GroupInspector
 
 __all__ = ["Acl", "Admin", "Broker", "ClusterDescription", "Config", "Feature", "Group", "GroupLag", "GroupListing"]
 __all__ += ["GroupMember", "Reassignment", "Topic", "TopicPartition", "DEFAULT_ENTITY", "QuotaEntity"]
 __all__ += ["OffsetAndMetadata", "TransactionDescription", "TransactionListing"]
 
 
-class Admin(ShareGroupAdmin, BrokerAdmin, ConfigAdmin, AccessAdmin, QuotaAdmin, TransactionAdmin):
+class Admin(ShareGroupAdmin, BrokerAdmin, ConfigAdmin, AclAndUserAdmin, QuotaAdmin, TransactionAdmin):
     """Manages topics, consumer groups, configs, ACLs, quotas and partition placement::
 
         async with kiel.Admin(["localhost:9092"]) as admin:
@@ -47,7 +47,7 @@ class Admin(ShareGroupAdmin, BrokerAdmin, ConfigAdmin, AccessAdmin, QuotaAdmin, 
         **client_settings: Any,
     ) -> None:
         super().__init__(brokers, **client_settings)
-        self._observer = None if zk_hosts is None else Observer(zk_hosts, zk_options, self.connect_timeout_ms)
+        self._observer = None if zk_hosts is None else GroupInspector(zk_hosts, zk_options, self.connect_timeout_ms)
 
     def _before_first_metadata(self) -> None:
         super()._before_first_metadata()

@@ -5,9 +5,17 @@ from __future__ import annotations
 from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Union
 
 from kiel import __version__
-from kiel.clients.admin.arguments import broker_ids, partition_list, partition_values, texts
-from kiel.clients.admin.results import Results, by_topic, checked, error_of, failures, first_error, successes
-from kiel.clients.admin.routing import preliminary
+from kiel.clients.admin.argument_validation import broker_ids, partition_list, partition_values, texts
+from kiel.clients.admin.per_resource_results import (
+    Results,
+    by_topic,
+    checked,
+    error_of,
+    failures,
+    first_error,
+    successes,
+)
+from kiel.clients.admin.request_router import preliminary
 from kiel.clients.admin.topics import TopicAdmin
 from kiel.exc import AuthorizationError, BrokerError, KielError
 from kiel.protocol import errors

@@ -6,9 +6,9 @@ import re
 from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Union
 
 from kiel import settings
-from kiel.clients.admin.arguments import check_mapping, config_text, texts
-from kiel.clients.admin.results import checked, error_of
-from kiel.clients.admin.routing import Router, Routes, Routing
+from kiel.clients.admin.argument_validation import check_mapping, config_text, texts
+from kiel.clients.admin.per_resource_results import checked, error_of
+from kiel.clients.admin.request_router import RequestRouter, Router, Routes
 from kiel.exc import BrokerError, ConfigurationError
 from kiel.protocol.describe_configs import (
     DescribeConfigsRequest,
@@ -58,7 +58,7 @@ class Config(NamedTuple):
     is_read_only: bool
 
 
-class ConfigAdmin(Routing):
+class ConfigAdmin(RequestRouter):
     """Describes and alters configs. `kind` is "topic", "broker", "group", "broker-logger" or "client-metrics"."""
 
     async def describe_configs(

@@ -6,11 +6,20 @@ import asyncio
 from typing import Any, Awaitable, Dict, Iterable, List, NamedTuple, Optional, Union
 
 from kiel import settings
-from kiel.clients.admin.arguments import Selection, state_names, texts
-from kiel.clients.admin.results import Results, by_topic, checked, error_of, failures, first_error, is_error, successes
-from kiel.clients.admin.routing import preliminary
+from kiel.clients.admin.argument_validation import Selection, state_names, texts
+from kiel.clients.admin.per_resource_results import (
+    Results,
+    by_topic,
+    checked,
+    error_of,
+    failures,
+    first_error,
+    is_error,
+    successes,
+)
+from kiel.clients.admin.request_router import preliminary
 from kiel.clients.admin.topics import TopicAdmin
-from kiel.coordination.stranded_retries import MARK
+from kiel.coordination.stranded_retry_warning import MARK
 from kiel.exc import (
     BrokerError,
     DeadlineError,
@@ -41,7 +50,7 @@ from kiel.protocol.offset_fetch import (
 from kiel.protocol.schema import Response
 from kiel.protocol.structs import Struct
 from kiel.type_aliases import TP
-from kiel.zookeeper.group_inspector import Observer
+from kiel.zookeeper.group_inspector import GroupInspector
 
 # The ``kind`` of a GroupedConsumer group.
 ZOOKEEPER = "zookeeper"
@@ -117,7 +126,7 @@ class StoredOffset(NamedTuple):
 class GroupAdmin(TopicAdmin):
     """Lists, describes and deletes groups. ``_observer`` reads ZooKeeper groups, and is None without `zk_hosts`."""
 
-    _observer: Optional[Observer]
+    _observer: Optional[GroupInspector]
 
     async def list_groups(self, states: Union[str, Iterable[str], None] = None) -> Dict[str, GroupListing]:
         """Return {name: :class:`GroupListing`} for all groups, including ZooKeeper groups if `zk_hosts` is set.
@@ -137,7 +146,7 @@ class GroupAdmin(TopicAdmin):
         return {name: each for name, each in sorted(found.items()) if not wanted or each.state in wanted}
 
     async def _query_zookeeper(self, deadline: float, query: Awaitable[Any]) -> Any:
-        """Return the result or KielError of an Observer's query."""
+        """Return the result or KielError of a GroupInspector's query."""
         result = await self._within(deadline, query)
         return ZooKeeperError("ZooKeeper: %s" % result) if isinstance(result, DeadlineError) else result
 
@@ -368,7 +377,7 @@ def partition_error(reported: Struct, group: str, topic: str) -> Optional[KielEr
     return error_of(reported, "group %s, %s[%d]" % (group, topic, reported.partition_index))
 
 
-async def _zookeeper_listings(observer: Observer) -> Dict[str, GroupListing]:
+async def _zookeeper_listings(observer: GroupInspector) -> Dict[str, GroupListing]:
     return {
         name: GroupListing(name, "Stable" if await observer.members(name) else "Empty", ZOOKEEPER)
         for name in await observer.groups()

@@ -7,9 +7,9 @@ import datetime
 from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Tuple, Union
 
 from kiel import settings
-from kiel.clients.admin.arguments import Selection, partition_list, partition_values
+from kiel.clients.admin.argument_validation import Selection, partition_list, partition_values
 from kiel.clients.admin.groups import GroupAdmin, OffsetAndMetadata, partition_error, with_metadata
-from kiel.clients.admin.results import (
+from kiel.clients.admin.per_resource_results import (
     Results,
     by_topic,
     checked,
@@ -20,7 +20,7 @@ from kiel.clients.admin.results import (
     is_error,
     successes,
 )
-from kiel.clients.admin.routing import is_unreachable, preliminary
+from kiel.clients.admin.request_router import is_unreachable, preliminary
 from kiel.clients.times import ago, milliseconds
 from kiel.consuming.offsets import OffsetAndTimestamp, build_requests
 from kiel.exc import (

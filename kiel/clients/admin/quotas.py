@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any, Dict, List, Mapping, NamedTuple, Optional
 
 from kiel import settings
-from kiel.clients.admin.arguments import check_mapping
-from kiel.clients.admin.results import checked, error_of
-from kiel.clients.admin.routing import Routing
+from kiel.clients.admin.argument_validation import check_mapping
+from kiel.clients.admin.per_resource_results import checked, error_of
+from kiel.clients.admin.request_router import RequestRouter
 from kiel.exc import BrokerError, ConfigurationError
 from kiel.protocol import client_quotas
 
@@ -29,7 +29,7 @@ class QuotaEntity(NamedTuple):
     ip: Optional[str] = None
 
 
-class QuotaAdmin(Routing):
+class QuotaAdmin(RequestRouter):
     """Describes and alters client quotas."""
 
     async def describe_quotas(

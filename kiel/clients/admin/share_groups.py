@@ -6,8 +6,8 @@ from typing import Any, Dict, List, Optional, Union
 
 from kiel.clients.admin.groups import SHARE, Group, OffsetAndMetadata, StoredOffset, described_groups, partition_error
 from kiel.clients.admin.offsets import OffsetAdmin
-from kiel.clients.admin.results import Results, by_topic, checked, error_of, is_error
-from kiel.clients.admin.routing import preliminary
+from kiel.clients.admin.per_resource_results import Results, by_topic, checked, error_of, is_error
+from kiel.clients.admin.request_router import preliminary
 from kiel.exc import BrokerError, DeadlineError, UsageError
 from kiel.protocol import alter_share_group_offsets as alter
 from kiel.protocol import delete_share_group_offsets as delete

@@ -7,7 +7,7 @@ import itertools
 from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Union
 
 from kiel import clock, settings
-from kiel.clients.admin.arguments import (
+from kiel.clients.admin.argument_validation import (
     MAX_INT32,
     Selection,
     broker_ids,
@@ -17,8 +17,8 @@ from kiel.clients.admin.arguments import (
     partition_values,
     texts,
 )
-from kiel.clients.admin.results import Results, by_topic, checked, error_of, failures, is_error, successes
-from kiel.clients.admin.routing import UNKNOWN_SECONDS, Routing, preliminary
+from kiel.clients.admin.per_resource_results import Results, by_topic, checked, error_of, failures, is_error, successes
+from kiel.clients.admin.request_router import UNKNOWN_SECONDS, RequestRouter, preliminary
 from kiel.exc import BrokerError, ConfigurationError, UsageError
 from kiel.protocol import errors
 from kiel.protocol.create_partitions import (
@@ -76,7 +76,7 @@ class Topic(NamedTuple):
     partitions: Dict[int, TopicPartition]
 
 
-class TopicAdmin(Routing):
+class TopicAdmin(RequestRouter):
     """Creates, alters, deletes and describes topics."""
 
     async def create_topics(

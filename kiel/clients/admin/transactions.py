@@ -6,9 +6,9 @@ import functools
 from typing import Any, Dict, Iterable, List, NamedTuple, Optional, Union
 
 from kiel import settings
-from kiel.clients.admin.arguments import state_names, texts
-from kiel.clients.admin.results import checked, error_of
-from kiel.clients.admin.routing import Routing
+from kiel.clients.admin.argument_validation import state_names, texts
+from kiel.clients.admin.per_resource_results import checked, error_of
+from kiel.clients.admin.request_router import RequestRouter
 from kiel.protocol.coordinator import TRANSACTION
 from kiel.protocol.describe_transactions import DescribeTransactionsRequest, DescribeTransactionsResponse
 from kiel.protocol.list_transactions import ListTransactionsRequest, ListTransactionsResponse
@@ -42,7 +42,7 @@ class TransactionDescription(NamedTuple):
     partitions: Dict[str, List[int]]
 
 
-class TransactionAdmin(Routing):
+class TransactionAdmin(RequestRouter):
     """Lists and describes transactions."""
 
     async def list_transactions(

@@ -14,9 +14,9 @@ from kiel import callbacks, escaping, settings
 from kiel.clients.blocking.producer_thread import ProducerThread
 from kiel.clients.producer import Producer
 from kiel.clients.record import RecordMetadata
-from kiel.clients.serializing import serialized
+from kiel.clients.record_serialization import serialized
 from kiel.exc import ClosedError, ConfigurationError, DeadlineError, UsageError
-from kiel.serde import Deferred, Serde, without_id_header
+from kiel.serde_interface import Deferred, Serde, without_id_header
 
 log = escaping.logger(__name__)
 

@@ -19,7 +19,7 @@ from tornado.ioloop import IOLoop
 from kiel import backoff, clock, escaping, futures
 from kiel.clients.producer import Producer
 from kiel.clients.record import RecordMetadata
-from kiel.consuming.topic_warnings import TopicWarnings
+from kiel.consuming.rate_limited_warnings import RateLimitedWarnings
 from kiel.exc import BufferFullError, ClosedError, DeadlineError, NoBrokersError, ProduceError, UsageError
 
 log = escaping.logger(__package__)
@@ -119,7 +119,7 @@ class ProducerThread:
         self._loop: Optional[asyncio.AbstractEventLoop] = None
         # The thread alone uses these.
         self._wakeup = futures.Bell()
-        self._warnings = TopicWarnings(log)
+        self._warnings = RateLimitedWarnings(log)
 
     # -- in the application's threads
 

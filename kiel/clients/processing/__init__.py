@@ -11,9 +11,9 @@ from kiel.clients.admin import Admin
 from kiel.clients.json_values import to_json
 from kiel.clients.processing.assigned_consumer import AssignedConsumer
 from kiel.clients.producer import Producer
-from kiel.clients.serializing import serialized
-from kiel.consuming.deserializing import RecordDeserializer
+from kiel.clients.record_serialization import serialized
 from kiel.consuming.processor_interface import Processor
+from kiel.consuming.record_deserializer import RecordDeserializer
 from kiel.coordination.transaction_input import TransactionInput
 from kiel.exc import (
     BrokerConnectionError,
@@ -27,18 +27,18 @@ from kiel.exc import (
 )
 from kiel.processing.base_runner import INITIAL_HEALTH
 from kiel.processing.callback_results import resolve
+from kiel.processing.consumer_group_runner import ConsumerGroupRunner, wait_or_close
 from kiel.processing.dead_letters import DeadLetters
-from kiel.processing.failure_producer import FailureTopics
+from kiel.processing.failure_producer import FailureProducer
 from kiel.processing.options import DEAD_LETTER, Options
 from kiel.processing.output_records import Message
-from kiel.processing.partition import Commit
+from kiel.processing.partition_state import Commit
 from kiel.processing.record_feeder import RETRY_SECONDS
 from kiel.processing.retry_topics import RetryTopics
-from kiel.processing.runner import Runner, wait_or_close
 from kiel.processing.transactional_output import TransactionalOutput
 from kiel.protocol.records import BatchBuilder
 from kiel.protocol.txn_offset_commit import KNOWS_MEMBERS, TxnOffsetCommitRequest
-from kiel.serde import without_id_header
+from kiel.serde_interface import without_id_header
 from kiel.type_aliases import TP
 
 if TYPE_CHECKING:
@@ -76,9 +76,9 @@ class OutputProducer(Producer):
         self._prototype = BatchBuilder(compression.number(None), None)
 
 
-def failure_topics(client_settings: Dict[str, Any], transactional_id: Optional[str] = None) -> FailureTopics:
-    """Return FailureTopics with unconnected clients."""
-    return FailureTopics(OutputProducer(transactional_id, **client_settings), Admin(**client_settings))
+def failure_topics(client_settings: Dict[str, Any], transactional_id: Optional[str] = None) -> FailureProducer:
+    """Return a FailureProducer with unconnected clients."""
+    return FailureProducer(OutputProducer(transactional_id, **client_settings), Admin(**client_settings))
 
 
 async def unless_closed(consumer: GroupClient, work: Awaitable[None]) -> None:
@@ -93,7 +93,7 @@ async def unless_closed(consumer: GroupClient, work: Awaitable[None]) -> None:
         task.result()
 
 
-async def with_retries(consumer: GroupClient, topics: FailureTopics, step: Callable[[], Awaitable[Any]]) -> None:
+async def with_retries(consumer: GroupClient, topics: FailureProducer, step: Callable[[], Awaitable[Any]]) -> None:
     """Repeat a start-up step after retriable errors.
 
     If no broker has ever been reachable, the address may be wrong, so that raises as ``connect()`` does.
@@ -118,7 +118,7 @@ def _is_retriable(error: KielError) -> bool:
 
 
 class Processing(Processor):
-    """One call of process(). It passes rebalances to the Runner first, then to the application's callbacks."""
+    """One call of process(). It passes rebalances to the runner first, then to the application's callbacks."""
 
     def __init__(
         self,
@@ -139,7 +139,7 @@ class Processing(Processor):
         self._take = take
         self._handler = handler
         self._options = chosen
-        self._runner: Optional[Runner] = None
+        self._runner: Optional[ConsumerGroupRunner] = None
         self._is_ready = False  # for rebalances; `_connect` passes on any earlier assignment
 
     def _serialize(self, output: Message) -> Message:
@@ -165,7 +165,7 @@ class Processing(Processor):
         dead_letters = DeadLetters(options.names, topics) if options.on_failure == DEAD_LETTER else None
         self._group.subscription.exclude(options.names.is_excluded)
         deserializer = RecordDeserializer(consumer.deserializer, consumer.key_deserializer)
-        runner = Runner(
+        runner = ConsumerGroupRunner(
             consumer,
             internal_api.durations(consumer),
             self._group,
@@ -201,7 +201,7 @@ class Processing(Processor):
                 assignment.fetcher.set_read_committed(False)
             await topics.close()
 
-    async def _prepare(self, topics: FailureTopics, dead_letters: Optional[DeadLetters]) -> None:
+    async def _prepare(self, topics: FailureProducer, dead_letters: Optional[DeadLetters]) -> None:
         """Connect the internal clients, and check that the cluster supports the chosen options."""
         await topics.connect()
         if self._transactional_id is not None:
@@ -224,7 +224,7 @@ class Processing(Processor):
             {tp: commit.text or offsets.default_metadata for tp, commit in pending.items()},
         )
 
-    async def _connect(self, topics: FailureTopics) -> None:
+    async def _connect(self, topics: FailureProducer) -> None:
         assert self._runner is not None
         self._is_ready = True
         if self._group.member is None:
@@ -243,7 +243,7 @@ class Processing(Processor):
         return set().union(*self._options.names.retry_topics(self._consumer.subscribed, names).values())
 
     def health(self) -> Dict[str, Any]:
-        """Return the Runner's status."""
+        """Return the runner's status."""
         return self._runner.health() if self._runner is not None else dict(INITIAL_HEALTH)
 
     async def pre_rebalance_callback(self, consumer: GroupMember, revoked: Collection[TP]) -> None:
@@ -267,7 +267,7 @@ class Processing(Processor):
             return None
 
 
-def _check_versions(topics: FailureTopics) -> None:
+def _check_versions(topics: FailureProducer) -> None:
     version = topics.producer.cluster.spoken_by_all(TxnOffsetCommitRequest.key)
     if version is not None and version < KNOWS_MEMBERS:
         text = "process() with a transactional_id requires Kafka 2.5 or later to fence group members; "

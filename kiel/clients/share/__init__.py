@@ -16,7 +16,7 @@ from kiel.clients.json_values import from_json
 from kiel.clients.share import unsupported_settings
 from kiel.cluster import coordinator
 from kiel.consuming.consume_call import closed_error
-from kiel.consuming.deserializer_holds import Holds
+from kiel.consuming.deserializer_holds import DeserializerHolds
 from kiel.coordination.subscription import Subscription
 from kiel.exc import CommitFailedError, ConfigurationError, DeadlineError, KielError, UsageError
 from kiel.metrics.latency_histograms import HANDLER
@@ -99,7 +99,7 @@ class ShareConsumer(Client):
         self.max_decompressed_bytes = settings.whole("max_decompressed_bytes", max_decompressed_bytes, 1)
         self.skipped: Counter[str] = collections.Counter()
         self._fetcher = ShareFetcher(self, self._tasks)
-        self._holds = Holds(self, self._tasks, None)
+        self._holds = DeserializerHolds(self, self._tasks, None)
         self._fetcher.receiver = ShareDelivery(self._fetcher, self._holds)
         self._delivery = self._fetcher.receiver
         self._group = ShareContext(self._fetcher, self._subscription, self._delivery.abandon)

@@ -11,14 +11,14 @@ from kiel.clients import internal_api
 from kiel.clients.group import GroupConsumer
 from kiel.clients.processing import failure_topics, unless_closed, with_retries
 from kiel.clients.share.unsupported_settings import UNSUPPORTED_OPTIONS
-from kiel.consuming.deserializer_holds import Holds
+from kiel.consuming.deserializer_holds import DeserializerHolds
 from kiel.exc import UnknownSettingError
 from kiel.processing import options
 from kiel.processing.base_runner import INITIAL_HEALTH
 from kiel.processing.dead_letters import DeadLetters
-from kiel.processing.failure_producer import FailureTopics
+from kiel.processing.failure_producer import FailureProducer
 from kiel.processing.retry_topics import RetryTopics
-from kiel.processing.share_runner import ShareRunner
+from kiel.processing.share_group_runner import ShareGroupRunner
 from kiel.share.fetcher import ShareFetcher
 
 if TYPE_CHECKING:
@@ -47,7 +47,7 @@ class ShareProcessing:
         self,
         consumer: ShareConsumer,
         fetcher: ShareFetcher,
-        holds: Holds,
+        holds: DeserializerHolds,
         handler: Callable[..., Any],
         arguments: Dict[str, Any],
     ) -> None:
@@ -56,7 +56,7 @@ class ShareProcessing:
         self._holds = holds
         self._options = _validate(self._consumer, arguments)
         self._handler = options.check_handler(handler, self._options.executor)
-        self._runner: Optional[ShareRunner] = None
+        self._runner: Optional[ShareGroupRunner] = None
 
     async def run(self, client_settings: Dict[str, Any]) -> None:
         """Process records until the consumer closes or a fatal error is raised."""
@@ -71,7 +71,7 @@ class ShareProcessing:
         finally:
             await topics.close()
 
-    async def _prepare(self, topics: FailureTopics, dead_letters: Optional[DeadLetters]) -> None:
+    async def _prepare(self, topics: FailureProducer, dead_letters: Optional[DeadLetters]) -> None:
         await self._consumer.connect()
         if dead_letters is not None:
             await topics.connect()
@@ -83,7 +83,7 @@ class ShareProcessing:
         delivery = internal_api.share_delivery(self._consumer)
         member = delivery.member
         durations = internal_api.durations(self._consumer)
-        runner = ShareRunner(
+        runner = ShareGroupRunner(
             fetcher, durations, member, self._holds, self._handler, self._options, dead_letters, retries
         )
         self._runner = runner

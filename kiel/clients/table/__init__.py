@@ -25,10 +25,10 @@ from kiel import backoff, callbacks, clock, constants, escaping, futures, settin
 from kiel.clients import internal_api
 from kiel.clients.record import RecordMetadata
 from kiel.clients.single import SingleConsumer
-from kiel.clients.table.progress import Progress
-from kiel.consuming.deserializing import RunningCallback
-from kiel.consuming.topic_warnings import TopicWarnings
-from kiel.consuming.until import Until
+from kiel.clients.table.read_progress import ReadProgress
+from kiel.consuming.rate_limited_warnings import RateLimitedWarnings
+from kiel.consuming.record_deserializer import RunningCallback
+from kiel.consuming.stop_condition import StopCondition
 from kiel.exc import ClosedError, ConfigurationError, DeadlineError, NoOffsetsError, UsageError, text_of
 from kiel.protocol.records import Record
 
@@ -45,7 +45,7 @@ BATCH_RECORDS = 1000
 _FIXED = "partitions", "auto_offset_reset", "on_error"
 
 # A wait may be for a transaction marker, which is never delivered as a record.
-_ANY_PROGRESS = Until()
+_ANY_PROGRESS = StopCondition()
 
 
 class Table(Mapping[K, V]):
@@ -95,13 +95,13 @@ class Table(Mapping[K, V]):
         # committed records behind an open transaction.
         self._lookups = SingleConsumer(brokers, **options)
         self._contents: Optional[Dict[K, V]] = None
-        self._progress = Progress(self.client, self._lookups, topic)
+        self._progress = ReadProgress(self.client, self._lookups, topic)
         self._changed = futures.Bell()
         self._loads_started = 0
         self._last_load = 0
         self._error: Optional[Exception] = None
         self._invalid_keys = 0
-        self._key_warnings, self._callback_warnings, self._read_warnings = (TopicWarnings(log) for _ in range(3))
+        self._key_warnings, self._callback_warnings, self._read_warnings = (RateLimitedWarnings(log) for _ in range(3))
         self._following: Optional[asyncio.Future[None]] = None
 
     # -- reading

@@ -7,11 +7,11 @@ from tornado.concurrent import Future
 
 from kiel import escaping, futures
 from kiel.clients.transaction.consumers import TransactionConsumers, check_consumer
-from kiel.consuming.delivered_offsets import Owner
+from kiel.consuming.delivered_offsets import TransactionOwner
 from kiel.consuming.handover import Handover
 from kiel.coordination import arguments
 from kiel.exc import FencedError, TransactionAbortedError, UncertainError, UsageError
-from kiel.producing.coroutines import delegating
+from kiel.producing.coroutine_delegation import delegating
 
 if False:  # Python 2.7 has no typing module.
     from types import TracebackType  # noqa: F401
@@ -19,7 +19,7 @@ if False:  # Python 2.7 has no typing module.
 
     from kiel.clients.group import GroupConsumer  # noqa: F401
     from kiel.clients.record import RecordMetadata  # noqa: F401
-    from kiel.clients.transaction.transaction_lock import TransactionSlot  # noqa: F401
+    from kiel.clients.transaction.transaction_lock import TransactionLock  # noqa: F401
     from kiel.exc import KielError  # noqa: F401
     from kiel.producing.transaction_scope import Block  # noqa: F401
 
@@ -38,8 +38,8 @@ class Transaction(object):
     """
 
     def __init__(self, slot, consumer, topics=None):
-        # type: (TransactionSlot, Optional[GroupConsumer], Optional[Iterable[str]]) -> None
-        self._slot = slot
+        # type: (TransactionLock, Optional[GroupConsumer], Optional[Iterable[str]]) -> None
+        self._lock = slot
         self._manager = slot.manager
         self._consumer = consumer
         self._consumers = TransactionConsumers(slot.manager, consumer, topics)
@@ -73,7 +73,7 @@ class Transaction(object):
         if self._state == "new":
             self._is_cancelled = False
             result.on_cancel = self._cancel_begin
-            self._consumers.owner = Owner()
+            self._consumers.owner = TransactionOwner()
 
         def pass_on(begun):
             # type: (Future[Transaction]) -> None
@@ -105,9 +105,9 @@ class Transaction(object):
             self._consumers.include(self._consumer)
         self._state = "waiting"
         try:
-            while self._slot.transaction is not None and not self._is_cancelled:
-                # Several transactions may be waiting: one takes the slot, and the others check again.
-                yield self._slot.await_end()
+            while self._lock.transaction is not None and not self._is_cancelled:
+                # Several transactions may be waiting: one takes the lock, and the others check again.
+                yield self._lock.await_end()
         except Exception as error:
             if not isinstance(error, UsageError):
                 self._cancel_begin()
@@ -116,7 +116,7 @@ class Transaction(object):
         if self._is_cancelled:
             self._state = "aborted"
             raise TransactionAbortedError(_BEGIN_CANCELLED)
-        self._slot.acquire(self, self._retry_commit, self._pending_end)
+        self._lock.acquire(self, self._retry_commit, self._pending_end)
         self._state = "beginning"
         ended = Future()  # type: Future[None]
         self._ended = ended
@@ -150,7 +150,7 @@ class Transaction(object):
         if self._is_cancelled:
             yield self._abort()
             raise TransactionAbortedError(_BEGIN_CANCELLED)
-        self._slot.scope.opened(self._block)
+        self._lock.scope.opened(self._block)
 
     def produce(self, topic, message, key=None, partition=None, timestamp=None, headers=None):
         # type: (str, Any, Any, Optional[int], Any, Any) -> Future[RecordMetadata]
@@ -159,8 +159,8 @@ class Transaction(object):
         :raises UsageError: this transaction is not open. The record never joins a later transaction
         """
         self._check_open()
-        return self._slot.scope.call_bound(
-            self._slot.producer.produce,
+        return self._lock.scope.call_bound(
+            self._lock.producer.produce,
             topic,
             message,
             key=key,
@@ -176,10 +176,10 @@ class Transaction(object):
         :raises UsageError: this transaction is not open
         """
         self._check_open()
-        self._slot.producer.check_usable()
+        self._lock.producer.check_usable()
         self._manager.check_open()
-        produce_many = self._slot.producer.produce_many
-        return self._slot.scope.call_bound(produce_many, topic, messages, key=key, partition=partition)
+        produce_many = self._lock.producer.produce_many
+        return self._lock.scope.call_bound(produce_many, topic, messages, key=key, partition=partition)
 
     def _include(self, reading):
         # type: (Future[Any]) -> None
@@ -188,7 +188,7 @@ class Transaction(object):
         def ended(_):
             # type: (Future[Any]) -> None
             self._reading.remove(reading)
-            if self._slot.transaction is self:
+            if self._lock.transaction is self:
                 error = CancelledError() if reading.cancelled() else reading.exception()
                 if error is not None:
                     self._manager.fail(error)
@@ -199,7 +199,7 @@ class Transaction(object):
     def _check_reading(self):
         # type: () -> None
         """Raise if produce_many() must stop reading. It continues while the commit waits for it."""
-        if self._slot.transaction is not self:
+        if self._lock.transaction is not self:
             self._check_open()
         self._manager.check_open()
 
@@ -252,7 +252,7 @@ class Transaction(object):
             # type: (Future[None]) -> None
             if future.cancelled() and ending.exception() is not None:
                 text = "transactional id %s: the caller was cancelled while its transaction was ending: %s"
-                log.warning(text, self._slot.producer.transactional_id, ending.exception())
+                log.warning(text, self._lock.producer.transactional_id, ending.exception())
 
         future = futures.shielded(ending)
         ending.add_done_callback(report)
@@ -283,7 +283,7 @@ class Transaction(object):
             # An earlier successful response may have been lost.
             self._outcome_error = error
             self._leave_inputs()
-            self._slot.transaction = None
+            self._lock.transaction = None
             self._state = "fenced"
             raise
         except Exception as error:
@@ -343,7 +343,7 @@ class Transaction(object):
 
     def _finish(self, is_committed):
         # type: (bool) -> None
-        self._slot.transaction = None
+        self._lock.transaction = None
         self._state = "committed" if is_committed else "aborted"
         if self._block is not None:
             self._block.is_committed = is_committed
@@ -356,12 +356,12 @@ class Transaction(object):
     def __aenter__(self):
         # type: () -> Future[Transaction]
         if self._state == "new":
-            self._block = self._slot.scope.enter()
+            self._block = self._lock.scope.enter()
         return self.begin()
 
     def __aexit__(self, kind, error, trace):
         # type: (Optional[Type[BaseException]], Optional[BaseException], Optional[TracebackType]) -> Future[None]
-        self._slot.scope.leave(self._block)
+        self._lock.scope.leave(self._block)
         if kind is None:
             # A caller that is cancelled here misses the outcome, so abort() must report it.
             self._committing = self.commit() if self._state == "open" else futures.resolved(None)
@@ -373,6 +373,6 @@ class Transaction(object):
         # type: (Type[BaseException]) -> Any
         # No other error may replace a cancellation. The next transaction waits for a pending commit.
         if self._state == "open" and issubclass(kind, CancelledError):
-            self._slot.tasks.spawn(self._abort())
+            self._lock.tasks.spawn(self._abort())
         elif self._state == "open" or issubclass(kind, Exception):
             yield self.abort()

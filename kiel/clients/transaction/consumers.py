@@ -11,7 +11,7 @@ from kiel.exc import ConfigurationError, KielError, TransactionAbortedError, Usa
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Dict, Iterable, Iterator, List, Optional, Union  # noqa: F401
 
-    from kiel.consuming.delivered_offsets import Owner  # noqa: F401
+    from kiel.consuming.delivered_offsets import TransactionOwner  # noqa: F401
     from kiel.coordination.transaction_input import TransactionInput  # noqa: F401
     from kiel.producing.transaction_manager import TransactionManager  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
@@ -30,7 +30,7 @@ class TransactionConsumers(object):
         self._manager = manager
         self._consumer = consumer
         self._topics = None if topics is None else _checked_topics(consumer, topics)
-        self.owner = None  # type: Optional[Owner]
+        self.owner = None  # type: Optional[TransactionOwner]
         # Keyed by id(consumer)
         self._inputs = {}  # type: Dict[int, TransactionInput]
 

@@ -11,10 +11,10 @@ if False:  # Python 2.7 has no typing module.
 
     from tornado.concurrent import Future  # noqa: F401
 
+    from kiel.background_tasks import BackgroundTasks  # noqa: F401
     from kiel.clients.producer import Producer  # noqa: F401
     from kiel.clients.transaction import Transaction  # noqa: F401
     from kiel.producing.transaction_manager import TransactionManager  # noqa: F401
-    from kiel.tasks import Tasks  # noqa: F401
 
     OptionalStep = Callable[[], Optional[Future[None]]]
 
@@ -23,14 +23,14 @@ log = escaping.logger(__name__)
 _WAS_IN_DOUBT = "transactional id %s: the commit with an unknown outcome failed: %s"
 
 
-class TransactionSlot(object):
+class TransactionLock(object):
     """Holds a producer's unfinished ``transaction``, or None.
 
-    :param tasks: the producer's Tasks
+    :param tasks: the producer's BackgroundTasks
     """
 
     def __init__(self, producer, manager, tasks):
-        # type: (Producer, TransactionManager, Tasks) -> None
+        # type: (Producer, TransactionManager, BackgroundTasks) -> None
         self.producer = producer
         self.manager = manager
         self.tasks = tasks

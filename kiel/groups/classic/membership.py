@@ -82,14 +82,14 @@ from kiel.groups.actions import (
     SendLeave,
     SendSync,
 )
+from kiel.groups.base_state_machine import LEAST_PAUSE, BaseStateMachine, Triggers
 from kiel.groups.classic.transitions import SETTLING, SPEAKS, TRANSITIONS, TRYING
-from kiel.groups.machine import LEAST_PAUSE, MembershipMachine, Triggers
 from kiel.protocol import errors
 
 FOLLOWED_SECONDS = 1.0  # for so long a cooperative rebalance is likely to be followed by the next
 
 
-class Membership(MembershipMachine):
+class Membership(BaseStateMachine):
     """A member that uses the classic protocol.
 
     ``protocol``, ``is_leader`` and ``assigned``, a set of (topic, partition), describe the current generation.

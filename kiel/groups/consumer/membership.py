@@ -22,22 +22,22 @@ doubt: the member keeps them but delivers nothing. They are lost only when the c
 from kiel.exc import text_of
 from kiel.groups import events, verdict
 from kiel.groups.actions import Adopt, FindCoordinator, Revoke, SendGroupHeartbeat, SendLeave, Warn
+from kiel.groups.base_state_machine import LEAST_PAUSE, BaseStateMachine, Triggers
 from kiel.groups.consumer.reconciliation import Reconciliation
 from kiel.groups.consumer.transitions import TRANSITIONS
-from kiel.groups.machine import LEAST_PAUSE, MembershipMachine, Triggers
 from kiel.protocol import errors
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Dict, FrozenSet, List, Mapping, Optional, Tuple, Type  # noqa: F401
 
-    from kiel.groups.machine import Event, RequestAction, Settings  # noqa: F401
+    from kiel.groups.base_state_machine import Event, RequestAction, Settings  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
 # How long a static member waits for its instance id. A crashed holder's session lasts 45 s by default.
 RELEASE_SECONDS = 60.0
 
 
-class HeartbeatMembership(MembershipMachine):
+class HeartbeatMembership(BaseStateMachine):
     """One member. ``generation`` is its member epoch; ``giving_up`` holds the partitions that await revocation."""
 
     transitions = TRANSITIONS

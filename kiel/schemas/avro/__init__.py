@@ -7,10 +7,10 @@ from typing import Any, Optional, Type, overload
 
 from kiel import settings
 from kiel.schemas import json_comments
-from kiel.schemas.avro import reading, writing
+from kiel.schemas.avro import reading, value_checks
 from kiel.schemas.avro.schema import PRIMITIVES, AvroSchema, codec, defined_name
 from kiel.schemas.base_format import Read, References, Register, RegistryFormat, Strategy, T, Write, json_source
-from kiel.schemas.model_adapters import Model
+from kiel.schemas.model_adapters import ModelAdapter
 from kiel.schemas.registry import Registry, ResolvedSchema
 
 
@@ -78,7 +78,7 @@ class Avro(RegistryFormat[T]):
         legacy_bytes: bool = False,
     ) -> None:
         codec()
-        self._model = None if model is None else Model(model)
+        self._model = None if model is None else ModelAdapter(model)
         self._legacy_bytes = settings.flag("legacy_bytes", legacy_bytes)
         if schema in PRIMITIVES:
             schema = json.dumps(schema)
@@ -92,7 +92,7 @@ class Avro(RegistryFormat[T]):
         return defined_name(schema) if type(schema) is dict and "name" in schema else None
 
     def _compile_writer(self, schema: ResolvedSchema) -> Write:
-        return writing.compile_writer(AvroSchema(schema), self._model, self._legacy_bytes)
+        return value_checks.compile_writer(AvroSchema(schema), self._model, self._legacy_bytes)
 
     def _compile_reader(self, writer: ResolvedSchema, reader: Optional[ResolvedSchema] = None) -> Read:
         wanted = AvroSchema(reader) if reader else None

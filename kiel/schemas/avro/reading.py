@@ -5,11 +5,11 @@ from __future__ import annotations
 import io
 from typing import Any, Iterator, Optional, Sequence, Tuple, Union
 
-from kiel.schemas.avro.resolution import Resolver
 from kiel.schemas.avro.schema import AvroSchema, AvroType, codec, has_no_length, parse_wrapped
+from kiel.schemas.avro.schema_resolver import SchemaResolver
 from kiel.schemas.base_format import Read, T
-from kiel.schemas.model_adapters import FieldError, Model, inside
-from kiel.schemas.model_classes import Hint
+from kiel.schemas.model_adapters import FieldError, ModelAdapter, inside
+from kiel.schemas.model_introspection import Hint
 from kiel.schemas.wire_format import read_zigzag, varint
 
 # Nulls and empty records take no bytes, so a tiny payload can declare any number of them.
@@ -23,7 +23,7 @@ _WIDTHS = {"null": 0, "boolean": 1, "float": 4, "double": 8}
 def compile_reader(
     writer: AvroSchema,
     reader: Optional[AvroSchema] = None,
-    model: Optional[Model] = None,
+    model: Optional[ModelAdapter] = None,
     legacy_bytes: bool = False,
     names_branches: bool = False,
 ) -> Read:
@@ -31,7 +31,7 @@ def compile_reader(
     hint = Hint() if model is None else model.hint
     # Without a reader schema, only its name says which of several event types a record is.
     by_name = reader is None and len(hint.classes) > 1
-    schema, convert = Resolver(target, model, names_branches).plan(writer.root, target.root, hint, by_name)
+    schema, convert = SchemaResolver(target, model, names_branches).plan(writer.root, target.root, hint, by_name)
     wrap = writer.root.kind != "record"
     lacks_length = has_no_length(writer.root, legacy_bytes)
     parsed = parse_wrapped(schema) if wrap else codec().parse_schema(schema)

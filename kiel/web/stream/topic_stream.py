@@ -14,7 +14,7 @@ from kiel.clients.single import SingleConsumer
 from kiel.constants import SLICE_SECONDS
 from kiel.exc import ClosedError, KielError, UsageError
 from kiel.log_once import LogOnce
-from kiel.serde import Serde
+from kiel.serde_interface import Serde
 from kiel.type_aliases import TP
 from kiel.web.stream import event_ids
 from kiel.web.stream.backfill import Backfill, SizedRecord

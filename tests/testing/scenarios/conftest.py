@@ -15,7 +15,7 @@ if six.PY3:
 @pytest.fixture(autouse=True)
 def wait_for_leave_responses(monkeypatch):
     """Scenarios rely on a closed member having left its group, even if the broker stalls."""
-    monkeypatch.setattr("kiel.groups.machine.LEAVING_SECONDS", 60)
+    monkeypatch.setattr("kiel.groups.base_state_machine.LEAVING_SECONDS", 60)
 
 
 @pytest.fixture(params=BACKENDS)

@@ -10,7 +10,7 @@ from typing import BinaryIO, Optional, Union
 
 from kiel import settings
 from kiel.cli.commands import output
-from kiel.cli.commands.files.format_detection import ENDINGS, Reader
+from kiel.cli.commands.files.format_detector import ENDINGS, FormatDetector
 from kiel.cli.commands.files.line_formats import Records
 from kiel.exc import UsageError
 
@@ -41,12 +41,12 @@ def _describe(path: str) -> str:
 
 
 class BackgroundReader:
-    """An asynchronous iterator over the Records that a Reader parses from a file, as the bytes arrive.
+    """An asynchronous iterator over the Records that a FormatDetector parses from a file as it is read.
 
     ``position`` is the number of bytes read. ``size`` is the file size, or 0 if unknown.
     """
 
-    def __init__(self, file: BinaryIO, reader: Reader) -> None:
+    def __init__(self, file: BinaryIO, reader: FormatDetector) -> None:
         self._file = file
         self._reader = reader
         self._loop = asyncio.get_running_loop()

@@ -25,7 +25,7 @@ def is_dump(line: str) -> bool:
         return False
 
 
-class DumpLines:
+class DumpParser:
     """Parses one record per line. Only the value is required, so a dump can be edited or generated."""
 
     kind = "restored from JSON"

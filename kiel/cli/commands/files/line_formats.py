@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any, Callable, Dict, Iterable, List, NamedTuple, Optional, Sequence, Tuple, TypeVar
 
-from kiel.cli.commands.files.text_decoding import BINARY, unreadable
+from kiel.cli.commands.files.text_decoder import BINARY, unreadable
 from kiel.clients.json_values import from_json
 
 T = TypeVar("T")

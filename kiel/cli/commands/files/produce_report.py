@@ -15,7 +15,7 @@ from kiel.cli.commands.files.record_sender import RecordSender
 MAX_LISTED = 10000
 
 
-class Report:
+class ProduceReport:
     """Writes rejected lines and progress to stderr, and the summary to stdout."""
 
     def __init__(self, topic: str, is_json: bool) -> None:

@@ -17,14 +17,14 @@ from kiel.clients.single import SingleConsumer
 from kiel.exc import ConfigurationError, UsageError
 from kiel.processing import dead_letters, retry_topics
 from kiel.processing.dead_letters import GROUP, RETRY_TEMPLATE
-from kiel.processing.topic_admin import TopicSpec
-from kiel.processing.topic_names import REPLAY_DELAY, TopicNames, check_template, split_dead_letter_topic
+from kiel.processing.failure_topic_admin import TopicSpec
+from kiel.processing.failure_topic_names import REPLAY_DELAY, FailureTopicNames, check_template, split_dead_letter_topic
 
 # The maximum number of records in flight.
 BATCH_RECORDS = 500
 
 
-class Replay:
+class DeadLetterReplay:
     """One run of the command. The constructor validates the options before any client connects."""
 
     def __init__(self, args: argparse.Namespace, client_settings: Dict[str, Any]) -> None:
@@ -98,7 +98,7 @@ class Replay:
             group, source = split_dead_letter_topic(self._topic) or ("", "")
         try:
             settings.check_topic(source)
-            names = TopicNames(group, self._template or check_template(RETRY_TEMPLATE, template or None, True))
+            names = FailureTopicNames(group, self._template or check_template(RETRY_TEMPLATE, template or None, True))
             return names.retry(source, REPLAY_DELAY)
         except ConfigurationError as error:
             raise ValueError(error) from error
@@ -132,7 +132,7 @@ class Replay:
         targets = sorted(self._replayed)
         default = split_dead_letter_topic(self._topic)
         if not targets and default is not None:
-            targets = [TopicNames(default[0], self._template).retry(default[1], REPLAY_DELAY)]
+            targets = [FailureTopicNames(default[0], self._template).retry(default[1], REPLAY_DELAY)]
         elif not targets and self._skipped:
             raise UsageError("%s is not a dead-letter topic: its records have no __dlq.errors headers" % self._topic)
         target = ", ".join(targets)

@@ -7,7 +7,7 @@ import json
 from typing import Any, Callable, List, Union
 
 from kiel import Record
-from kiel.cli.commands import running
+from kiel.cli.commands import command_runner
 
 Filter = Callable[[Record], bool]
 
@@ -40,7 +40,7 @@ def _contains(text: str) -> Filter:
 
 
 def _where(text: str) -> Filter:
-    ((field, value),) = running.pairs([text], "--where must be FIELD=VALUE, such as status=paid")
+    ((field, value),) = command_runner.pairs([text], "--where must be FIELD=VALUE, such as status=paid")
     names = field.split(".")
     # true, 7 and null match both the JSON value and the string.
     wanted = [value, _parsed(value)]

@@ -19,7 +19,7 @@ SHUTDOWN_SECONDS = 1.0
 Write = Tuple[bytes, Callable[[Optional[OSError]], object]]
 
 
-class Printer:
+class StdoutWriter:
     """Writes chunks to a file descriptor in order, in a dedicated thread.
 
     ``is_done`` is True when all submitted data has been written.

@@ -1,0 +1,97 @@
+"""The argument parser. Its usage errors do not repeat values, because a misplaced value may be a password."""
+
+import argparse
+import re
+import sys
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Dict, Iterable, List, NoReturn, Optional  # noqa: F401
+
+# argparse passes only the formatted message to error(). These match the messages that quote a value.
+_QUOTED_VALUES = (
+    (r"(invalid choice): .*( \(choose from)", r"\1\2"),
+    (r"(invalid \w+ value): .*", r"\1"),
+    (r"(ambiguous option: [^=]*)=.*( could match)", r"\1\2"),
+    (r"ignored explicit argument .*", "does not take a value"),
+)
+
+_OPTION = re.compile(r"(--[a-z][a-z.-]*|-[a-zA-Z])(=|\Z)")
+
+# The options without a value that may precede a subcommand.
+_SWITCHES = ("--tls", "--json", "--yes")
+
+# Scripts may abbreviate options. These newer ones yield an ambiguous abbreviation to the older option that had it.
+_NEWER_OPTIONS = (
+    "--address-map",
+    "--api-timeout-ms",
+    "--command-config",
+    "--partitioner",
+    "--replication-factor",
+    "--to-command-config",
+    "--unavailable-partitions",
+    "--under-replicated-partitions",
+)
+
+
+class ShortUsage(argparse.HelpFormatter):
+    """Omits options from the usage line, since the help text lists them."""
+
+    def add_usage(self, usage, actions, groups, prefix=None):
+        # type: (Optional[str], Iterable[argparse.Action], object, Optional[str]) -> None
+        super(ShortUsage, self).add_usage(usage, [each for each in actions if not each.option_strings], [], prefix)
+
+
+class CommandParser(argparse.ArgumentParser):
+    """Accepts a subcommand's options before its name, and starts its help with ``examples``.
+
+    ``subcommands`` is {name: CommandParser}.
+    """
+
+    def __init__(self, **options):
+        # type: (**Any) -> None
+        options.setdefault("formatter_class", ShortUsage)
+        super(CommandParser, self).__init__(**options)
+        self.examples = []  # type: List[str]
+        self.subcommands = {}  # type: Dict[str, CommandParser]
+
+    def add_subparsers(self, **options):
+        # type: (**Any) -> Any
+        action = super(CommandParser, self).add_subparsers(**options)
+        self.subcommands = action.choices
+        return action
+
+    def format_help(self):
+        # type: () -> str
+        lines = "".join("  kiel %s\n" % line for line in self.examples)
+        return "examples:\n%s\n%s" % (lines, super(CommandParser, self).format_help())
+
+    def parse_known_args(self, args=None, namespace=None):
+        # type: (Optional[Iterable[str]], Any) -> Any
+        args = list(sys.argv[1:] if args is None else args)
+        index = 0
+        while index < len(args) and args[index].startswith("-") and args[index] not in ("-h", "--help", "--version"):
+            option = _OPTION.match(args[index])
+            index += 2 if option and not option.group(2) and args[index] not in _SWITCHES else 1
+        if index < len(args) and (args[index] in self.subcommands or args[index] in ("-h", "--help")):
+            args.insert(0, args.pop(index))
+        return super(CommandParser, self).parse_known_args(args, namespace)
+
+    def parse_args(self, args=None, namespace=None):
+        # type: (Optional[Iterable[str]], Any) -> Any
+        parsed, unknown = self.parse_known_args(args, namespace)
+        if unknown:
+            names = [match.group(1) if match else "<value>" for match in map(_OPTION.match, unknown)]
+            hint = "; set KIEL_PASSWORD instead of --password" if "--password" in names else ""
+            self.error("unrecognized arguments: %s%s" % (" ".join(names), hint))
+        return parsed
+
+    def _get_option_tuples(self, option_string):
+        # type: (str) -> Any
+        matches = super(CommandParser, self)._get_option_tuples(option_string)
+        return [match for match in matches if match[1] not in _NEWER_OPTIONS] or matches
+
+    def error(self, message):
+        # type: (str) -> NoReturn
+        for pattern, replacement in _QUOTED_VALUES:
+            message = re.sub(pattern, replacement, message, flags=re.DOTALL)
+        super(CommandParser, self).error(message)

@@ -1,0 +1,371 @@
+"""Converts each CSV row to a JSON object whose keys are the column names.
+
+The header and the delimiter are detected from the first rows. If either is ambiguous, an error names the option to set.
+"""
+
+from __future__ import annotations
+
+import csv
+import io
+import itertools
+import json
+import re
+from typing import Iterator, List, NamedTuple, Optional, Tuple
+
+from kiel.cli.commands.files.line_formats import NOTHING, Pair, Records, Refused, records_of, shown, to_bytes
+from kiel.cli.commands.files.text_decoder import MAX_LINE_LENGTH
+from kiel.exc import UsageError
+
+# The delimiters that spreadsheets use.
+DELIMITERS = ",;\t|"
+
+# The number of lines sampled to detect the header.
+SAMPLE = 200
+
+# A row with a larger cell is rejected.
+MAX_CELL_LENGTH = 1024 * 1024
+
+# A cell with only these characters is a number or a date, not a column name.
+_NUMERIC_CHARACTERS = "0123456789 +-.,:/%"
+_HINT = re.compile(r'"?sep=(.)"?\n')
+
+# Encodes a string as JSON without the type checks of json.dumps.
+_to_json = json.encoder.encode_basestring
+
+
+class _NeedMoreInput(Exception):
+    """The next line has not been read yet."""
+
+
+class InvalidRow:
+    """A row with a quoting error or an oversized cell. It finds its own end, so that no line of it becomes a row.
+
+    The row ``is_open`` while a quoted cell continues, or while its quotes are unbalanced, as when a cell has
+    unescaped ones.
+    """
+
+    def __init__(self, error: csv.Error, first_line: str, delimiter: str, is_spaced: bool) -> None:
+        reason = "unclosed quote, or text after a closing quote (%s)" % error
+        if "field limit" in str(error):
+            reason = "unclosed quote, or a cell of more than %d characters" % MAX_CELL_LENGTH
+        self._text = "%s: %s" % (reason, shown(first_line.rstrip("\n")))
+        # The group is empty if the cell continues on the next line.
+        start = "(?:^|%s)%s" % (re.escape(delimiter), " *" if is_spaced else "")
+        self._quoted_cell = re.compile(start + '"[^"]*(?:""[^"]*)*("?)')
+        self._is_quoted = False
+        self._quotes = 0
+        self._line_count = 0
+        self.size = 0
+        self.is_open = True
+
+    def extend(self, lines: List[str], index: int) -> int:
+        """Take this row's lines from `index` on, and return the index after them."""
+        while self.is_open and index < len(lines):
+            line = lines[index]
+            self._is_quoted = "" in self._quoted_cell.findall('"' * self._is_quoted + line)
+            self._quotes += line.count('"')
+            self.is_open = self._is_quoted or self._quotes % 2 == 1
+            self._line_count += 1
+            self.size += len(line)
+            index += 1
+        return index
+
+    def __str__(self) -> str:
+        more = self._line_count - 1
+        return self._text + ("; also skipped the next %d line(s), which may belong to this row" % more if more else "")
+
+
+# (index of the first line, index after the last line, cells, parse error or None)
+RowParts = Tuple[int, int, List[str], Optional[InvalidRow]]
+
+
+class CsvRow(NamedTuple):
+    """A row in the sample used for header detection."""
+
+    begin: int
+    end: int
+    cells: List[str]
+    error: Optional[InvalidRow]
+
+    @property
+    def filled(self) -> int:
+        return sum(1 for cell in self.cells if cell.strip())
+
+
+class _Header(NamedTuple):
+    delimiter: str
+    row: CsvRow
+    # Whether rows follow the header, and whether at least half of them match its column count.
+    is_followed: bool
+    is_fitting: bool
+
+
+def _with_end(lines: List[str], begin: int, is_last: bool) -> Iterator[str]:
+    yield from itertools.islice(lines, begin, None)
+    if not is_last:
+        raise _NeedMoreInput
+
+
+def rows(lines: List[str], is_last: bool, delimiter: str, is_spaced: bool = False) -> Iterator[RowParts]:
+    """Yield the rows in `lines`. An incomplete final row is omitted, unless it is already invalid."""
+    begin = 0
+    csv.field_size_limit(MAX_CELL_LENGTH)
+    while begin < len(lines):
+        first = begin
+        reader = csv.reader(
+            _with_end(lines, begin, is_last), delimiter=delimiter, skipinitialspace=is_spaced, strict=True
+        )
+        try:
+            for cells in reader:
+                end = first + reader.line_num
+                yield begin, end, cells, None
+                begin = end
+            return
+        except _NeedMoreInput:
+            return
+        except csv.Error as error:
+            invalid = InvalidRow(error, lines[begin], delimiter, is_spaced)
+            end = invalid.extend(lines, begin)
+            yield begin, end, [], invalid
+            begin = end
+
+
+class CsvParser:
+    """Parses CSV rows. `key` names the key column, and `header` is the header's line number."""
+
+    def __init__(self, delimiter: Optional[str], key: Optional[str], header: Optional[int], encoding: str) -> None:
+        self._delimiter = delimiter
+        self._key = key
+        self._header = header
+        self._encoding = encoding
+        self.kind = "CSV"
+        # The buffered lines that do not form a complete row yet, and the line number of the first.
+        self._lines: List[str] = []
+        self._first = 1
+        # (line number, row) of an invalid row that continues beyond the lines read so far
+        self._unfinished: Optional[Tuple[int, RowParts]] = None
+        self._has_header = False
+        self._is_spaced = False
+        self._width = 0
+        self._key_at = 0
+        self._template = ""
+
+    def read(self, text: str, first: int, is_last: bool) -> Records:
+        """Parse complete lines into records. `first` is the number of the first line."""
+        if not (text or is_last):
+            return NOTHING
+        if not self._lines:
+            self._first = first
+        # Unlike str.splitlines, StringIO splits only at \n.
+        self._lines += io.StringIO(text)
+        if not self._has_header:
+            self._has_header = self._read_header(is_last)
+            if not self._has_header:
+                return NOTHING
+        return records_of(self._take_rows(is_last), self._make, self._key is not None)
+
+    def _take_rows(self, is_last: bool) -> List[Tuple[int, RowParts]]:
+        """Remove the complete rows from the buffer, and return each with its line number."""
+        found = []
+        if self._unfinished is not None:
+            number, (_, _, _, invalid) = self._unfinished
+            assert invalid is not None
+            if invalid.size > MAX_LINE_LENGTH:
+                raise UsageError("line %d: %s; stopped reading" % (number, invalid))
+            self._drop(invalid.extend(self._lines, 0))
+            found.append(self._unfinished)
+        parsed = list(rows(self._lines, is_last, self._delimiter or ",", self._is_spaced))
+        found += [(self._first + row[0], row) for row in parsed]
+        if parsed:
+            self._drop(parsed[-1][1])
+        invalid = found[-1][1][3] if found else None
+        self._unfinished = found.pop() if invalid is not None and invalid.is_open and not is_last else None
+        return found
+
+    def _make(self, row: RowParts) -> Optional[Pair]:
+        _, _, cells, error = row
+        if error is not None:
+            raise Refused(str(error))
+        width = self._width
+        if len(cells) != width:
+            if not "".join(cells).strip():
+                return None
+            if len(cells) < width or any(cells[width:]):
+                what = "the row has %d column%s but the header has %d: %s"
+                text = shown((self._delimiter or ",").join(cells))
+                if width == 1:
+                    text += "; quote the value, or set a --delimiter that it does not contain"
+                raise Refused(what % (len(cells), "" if len(cells) == 1 else "s", width, text))
+            cells = cells[:width]
+        elif not any(cells) or (width == 1 and cells[0].isspace()):
+            return None
+        value = to_bytes(self._template % tuple(map(_to_json, cells)), self._encoding)
+        return None if self._key is None else cells[self._key_at].encode("utf-8"), value
+
+    # -- header detection
+
+    def _read_header(self, is_last: bool) -> bool:
+        """Find the header and discard the lines above it. Return False if more input is needed."""
+        if self._header is not None:
+            above = max(self._header - self._first, 0)
+            if len(self._lines) <= above:
+                if is_last:
+                    raise UsageError("--header-line %d is past the end of the input" % self._header)
+                return False
+            self._drop(above)
+        hint = next((_HINT.fullmatch(line) for line in self._lines if line.strip()), None)
+        if hint is not None:
+            # Excel uses a "sep=" line to declare the delimiter.
+            self._delimiter = self._delimiter or hint.group(1)
+            self._drop(next(number for number, line in enumerate(self._lines, 1) if line.strip()))
+        found = self._find(self._lines[:SAMPLE], is_last and len(self._lines) <= SAMPLE)
+        if found is None and len(self._lines) > SAMPLE:
+            # One of the first rows extends beyond the sample.
+            found = self._find(self._lines, is_last or sum(map(len, self._lines)) > 2 * MAX_CELL_LENGTH)
+        if found is not None:
+            self._use_header(found)
+        return found is not None
+
+    def _drop(self, number: int) -> None:
+        del self._lines[:number]
+        self._first += number
+
+    def _find(self, sample: List[str], is_all: bool) -> Optional[_Header]:
+        """Return the header, or None if there are too few rows to detect it."""
+        tables = {
+            each: [row for row in map(CsvRow._make, rows(sample, is_all, each, True)) if row.filled or row.error]
+            for each in self._delimiter or DELIMITERS
+        }
+        headers = [header for header in itertools.starmap(_header, tables.items()) if header is not None]
+        if self._header is not None:
+            # --header-line names the header, or a title that clearly precedes a table.
+            headers = [
+                header
+                for header in headers
+                if header.row is tables[header.delimiter][0]
+                or header.is_fitting
+                and _is_clear(header, tables[header.delimiter])
+            ]
+        if not (is_all or any(header.is_followed for header in headers)):
+            # Wait for two rows before assuming a single column.
+            if headers or min(map(len, tables.values())) < 2:
+                return None
+        headers = [header for header in headers if not _is_value(header, tables[header.delimiter])]
+        pool = [header for header in headers if header.is_fitting] or headers
+        first = min((header.row.begin for header in pool), default=0)
+        pool = [header for header in pool if header.row.begin == first]
+        if len(pool) > 1:
+            between = " or ".join(repr(header.delimiter) for header in pool)
+            text = "the delimiter in line %d could be %s; set --delimiter"
+            raise UsageError(text % (self._first + first, between))
+        if pool:
+            table = tables[pool[0].delimiter]
+            if self._header is None and not _is_clear(pool[0], table):
+                raise self._ambiguous(pool[0].row, table, sample)
+            return pool[0]
+        return self._single_column(*next(iter(tables.items())), sample, is_all)
+
+    def _single_column(self, delimiter: str, table: List[CsvRow], sample: List[str], is_all: bool) -> Optional[_Header]:
+        """Return the header of a table that no delimiter splits, or None if there are too few rows to detect it."""
+        if table and table[0].error is not None:
+            raise UsageError("line %d: %s" % (self._first + table[0].begin, table[0].error))
+        blank_lines = [below.begin - above.end for above, below in zip(table, table[1:3])]
+        if self._header is None and blank_lines and blank_lines[0]:
+            # Unless all rows are spaced out, the first is either a title, or a header above an empty value.
+            if len(blank_lines) < 2 and not is_all:
+                return None
+            if blank_lines[0] > blank_lines[-1]:
+                raise self._ambiguous(table[1], table, sample)
+        return _Header(delimiter, table[0], True, True) if table else None
+
+    def _ambiguous(self, candidate: CsvRow, table: List[CsvRow], sample: List[str]) -> UsageError:
+        advice = "--header-line %d" % (self._first + table[0].begin)
+        if candidate is not table[0]:
+            advice += ", or --header-line %d to skip the lines above that one" % (self._first + candidate.begin)
+        lines = "; ".join(
+            "line %d: %s" % (self._first + each.begin, shown(sample[each.begin].rstrip("\n"))) for each in table[:3]
+        )
+        return UsageError("cannot detect the CSV header; specify it, as in %s (%s)" % (advice, lines))
+
+    def _use_header(self, header: _Header) -> None:
+        line = self._lines[header.row.begin]
+        number = self._first + header.row.begin
+        names = _with_index_names(_trimmed([cell.strip() for cell in header.row.cells]))
+        for index, name in enumerate(names):
+            if not name:
+                text = "column %d has no name in the header on line %d; name it, or set --header-line"
+                raise UsageError(text % (index + 1, number))
+            if name in names[:index]:
+                raise UsageError("duplicate column %s in the header on line %d" % (shown(name), number))
+        if self._key is not None:
+            if self._key not in names:
+                available = ", ".join(map(shown, names))
+                raise UsageError("--key column not found; available columns: %s" % available)
+            self._key_at = names.index(self._key)
+        try:
+            parts = [to_bytes(_to_json(name), self._encoding).decode("utf-8") for name in names]
+        except Refused as error:
+            raise UsageError("line %d: %s" % (number, error))
+        self._delimiter = header.delimiter
+        self._width = len(names)
+        self._is_spaced = 0 < line.count(header.delimiter) == line.count(header.delimiter + " ")
+        self._template = "{%s}" % ", ".join(part.replace("%", "%%") + ": %s" for part in parts)
+        self.kind = "CSV, header on line %d" % number
+        self._drop(header.row.end)
+
+
+def _trimmed(cells: List[str]) -> List[str]:
+    """Return `cells` without trailing blank cells."""
+    return cells[: max((index for index, cell in enumerate(cells, 1) if cell.strip()), default=0)]
+
+
+def _with_index_names(names: List[str]) -> List[str]:
+    """Name the leading unnamed columns, where pandas writes its index, as ``DataFrame.reset_index()`` does."""
+    count = next(index for index, name in enumerate(names) if name)
+    if count == 1 and "index" not in names:
+        return ["index"] + names[1:]
+    return ["level_%d" % level for level in range(count)] + names[count:]
+
+
+def _header(delimiter: str, table: List[CsvRow]) -> Optional[_Header]:
+    """Return the first row that `delimiter` splits into several values as a header candidate, or None."""
+    position = next((index for index, row in enumerate(table) if row.filled > 1), None)
+    if table and len(table[0].cells) > 1 and not any(table[0].cells[:-1]):
+        # An unnamed index and a single column, unless a blank line sets the row apart as a title.
+        if len(table) == 1 or table[0].end == table[1].begin:
+            position = 0
+    if position is None:
+        return None
+    after = table[position + 1 :]
+    width = len(_trimmed(table[position].cells))
+    fitting = sum(1 for row in after if len(row.cells) >= width and not any(row.cells[width:]))
+    return _Header(delimiter, table[position], bool(after), 0 < len(after) <= 2 * fitting)
+
+
+def _is_value(header: _Header, table: List[CsvRow]) -> bool:
+    """Whether the candidate is one of the few values in a single column that contain its delimiter."""
+    position = table.index(header.row)
+    if header.is_fitting or position == 0 or table[position - 1].end < header.row.begin:
+        return False
+    return 2 * sum(len(row.cells) > 1 for row in table) < len(table) - 1
+
+
+def _is_clear(header: _Header, table: List[CsvRow]) -> bool:
+    """Whether the candidate is certainly the header."""
+    row = header.row
+    above = table[: table.index(row)]
+    is_numbers = [not cell.strip(_NUMERIC_CHARACTERS) for cell in row.cells if cell.strip()]
+    if above:
+        # A title is either the only value in a full-width row, or separated from the table by a blank line.
+        is_apart = len(above[-1].cells) == len(row.cells) or above[-1].end < row.begin
+        # Without rows below it, a candidate after several lines may be the last value of a single column.
+        is_clear = is_apart and not any(is_numbers) and (header.is_followed or len(above) == 1)
+    elif row.filled == 1:
+        # Unless index numbers or dates follow, this may be a title above the last column.
+        is_clear = not any(cell.strip(_NUMERIC_CHARACTERS) for each in table[1:2] for cell in each.cells[:1])
+    else:
+        # pandas numbers the columns of a DataFrame that has no column names.
+        is_clear = not all(is_numbers) or row.cells == ["", *map(str, range(len(row.cells) - 1))]
+    # Invalid rows are reported individually, and say nothing about the header.
+    is_contradicted = not header.is_fitting and not all(each.error for each in table[len(above) + 1 :])
+    return is_clear and not is_contradicted

@@ -1,0 +1,221 @@
+"""Calls the application's deserializer and classifies its results and errors."""
+
+import concurrent.futures
+import errno
+import itertools
+import socket
+import sys
+
+import six
+from tornado import gen
+from tornado.concurrent import Future
+from tornado.iostream import StreamClosedError
+
+from kiel import callbacks, futures
+from kiel.exc import Retry
+from kiel.protocol.records import convert, with_content
+from kiel.serde_interface import Serde
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Dict, Iterable, List, Optional, Tuple, Union, final  # noqa: F401
+
+    from kiel.background_tasks import BackgroundTasks  # noqa: F401
+    from kiel.protocol.records import Record  # noqa: F401
+
+    Deserializer = Callable[[Any], Any]
+    Decoder = Callable[..., Any]  # (data, headers=None)
+
+if sys.version_info >= (3,):
+    import asyncio
+
+    # The timeout classes became aliases of TimeoutError only in Python 3.10 and 3.11.
+    _NETWORK_ERRORS = (ConnectionError, TimeoutError, asyncio.TimeoutError, socket.timeout, socket.gaierror)
+else:
+    _NETWORK_ERRORS = (socket.error,)
+
+_TRANSIENT = _NETWORK_ERRORS + (Retry, StreamClosedError, gen.TimeoutError, concurrent.futures.TimeoutError)
+
+# Python 3 has no ConnectionError subclass for these. Some platforms lack some of the names.
+_UNREACHABLE_ERRNOS = tuple(
+    getattr(errno, name)
+    for name in ("ENETDOWN", "ENETUNREACH", "ENETRESET", "ENONET", "EHOSTDOWN", "EHOSTUNREACH", "EADDRNOTAVAIL")
+    if hasattr(errno, name)
+)
+
+# Tornado's status code for a request that got no HTTP response.
+_NO_HTTP_RESPONSE = 599
+
+# While one record waits for its schema, those of this many following records are requested.
+PREFETCH_RECORDS = 256
+
+_PLAIN_TYPES = frozenset((dict, list, tuple, bytes, six.text_type, int, float, bool, type(None)))
+
+
+def is_transient(error):
+    # type: (BaseException) -> bool
+    """Whether a deserializer's error reports an outage rather than an invalid record."""
+    if isinstance(error, _TRANSIENT):
+        return True
+    if isinstance(error, EnvironmentError):
+        return error.errno in _UNREACHABLE_ERRNOS
+    # Importing the module would slow down startup, and only a program that has imported it can raise its errors.
+    http_error = getattr(sys.modules.get("tornado.httpclient"), "HTTPClientError", ())  # type: Any
+    return isinstance(error, http_error) and error.code == _NO_HTTP_RESPONSE
+
+
+def deserialize(deserializer, raw_values, clock, slice_end):
+    # type: (Callable[[Any], Any], Any, Callable[[], float], float) -> Tuple[List[Any], Any]
+    """Deserialize values in order until `slice_end`, an error or an awaitable result.
+
+    Returns (values, obstacle). The obstacle is the next record's exception or awaitable, or None.
+    """
+    if deserializer is bytes:
+        return raw_values, None
+    result = convert(deserializer, raw_values, _is_awaitable, clock, slice_end)  # type: Tuple[List[Any], Any]
+    return result
+
+
+def _is_awaitable(value):
+    # type: (object) -> bool
+    return type(value) not in _PLAIN_TYPES and callbacks.is_awaitable(value)
+
+
+class RecordDeserializer(object):
+    """A consumer's value and key deserializers. Each is a function or a Serde; without the latter, keys stay bytes."""
+
+    def __init__(self, deserializer, key_deserializer=None):
+        # type: (Deserializer, Optional[Deserializer]) -> None
+        self.deserializer = deserializer
+        self.key_deserializer = key_deserializer
+        self.is_plain = key_deserializer is None and not isinstance(deserializer, Serde)
+        self._by_topic = {}  # type: Dict[str, Tuple[Decoder, Decoder]]
+
+    def _decoders(self, topic):
+        # type: (str) -> Tuple[Decoder, Decoder]
+        """Return the functions of (data, headers) for the topic's keys and values."""
+        if topic not in self._by_topic:
+            keys = _decoder(self.key_deserializer or bytes, topic, True)
+            self._by_topic[topic] = keys, _decoder(self.deserializer, topic, False)
+        return self._by_topic[topic]
+
+    def record(self, raw):
+        # type: (Record) -> Union[Record, ChainedResult]
+        """Return the deserialized Record, or an awaitable of it."""
+        key = raw.key
+        if key is not None and self.key_deserializer is not None:
+            key = self._decoders(raw.topic)[0](key, raw.headers)
+            if type(key) not in _PLAIN_TYPES and callbacks.is_awaitable(key):
+                return ChainedResult(key, lambda key: self._with_key(raw, key))
+        return self._with_key(raw, key)
+
+    def _with_key(self, raw, key):
+        # type: (Record, Any) -> Union[Record, ChainedResult]
+        value = None if raw.value is None else self._decoders(raw.topic)[1](raw.value, raw.headers)
+        if type(value) not in _PLAIN_TYPES and callbacks.is_awaitable(value):
+            return ChainedResult(value, lambda value: with_content(raw, key, value))
+        return with_content(raw, key, value)
+
+    def for_values(self, topic, values, headers):
+        # type: (str, List[Optional[bytes]], Optional[Iterable[Any]]) -> Tuple[Deserializer, Iterable[Any]]
+        """Return the (function, inputs) with which `deserialize` decodes only the values. `headers` may be None."""
+        decode = self._decoders(topic)[1]
+        if headers is None:
+            return decode, values
+        return lambda pair: None if pair[0] is None else decode(*pair), zip(values, headers)
+
+    def prefetch(self, upcoming):
+        # type: (Iterable[Record]) -> List[Future[Any]]
+        """Request the schemas of a partition's next raw Records, and return the new Tasks."""
+        records = list(itertools.islice(upcoming, PREFETCH_RECORDS))
+        requests = []  # type: List[Future[Any]]
+        topic = records[0].topic if records else None
+        if isinstance(self.key_deserializer, Serde):
+            requests += self.key_deserializer.prefetch([(each.key, each.headers) for each in records], True, topic)
+        if isinstance(self.deserializer, Serde):
+            requests += self.deserializer.prefetch([(each.value, each.headers) for each in records], False, topic)
+        return requests
+
+
+def _decoder(deserializer, topic, is_key):
+    # type: (Deserializer, str, bool) -> Decoder
+    if isinstance(deserializer, Serde):
+        return deserializer.decoder(topic, is_key)
+    return lambda data, headers=None: deserializer(data)
+
+
+class ChainedResult(Future):  # type: ignore[type-arg]
+    """The result of `function` applied to an awaitable's result. `function` may return another awaitable.
+
+    Unlike with a ``gen.coroutine``, cancelling it cancels the application's coroutine, and it ends when that does.
+    """
+
+    def __init__(self, awaitable, function):
+        # type: (Any, Callable[[Any], Any]) -> None
+        super(ChainedResult, self).__init__()
+        self._is_cancelling = False
+        self._wait(awaitable, function)
+
+    def _wait(self, awaitable, function):
+        # type: (Any, Callable[[Any], Any]) -> None
+        self._step = RunningCallback(awaitable, None)
+        self._step.future.add_done_callback(lambda _: self._continue(function))
+
+    def _continue(self, function):
+        # type: (Callable[[Any], Any]) -> None
+        result, error = self._step.outcome()
+        if self._is_cancelling:
+            Future.cancel(self)
+            return
+        try:
+            if error is not None:
+                raise error
+            result = function(result)
+        except Exception as raised:  # the application's code may raise anything
+            self.set_exception(raised)
+            return
+        if callbacks.is_awaitable(result):
+            self._wait(result, lambda final: final)
+        else:
+            self.set_result(result)
+
+    def cancel(self, *args, **kwargs):
+        # type: (*Any, **Any) -> bool
+        self._is_cancelling = True
+        return self._step.cancel() or Future.cancel(self)
+
+
+def is_shared(awaitable):
+    # type: (object) -> bool
+    """Whether it is a Future from the application. Others may be waiting for that, so kiel never cancels it."""
+    return gen.is_future(awaitable) and not isinstance(awaitable, ChainedResult)
+
+
+class RunningCallback(object):
+    """The awaitable that a deserializer or ``on_error`` returned, running as ``future``."""
+
+    def __init__(self, awaitable, tasks):
+        # type: (Any, Optional[BackgroundTasks]) -> None
+        self.future = callbacks.as_future(awaitable)
+        self._is_own_task = sys.version_info >= (3,) and not is_shared(awaitable)
+        self._tasks = tasks
+
+    def outcome(self):
+        # type: () -> Tuple[Any, Optional[Exception]]
+        """Return (result, None) or (None, error) of the completed callback."""
+        if self.future.cancelled():
+            return None, Retry("its result was cancelled")
+        error = self.future.exception()  # type: Any
+        return (self.future.result(), None) if error is None else (None, error)
+
+    def abandon(self):
+        # type: () -> None
+        """Discard the outcome. A task is cancelled, unless it is the caller, and ``close()`` waits for it."""
+        futures.keep_quiet(self.future)
+        if self.cancel() and self._tasks is not None:
+            self._tasks.when_ended(self.future, lambda _: None)
+
+    def cancel(self):
+        # type: () -> bool
+        """Cancel a task that kiel created, unless it is the caller. Return whether it was cancelled."""
+        future = self.future
+        return self._is_own_task and future is not asyncio.current_task(future.get_loop()) and future.cancel()

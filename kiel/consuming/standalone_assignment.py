@@ -1,0 +1,294 @@
+"""The partitions of a consumer without a group: those that its ``allocation`` lists, for the topics it consumes."""
+
+import six
+from tornado import gen
+
+from kiel import clock, escaping, futures, settings
+from kiel.consuming import new_partition_offsets
+from kiel.consuming.offsets import RESETS
+from kiel.consuming.partition_source import PartitionSource
+from kiel.exc import DeadlineError, NoBrokersError, NoOffsetsError, UnknownTopicError
+from kiel.protocol.list_offsets import EARLIEST, LATEST
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Collection, Dict, List, Optional, Set  # noqa: F401
+
+    from tornado.concurrent import Future  # noqa: F401
+
+    from kiel.background_tasks import BackgroundTasks  # noqa: F401
+    from kiel.consuming.assignment import Assignment  # noqa: F401
+    from kiel.consuming.consumer_interface import Consumer  # noqa: F401
+    from kiel.consuming.partition import PartitionReader  # noqa: F401
+    from kiel.consuming.starting_partitions import Start  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
+
+log = escaping.logger("kiel.clients.single")
+
+# A topic counts as unknown only after this long, however short max_wait_time is.
+MIN_METADATA_WAIT_MS = 1000
+
+# A failed attempt to start a topic is repeated after this long.
+REFUSED_SECONDS = 1.0
+
+
+class StandaloneAssignment(PartitionSource):
+    """Starts a topic in its first call, and later partitions in the background.
+
+    ``since`` is {started topic: where its later partitions start}: a time in milliseconds, EARLIEST, or None to raise
+    NoOffsetsError. ``step_since`` has the value for a starting topic whose override passed its own `start`.
+    """
+
+    def __init__(self, consumer, tasks, assignment):
+        # type: (Consumer, BackgroundTasks, Assignment) -> None
+        super(StandaloneAssignment, self).__init__(assignment)
+        self._consumer = consumer
+        self._tasks = tasks
+        self._fetcher = assignment.fetcher
+        self.since = {}  # type: Dict[str, Optional[int]]
+        self.step_since = {}  # type: Dict[str, int]
+        self._requested = set()  # type: Set[str]
+        self._starts = {}  # type: Dict[Optional[str], Start]
+        self._backoff_until = {}  # type: Dict[str, float]
+        self._is_allocation_overridden = False
+
+    def connected(self):
+        # type: () -> None
+        cluster = self._consumer.cluster
+        cluster.on_change.append(lambda: self._metadata_changed(cluster.updated_topics))
+        self.assignment.on_topic_recreated.append(self._recreated)
+        self._is_allocation_overridden = self.assignment.overrides.has("allocation")
+
+    # -- what SingleConsumer replaces
+
+    def choose(self, topic, partitions):
+        # type: (str, Collection[int]) -> List[int]
+        """Return those of a topic's partitions that the consumer reads by default."""
+        return sorted(partitions)
+
+    def first_timestamp(self, start):
+        # type: (Start) -> Optional[int]
+        """Return where a partition starts if ``determine_offsets`` assigns no offset, or None if it must."""
+        return RESETS.get(self._consumer.auto_offset_reset)
+
+    # -- the allocation
+
+    def allocation(self):
+        # type: () -> Dict[str, List[int]]
+        # Partitions stay while their topic is briefly missing from the metadata.
+        found = self.assignment.partitions()
+        cluster = self._consumer.cluster
+        for topic in self._requested:
+            if topic in cluster.topics:
+                found[topic] = self.choose(topic, set(cluster.topics[topic]).union(found.get(topic, ())))
+        return found
+
+    def wanted(self, topic):
+        # type: (str) -> List[int]
+        """Return the topic's existing partitions that the consumer's ``allocation`` lists."""
+        self._requested.add(topic)
+        existing = set(self._consumer.cluster.topics.get(topic, ())).union(self._fetcher.readers.get(topic, ()))
+        if not self._is_allocation_overridden:
+            return self.choose(topic, existing)
+        allocation = self._consumer.allocation
+        listed = set(allocation[topic] if topic in allocation else ())
+        if existing and not listed <= existing:
+            text = "allocation lists partitions %r, which topic %s does not have; they are read once they exist"
+            self.assignment.overrides.warn_once(text % (sorted(listed - existing), topic))
+        return sorted(listed & existing)
+
+    def follow(self, topic):
+        # type: (str) -> None
+        """Drop and start partitions of a started topic, to match the allocation."""
+        assignment = self.assignment
+        unwanted = set(self._fetcher.readers.get(topic, ())).difference(self.wanted(topic))
+        if unwanted:
+            assignment.drop({(topic, partition) for partition in unwanted})
+        assignment.topics.add(topic)
+        readers = self.add_wanted(topic)
+        if readers and assignment.overrides.has("determine_offsets"):
+            assignment.starting.queue(topic, readers)
+            assignment.starting.start(
+                topic, self._starts.get(topic), self.position_later, lambda error: self._report(topic, error)
+            )
+        elif readers:
+            assignment.starting.release(readers)
+            self.position_later(readers)
+
+    def add_wanted(self, topic):
+        # type: (str) -> List[PartitionReader]
+        """Add the wanted partitions that have no reader, and return the new readers that are starting."""
+        new = [each for each in self.wanted(topic) if each not in self._fetcher.readers.get(topic, ())]
+        if not new:
+            return []
+        self.assignment.add(topic, new, is_starting=True)
+        self.apply_early_seeks(topic)
+        readers = [self._fetcher.readers[topic][partition] for partition in new]
+        self.assignment.starting.release([each for each in readers if each.position is not None])
+        return [each for each in readers if each.is_starting]
+
+    def _report(self, topic, error):
+        # type: (str, Exception) -> None
+        for reader in self._fetcher.readers.get(topic, {}).values():
+            if reader.is_starting:
+                self._fetcher.fail(reader, error)
+
+    def _metadata_changed(self, updated):
+        # type: (Optional[Collection[str]]) -> None
+        topics = self.assignment.topics
+        for topic in list(topics if updated is None else topics.intersection(updated)):
+            try:
+                if topic in self.since:
+                    self.follow(topic)
+            except Exception as error:  # an override of allocation may raise anything; the next call raises it too
+                self.assignment.overrides.warn("allocation", topic, error)
+
+    def _recreated(self, topic):
+        # type: (str) -> None
+        self.since[topic] = EARLIEST
+        held = self._fetcher.readers[topic]
+        self._fetcher.drop_partitions(topic, set(held) - set(self._consumer.cluster.topics[topic]))
+
+    # -- seeking before the first call
+
+    def seek_unassigned(self, topic, partition, offset):
+        # type: (str, int, int) -> bool
+        settings.check_topic(topic)
+        settings.whole("partition", partition)
+        if self._fetcher.readers.get(topic) or not self.choose(topic, [partition]):
+            return False
+        self.early_seeks.setdefault(topic, {})[partition] = offset
+        return True
+
+    def apply_early_seeks(self, topic):
+        # type: (str) -> None
+        """Position the topic's new readers. An offset for any other partition is reported."""
+        for partition, offset in sorted(self.early_seeks.pop(topic, {}).items()):
+            if self.assignment.reader((topic, partition)) is not None:
+                self.assignment.start_at((topic, partition), offset)
+            else:
+                log.warning("the offset for %s[%d] is ignored: this consumer has no such partition", topic, partition)
+
+    # -- calls
+
+    def check_call(self, topic, start):
+        # type: (Optional[str], Start) -> None
+        if not isinstance(topic, six.string_types) or topic not in self._starts:
+            settings.check_topic(topic)
+            self._starts[topic] = start
+
+    def prepare(self, topic, start, deadline):
+        # type: (Optional[str], Start, float) -> Optional[Future[None]]
+        assert topic is not None
+        if topic not in self.since:
+            return futures.keep_quiet(self._begin(topic, start, deadline))
+        if topic not in self.assignment.topics or topic in self._fetcher.gone:
+            return None if self._fetcher.has_buffered(topic) else futures.keep_quiet(self._await_topic(topic, deadline))
+        if self._is_allocation_overridden:
+            self.follow(topic)
+        return None
+
+    @gen.coroutine
+    def _await_topic(self, topic, deadline):
+        # type: (str, float) -> Any
+        try:
+            yield self._consumer.cluster.topic(topic, max(0, deadline - clock.now()) * 1000)
+        except (UnknownTopicError, DeadlineError, NoBrokersError):
+            return
+        self.follow(topic)
+
+    @gen.coroutine
+    def _begin(self, topic, start, deadline):
+        # type: (str, Start, float) -> Any
+        """Make one attempt to start a topic."""
+        backoff_until = self._backoff_until.get(topic, 0.0)
+        starting = self.assignment.starting
+        if clock.now() < backoff_until:
+            yield self._tasks.sleep_unless_closing(min(backoff_until, deadline) - clock.now())
+            if deadline < backoff_until:
+                return
+        timestamp = self.first_timestamp(start)
+        since = new_partition_offsets.moment() if timestamp == LATEST else timestamp
+
+        def started(readers):
+            # type: (List[PartitionReader]) -> None
+            self.since.setdefault(topic, self.step_since.pop(topic, since))
+            self._position(readers, timestamp)
+
+        try:
+            if self.assignment.overrides.has("determine_offsets") and topic not in starting.steps:
+                try:
+                    yield self.await_metadata(topic)
+                except UnknownTopicError:
+                    log.debug("calling determine_offsets() for missing topic %s, which it may create", topic)
+                starting.queue(topic, self.add_wanted(topic))
+            yield starting.attempt(topic, start, started)
+            error = self._consumer.cluster.topic_errors.get(topic)
+            if isinstance(error, UnknownTopicError) and not self._fetcher.readers.get(topic):
+                raise error
+        except UnknownTopicError:
+            if not self._fetcher.readers.get(topic):
+                # Later calls wait for the topic.
+                self.since.setdefault(topic, since)
+            raise
+        except Exception:  # the override may raise anything
+            self._backoff_until[topic] = clock.now() + REFUSED_SECONDS
+            raise
+        self._backoff_until.pop(topic, None)
+        if topic in self._consumer.cluster.topics and not self._consumer.closing:
+            self.follow(topic)
+
+    @gen.coroutine
+    def await_metadata(self, topic):
+        # type: (str) -> Any
+        """Wait up to `api_timeout_ms` for a broker that knows the topic. Raises UnknownTopicError if none does."""
+        consumer = self._consumer
+        deadline = clock.now() + consumer.api_timeout_ms / 1000.0
+        while True:
+            try:
+                yield consumer.cluster.topic(topic, max(consumer.max_wait_time, MIN_METADATA_WAIT_MS))
+                return
+            except (DeadlineError, NoBrokersError):
+                if consumer.closing or clock.now() > deadline:
+                    raise
+
+    # -- default positions
+
+    def _position(self, readers, timestamp):
+        # type: (List[PartitionReader], Optional[int]) -> None
+        error = None
+        for reader in readers:
+            tp = reader.topic, reader.partition
+            if timestamp is not None and self.assignment.needs_position(tp):
+                self.assignment.start_by(tp, timestamp)
+            elif self.assignment.needs_position(tp):
+                text = '%s[%d]: determine_offsets() assigned no offset, and auto_offset_reset is "none"; call seek()'
+                error = error or NoOffsetsError(text % tp)
+                self.assignment.fail(tp, error)
+
+    def position_later(self, readers):
+        # type: (List[PartitionReader]) -> Future[None]
+        """Start partitions that appeared after their topic started, unless they have a position. Returns a Future."""
+        since = self.since[readers[0].topic] if readers else None
+        if since is None or since == EARLIEST:
+            self._position(readers, since)
+            return futures.resolved(None)
+        looking_up = self._look_up_since(readers, since)
+        self._tasks.spawn(looking_up)
+        return looking_up
+
+    @gen.coroutine
+    def _look_up_since(self, readers, since):
+        # type: (List[PartitionReader], int) -> Any
+        def unpositioned():
+            # type: () -> Set[TP]
+            tps = [(each.topic, each.partition) for each in self.assignment.starting.live(readers)]
+            return {tp for tp in tps if self.assignment.needs_position(tp)}
+
+        attempt = 0
+        while unpositioned() and not self._consumer.closing:
+            has_failed = yield new_partition_offsets.begin(
+                self._consumer, self.assignment, unpositioned(), since, unpositioned
+            )
+            if unpositioned():
+                yield self._tasks.sleep_unless_closing(REFUSED_SECONDS if has_failed else self._tasks.backoff(attempt))
+                attempt += 1

@@ -1,0 +1,124 @@
+"""Ends a call, and bounds what it delivers, by the positions of its topic's partitions."""
+
+from kiel import escaping, futures
+from kiel.exc import UsageError
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Dict, Iterator, List, Optional  # noqa: F401
+
+    from tornado.concurrent import Future  # noqa: F401
+
+    from kiel.consuming.assignment import Assignment  # noqa: F401
+    from kiel.consuming.consumer_interface import Consumer  # noqa: F401
+    from kiel.consuming.delivery import Delivery  # noqa: F401
+    from kiel.consuming.partition import PartitionReader  # noqa: F401
+
+log = escaping.logger("kiel.clients.consumer")
+
+
+class StopCondition(object):
+    """Makes a call return as soon as a position has moved, even if only past transaction markers."""
+
+    def prepare(self):
+        # type: () -> Iterator[Future[Any]]
+        """Yield the Futures that a call must await before it uses ``limit``."""
+        return iter(())
+
+    def limit(self, partition):
+        # type: (int) -> Optional[int]
+        """Return the offset before which the partition's reader stops, or None."""
+        return None
+
+    def ends_call(self, delivery):
+        # type: (Delivery) -> bool
+        """Whether a call that has no records returns now."""
+        return bool(delivery.handed_out())
+
+    def timed_out(self):
+        # type: () -> None
+        """A call has waited for `max_wait_time` without a record."""
+
+
+class StopAtOffsets(StopCondition):
+    """Stops each partition before its offset in `ends`, and delivers nothing from a partition that is not listed.
+
+    If `ends` is None, the first call looks up the end offsets.
+    """
+
+    def __init__(self, consumer, assignment, topic, ends):
+        # type: (Consumer, Assignment, str, Optional[Dict[int, int]]) -> None
+        self._consumer = consumer
+        self._assignment = assignment
+        self._topic = topic
+        self._ends = ends
+        self._lookup = None  # type: Optional[Future[Dict[int, int]]]
+        self._pending = []  # type: List[int]
+
+    def prepare(self):
+        # type: () -> Iterator[Future[Any]]
+        if self._ends is None:
+            # A cancelled call leaves its lookup to the next one.
+            if self._lookup is None or (self._lookup.done() and self._lookup.exception() is not None):
+                self._lookup = self._look_up()
+            yield self._lookup
+            self._ends = self._lookup.result()
+
+    def _look_up(self):
+        # type: () -> Future[Dict[int, int]]
+        return futures.keep_quiet(self._consumer.end_offsets(self._topic))
+
+    def limit(self, partition):
+        # type: (int) -> int
+        return (self._ends or {}).get(partition, 0)
+
+    def ends_call(self, delivery):
+        # type: (Delivery) -> bool
+        # A group member that has no partitions yet must wait for them.
+        if not (self.is_reached and self._assignment.fetcher.readers.get(self._topic)):
+            return False
+        existing = self._consumer.cluster.topics.get(self._topic)
+        missing = sorted(set(self._ends or ()).difference(existing)) if existing and self._lookup is None else None
+        if missing:
+            raise UsageError("until lists partitions %r, which topic %s does not have" % (missing, self._topic))
+        return True
+
+    @property
+    def is_reached(self):
+        # type: () -> bool
+        """Whether every assigned partition is at its end. It scans them only when that is likely."""
+        if self._ends is None:
+            return False
+        while self._pending and self._is_at_end(self._pending[-1]):
+            self._pending.pop()
+        if not self._pending or self._reader(self._pending[-1]) is None:
+            assigned = self._consumer.allocation.get(self._topic, ())
+            self._pending = [each for each in assigned if not self._is_at_end(each)]
+        return not self._pending
+
+    def _reader(self, partition):
+        # type: (int) -> Optional[PartitionReader]
+        return self._assignment.reader((self._topic, partition))
+
+    def _is_at_end(self, partition):
+        # type: (int) -> bool
+        if partition not in (self._ends or ()):
+            return True
+        reader = self._reader(partition)
+        if reader is None or reader.position is None or reader.is_starting:
+            return False
+        return bool(reader.position >= self.limit(partition))
+
+    def timed_out(self):
+        # type: () -> None
+        """After log truncation, or if the topic was recreated, an end offset may no longer exist."""
+        if self._lookup is not None and self._lookup.done():
+            self._lookup = self._look_up()
+            self._lookup.add_done_callback(self._lower_ends)
+
+    def _lower_ends(self, lookup):
+        # type: (Future[Dict[int, int]]) -> None
+        if lookup.exception() is not None:
+            log.debug("end offset lookup for %s failed and will be retried: %s", self._topic, lookup.exception())
+        elif self._ends is not None:
+            self._ends = {each: min(end, self.limit(each)) for each, end in lookup.result().items()}
+            self._assignment.fetcher.apply_limits(self._topic)

@@ -1,0 +1,90 @@
+"""Calls a subclass's overrides of the consumer's steps, and reports the customizations that kiel cannot honour."""
+
+import functools
+
+from tornado import gen
+
+from kiel import callbacks, clock, escaping, futures
+from kiel.consuming.rate_limited_warnings import RateLimitedWarnings
+from kiel.consuming.record_deserializer import RunningCallback
+from kiel.exc import ClosedError
+from kiel.log_once import LogOnce
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Optional, Set, TypeVar  # noqa: F401
+
+    from kiel.background_tasks import BackgroundTasks  # noqa: F401
+    from kiel.consuming.consumer_interface import Consumer  # noqa: F401
+
+    T = TypeVar("T")
+
+log = escaping.logger("kiel.clients.consumer")
+
+# An override that runs this long is logged.
+SLOW_SECONDS = 10.0
+
+_defaults = set()  # type: Set[int]
+
+
+def default(step):
+    # type: (T) -> T
+    """Mark a method or property as kiel's own implementation of a step."""
+    _defaults.add(id(step))
+    return step
+
+
+class SubclassOverrides(object):
+    """The overrides of one consumer."""
+
+    def __init__(self, consumer, tasks):
+        # type: (Consumer, BackgroundTasks) -> None
+        self._consumer = consumer
+        self._tasks = tasks
+        self.warnings = RateLimitedWarnings(log)
+        self._log_once = LogOnce(log)
+
+    def has(self, name):
+        # type: (str) -> bool
+        """Whether the consumer's class or the instance replaces this step."""
+        step = vars(self._consumer).get(name, getattr(type(self._consumer), name))
+        # Python 2.7 wraps functions in unbound methods.
+        return id(getattr(step, "__func__", step)) not in _defaults
+
+    def warn_once(self, message):
+        # type: (str) -> None
+        self._log_once.warning("%s: %s (logged once)", type(self._consumer).__name__, message, key=message)
+
+    def warn(self, name, subject, error):
+        # type: (str, Optional[str], Optional[BaseException]) -> None
+        """Log a step's failure for a topic or group, with a rate limit."""
+        text = "%s() failed for %s and will be retried: %r"
+        self.warnings.warn("%s %s" % (name, subject), text, name, subject, error)
+
+    @gen.coroutine
+    def call(self, name, *arguments):
+        # type: (str, *Any) -> Any
+        """Call a step, and return a Future of its result."""
+        raise gen.Return((yield self.result_of(name, getattr(self._consumer, name)(*arguments))))
+
+    @gen.coroutine
+    def result_of(self, name, result):
+        # type: (str, Any) -> Any
+        """Await what a step returned. One that hangs does not block close(), which cancels a native coroutine."""
+        if not callbacks.is_awaitable(callbacks.refuse_generator(name, result)):
+            raise gen.Return(result)
+        running = RunningCallback(result, self._tasks)
+        began = clock.now()
+        while not running.future.done():
+            if self._tasks.has_closed:
+                running.abandon()
+                raise ClosedError("this %s is closed" % type(self._consumer).__name__)
+            waited = clock.now() - began
+            if waited >= SLOW_SECONDS and self.has(name):
+                self.warnings.warn(name, "%s() has not returned after %d s; still waiting", name, waited)
+            pause = self._tasks.sleep_unless_closed(SLOW_SECONDS)
+            running.future.add_done_callback(functools.partial(futures.resolve, pause))
+            yield pause
+        value, error = running.outcome()
+        if error is not None:
+            raise error
+        raise gen.Return(value)

@@ -1,0 +1,100 @@
+"""Includes a subclass's ``determine_coordinator`` in a member's coordinator lookups."""
+
+import functools
+
+import six
+from tornado import gen
+
+from kiel import futures, settings
+from kiel.cluster import coordinator
+from kiel.protocol.coordinator import Coordinator
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Optional, Union  # noqa: F401
+
+    from tornado.concurrent import Future  # noqa: F401
+
+    from kiel.cluster.client_interface import Client  # noqa: F401
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.exc import KielError  # noqa: F401
+
+
+class CoordinatorLookup(object):
+    """A lookup first calls the override, and uses the broker id that it assigns or returns.
+
+    kiel's own lookup proceeds when the override calls the inherited method, ends without an id, or exceeds the lookup's
+    timeout. No override can therefore leave the member without a coordinator.
+    """
+
+    def __init__(self, group):
+        # type: (GroupContext) -> None
+        self._group = group
+        self._overrides = group.assignment.overrides
+        self._is_running = False
+        self._choice = None  # type: Optional[Future[object]]  # of the broker id, while a lookup awaits the override
+
+    @gen.coroutine
+    def find(self, client, kind, key, lane, timeout_ms):
+        # type: (Client, int, str, str, float) -> Any
+        """Like ``coordinator.find``."""
+        if self._overrides.has("determine_coordinator") and not self._is_running:
+            self._is_running = True
+            choice = self._group.tasks.sleep_unless_closed(timeout_ms / 1000.0)
+            self._choice = choice
+            # The member must finish the transition that asked for this lookup first.
+            yield gen.moment
+            step = self._overrides.call("determine_coordinator")
+            self._group.tasks.when_ended(step, functools.partial(self._ended, choice))
+            chosen = yield choice
+            self._choice = None
+            if _is_broker_id(chosen):
+                raise gen.Return(chosen)
+        raise gen.Return((yield coordinator.find(client, kind, key, lane, timeout_ms)))
+
+    def _ended(self, choice, step):
+        # type: (Future[object], Future[object]) -> None
+        self._is_running = False
+        error = step.exception()
+        futures.resolve(choice, step.result() if error is None else None)
+        if error is not None and not self._group.client.closing:
+            self._overrides.warn("determine_coordinator", "group %s" % self._group.name, error)
+
+    @gen.coroutine
+    def wait(self):
+        # type: () -> Any
+        """Let kiel's own lookup proceed, and return the coordinator's broker id."""
+        group = self._group
+        if self._choice is not None:
+            futures.resolve(self._choice, None)
+        what = "the coordinator of group %s" % group.name
+        # The coordinator may be lost again before this coroutine resumes.
+        while group.client.coordinator_id is None:
+            yield group.until(lambda: group.client.coordinator_id is not None, what)
+        raise gen.Return(group.client.coordinator_id)
+
+    def assign(self, broker_id):
+        # type: (Optional[int]) -> None
+        """Apply an assignment to the consumer's ``coordinator_id``."""
+        if broker_id is not None:
+            settings.whole("coordinator_id", broker_id)
+        if not self._use(broker_id):
+            self._overrides.warn_once("assigning coordinator_id has no effect here; override determine_coordinator()")
+
+    def note(self, found):
+        # type: (Union[Coordinator, KielError]) -> None
+        """Use the result of the application's own FindCoordinator request, if the member can."""
+        if isinstance(found, Coordinator) and found.node_id in self._group.client.cluster.brokers:
+            self._use(found.node_id)
+
+    def _use(self, broker_id):
+        # type: (Optional[int]) -> bool
+        member = self._group.member
+        is_awaited = self._choice is not None and not self._choice.done()
+        if is_awaited and broker_id is not None:
+            futures.resolve(self._choice, broker_id)
+        return (broker_id is None if member is None else member.set_coordinator(broker_id)) or is_awaited
+
+
+def _is_broker_id(value):
+    # type: (object) -> bool
+    return isinstance(value, six.integer_types) and not isinstance(value, bool)

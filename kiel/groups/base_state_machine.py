@@ -1,0 +1,384 @@
+"""The part of a member's state machine that all of Kafka's group protocols share.
+
+A machine performs no I/O. Its driver passes it events with the current time, performs the returned actions in order,
+and sends a Tick at ``deadline``. Each request has an attempt number; the result of an abandoned attempt is ignored.
+Times are in seconds on a monotonic clock.
+"""
+
+import collections
+
+from kiel.exc import BrokerConnectionError, RebalanceError, text_of
+from kiel.groups import verdict
+from kiel.groups.actions import Note, Revoke, Tell, Warn
+from kiel.protocol import errors
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Callable, Dict, FrozenSet, List, Optional, Tuple, TypeVar, Union  # noqa: F401
+
+    from kiel.groups import events  # noqa: F401
+    from kiel.groups.actions import (  # noqa: F401
+        Assign,
+        FindCoordinator,
+        SendGroupHeartbeat,
+        SendHeartbeat,
+        SendJoin,
+        SendLeave,
+        SendSync,
+    )
+    from kiel.type_aliases import TP  # noqa: F401
+
+    Event = Tuple[object, ...]  # any class in kiel.groups.events
+    Action = Tuple[object, ...]  # any class in kiel.groups.actions
+    RequestAction = Union[FindCoordinator, SendJoin, SendSync, SendHeartbeat, SendGroupHeartbeat, SendLeave]
+    A = TypeVar("A", bound=Action)
+    M = TypeVar("M", bound="BaseStateMachine")
+
+LEAST_PAUSE = 0.1  # between two requests of one kind
+RESTART_SECONDS = 1.0  # between a raised error and the next attempt to join
+LEAVING_SECONDS = 2.0  # after this, a member stops trying to leave and lets its session expire
+RECENT_REBALANCE_SECONDS = 60.0  # within this time of a rebalance another is likely, as in a rolling deploy
+
+# `cooperative`: all assignors are cooperative. `static`: the member has a group_instance_id. `max_retries` counts
+# consecutive failures; a coordinator that is starting or moving causes none for `coordinator_timeout`. The backoffs map
+# the number of earlier failures to seconds: `rebalance_backoff` applies to joins, and `retry_backoff` to all else.
+Settings = collections.namedtuple(
+    "Settings",
+    "group topics cooperative static session_timeout heartbeat_interval rebalance_check max_poll_interval max_retries"
+    " retry_backoff rebalance_backoff coordinator_timeout",
+)
+Settings.__new__.__defaults__ = (0,)
+
+# A transition table's names for the triggers that BaseStateMachine fires
+Triggers = collections.namedtuple("Triggers", "poll poll_timeout left")
+
+
+class BaseStateMachine(object):
+    """Tracks the session, the poll interval, retries and departure. Public attributes are read-only.
+
+    ``coordinator`` is a broker id or None. ``generation`` is -1 outside the group. ``owned`` is a set of
+    (topic, partition), and ``is_in_doubt`` is true while the session may have expired. ``error`` is the last error
+    raised to the application.
+
+    A subclass supplies ``transitions``, {(state, trigger): next state}, and the other class attributes.
+    """
+
+    transitions = {}  # type: Dict[Tuple[str, str], str]
+    triggers = Triggers("", "", "")
+    joining_states = ()  # type: Tuple[str, ...]
+    assigned_states = ()  # type: Tuple[str, ...]  # the member has an assignment and may commit
+    draining_state = ""  # a revocation waits for the application's batch
+    giving_up = frozenset()  # type: FrozenSet[TP]  # the partitions that await revocation
+
+    def __init__(self, settings):
+        # type: (Settings) -> None
+        self.settings = settings
+        self.state = "idle"
+        self.coordinator = None  # type: Optional[int]
+        self.member_id = ""
+        self.generation = -1
+        self.owned = frozenset()  # type: FrozenSet[TP]
+        self.is_in_doubt = False
+        self.has_joined = False
+        self.heartbeat_answered_at = None  # type: Optional[float]
+        self.error = None  # type: Optional[Exception]
+        self.now = float("-inf")
+        self._topics = frozenset(settings.topics)
+        # Consecutive failed attempts, and those of them that count towards max_retries
+        self._tries = 0
+        self._failures = 0
+        self._attempt = 0
+        self._request = None  # type: Optional[RequestAction]  # the request in flight
+        self._task = None  # type: Union[Assign, Revoke, None]  # the local action in progress
+        self._sent_at = {}  # type: Dict[object, float]  # by action class
+        self._send_at = float("-inf")
+        self._restart_at = self._send_at
+        self._leave_by = self._send_at
+        self._failing_since = self._send_at
+        self._renewed_until = float("-inf")
+        self._rebalanced_at = self._renewed_until
+        self._poll_deadline = None  # type: Optional[float]  # None while the application waits for records
+        self._is_idle = False  # only while ApplicationIdle is handled
+        self._departure = None  # type: Optional[str]  # the trigger of a pending departure
+        self._actions = []  # type: List[Action]
+
+    def handle(self, now, event):
+        # type: (float, Event) -> List[Action]
+        """Apply `event` and return the actions to perform."""
+        self.now = now
+        self._actions = []
+        self._is_idle = False
+        attempt = getattr(event, "attempt", None)
+        if attempt is None or attempt in [action.attempt for action in self.outstanding]:
+            self._apply(event)
+            self._watch_session()
+            self._settle()
+        return self._actions
+
+    @property
+    def deadline(self):
+        # type: () -> Optional[float]
+        """When the next Tick is due, or None."""
+        times = [self._request_deadline(), self.session_ends]
+        if self._is_poll_timer_running():
+            times.append(self._poll_deadline)
+        if self.state == "leaving":
+            times.append(self._leave_by)
+        known = [each for each in times if each is not None]
+        return min(known) if known else None
+
+    @property
+    def session_ends(self):
+        # type: () -> Optional[float]
+        """When the owned partitions come into doubt unless the coordinator responds, or None."""
+        return self._renewed_until if self.owned and not self.is_in_doubt else None
+
+    @property
+    def is_settled(self):
+        # type: () -> bool
+        """Whether the member has an assignment."""
+        return self.state in self.assigned_states
+
+    @property
+    def outstanding(self):
+        # type: () -> List[Union[RequestAction, Assign, Revoke]]
+        """The actions whose results are awaited."""
+        return [action for action in (self._request, self._task) if action is not None]
+
+    # -- supplied by each protocol
+
+    def _apply(self, event):
+        # type: (Event) -> None
+        raise NotImplementedError
+
+    def _move(self, trigger):
+        # type: (str) -> None
+        raise NotImplementedError
+
+    def _settle(self):
+        # type: () -> None
+        """Make the transitions that need no event, and start the actions that are due."""
+        raise NotImplementedError
+
+    def _request_deadline(self):
+        # type: () -> Optional[float]
+        raise NotImplementedError
+
+    def _say_goodbye(self):
+        # type: () -> None
+        """Leave without waiting for the response."""
+        raise NotImplementedError
+
+    # -- the session
+
+    def _act(self, kind, *details):
+        # type: (Callable[..., A], *object) -> A
+        self._attempt += 1
+        action = kind(self._attempt, *details)
+        self._actions.append(action)
+        return action
+
+    def _ask(self, kind, *details):
+        # type: (Callable[..., RequestAction], *object) -> None
+        self._request = self._act(kind, *details)
+        self._sent_at[kind] = self.now
+
+    def _follow(self, conditions):
+        # type: (M, Dict[str, Tuple[str, Callable[[M], bool]]]) -> None
+        """Make the transitions of {state: (trigger, condition)} while their conditions hold."""
+        while self.state in conditions:
+            trigger, condition = conditions[self.state]
+            if not condition(self):
+                break
+            self._move(trigger)
+
+    def _coordinator_found(self, event):
+        # type: (events.CoordinatorFound) -> None
+        self._request = None
+        self.coordinator = event.broker_id
+        self._send_at = self.now
+        self._move("coordinator found")
+
+    def _heartbeat_pause(self, sent):
+        # type: (float) -> float
+        recently_rebalanced = sent - self._rebalanced_at < RECENT_REBALANCE_SECONDS
+        return float(self.settings.rebalance_check if recently_rebalanced else self.settings.heartbeat_interval)
+
+    def _watch_session(self):
+        # type: () -> None
+        was_in_doubt = self.is_in_doubt
+        self.is_in_doubt = bool(self.owned) and self.now >= self._renewed_until
+        if self.is_in_doubt and not was_in_doubt:
+            self._suspend()
+        elif was_in_doubt and self.owned and not self.is_in_doubt:
+            text = "group %s: the coordinator confirmed this member; resuming delivery"
+            self._actions.append(Note(text % self.settings.group))
+
+    def _suspend(self):
+        # type: () -> None
+        text = "group %s: no response from the coordinator for %g s; delivery is paused until it responds"
+        self._actions.append(Warn(text % (self.settings.group, self.settings.session_timeout)))
+
+    # -- the application
+
+    def _start(self, event):
+        # type: (events.Start) -> None
+        self._application_took(event)
+        self._move("start")
+
+    def _application_back(self, event):
+        # type: (events.ApplicationBack) -> None
+        self._poll_deadline = None
+        if (self.state, self.triggers.poll) in self.transitions:
+            self._move(self.triggers.poll)
+            if self.state == "fenced":
+                self._actions.append(Tell(self.error))
+
+    def _application_idle(self, event):
+        # type: (events.ApplicationIdle) -> None
+        self._is_idle = True
+
+    def _may_revoke(self):
+        # type: () -> bool
+        return self._poll_deadline is None or self._is_idle
+
+    def _application_took(self, event):
+        # type: (Union[events.ApplicationTook, events.Start]) -> None
+        self._poll_deadline = self.now + self.settings.max_poll_interval
+
+    def note_poll(self, now, is_waiting, next_tick):
+        # type: (float, bool, float) -> bool
+        """Stand in for ApplicationBack or ApplicationTook. Returns False, and changes nothing, if the event is needed.
+
+        It is not needed while the member is stable and has a Tick coming before the poll interval could expire.
+        """
+        poll_deadline = now + self.settings.max_poll_interval
+        if self.state != "stable" or self.is_in_doubt or not (is_waiting or next_tick <= poll_deadline):
+            return False
+        self._poll_deadline = None if is_waiting else poll_deadline
+        return True
+
+    def _is_polling(self):
+        # type: () -> bool
+        return self._poll_deadline is None
+
+    def _is_poll_timer_running(self):
+        # type: () -> bool
+        # A member in doubt stays, because it could not commit before leaving.
+        may_leave = (self.state, self.triggers.poll_timeout) in self.transitions and not self.is_in_doubt
+        return may_leave and self._departure is None and self._poll_deadline is not None
+
+    def _tick(self, event):
+        # type: (events.Tick) -> None
+        if self._poll_deadline is not None and self.now >= self._poll_deadline and self._is_poll_timer_running():
+            text = (
+                "group %s: left the group because consume() was not called for %g s; consume "
+                "smaller batches or raise max_poll_interval_ms"
+            )
+            self._actions.append(Warn(text % (self.settings.group, self.settings.max_poll_interval)))
+            self._departure = self.triggers.poll_timeout
+
+    # -- errors
+
+    def _note_failure(self, request, error):
+        # type: (Optional[RequestAction], Exception) -> None
+        """Apply what a failed request reveals about the coordinator."""
+        if verdict.word(error) == "retry" and verdict.reaction(error) == errors.FIND_COORDINATOR:
+            self.coordinator = None
+        if verdict.is_loading(error) and not self.is_in_doubt:
+            # A loading coordinator cannot reassign this member's partitions.
+            self._renewed_until = self._sent_at[type(request)] + self.settings.session_timeout
+
+    def _count_attempt(self):
+        # type: () -> None
+        if not self._tries:
+            self._failing_since = self.now
+        self._tries += 1
+
+    def _retry_request(self, error, trigger="retry"):
+        # type: (Exception, str) -> None
+        self._count_attempt()
+        self._failures += self._counts_as_failure(error)
+        is_joining = self.state in self.joining_states
+        if self._tries >= self.settings.max_retries and self.state == "leaving":
+            return self._move(self.triggers.left)
+        if self._failures >= self.settings.max_retries and is_joining and not self.owned:
+            self.error = RebalanceError(self.settings.group, self._failures, error)
+            return self._move("exhausted")
+        backoff = self.settings.rebalance_backoff if is_joining else self.settings.retry_backoff
+        # The first retry is immediate, unless the coordinator asked for time.
+        waits = self._tries > 1 or (self.coordinator is not None and verdict.word(error) == "retry")
+        self._move(trigger)
+        self._send_at = self.now + (backoff(self._tries - 1) if waits else 0)
+
+    def _counts_as_failure(self, error):
+        # type: (Exception) -> bool
+        """Coordinators load, move and restart. A former member waits for that indefinitely, a new one for a time."""
+        if self.state == "leaving" or not self.has_joined:
+            is_early = self.now < self._failing_since + self.settings.coordinator_timeout
+            return not (verdict.is_loading(error) or (is_early and verdict.is_moving(error)))
+        is_retriable = bool(verdict.word(error) == "retry")
+        if self._tries == self.settings.max_retries and is_retriable and not self.owned:
+            text = "group %s: could not rejoin yet; retrying: %s"
+            self._actions.append(Warn(text % (self.settings.group, text_of(error))))
+        return not is_retriable
+
+    def _lose(self, why):
+        # type: (str) -> None
+        if self.generation >= 0:
+            text = "group %s: lost membership of generation %d: %s" % (self.settings.group, self.generation, why)
+            self._actions.append(Warn(text))
+        self._drop()
+
+    def _drop(self):
+        # type: () -> None
+        """Stop owning all partitions immediately, without a commit."""
+        if self.owned:
+            self._act(Revoke, self.owned, True)
+        self.owned = frozenset()
+        self.generation = -1
+        self._task = None
+
+    # -- leaving
+
+    def _leave(self, event):
+        # type: (events.Leave) -> None
+        self._departure = "leave"
+
+    def _depart(self):
+        # type: () -> None
+        trigger = self._departure
+        self._departure = None
+        if trigger is not None and (self.state, trigger) in self.transitions:
+            self._move(trigger)
+
+    def _enter_leaving(self, before):
+        # type: (str) -> None
+        self._drop()
+        self._tries = 0
+        self._failures = 0
+        self._send_at = self.now
+        self._leave_by = self.now + LEAVING_SECONDS
+
+    def _left(self, event):
+        # type: (events.Left) -> None
+        self._request = None
+        self._move(self.triggers.left)
+
+    def _enter_absent(self, before):
+        # type: (str) -> None
+        self._drop()
+        self._say_goodbye()
+
+    def _enter_failed(self, before):
+        # type: (str) -> None
+        self._restart_at = self.now + max(RESTART_SECONDS, self.settings.rebalance_backoff(0))
+        if isinstance(self.error, BrokerConnectionError):
+            # A request to leave would fail too. The member keeps its id, so that its return needs no session timeout.
+            self.coordinator = None
+        self._enter_absent(before)
+        self._actions.append(Tell(self.error))
+
+    def _enter_fenced(self, before):
+        # type: (str) -> None
+        self._drop()
+        self._actions.append(Tell(self.error))

@@ -1,0 +1,287 @@
+"""Finds, creates and configures retry and dead-letter topics, also on clusters that cap or omit topic configs."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+from typing import TYPE_CHECKING, Dict, Iterable, Iterator, List, Mapping, NamedTuple, Optional, Union
+
+from kiel import clock, escaping
+from kiel.exc import (
+    AuthorizationError,
+    BrokerError,
+    ConfigurationError,
+    DeadlineError,
+    InvalidTopicError,
+    UnsupportedVersionError,
+)
+from kiel.processing.failure_topic_names import RENAME, REPLAY_DELAY, collision_key
+from kiel.protocol.produce import ProduceRequest
+
+if TYPE_CHECKING:
+    from kiel.processing.client_interfaces import Admin, Config, PartitionDescription
+
+log = escaping.logger(__name__)
+
+MAX_BYTES = "max.message.bytes"
+RETENTION_MS = "retention.ms"
+RETENTION_BYTES = "retention.bytes"
+CLEANUP_POLICY = "cleanup.policy"
+
+# The size allowance for the added headers
+HEADER_BYTES = 64 * 1024
+
+# Kafka's default retention. Dead letters get at least this much, because they wait for an operator.
+DEAD_LETTER_MS = 7 * 24 * 3600 * 1000
+
+# The poll interval and timeout while a new topic's metadata propagates
+RETRY_SECONDS = 0.1
+PROPAGATION_SECONDS = 5.0
+
+# The first Produce version with record headers. The same Kafka release added metadata requests that do not auto-create
+# topics.
+HAS_HEADERS = 3
+
+_CONFIG_REFUSED = "INVALID_CONFIG", "POLICY_VIOLATION", "INVALID_REQUEST"
+
+
+class TopicSpec(NamedTuple):
+    """A required topic: its source topic, its delay in ms (None for dead letters) and its minimum partition count."""
+
+    name: str
+    source: str
+    delay: Optional[int] = None
+    partitions: int = 1
+
+
+@contextlib.contextmanager
+def needs_permission(operation: str, topic: str, alternative: str = "") -> Iterator[None]:
+    """Add the missing permission and the remedy to an AuthorizationError for a topic."""
+    try:
+        yield
+    except AuthorizationError as error:
+        if error.name.startswith(("GROUP", "TRANSACTIONAL")):
+            raise
+        text = "process() needs the %s permission on this retry or dead-letter topic; grant it" % operation
+        text += ", or " + alternative if alternative else ""
+        raise AuthorizationError(error.code, error.name, False, "topic " + topic, text) from error
+
+
+def _number(configs: Mapping[str, Config], name: str) -> Optional[int]:
+    """Return a numeric config, or None if the broker does not report it."""
+    value = (configs[name].value or "") if name in configs else ""
+    return int(value) if value.lstrip("-").isdecimal() else None
+
+
+def _retention(configs: Mapping[str, Config]) -> Optional[float]:
+    """Return how many ms a topic keeps records, or None if that is unknown."""
+    if CLEANUP_POLICY in configs and configs[CLEANUP_POLICY].value == "compact":
+        return math.inf
+    ms = _number(configs, RETENTION_MS)
+    return math.inf if ms is not None and not 0 <= ms < 2**62 else ms
+
+
+def _as_config(retention: float) -> int:
+    return -1 if retention == math.inf else int(retention)
+
+
+def config_candidates(source: Mapping[str, Config], delay: Optional[int]) -> List[Dict[str, Union[int, str]]]:
+    """Return configs for a new topic, best first: more than the source has, as much as it has, the defaults."""
+    size = _number(source, MAX_BYTES)
+    retention = _retention(source)
+    ideal = None
+    if delay == REPLAY_DELAY:
+        # `kiel replay` reads this topic to see which dead letters it has replayed.
+        ideal = -1
+    elif retention is not None:
+        ideal = _as_config(max(retention, DEAD_LETTER_MS) if delay is None else retention + delay)
+    pairs = dict.fromkeys(
+        ((RETENTION_MS, ms), (MAX_BYTES, limit))
+        for ms in (ideal, _number(source, RETENTION_MS), None)
+        for limit in (size and min(size + HEADER_BYTES, 2**31 - 1), size, None)
+    )
+    found: List[Dict[str, Union[int, str]]] = [{name: value for name, value in pair if value} for pair in pairs]
+    # The brokers' defaults may compact the topic or limit its size.
+    return [{**found[0], CLEANUP_POLICY: "delete", RETENTION_BYTES: -1}, *found]
+
+
+class FailureTopicAdmin:
+    """Manages the topics through a connected Admin."""
+
+    def __init__(self, admin: Admin) -> None:
+        self._admin = admin
+        self._lock = asyncio.Lock()
+        # {existing topic: {source topic: a lower bound on the partition count}}
+        self._known: Dict[str, Dict[str, int]] = {}
+
+    @property
+    def has_headers(self) -> bool:
+        """Whether the cluster supports record headers, which these topics require."""
+        version = self._admin.cluster.spoken_by_all(ProduceRequest.key)
+        return version is None or version >= HAS_HEADERS
+
+    def check(self) -> None:
+        """Raise UnsupportedVersionError if the cluster does not support record headers."""
+        if not self.has_headers:
+            text = "retry and dead-letter topics require record headers (Kafka 0.11 or later); "
+            text += "remove retry_later_ms, and set on_failure to 'skip', 'raise' or a callback"
+            raise UnsupportedVersionError(text)
+
+    async def list(self) -> List[str]:
+        """Return the names of all topics in the cluster."""
+        return await self._admin.list_topics()
+
+    async def find(self, names: Iterable[str], needed: Mapping[str, int]) -> Dict[str, int]:
+        """Return {name: partition count} for those of `names` that exist, without creating any.
+
+        Waits until the metadata shows the partition counts in `needed`. On timeout it raises DeadlineError, and the
+        next ``prepare`` checks those topics again. Raises AuthorizationError if the ACLs hide one of them.
+        """
+        cluster = self._admin.cluster
+        wanted = list(names)
+        for name in wanted:
+            cluster.track(name)
+        end = clock.now() + PROPAGATION_SECONDS
+        while True:
+            await cluster.heal()
+            found = {name: max(cluster.topics[name], default=-1) + 1 for name in wanted if name in cluster.topics}
+            missing = [name for name, minimum in needed.items() if found.get(name, 0) < minimum]
+            if not missing:
+                return found
+            if clock.now() > end:
+                for name in missing:
+                    self.forget(name)
+                for name in missing:
+                    if isinstance(cluster.topic_errors.get(name), AuthorizationError):
+                        # Create is the one permission on a topic that does not imply Describe.
+                        with needs_permission("Write", name):
+                            raise cluster.topic_errors[name]
+                raise DeadlineError("timed out waiting for metadata for all partitions of topic %s" % missing[0])
+            await asyncio.sleep(RETRY_SECONDS)
+
+    def forget(self, name: str) -> None:
+        """Make the next ``prepare`` check the topic again, because it may have been deleted."""
+        self._known.pop(name, None)
+
+    async def prepare(self, specs: List[TopicSpec]) -> None:
+        """Create the missing topics, each with its source's partition count and replication factor.
+
+        Retry topics grow with their source, because records keep their partition number.
+        """
+        if not self._unprepared(specs):
+            return
+        async with self._lock:
+            missing = self._unprepared(specs)
+            existing = {collision_key(name): name for name in await self.list()} if missing else {}
+            for spec in missing:
+                other = existing.get(collision_key(spec.name))
+                if other not in (None, spec.name):
+                    text = "topic %s collides with the existing topic %s, because Kafka treats '.' and '_' alike; %s"
+                    raise ConfigurationError(text % (spec.name, other, RENAME))
+                await self._prepare(spec, exists=other is not None)
+
+    def _unprepared(self, specs: List[TopicSpec]) -> List[TopicSpec]:
+        return [spec for spec in specs if self._known.get(spec.name, {}).get(spec.source, 0) < spec.partitions]
+
+    async def _prepare(self, spec: TopicSpec, exists: bool) -> None:
+        name = spec.name
+        source = await self._partitions(spec.source)
+        configs = await self._configs(spec.source)
+        # Metadata may omit partitions and replicas.
+        count = max(spec.partitions, max(source, default=0) + 1)
+        replicas = max((len(each.replicas) for each in source.values()), default=0)
+        if not exists:
+            candidates = config_candidates(configs, spec.delay)
+            created = await self._create(name, count, replicas or None, candidates)
+            if created is None or created.get(RETENTION_MS) != candidates[0].get(RETENTION_MS):
+                await self.find([name], {name: 1})
+                await self._check_retention(name, spec, configs)
+        else:
+            if spec.delay is not None:
+                await self._add_partitions(name, count)
+            await self._check_retention(name, spec, configs)
+        self._known.setdefault(name, {})[spec.source] = count
+
+    async def _partitions(self, topic: str) -> Mapping[int, PartitionDescription]:
+        return (await self._admin.describe_topics(topic))[topic].partitions
+
+    async def _configs(self, topic: str) -> Mapping[str, Config]:
+        """Return those of the topic's configs that the cluster reports."""
+        try:
+            found = await self._admin.describe_configs("topic", topic, [MAX_BYTES, RETENTION_MS, CLEANUP_POLICY])
+        except (BrokerError, UnsupportedVersionError) as error:
+            log.info("cannot read the configs of topic %s; process() continues without them: %s", topic, error)
+            return {}
+        return found[topic]
+
+    async def _create(
+        self, name: str, partitions: int, replicas: Optional[int], candidates: List[Dict[str, Union[int, str]]]
+    ) -> Optional[Dict[str, Union[int, str]]]:
+        """Return the first configs that the cluster accepts, or None if another member has created the topic."""
+        refusal: Optional[Exception] = None
+        # Without any permission on it, an existing topic looks missing too.
+        remedy = "create the topic with %d partitions if it is missing, and grant Write on it" % partitions
+        for configs in candidates:
+            try:
+                with needs_permission("Create", name, remedy):
+                    await self._admin.create_topics(name, partitions, replicas, configs=configs)
+                return configs
+            except InvalidTopicError as error:
+                raise ConfigurationError("cannot create topic %s; %s (%s)" % (name, RENAME, error)) from error
+            except BrokerError as error:
+                if error.name == "TOPIC_ALREADY_EXISTS":
+                    return None
+                if error.name not in _CONFIG_REFUSED:
+                    raise
+                log.info("the cluster refuses topic %s with configs %r: %s", name, configs, error)
+                refusal = error
+            except UnsupportedVersionError as error:
+                self.check()
+                refusal = error
+                break
+        text = "dead-letter or retry topic %s does not exist and could not be created; "
+        text += "create it with %d partitions, or change on_failure and retry_later_ms (%s)"
+        raise ConfigurationError(text % (name, partitions, refusal)) from refusal
+
+    async def _add_partitions(self, name: str, partitions: int) -> None:
+        """Match the source topic's partition count, which may have grown."""
+        if max(await self._partitions(name), default=0) + 1 >= partitions:
+            return
+        remedy = "increase its partition count to %d" % partitions
+        try:
+            with needs_permission("Alter", name, remedy):
+                await self._admin.create_partitions({name: partitions})
+        except UnsupportedVersionError as error:
+            raise _cannot_grow(name, remedy, error) from error
+        except BrokerError as error:
+            if error.name in _CONFIG_REFUSED:
+                raise _cannot_grow(name, remedy, error) from error
+            # That error means that another member has added them.
+            if error.name != "INVALID_PARTITIONS":
+                raise
+
+    async def _check_retention(self, name: str, spec: TopicSpec, source: Mapping[str, Config]) -> None:
+        """Extend a default retention that is too short. Warn about configs that still discard records."""
+        configs = await self._configs(name)
+        if CLEANUP_POLICY in configs and "compact" in (configs[CLEANUP_POLICY].value or ""):
+            text = "retry or dead-letter topic %s is compacted, so it keeps only the last record of each key; "
+            log.warning(text + "set its cleanup.policy to delete", name)
+        needed = _retention(source) if spec.delay is None else spec.delay + 1
+        retention = _retention(configs)
+        if needed is None or retention is None or retention >= needed:
+            return
+        wanted = _as_config(needed if spec.delay is None else spec.delay + retention)
+        if configs[RETENTION_MS].source != "topic":
+            try:
+                await self._admin.alter_configs("topic", {name: {RETENTION_MS: wanted}})
+                log.info("set retention.ms of topic %s to %d", name, wanted)
+                return
+            except (BrokerError, UnsupportedVersionError) as error:
+                log.info("cannot set retention.ms of topic %s: %s", name, error)
+        when = "sooner than those of topic %s" % spec.source if spec.delay is None else "before their retry is due"
+        log.warning("records in topic %s expire %s; set its retention.ms to %d", name, when, wanted)
+
+
+def _cannot_grow(name: str, remedy: str, error: Exception) -> ConfigurationError:
+    return ConfigurationError("retry topic %s has fewer partitions than its source; %s (%s)" % (name, remedy, error))

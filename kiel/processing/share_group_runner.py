@@ -1,0 +1,243 @@
+"""Runs ``process()`` for a share group: locks and acknowledgements replace positions and offset commits."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import sys
+from typing import TYPE_CHECKING, Any, Awaitable, Callable, List, Optional, Set
+
+from kiel import clock, escaping, futures
+from kiel.consuming.deserializer_holds import DeserializerHolds
+from kiel.consuming.record_deserializer import RecordDeserializer
+from kiel.exc import KielError
+from kiel.metrics.latency_histograms import LatencyHistograms
+from kiel.processing import events
+from kiel.processing.base_runner import CHECK_SECONDS, BaseRunner
+from kiel.processing.circuit_breaker import MAX_PROBE_SECONDS
+from kiel.processing.dead_letters import DeadLetters
+from kiel.processing.options import Options
+from kiel.processing.partition_state import EXHAUSTED, Task
+from kiel.processing.record_feeder import FINAL
+from kiel.processing.retry_topics import RetryTopics
+from kiel.processing.share_offset_tracker import ISOLATED_DELIVERIES, ShareOffsetTracker
+from kiel.share.fetcher import ShareFetcher
+from kiel.share.lock_tracker import ACCEPT, RELEASE, Acquisition
+from kiel.share.record_decoder import RecordSlice
+from kiel.type_aliases import TP
+
+if TYPE_CHECKING:
+    from kiel.share.member import ShareMember
+
+log = escaping.logger(__name__)
+
+# With a rate limit, the member acquires the records that it may start within this time.
+RATE_WINDOW_SECONDS = 0.1
+
+# With this many records in retry backoff, or this many bytes, the member acquires only probes. The number is Kafka's
+# default for share.partition.max.record.locks.
+MAX_RETRYING_RECORDS = 2000
+MAX_RETRYING_BYTES = 64 * 2**20
+
+
+class ShareGroupRunner(BaseRunner):
+    """The fetcher's Receiver while ``process()`` runs."""
+
+    _tracker: ShareOffsetTracker
+
+    def __init__(
+        self,
+        fetcher: ShareFetcher,
+        durations: LatencyHistograms,
+        member: ShareMember,
+        holds: DeserializerHolds,
+        handler: Callable[..., Any],
+        options: Options,
+        dead_letters: Optional[DeadLetters],
+        retries: RetryTopics,
+    ) -> None:
+        consumer = fetcher.client
+        deserializer = RecordDeserializer(consumer.deserializer, consumer.key_deserializer)
+        tracker = ShareOffsetTracker(options, fetcher, self._abandon)
+        super().__init__(consumer, durations, tracker, deserializer, holds, handler, options, dead_letters, retries)
+        self._fetcher = fetcher
+        self._member = member
+        self._dead_letters = dead_letters
+        self._abandoning: Set[asyncio.Future[None]] = set()  # the dead-letter writes of last deliveries
+        # The highest in the latest fetch. At first it is unknown: a poison pill may have crashed the previous process.
+        self._delivery_count = sys.maxsize
+        self._finished: asyncio.Future[None] = self._loop.create_future()
+        self._drain_until = -math.inf
+        self._next_probe = self._drain_until
+        self._abandon_until = math.inf
+
+    def held(self) -> Set[TP]:
+        return self._tracker.held()
+
+    def demand(self) -> int:
+        """Acquire only for free handlers."""
+        tracker = self._tracker
+        rate = self._options.rate
+        limit = self._fetcher.client.max_records
+        if self._is_over or self._stopped.done() or tracker.is_isolating:
+            return 0
+        active = len(tracker) - tracker.retrying - sum(len(tracker.partition(tp).ready) for tp in self.held())
+        if rate is not None:
+            limit = min(limit, math.ceil(rate * RATE_WINDOW_SECONDS) - (active - tracker.running))
+        if self._is_probing():
+            limit = min(limit, int(clock.now() >= self._next_probe))
+        if self._is_among_last(ISOLATED_DELIVERIES) and not self._fetcher.is_drained:
+            # More such records are likely to follow, and they run one at a time.
+            limit = min(limit, 1)
+        # While the circuit breaker is open, a batch handler gets single records.
+        return min(limit, (self._options.concurrency if tracker.breaker.is_open else tracker.slots) - active)
+
+    def _is_probing(self) -> bool:
+        """Whether to acquire one record per backoff.
+
+        Only a new record's success tells bad records from an outage, so an open circuit breaker is not enough reason.
+        But restarts during an outage must not bring the whole backlog to its isolated deliveries.
+        """
+        tracker = self._tracker
+        if tracker.retrying >= MAX_RETRYING_RECORDS or (tracker.retrying and tracker.size >= MAX_RETRYING_BYTES):
+            return True
+        return tracker.breaker.is_open and self._is_among_last(ISOLATED_DELIVERIES + 1)
+
+    def _is_among_last(self, deliveries: int) -> bool:
+        return self._fetcher.limit.is_among_last(deliveries, self._delivery_count)
+
+    def receive(self, slices: List[RecordSlice]) -> None:
+        now = clock.now()
+        for each in filter(None, slices):
+            self._tracker.add_slice(each, now)
+            self._fetcher.consumed[each.acquisition.tp[:2]]["records"] += len(each)
+        if slices:
+            self._next_probe = now + min(MAX_PROBE_SECONDS, self._options.backoff(1))
+            self._delivery_count = max(each.acquisition.delivery_count for each in slices)
+        self._start_soon()
+
+    def _start(self) -> None:
+        if self._stopped.done():
+            return
+        error = self._fetcher.take_error()
+        if error is not None and (isinstance(error, FINAL) or getattr(error, "name", "") == "GROUP_MAX_SIZE_REACHED"):
+            return self._stop(error)
+        if error is not None:
+            log.warning("share group %s: consuming failed; retrying: %s", self._group_name, error)
+        self._tracker.stuck = {task for job in self._handlers.stuck for task in job.tasks}
+        super()._start()
+        self._fetcher.wake()
+
+    async def _keep_polling(self) -> None:
+        """Rejoin after an error, and reconsider the demand, which also depends on time."""
+        while True:
+            self._member.poll_started()
+            self._start_soon()
+            await asyncio.sleep(CHECK_SECONDS)
+
+    async def run(self) -> None:
+        work = self._enforce_timeouts, self._keep_polling
+        jobs: List[asyncio.Future[None]] = [asyncio.ensure_future(each()) for each in work]
+        try:
+            await self._until_stopped(jobs)
+            await self._finish_handlers()
+        finally:
+            self._halt(jobs)
+            async with contextlib.AsyncExitStack() as cleanup:
+                # These run in reverse order, even if process() is cancelled meanwhile.
+                cleanup.push_async_callback(self._reporter.close)
+                cleanup.callback(futures.resolve, self._finished, None)
+                cleanup.callback(lambda: self._tracker.drop(self._tracker.sources()))
+                cleanup.callback(self._release_unfinished)
+                await _despite_cancellation(self._end_deliveries())
+                await asyncio.gather(*jobs, *self._cancel_failure_handling(), return_exceptions=True)
+
+    def drain(self, handler_deadline: float, deadline: float) -> asyncio.Future[None]:
+        """Start no more handlers, give the running ones until `handler_deadline`, and finish by `deadline`."""
+        self._drain_until = handler_deadline
+        self._abandon_until = min(self._abandon_until, deadline)
+        futures.resolve(self._stopped, None)
+        return self._finished
+
+    async def _finish_handlers(self) -> None:
+        tps = self._tracker.sources()
+        tasks = self._tracker.close(tps)
+        self._handlers.cancel_waiting(tasks)
+        while clock.now() < self._drain_until:
+            jobs = self._handlers.handling(tasks, has_returned=False) + self._failure_policy.of(tps)
+            if not jobs:
+                return
+            await asyncio.wait(jobs, timeout=self._drain_until - clock.now())
+
+    # -- records that will not run again
+
+    def _abandon(self, task: Task, lock: Acquisition) -> None:
+        """Release the record. Dead-letter it instead if the broker would drop it."""
+        is_last = self._fetcher.limit.is_last(lock.delivery_count)
+        if self._dead_letters is None or not is_last or clock.now() >= self._abandon_until:
+            return lock.acknowledge(RELEASE, task.offset, task.offset)
+
+        def ended(job: asyncio.Future[None]) -> None:
+            self._abandoning.discard(job)
+            # This does nothing if the record has been accepted.
+            lock.acknowledge(RELEASE, task.offset, task.offset)
+
+        job = asyncio.ensure_future(self._dead_letter(self._dead_letters, task, lock))
+        self._abandoning.add(job)
+        job.add_done_callback(ended)
+
+    async def _dead_letter(self, dead_letters: DeadLetters, task: Task, lock: Acquisition) -> None:
+        text = "process() could not finish the record's last delivery (%d)" % lock.delivery_count
+        error = KielError(text if task.error is None else "%s; its last failure was %s" % (text, task.error))
+        what = "share group %s: %s[%d] at offset %d" % (self._group_name, *task.tp, task.offset)
+        try:
+            await dead_letters.put(task.record, task.all_attempts, error, task.partition)
+        except KielError as failure:
+            log.warning("%s could not be sent to the dead-letter topic: %s", what, events.describe(failure))
+            return
+        lock.acknowledge(ACCEPT, task.offset, task.offset)
+        log.warning("%s was sent to the dead-letter topic: %s", what, events.describe(error))
+        self._reporter.emit(events.DEAD_LETTERED, task, error)
+
+    async def _end_deliveries(self) -> None:
+        """Cancel the handlers, and dead-letter the last deliveries, including those that are still being fetched."""
+        tracker = self._tracker
+        await self._handlers.end()
+        self._abandon_until = min(self._abandon_until, clock.now() + self._consumer.api_timeout_ms / 1000.0)
+        if self._dead_letters is not None:
+            tracker.abandon([task for task in tracker.unfinished() if task.state != EXHAUSTED])
+            await self._fetcher.finish_acquiring(self._abandon_until)
+        while clock.now() < self._abandon_until:
+            # The failure policy already has the exhausted records.
+            tracker.abandon([task for task in tracker.unfinished() if task.state != EXHAUSTED])
+            tps = {task.tp for task in tracker.unfinished() if tracker.is_last_delivery(task)}
+            jobs = [*self._abandoning, *self._failure_policy.of(tps)]
+            if not jobs:
+                return
+            # A close() may shorten the deadline meanwhile.
+            await asyncio.wait(jobs, timeout=min(CHECK_SECONDS, self._abandon_until - clock.now()))
+
+    def _cancel_failure_handling(self) -> List[asyncio.Future[None]]:
+        self._abandon_until = -math.inf
+        for job in self._abandoning:
+            job.cancel()
+        return [*self._abandoning, *self._failure_policy.cancel()]
+
+    def _release_unfinished(self) -> None:
+        self._cancel_failure_handling()
+        self._tracker.abandon(self._tracker.unfinished())
+
+
+async def _despite_cancellation(work: Awaitable[None]) -> None:
+    """Await `work`, which has its own deadline. A cancellation meanwhile is raised afterwards."""
+    task = asyncio.ensure_future(work)
+    cancellation = None
+    while not task.done():
+        try:
+            await asyncio.wait([task])
+        except asyncio.CancelledError as error:
+            cancellation = error
+    task.result()
+    if cancellation is not None:
+        raise cancellation

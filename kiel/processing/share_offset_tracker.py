@@ -1,0 +1,182 @@
+"""Decides which acquired records may start, and acknowledges them when they are finished.
+
+The broker drops a record whose last delivery ends unfinished, and a crash ends the delivery of every record that the
+member holds. Two rules keep a poison pill from taking other records with it:
+
+- A record runs alone on its last two deliveries, and nothing is acquired while it waits or runs.
+- Such records run in ascending order on one of these deliveries, and in descending order on the other. A record that
+  is acquired together with a poison pill both times therefore runs before it once.
+
+Other records do run during its retry backoff. Otherwise the circuit breaker could not detect an outage.
+"""
+
+from __future__ import annotations
+
+from typing import Callable, Dict, List, Optional, Set, Tuple
+
+from kiel.processing.base_runner import new_schedule
+from kiel.processing.offset_tracker import OffsetTracker
+from kiel.processing.options import DEAD_LETTER, Options
+from kiel.processing.partition_state import DONE, EXHAUSTED, RUNNING, WAITING, PartitionHold, Task
+from kiel.share.fetcher import ShareFetcher
+from kiel.share.lock_tracker import ACCEPT, REJECT, Acquisition
+from kiel.share.record_decoder import RecordSlice
+from kiel.type_aliases import TP
+
+# A record is isolated on this many of its last deliveries.
+ISOLATED_DELIVERIES = 2
+
+
+class ShareOffsetTracker(OffsetTracker):
+    """Its length is the number of unfinished records, and ``size`` the bytes in their values.
+
+    ``stuck`` are the Tasks whose handlers ignore cancellation. Nothing waits for them.
+
+    :param abandon: called with a Task that will not run again, and its lock
+    """
+
+    def __init__(self, options: Options, fetcher: ShareFetcher, abandon: Callable[[Task, Acquisition], None]) -> None:
+        self.slots = options.concurrency * (options.batch_size or 1)
+        super().__init__(self.slots, options.max_attempts, new_schedule(options))
+        self._fetcher = fetcher
+        self._limit = fetcher.limit
+        self._abandon = abandon
+        self._on_failure = ACCEPT if options.on_failure == DEAD_LETTER else REJECT
+        self._locks: Dict[Task, Acquisition] = {}
+        self._isolated: Set[Task] = set()
+        self._holding: Set[TP] = set()
+        self.stuck: Set[Task] = set()
+        self.size = 0
+
+    def __len__(self) -> int:
+        return len(self._locks)
+
+    @property
+    def retrying(self) -> int:
+        return len(self._schedule)
+
+    def held(self) -> Set[TP]:
+        """Return the partitions that are held for a deserializer outage."""
+        holds = [self.partition(tp).hold for tp in self._holding if self.has(tp)]
+        self._holding = {each.task.tp for each in holds if each is not None and each.status.attempts}
+        return set(self._holding)
+
+    def hold(self, hold: PartitionHold, tasks: List[Task], due: float) -> None:
+        super().hold(hold, tasks, due)
+        self._holding.add(hold.task.tp)
+
+    # -- records
+
+    def add_slice(self, acquired: RecordSlice, now: float) -> None:
+        lock = acquired.acquisition
+        records = list(acquired.records())
+        tp = lock.tp[:2]
+        tasks: Dict[int, Task] = self.partition(tp).tasks if self.has(tp) else {}
+        if any(each.offset in tasks and tasks[each.offset].record[:-1] != each[:-1] for each in records):
+            # The topic was recreated or truncated, and its offsets now belong to other records.
+            self.abandon(list(tasks.values()))
+            self.drop([tp])
+        if not self.has(tp):
+            self.begin(tp, 0, "", 0)
+            self.partition(tp).is_held = False  # There is no first commit to wait for.
+            tasks = self.partition(tp).tasks
+        lock.is_kept = True
+        is_isolated = self._limit.is_among_last(ISOLATED_DELIVERIES, lock.delivery_count)
+        for record in records:
+            # A record that returns after a lost lock continues under the new one, instead of running twice.
+            if record.offset not in tasks:
+                self.add(tp, record.offset, None, record, 1, now)
+                self.size += len(record.value or b"")
+            task = tasks[record.offset]
+            self._locks[task] = lock
+            if is_isolated:
+                task.is_alone = True
+                self._isolated.add(task)
+
+    def done(self, task: Task) -> None:
+        if task in self._locks:
+            kind = ACCEPT if task.state == RUNNING else self._on_failure
+            self._remove(task).acknowledge(kind, task.offset, task.offset)
+            super().done(task)
+
+    def _remove(self, task: Task) -> Acquisition:
+        self.size -= len(task.record.value or b"")
+        self._isolated.discard(task)
+        return self._locks.pop(task)
+
+    def unfinished(self) -> List[Task]:
+        return list(self._locks)
+
+    def is_last_delivery(self, task: Task) -> bool:
+        return self._limit.is_last(self._locks[task].delivery_count)
+
+    def abandon(self, tasks: List[Task]) -> None:
+        """Pass these records to the `abandon` callback, and ignore their handlers' outcomes."""
+        for task in tasks:
+            self._abandon(task, self._remove(task))
+
+    # -- starting
+
+    def take(self, now: float) -> List[Task]:
+        """Return the Tasks to start."""
+        if not self._isolated:
+            return self._take_locked(now)
+        if self._must_wait():
+            return []
+        was_busy = self._is_busy()
+        tasks = self._take_locked(now)
+        runnable = [task for task in tasks if task.state == RUNNING]
+        isolated = self._isolated.intersection(runnable)
+        if not isolated:
+            return tasks
+        # An isolated record's backoff may have ended while others are running.
+        chosen = None if was_busy else min(isolated, key=self._isolation_order)
+        started = [task for task in tasks if task is chosen or task.state != RUNNING]
+        self.cancelled([task for task in runnable if task is not chosen])
+        return started
+
+    def _take_locked(self, now: float) -> List[Task]:
+        """A record whose lock is lost belongs to its next delivery, and is dropped. A last delivery has no next one."""
+        started: List[Task] = []
+        while True:
+            count = len(started)
+            taken = super().take(now)
+            for task in taken:
+                if not self._locks[task].is_lost or self.is_last_delivery(task):
+                    started.append(task)
+                    continue
+                self._free(task)
+                task.state = DONE
+                self._remove(task)
+                super().done(task)
+            if len(started) - count == len(taken):
+                return started
+
+    def _isolation_order(self, task: Task) -> Tuple[int, List[int]]:
+        lock = self._locks[task]
+        sign = -1 if self._limit.is_last(lock.delivery_count) else 1
+        return -lock.delivery_count, [sign * each for each in (task.offset, lock.tp.partition, *lock.tp.topic_id)]
+
+    @property
+    def is_isolating(self) -> bool:
+        """Whether an isolated record is running, is in failure handling, or could start."""
+        return any(
+            task.state in (RUNNING, EXHAUSTED) or (task.state == WAITING and not _is_blocked(task))
+            for task in self._isolated - self.stuck
+        )
+
+    def _is_busy(self) -> bool:
+        """Whether a handler is running, a fetch is in flight, or an isolated record is in failure handling."""
+        is_running = self.running > sum(task.state == RUNNING and not task.partition.is_over for task in self.stuck)
+        return is_running or self._fetcher.is_acquiring or any(task.state == EXHAUSTED for task in self._isolated)
+
+    def _must_wait(self) -> bool:
+        return self.is_isolating and self._is_busy()
+
+    def next_due(self) -> Optional[float]:
+        return None if self._must_wait() else super().next_due()
+
+
+def _is_blocked(task: Task) -> bool:
+    hold = task.partition.hold
+    return hold is not None and hold.is_blocking

@@ -1,0 +1,415 @@
+"""Acknowledges, retries, splits or fails a partition's batches as their results arrive. It has no I/O or clock.
+
+Results take effect in the order of the batches. After a failure, the partition waits for the results of all its
+in-flight batches. Only the first failure is acted on, since it may have caused the others. The later batches return to
+the queue with their sequence numbers, and are retried one at a time.
+
+A restarted broker recognizes only a producer's last batch, and answers retries of the earlier ones with
+OUT_OF_ORDER_SEQUENCE_NUMBER. Renumbering those would duplicate them. They stay *unresolved* while their successors are
+retried. If the broker rejects all of these, they fail. An acknowledged successor proves nothing, because a broker that
+lost the producer's state accepts any sequence number. It only bounds the offsets that the unresolved batches can have,
+and their next attempts search the log there (written_batch_search.py).
+
+A batch is *in doubt* after any attempt that may have been appended, or that a delayed request could still append. No
+later rejection removes the doubt: it describes only its own attempt. Such a batch succeeds under its own sequence
+number, or fails as uncertain.
+"""
+
+import collections
+
+from kiel import escaping
+from kiel.exc import DeadlineError, FencedError, KielError, RecordTooLargeError, TransactionAbortedError, UncertainError
+from kiel.producing.batch import NO_SEQUENCE, split_indexes
+from kiel.protocol import errors
+from kiel.protocol.chunked_decoder import finish
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Dict, List, Optional, Tuple, Union  # noqa: F401
+
+    from _typeshed import MaybeNone  # noqa: F401
+
+    from kiel.producing.batch import Batch, Builder, Queue  # noqa: F401
+    from kiel.producing.sequence_numbers import SequenceNumbers  # noqa: F401
+    from kiel.protocol.leaders import LeaderIdAndEpoch  # noqa: F401
+    from kiel.protocol.produce import PartitionProduceResponse  # noqa: F401
+
+log = escaping.logger(__name__)
+
+NO_TIMESTAMP = -1
+
+# The kinds of Result, and their ``detail``
+ACKNOWLEDGED = "acknowledged"  # (base offset, log append time)
+UNCONFIRMED = "unconfirmed"  # no response, or a retriable error that can follow an append
+FAILED = "failed"  # non-retriable, and the batch may have been appended
+RETRIABLE = "retriable"  # this and the following kinds appended nothing
+REJECTED = "rejected"  # non-retriable
+BAD_SEQUENCE = "bad sequence"  # the error's name
+OLD_FORMAT = "old format"  # the topic's message format has no sequence numbers
+TOO_LARGE = "too large"  # the name of the broker's setting
+SPLIT = "split"  # (groups of record indexes, their builders)
+BAD_RECORDS = "bad records"  # {record index: KielError}
+
+_MAY_HAVE_APPENDED = ACKNOWLEDGED, UNCONFIRMED, FAILED
+
+# These errors make no claim about the log, or concern a transaction that discards its records.
+_NOT_DEFINITE = DeadlineError, UncertainError, TransactionAbortedError, FencedError
+
+_KINDS = {
+    "MESSAGE_TOO_LARGE": TOO_LARGE,
+    "RECORD_LIST_TOO_LARGE": TOO_LARGE,
+    "UNSUPPORTED_FOR_MESSAGE_FORMAT": OLD_FORMAT,
+    # Any other retriable error is UNCONFIRMED.
+    "UNKNOWN_TOPIC_OR_PARTITION": RETRIABLE,
+    "LEADER_NOT_AVAILABLE": RETRIABLE,
+    "NOT_ENOUGH_REPLICAS": RETRIABLE,
+    "CORRUPT_MESSAGE": RETRIABLE,
+    "CONCURRENT_TRANSACTIONS": RETRIABLE,
+    "UNKNOWN_SERVER_ERROR": FAILED,
+    "UNKNOWN_CODE": FAILED,
+}
+
+
+class Result(object):
+    """How one attempt to send a batch ended."""
+
+    __slots__ = ("kind", "error", "detail")
+
+    def __init__(self, kind, error, detail):
+        # type: (str, Union[KielError, MaybeNone], Any) -> None
+        self.kind = kind
+        self.error = error
+        self.detail = detail
+
+
+class Outcome(
+    collections.namedtuple(
+        "Outcome",
+        (
+            "topic",
+            "partition",
+            "generation",
+            "waiters",
+            "timestamps",
+            "offset",
+            "append_time",
+            "error",
+            "is_record_at_fault",
+        ),
+    )
+):
+    """Records that were acknowledged, or failed with ``error``.
+
+    ``waiters`` and ``timestamps`` have one item per record. ``offset`` is the first record's, or -1 if unknown.
+    ``append_time`` is the broker's timestamp in milliseconds, or -1 if the records keep their own.
+    ``is_record_at_fault`` means that another record might have succeeded.
+    """
+
+    __slots__ = ()
+
+    def split(self, count):
+        # type: (int) -> Tuple[Outcome, Outcome]
+        """Return the Outcomes of the first `count` records and of the others."""
+        first = self._replace(waiters=self.waiters[:count], timestamps=self.timestamps[:count])
+        others = self._replace(
+            waiters=self.waiters[count:],
+            timestamps=self.timestamps[count:],
+            offset=self.offset + count if self.offset >= 0 else -1,
+        )
+        return first, others
+
+
+def read_result(batch, response):
+    # type: (Batch, PartitionProduceResponse) -> Result
+    """Classify the batch's PartitionProduceResponse."""
+    row = errors.lookup(response.error_code)
+    if row.reaction == errors.NONE:
+        return Result(ACKNOWLEDGED, None, (response.base_offset, response.log_append_time_ms))
+    error = errors.exception(row.code, about=batch.partition_name, text=response.error_message)
+    kind = _KINDS.get(row.name)
+    if kind == TOO_LARGE:
+        return Result(kind, error, "max.message.bytes")
+    bad = {}
+    for each in response.record_errors or ():  # KIP-467
+        text = each.batch_index_error_message
+        if 0 <= each.batch_index < batch.builder.count:
+            bad[each.batch_index] = errors.exception(row.code, about=batch.partition_name, text=text) if text else error
+    if bad:
+        return Result(BAD_RECORDS, error, bad)
+    if row.reaction == errors.NEW_PRODUCER_ID:
+        return Result(BAD_SEQUENCE, error, row.name)
+    if row.name == "NOT_LEADER_OR_FOLLOWER" and _has_never_led(batch.broker_id, response.current_leader):
+        kind = RETRIABLE
+    elif kind is None:
+        kind = UNCONFIRMED if row.retriable else REJECTED if row.reaction == errors.GIVE_UP else FAILED
+    return Result(kind, error, None)
+
+
+def _has_never_led(broker_id, leader):
+    # type: (Optional[int], Optional[LeaderIdAndEpoch]) -> bool
+    """Whether the broker names another as the partition's first leader (KIP-951), as after the topic was recreated.
+
+    Otherwise it may have appended the batch before it lost the leadership.
+    """
+    return leader is not None and leader.leader_epoch == 0 and leader.leader_id not in (-1, broker_id)
+
+
+class BatchCompletion(object):
+    """Applies results to partition queues. Its methods return the Outcomes of the records that finished.
+
+    :param backoff: returns the seconds to wait after an attempt, counted from 0
+    :param release: called with the topic and the number of buffer bytes that finished records free
+    """
+
+    def __init__(self, sequences, backoff, release):
+        # type: (SequenceNumbers, Callable[[int], float], Callable[[str, int], None]) -> None
+        self._sequences = sequences
+        self._backoff = backoff
+        self._release = release
+
+    def complete(self, queue, batch, result, now):
+        # type: (Queue, Batch, Result, float) -> List[Outcome]
+        """Handle the result of an in-flight batch."""
+        batch.result = result
+        batch.failure = result.error or batch.failure
+        in_flight = queue.in_flight
+        outcomes = []
+        while in_flight and _is_acknowledged(in_flight[0]) and not (queue.unresolved or in_flight[0].search_range):
+            first = in_flight.pop(0)
+            queue.confirmed = (first.identity, first.broker_id)
+            queue.confirmed_at = now
+            outcomes += self._acknowledge(queue, first)
+        if in_flight and all(each.result for each in in_flight):
+            result = in_flight[0].result
+            _requeue(queue)
+            if queue.waiting[0].result is None:
+                outcomes += self._recover(queue, queue.waiting.popleft(), result, now)
+        return outcomes + self._advance(queue) if queue.waiting or queue.unresolved or queue.is_replaced else outcomes
+
+    def drop(self, queue, failures):
+        # type: (Queue, List[Tuple[Batch, KielError]]) -> List[Outcome]
+        """Fail batches, oldest first. An in-flight one stays there without waiters until its request ends."""
+        outcomes = []
+        for batch, error in failures:
+            batch.is_full = True
+            if batch not in queue.in_flight:
+                (queue.unresolved if batch in queue.unresolved else queue.waiting).remove(batch)
+                self._sequences.abandon(queue, batch, is_rejected=False)
+            if _is_acknowledged(batch):
+                outcomes += self._finish(batch, None, *batch.result.detail)
+            else:
+                outcomes += self._finish(batch, error)
+        return outcomes + self._advance(queue)
+
+    def replace(self, queue):
+        # type: (Queue) -> List[Outcome]
+        """Handle a replaced topic or cluster."""
+        queue.is_replaced = True
+        return self._advance(queue)
+
+    def _reset_partition(self, queue):
+        # type: (Queue) -> List[Outcome]
+        """Discard the sequence of a replaced partition. Its pinned batches fail: their producer id may be another's."""
+        batches = queue.unresolved + list(queue.waiting)  # type: List[Batch]
+        outcomes = []  # type: List[Outcome]
+        queue.waiting.clear()
+        queue.unresolved = []
+        queue.identity = None
+        queue.confirmed = None
+        queue.end_offset = 0
+        queue.is_replaced = False
+        for batch in batches:
+            if _is_acknowledged(batch):
+                outcomes += self._finish(batch, None, *batch.result.detail)
+            elif batch.is_pinned or not batch.waiters:
+                text = "%s: the topic or cluster was replaced before the batch was acknowledged"
+                outcomes += self._finish(batch, KielError(text % batch.partition_name))
+            else:
+                batch.clear_sequence()
+                queue.waiting.append(batch)
+        return outcomes
+
+    def _advance(self, queue):
+        # type: (Queue) -> List[Outcome]
+        """Bring the next batch that must be sent to the front of the queue."""
+        outcomes = self._reset_partition(queue) if queue.is_replaced and not queue.in_flight else []
+        while not queue.in_flight:
+            if queue.waiting and _is_acknowledged(queue.waiting[0]):
+                if queue.unresolved:
+                    _schedule_search(queue)
+                else:
+                    outcomes += self._acknowledge(queue, queue.waiting.popleft())
+            elif queue.waiting and (queue.waiting[0].result or not queue.waiting[0].waiters):
+                # It was overtaken, or it expired in flight.
+                batch = queue.waiting.popleft()
+                self._sequences.abandon(queue, batch, is_rejected=False)
+                outcomes += self._finish(batch, batch.failure)
+            elif queue.unresolved and queue.unresolved[0].identity != queue.identity:
+                # Their sequence has ended, so no successor can resolve them.
+                queue.waiting.extendleft(reversed(queue.unresolved))
+                queue.unresolved = []
+            else:
+                break
+        return outcomes
+
+    def _acknowledge(self, queue, batch):
+        # type: (Queue, Batch) -> List[Outcome]
+        offset, append_time = batch.result.detail
+        if offset >= 0:
+            queue.end_offset = offset + batch.builder.count
+        return self._finish(batch, None, offset, append_time)
+
+    def _recover(self, queue, batch, result, now):
+        # type: (Queue, Batch, Result, float) -> List[Outcome]
+        """Act on the partition's first failure. Nothing is in flight, and `batch` is not in the queue."""
+        kind = result.kind
+        error = result.error
+        detail = result.detail
+        if not batch.waiters or kind in (FAILED, REJECTED):
+            return self._fail(queue, batch, result)
+        if kind in (UNCONFIRMED, RETRIABLE) or kind == BAD_SEQUENCE and batch.is_pipelined:
+            # A pipelined batch may have overtaken its predecessor on a new connection.
+            return self._retry(queue, batch, now)
+        if kind == BAD_SEQUENCE and self._sequences.may_be_duplicate(queue, batch, detail):
+            queue.unresolved.append(batch)
+            return []
+        if queue.unresolved:
+            # No successor was acknowledged, so their sequence ends. They go first, for a last attempt.
+            self._sequences.renew(queue, batch)
+            return self._retry(queue, batch, now)
+        if batch.is_pinned:
+            if kind == TOO_LARGE and batch.builder.count == 1:
+                batch.failure = _record_too_large(batch, error, detail)
+            return self._fail(queue, batch, result)
+        if kind == TOO_LARGE:
+            return self._halve(queue, batch, error, detail)
+        if kind == SPLIT:
+            return self._split(queue, batch, *detail)
+        if kind == BAD_RECORDS:
+            return self._fail_records(queue, batch, detail)
+        if kind == BAD_SEQUENCE and self._sequences.restart(queue, batch, detail, now):
+            return self._retry(queue, batch, now)
+        if kind == OLD_FORMAT and batch.sequence != NO_SEQUENCE and not self._sequences.is_needed:
+            text = "%s: producing without idempotence, so retries may create duplicates: %s"
+            log.info(text, batch.partition_name, error)
+            queue.supports_sequences = False
+            batch.clear_sequence()
+            return self._retry(queue, batch, now)
+        return self._fail(queue, batch, result)
+
+    def _retry(self, queue, batch, now):
+        # type: (Queue, Batch, float) -> List[Outcome]
+        batch.retry_at = now + self._backoff(batch.attempts - 1)
+        queue.waiting.appendleft(batch)
+        return []
+
+    def _fail(self, queue, batch, result):
+        # type: (Queue, Batch, Result) -> List[Outcome]
+        self._sequences.abandon(queue, batch, is_rejected=result.kind != BAD_SEQUENCE)
+        # Nothing can resolve these now.
+        batches = queue.unresolved + [batch]
+        queue.unresolved = []
+        return [outcome for each in batches for outcome in self._finish(each, each.failure)]
+
+    def _halve(self, queue, batch, error, setting):
+        # type: (Queue, Batch, KielError, str) -> List[Outcome]
+        """Split an oversized batch, or fail its only record."""
+        if batch.builder.count > 1:
+            groups = split_indexes(batch.builder.count, 2)
+            return self._split(queue, batch, groups, finish(batch.regroup(groups)))
+        return self._fail_records(queue, batch, {0: _record_too_large(batch, error, setting)})
+
+    def _split(self, queue, batch, groups, builders):
+        # type: (Queue, Batch, List[List[int]], List[Builder]) -> List[Outcome]
+        """Replace a rejected batch with one batch per group of record indexes."""
+        self._sequences.release(queue, batch)
+        parts = [batch.part(indexes, builder) for indexes, builder in zip(groups, builders)]
+        queue.waiting.extendleft(reversed(parts))
+        self._release(batch.topic, batch.cost - sum(part.cost for part in parts))
+        return []
+
+    def _fail_records(self, queue, batch, bad):
+        # type: (Queue, Batch, Dict[int, KielError]) -> List[Outcome]
+        """Fail the records at the indexes in `bad`, with one Outcome per error, and retry the others."""
+        good = [index for index in range(batch.builder.count) if index not in bad]
+        self._split(queue, batch, [good], finish(batch.regroup([good])) if good else [])
+        outcomes = collections.OrderedDict()  # type: Dict[int, Outcome]
+        for index in sorted(bad):
+            error = _reported(batch, bad[index])
+            empty = Outcome(batch.topic, batch.partition, batch.generation, [], [], -1, -1, error, True)
+            outcome = outcomes.setdefault(id(bad[index]), empty)
+            outcome.waiters.append(batch.waiters[index])
+            outcome.timestamps.append(batch.timestamps[index])
+        return list(outcomes.values())
+
+    def _finish(self, batch, error, offset=-1, append_time=-1):
+        # type: (Batch, Optional[KielError], int, int) -> List[Outcome]
+        waiters = batch.waiters
+        timestamps = batch.timestamps
+        if not waiters:
+            return []
+        if batch.builder.magic == 0:
+            timestamps = [NO_TIMESTAMP] * len(timestamps)
+        self._release(batch.topic, batch.cost)
+        batch.waiters = []
+        batch.timestamps = []
+        batch.cost = 0
+        topic = batch.topic
+        partition = batch.partition
+        generation = batch.generation
+        cause = error and _reported(batch, error)
+        is_at_fault = isinstance(error, RecordTooLargeError)
+        return [Outcome(topic, partition, generation, waiters, timestamps, offset, append_time, cause, is_at_fault)]
+
+
+def _is_acknowledged(batch):
+    # type: (Batch) -> bool
+    return batch.result is not None and batch.result.kind == ACKNOWLEDGED
+
+
+def _record_too_large(batch, error, setting):
+    # type: (Batch, KielError, str) -> KielError
+    size = "%d bytes" % batch.builder.size
+    if batch.builder.codec:
+        size += " (%d compressed)" % batch.sent_bytes
+    text = "a record of %s for %s exceeds the broker's size limit (%s): %s"
+    return RecordTooLargeError(text % (size, batch.partition_name, setting, error))
+
+
+def _reported(batch, error):
+    # type: (Batch, KielError) -> KielError
+    """Return the cause to report for a failed batch."""
+    return UncertainError(error) if batch.in_doubt and not isinstance(error, _NOT_DEFINITE) else error
+
+
+def _schedule_search(queue):
+    # type: (Queue) -> None
+    """Queue the unresolved batches ahead of their acknowledged successor, to be searched for in the log."""
+    offsets = queue.end_offset, queue.waiting[0].result.detail[0]
+    while queue.unresolved:
+        batch = queue.unresolved.pop()
+        batch.search_range = offsets
+        batch.is_overtaken = True
+        queue.waiting.appendleft(batch)
+
+
+def _requeue(queue):
+    # type: (Queue) -> None
+    """Return the in-flight batches to the queue. Those with a final result keep it, and finish in their turn.
+
+    A rejection is final if a later batch was acknowledged. The broker had lost the producer's state, and a retry would
+    reorder the records.
+    """
+    queue.confirmed = None
+    is_overtaken = False
+    while queue.in_flight:
+        batch = queue.in_flight.pop()
+        kind = batch.result.kind
+        batch.in_doubt = batch.in_doubt or kind in _MAY_HAVE_APPENDED
+        batch.is_overtaken = batch.is_overtaken or is_overtaken
+        if kind == UNCONFIRMED:
+            queue.delayed_until = max(queue.delayed_until, batch.deadline)
+        if kind == ACKNOWLEDGED:
+            is_overtaken = True
+        elif kind == UNCONFIRMED or not is_overtaken:
+            batch.result = None
+        queue.waiting.appendleft(batch)

@@ -1,0 +1,200 @@
+"""HTTP requests to a Schema Registry: authentication, TLS and the classification of failures."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+import logging
+import re
+import threading
+from typing import Any, Awaitable, Callable, Dict, List, Mapping, Optional
+from urllib.parse import urlsplit
+
+from tornado.httpclient import HTTPResponse
+
+from kiel import callbacks, clock, escaping, settings
+from kiel.connection import tls
+from kiel.consuming.record_deserializer import RunningCallback
+from kiel.exc import ConfigurationError, SchemaError
+from kiel.log_once import LogOnce
+from kiel.schemas import cancellable_http
+from kiel.schemas.lookup_cache import NotRegistered, Operation, RegistryUnavailable, T
+
+log = escaping.logger(__name__)
+
+CONTENT_TYPE = "application/vnd.schemaregistry.v1+json"
+TIMEOUT_SECONDS = 10.0
+MAX_CONCURRENT_REQUESTS = 4
+NOT_FOUND_CODES = (40401, 40402, 40403)  # subject, version, schema
+
+
+class RegistryTransport:
+    """Sends single requests, without retries. It prefers one URL until a request to it fails."""
+
+    def __init__(self, url: object, auth: object, ssl_options: object, headers: object) -> None:
+        self._urls = _parse_urls(url)
+        self._preferred = 0
+        uses_tls = any(urlsplit(each).scheme == "https" for each in self._urls)
+        if ssl_options is not None and not uses_tls:
+            raise ConfigurationError("TLS options require a registry URL that starts with https://")
+        self._context = tls.context("ssl_options", True if uses_tls and ssl_options is None else ssl_options)
+        self._token_provider = auth if callable(auth) else None
+        self._authorization = None if auth is None or callable(auth) else _basic(auth)
+        self._headers = _parse_headers(headers, auth is not None)
+        self._local = threading.local()
+        self._failures = 0
+        self._log_once = LogOnce(log)
+
+    def with_failover(self, fetch: Callable[[str], Awaitable[T]]) -> Operation[T]:
+        """Return a function that makes one attempt of ``fetch(url)``, at another URL after each failure."""
+        skipped = 0
+        count = len(self._urls)
+
+        async def attempt() -> T:
+            nonlocal skipped
+            async with self._slots():
+                # Choosing only now keeps queued attempts away from a URL that has failed meanwhile.
+                index = (self._preferred + skipped) % count
+                try:
+                    return await fetch(self._urls[index])
+                except NotRegistered:
+                    skipped += 1  # This replica may lag.
+                    raise
+                except RegistryUnavailable:
+                    if index == self._preferred:
+                        self._preferred = (index + 1) % count
+                    elif skipped % count:
+                        skipped += 1
+                    raise
+
+        return attempt
+
+    async def request(
+        self, url: str, path: str, expected: Dict[str, type], body: Optional[Dict[str, Any]] = None
+    ) -> Dict[str, Any]:
+        """GET `path`, or POST `body` to it. Return a response that has the `expected` fields."""
+        response = await self._fetch(url, path, body)
+        status = response.code
+        document = _parse_object(response.body)
+        if status == 200 and all(isinstance(document.get(name), kind) for name, kind in expected.items()):
+            self._succeeded(url)
+            return document
+        if status in (401, 403):
+            if self._token_provider is not None:
+                self._authorization = None
+            text = f"denied access (HTTP {status}); check the credentials and their permissions"
+            raise self._failed(url, text, logging.ERROR)
+        message = repr(str(document.get("message"))[:1000])
+        if status == 404 and document.get("error_code") in NOT_FOUND_CODES:
+            raise NotRegistered(f"the registry at {url} answered {message}; check that it is the right registry")
+        if status in (409, 422) and body is not None and "error_code" in document:
+            reason = "incompatible" if status == 409 else "invalid"
+            raise SchemaError(f"the registry at {url} rejected the schema for {path} as {reason}: {message}")
+        if status >= 500 or status == 429:
+            raise self._failed(url, f"answered HTTP {status}")
+        raise self._failed(url, f"sent an unexpected response (HTTP {status}); check the URL and its path")
+
+    def _slots(self) -> asyncio.Semaphore:
+        """Return the current event loop's request limit. A module-level Registry can outlive an event loop."""
+        local = self._local
+        loop = asyncio.get_running_loop()
+        if getattr(local, "loop", None) is not loop:
+            local.loop = loop
+            local.slots = asyncio.Semaphore(MAX_CONCURRENT_REQUESTS)
+        return local.slots
+
+    async def _fetch(self, url: str, path: str, body: Optional[Dict[str, Any]]) -> HTTPResponse:
+        headers = {"Accept": f"{CONTENT_TYPE}, application/json", "Content-Type": CONTENT_TYPE, **self._headers}
+        authorization = self._authorization or await self._bearer(url)
+        self._authorization = authorization
+        if authorization is not None:
+            headers["Authorization"] = authorization
+        try:
+            context = self._context and await tls.current(self._context)
+            return await cancellable_http.fetch(
+                url + path,
+                context,
+                TIMEOUT_SECONDS,
+                method="GET" if body is None else "POST",
+                body=body and json.dumps(body),
+                headers=headers,
+            )
+        except Exception as error:  # Tornado raises socket, TLS, HTTP and decompression errors.
+            raise self._failed(url, f"is unreachable ({type(error).__name__}: {error})") from None
+
+    async def _bearer(self, url: str) -> Optional[str]:
+        if self._token_provider is None:
+            return None
+        try:
+            token = self._token_provider()
+            if callbacks.is_awaitable(token):
+                running = RunningCallback(token, None)
+                token = await cancellable_http.result_by(clock.now() + TIMEOUT_SECONDS, running.future, running.cancel)
+        except Exception as error:  # The application's error message may contain a secret.
+            raise self._failed(url, f"needs a token, but auth() raised {type(error).__name__}", logging.ERROR) from None
+        if not isinstance(token, str) or not re.fullmatch(r"[!-~]+", token):
+            text = f"needs a token without whitespace, but auth() returned {settings.describe(token)}"
+            raise self._failed(url, text, logging.ERROR)
+        return f"Bearer {token}"
+
+    def _failed(self, url: str, what: str, level: int = logging.WARNING) -> RegistryUnavailable:
+        error = RegistryUnavailable(f"the registry at {url} {what}")
+        self._failures += 1
+        self._log_once.log(level, "%s; retrying with backoff", error, key=level)
+        return error
+
+    def _succeeded(self, url: str) -> None:
+        if self._failures:
+            log.info("the registry at %s is available after %d failed requests", url, self._failures)
+        self._failures = 0
+        self._log_once.retain(())
+
+
+def _parse_object(body: bytes) -> Dict[str, Any]:
+    """Return a JSON object, or an empty one for any other body."""
+    try:
+        parsed = json.loads(body)
+    except (ValueError, RecursionError):
+        return {}
+    return parsed if isinstance(parsed, dict) else {}
+
+
+def _parse_urls(given: object) -> List[str]:
+    urls = given.split(",") if isinstance(given, str) else given
+    if not (isinstance(urls, (list, tuple)) and urls and all(isinstance(each, str) for each in urls)):
+        raise ConfigurationError(f"the registry URL must be a string or a list of them, not {settings.describe(given)}")
+    if any("@" in each for each in urls):
+        raise ConfigurationError("the registry URL must not contain credentials; pass them separately")
+    urls = [each.strip().rstrip("/") for each in urls]
+    if not all(re.fullmatch(r"https?://([\w.-]+|\[[\da-fA-F:.]+\])(:\d{1,5})?(/[^\s?#]*)?", each) for each in urls):
+        raise ConfigurationError("the registry URL must have the form http[s]://HOST[:PORT][/PATH]")
+    for port in re.findall(r"//[^/ ]*:(\d+)[/ ]", " ".join(urls) + " "):
+        settings.whole("the registry's port", int(port), 1, 65535)
+    return urls
+
+
+def _parse_headers(given: object, has_auth: bool) -> Dict[str, str]:
+    """Validate the `headers` argument. The messages quote nothing from it, because a header may hold a secret."""
+    if given is None:
+        return {}
+    if not isinstance(given, Mapping):
+        raise ConfigurationError(f"headers must be a dict of strings, not {settings.describe(given)}")
+    for name, value in given.items():
+        if not (isinstance(name, str) and re.fullmatch(r"[\w!#$%&'*+.^`|~-]+", name, re.ASCII)):
+            raise ConfigurationError("a registry header's name must be an HTTP token, such as target-sr-cluster")
+        if not (isinstance(value, str) and re.fullmatch(r"[ -~]*", value)):
+            raise ConfigurationError("a registry header's value must be a string of printable ASCII characters")
+    headers = {name.title(): value.strip() for name, value in given.items()}
+    if not headers.keys().isdisjoint(("Connection", "Content-Length", "Transfer-Encoding")):
+        raise ConfigurationError("headers must not contain Connection, Content-Length or Transfer-Encoding")
+    if has_auth and "Authorization" in headers:
+        raise ConfigurationError("pass either auth or an Authorization header, not both")
+    return headers
+
+
+def _basic(auth: object) -> str:
+    if not isinstance(auth, (tuple, list)) or len(auth) != 2:
+        raise ConfigurationError("auth must be (user, password), or a function that returns a bearer token")
+    pair = settings.secret("the registry user", auth[0]) + ":" + settings.secret("the registry password", auth[1])
+    return "Basic " + base64.b64encode(pair.encode()).decode()
