@@ -16,8 +16,15 @@ if False:  # Python 2.7 has no typing module.
 if six.PY3:
     import asyncio
 
-    # Returns the running asyncio loop, or None. asyncio exports it despite the underscore.
-    running = asyncio._get_running_loop  # type: Callable[[], object]  # noqa: SLF001
+    def _running_by_public_api():
+        # type: () -> object
+        try:
+            return asyncio.get_running_loop()
+        except RuntimeError:
+            return None
+
+    # Returns the running asyncio loop, or None. asyncio exports this faster function despite the underscore.
+    running = getattr(asyncio, "_get_running_loop", _running_by_public_api)  # type: Callable[[], object]
 
 else:
 

@@ -5,12 +5,16 @@ import sys
 import warnings
 import weakref
 
-from kiel import process
+from kiel import escaping, process
+from kiel.log_once import LogOnce
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, List, MutableSet, Optional  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401
+
+log = escaping.logger(__name__)
+_log_once = LogOnce(log)
 
 _registered = weakref.WeakSet()  # type: MutableSet[ExitHooks]
 _has_reload_hook = False
@@ -38,7 +42,11 @@ class ExitHooks(object):
         _registered.add(self)
         hooks = sys.get_asyncgen_hooks() if hasattr(sys, "get_asyncgen_hooks") else None
         if hooks is not None and hooks.firstiter is not None:
-            hooks.firstiter(self)  # type: ignore[arg-type]
+            try:
+                hooks.firstiter(self)  # type: ignore[arg-type]
+            except (AttributeError, TypeError) as error:
+                text = "this event loop offers no hook for its end (%s); close() every client, or records may be lost"
+                _log_once.warning(text, error)
 
     def unregister(self):
         # type: () -> None

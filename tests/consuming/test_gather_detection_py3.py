@@ -31,7 +31,9 @@ def test_this_python_has_the_expected_gather_internals():
 
 
 @pytest.mark.parametrize(
-    "change", [{"gather": print}, {"gather": asyncio.wait}, {"_GatheringFuture": asyncio.Future}], ids=str
+    "change",
+    [{"gather": print}, {"gather": asyncio.wait}, {"_GatheringFuture": asyncio.Future}],
+    ids=["builtin", "no callback", "no class"],
 )
 def test_changed_gather_implementation_is_not_recognized(change):
     assert not gather_detection.has_known_internals(types.SimpleNamespace(**{**vars(asyncio.tasks), **change}))

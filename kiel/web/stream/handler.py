@@ -227,7 +227,8 @@ class TopicStreamHandler(websocket.WebSocketHandler):
             self.close(1000)
         elif self.get_status() != 101:  # the WebSocket handshake calls finish() too
             self._leave_stream()
-        return futures.resolved(None) if self._finished else super().finish(chunk)
+        # The default lets Tornado send an error response if it no longer has this attribute.
+        return futures.resolved(None) if getattr(self, "_finished", False) else super().finish(chunk)
 
     def send_error(self, status_code: int = 500, **kwargs: Any) -> None:
         if self._is_upgraded or self._stream_subscriber is not None:
