@@ -12,7 +12,7 @@ import argparse
 import sys
 import time
 
-from benchmarks import broker, goals, report, suites
+from benchmarks import benchmark_broker, goals, report, suites
 from benchmarks.runner import Runner
 from benchmarks.scenarios import CLIENTS, SCENARIOS, SERVICE
 
@@ -39,8 +39,8 @@ def main(arguments=None):
         parser.error("--publish requires --save")
     deadline = time.monotonic() + 60 * options.minutes
     if options.port:
-        return measure(options, broker.BenchmarkBroker({"plain": options.port}), deadline)
-    with broker.start() as started:
+        return measure(options, benchmark_broker.BenchmarkBroker({"plain": options.port}), deadline)
+    with benchmark_broker.start() as started:
         return measure(options, started, deadline)
 
 

@@ -35,8 +35,8 @@ CLIENTS = collections.OrderedDict(
         Client(AIOKAFKA, {"module": "with_aiokafka"}, {}),
         Client(KAFKA_PYTHON, {"module": "with_kafka_python"}, {}),
         Client(CONFLUENT_AIO, {"module": "with_confluent_aio"}, {}),
-        Client(FLOOR, {"module": "with_floor"}, {}),
-        Client(BARE_LOOP, {"module": "with_bare_loop"}, {}),
+        Client(FLOOR, {"module": "with_preencoded_requests"}, {}),
+        Client(BARE_LOOP, {"module": "with_consume_loop"}, {}),
     )
 )
 PAIR = (KIEL, CONFLUENT)

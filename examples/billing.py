@@ -4,8 +4,8 @@
     python examples/billing.py --brokers localhost:9092     your own topic, until SIGTERM or Ctrl-C
     echo '{"number": 1}' | python -m kiel produce orders --brokers localhost:9092
 
-The last command sends one order. charge() and run_worker() are the application code; payments.py is a fake service
-in the same process. Several processes started with --brokers form one consumer group.
+The last command sends one order. charge() and run_worker() are the application code; payment_service.py is a fake
+service in the same process. Several processes started with --brokers form one consumer group.
 """
 
 import argparse
@@ -16,7 +16,7 @@ import logging
 import signal
 import sys
 
-from payments import Payments
+from payment_service import PaymentService
 from tornado import escape, httpclient
 
 import kiel
@@ -132,7 +132,7 @@ def report(payments, dead_lettered, committed):
 
 async def run(job, brokers, topic):
     """Run `job` while the fake payment service is running."""
-    async with Payments() as payments:
+    async with PaymentService() as payments:
         return await job(brokers, topic, payments)
 
 

@@ -17,8 +17,8 @@ import signal
 import sys
 import uuid
 
+import consumer_throughput
 import flight_data
-import rereading
 from progress import Progress
 from tornado import gen, ioloop
 
@@ -143,7 +143,8 @@ class Flights(object):
                 self.second_member(),
             )
             self.progress.stop()
-            self.read_again = yield rereading.rates(self.brokers, self.topic, lambda: self._closing is not None)
+            self.read_again = yield consumer_throughput.rates(
+                self.brokers, self.topic, lambda: self._closing is not None)
         finally:
             self.progress.stop()
             yield self.close()

@@ -45,7 +45,7 @@ def test_alarm_fires_once_at_the_last_deadline_set_unless_cancelled():
 
 
 @on_loop()
-def test_alarm_set_by_fires_at_the_earliest_deadline():
+def test_alarm_fires_once_at_earliest_deadline_passed_to_set_by():
     fired = []
     alarm = clock.Alarm(IOLoop.current(), lambda: fired.append(clock.now()))
     began = clock.now()

@@ -24,11 +24,11 @@ SAMPLE_ARGUMENTS = {
 }
 
 
-class Stubborn(Exception):
+class UnpicklableError(Exception):
     """Like many application exceptions, this one cannot be reconstructed from its ``args``."""
 
     def __init__(self, one, other):
-        super(Stubborn, self).__init__("%s, %s" % (one, other))
+        super(UnpicklableError, self).__init__("%s, %s" % (one, other))
 
 
 def make_error(name):
@@ -52,7 +52,7 @@ def test_exception_survives_pickle_and_copy_unchanged(name, clone):
 
 
 def test_unpicklable_cause_is_pickled_as_its_message():
-    error = exc.ProduceError("t", 0, Stubborn("a", "b"))
+    error = exc.ProduceError("t", 0, UnpicklableError("a", "b"))
     restored = pickle.loads(pickle.dumps(error))
-    assert str(restored) == str(error) and str(restored.cause) == "Stubborn: a, b"
+    assert str(restored) == str(error) and str(restored.cause) == "UnpicklableError: a, b"
     assert copy.copy(error).cause is error.cause

@@ -36,5 +36,5 @@ def test_extensions_declare_free_threading_support():
 
 
 @pytest.mark.skipif(not sysconfig.get_config_var("Py_GIL_DISABLED"), reason="requires free-threaded Python")
-def test_import_leaves_the_gil_off():
+def test_import_does_not_enable_the_gil_on_free_threaded_python():
     assert output_of("import sys; from kiel import *; print(sys._is_gil_enabled())") == ["False"]

@@ -13,7 +13,7 @@ from kiel.protocol.incremental_alter_configs import AlterableConfig
 from kiel.sasl import OAuthBearer, Plain, Scram
 from tests.support import scripted
 from tests.support.accounts import Accounts
-from tests.support.clients import QUICK
+from tests.support.clients import SHORT_TIMEOUTS
 from tests.support.loop import on_loop
 from tests.support.secrets import PASSWORD, TOKEN_HEADER, found_in, kept_by
 from tests.support.waiting import until
@@ -47,7 +47,7 @@ def test_nothing_that_a_client_is_made_of_shows_one():
     with scripted.ScriptedBroker() as broker:
         broker.accounts = Accounts({"clerk": PASSWORD})
         broker.on("sasl_authenticate", [scripted.Late(0.2)])
-        with closing(SingleConsumer(broker.address, sasl=Plain("clerk", PASSWORD), **QUICK)) as client:
+        with closing(SingleConsumer(broker.address, sasl=Plain("clerk", PASSWORD), **SHORT_TIMEOUTS)) as client:
             connected = client.connect()
             yield until(lambda: broker.seen("sasl_authenticate"))
             asking = reprs_in(client)

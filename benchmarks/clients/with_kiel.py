@@ -2,7 +2,7 @@
 import asyncio
 
 import kiel
-from benchmarks.clients import handling, single_records
+from benchmarks.clients import counting_handler, single_records
 from kiel.groups import base_state_machine
 
 
@@ -28,7 +28,7 @@ def member(job, **settings):
 
 
 async def handle(job, meter):
-    consumer, handler = member(job), handling.Handler(job, meter)
+    consumer, handler = member(job), counting_handler.CountingHandler(job, meter)
     processing = consumer.process(handler, concurrency=job.at_once, on_failure="raise")
     enough = asyncio.ensure_future(handler.enough.wait())
     await asyncio.wait([processing, enough], return_when=asyncio.FIRST_COMPLETED)

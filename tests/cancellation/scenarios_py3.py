@@ -15,7 +15,7 @@ import kiel.web
 from kiel.clients.admin import QuotaEntity
 from kiel.protocol.coordinator import GROUP, GroupCoordinatorRequest
 from kiel.protocol.list_offsets import OffsetRequest
-from tests.cancellation.trial_py3 import INTERRUPTED, VALUES, until_empty
+from tests.cancellation.cancellation_trial_py3 import INTERRUPTED, VALUES, until_empty
 from tests.support.batches import batch_of
 from tests.support.logs import values_in
 

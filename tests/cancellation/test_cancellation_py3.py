@@ -23,9 +23,9 @@ from tornado import gen, ioloop
 import kiel
 import kiel.web
 from kiel.metrics import loop_delay
+from tests.cancellation.cancellation_trial_py3 import CLOSE, CancellationTrial
 from tests.cancellation.interruptions_py3 import CANCELLATIONS, SteppedLoop
 from tests.cancellation.scenarios_py3 import SCENARIOS, TOPIC
-from tests.cancellation.trial_py3 import CLOSE, Trial
 from tests.support.embedded import embedded_cluster
 
 EXHAUSTIVE = bool(os.environ.get("KIEL_EXHAUSTIVE"))
@@ -111,7 +111,7 @@ def test_cancel_or_close_during_a_call_loses_no_record_and_leaks_nothing(
     def run(method, iterations):
         if (method, iterations) not in finished_first:
             print("%s after %d iterations" % (method, iterations))
-            trial = Trial(scenario.kind, method, iterations, servers)
+            trial = CancellationTrial(scenario.kind, method, iterations, servers)
             loop.run_until_complete(trial.run(scenario.run))
             if scenario.name == "process_in_transactions" and method != CLOSE:
                 logbook.allow("outcome of the final transaction is unknown")

@@ -18,17 +18,17 @@ from tornado.ioloop import IOLoop
 
 from kiel import ManagedConsumer, Producer, SingleConsumer
 from kiel.exc import NoBrokersError, UsageError
-from tests.support.clients import REAL
+from tests.support.clients import REAL_BROKER_TIMEOUTS
 from tests.support.consuming import open_files
 from tests.support.scripted import Late, Never, ScriptedCluster
 
-TIMEOUTS = {name: value for name, value in REAL.items() if name != "max_wait_time"}
+TIMEOUTS = {name: value for name, value in REAL_BROKER_TIMEOUTS.items() if name != "max_wait_time"}
 
 # The embedded cluster (the fixture) runs in its own thread. A scripted cluster runs on the test's event loop.
 CLIENT_FACTORIES = [
     lambda brokers: Producer(brokers, **TIMEOUTS),
-    lambda brokers: SingleConsumer(brokers, **REAL),
-    lambda brokers: ManagedConsumer(brokers, "g", ["events"], auto_offset_reset="earliest", **REAL),
+    lambda brokers: SingleConsumer(brokers, **REAL_BROKER_TIMEOUTS),
+    lambda brokers: ManagedConsumer(brokers, "g", ["events"], auto_offset_reset="earliest", **REAL_BROKER_TIMEOUTS),
 ]
 each_client = pytest.mark.parametrize(
     "create_client", CLIENT_FACTORIES, ids=["Producer", "SingleConsumer", "ManagedConsumer"]

@@ -13,7 +13,7 @@ from kiel.exc import (
     UnknownTopicError,
     UsageError,
 )
-from tests.support.clients import QUICK, consumer_of
+from tests.support.clients import SHORT_TIMEOUTS, consumer_of
 from tests.support.consuming import gathered, open_files
 from tests.support.loop import on_loop
 from tests.support.waiting import failure, until
@@ -501,11 +501,11 @@ def test_close_from_within_on_error(cluster, writer):
 
 @on_loop()
 def test_close_before_connect_and_while_connecting(cluster):
-    consumer = SingleConsumer(cluster.brokers, **QUICK)
+    consumer = SingleConsumer(cluster.brokers, **SHORT_TIMEOUTS)
     yield consumer.close()
     with pytest.raises(ClosedError):
         consumer.consume("events")
-    consumer = SingleConsumer(cluster.brokers, **QUICK)
+    consumer = SingleConsumer(cluster.brokers, **SHORT_TIMEOUTS)
     connecting = consumer.connect()
     yield consumer.close()
     assert isinstance((yield failure(connecting)), ClosedError)
@@ -524,7 +524,7 @@ def test_before_connect(cluster, logbook):
         with pytest.raises(UsageError, match="connect"):
             call()
     cluster.broker_down()
-    consumer = SingleConsumer(cluster.brokers, **QUICK)
+    consumer = SingleConsumer(cluster.brokers, **SHORT_TIMEOUTS)
     assert isinstance((yield failure(consumer.connect())), NoBrokersError)
     logbook.expect("no broker could be reached")
     yield consumer.close()

@@ -24,12 +24,12 @@ async def ignore(record):
         ({"membership_protocol": kiel.RoundRobinProtocol}, "roundrobin"),
     ],
 )
-@pytest.mark.parametrize("leads", [True, False])
-def test_default_assignors_are_compatible_with_range_and_roundrobin_members(kiel_cluster, options, chosen, leads):
+@pytest.mark.parametrize("is_leader", [True, False])
+def test_default_assignors_are_compatible_with_range_and_roundrobin_members(kiel_cluster, options, chosen, is_leader):
     kiel_cluster.create_topic("orders", 2)
 
     async def main():
-        first, second = [member(kiel_cluster), member(kiel_cluster, **options)][:: 1 if leads else -1]
+        first, second = [member(kiel_cluster), member(kiel_cluster, **options)][:: 1 if is_leader else -1]
         async with first, kiel.Admin(kiel_cluster.brokers) as admin:
             first.process(ignore, on_failure="raise")
             await until(lambda: first.allocation.get("orders"))

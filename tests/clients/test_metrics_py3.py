@@ -9,7 +9,7 @@ import pytest
 import kiel
 from kiel import settings
 from kiel.metrics import loop_delay
-from tests.support.clients import QUICK
+from tests.support.clients import SHORT_TIMEOUTS
 from tests.support.processing_helpers import CONSUMER_DEFAULTS, member, until
 
 pytestmark = pytest.mark.embedded
@@ -62,7 +62,7 @@ def test_disconnect_is_counted_as_request_error(kiel_cluster, logbook):
     kiel_cluster.create_topic("orders", 1)
 
     async def main():
-        async with kiel.SingleConsumer(kiel_cluster.brokers, **QUICK) as consumer:
+        async with kiel.SingleConsumer(kiel_cluster.brokers, **SHORT_TIMEOUTS) as consumer:
             await consumer.consume("orders", start=consumer.BEGINNING)
             kiel_cluster.push_errors("fetch", [kiel_cluster.DISCONNECT])
             await until(lambda: "BrokerConnectionError" in consumer.metrics()["requests"][1]["fetch"]["errors"])
@@ -93,7 +93,7 @@ def test_fetch_cancelled_by_close_is_not_counted_as_error(kiel_cluster):
     kiel_cluster.create_topic("orders", 1)
 
     async def main():
-        async with kiel.SingleConsumer(kiel_cluster.brokers, **QUICK) as consumer:
+        async with kiel.SingleConsumer(kiel_cluster.brokers, **SHORT_TIMEOUTS) as consumer:
             assert await consumer.consume("orders", start=consumer.BEGINNING) == []
             await asyncio.sleep(0.05)
         # A fetch was still waiting for records when the consumer closed.
@@ -262,7 +262,7 @@ def test_metrics_are_readable_after_event_loop_closes(kiel_cluster):
 
     async def main():
         producer = kiel.Producer(kiel_cluster.brokers)
-        consumer = kiel.SingleConsumer(kiel_cluster.brokers, **QUICK)
+        consumer = kiel.SingleConsumer(kiel_cluster.brokers, **SHORT_TIMEOUTS)
         async with producer, consumer:
             await producer.produce("orders", 1)
             assert await consumer.consume("orders", start=consumer.BEGINNING) == [1]

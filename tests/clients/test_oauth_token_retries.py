@@ -8,7 +8,7 @@ from kiel.exc import NoBrokersError
 from kiel.protocol.sasl_authenticate import SaslAuthenticateResponse
 from kiel.protocol.sasl_handshake import SaslHandshakeResponse
 from kiel.sasl import OAuthBearer
-from tests.support.clients import QUICK
+from tests.support.clients import SHORT_TIMEOUTS
 from tests.support.loop import on_loop
 from tests.support.scripted import ScriptedBroker
 from tests.support.waiting import failure, until
@@ -68,7 +68,7 @@ def test_consumer_retries_rejected_token_and_resumes(logbook):
     with ScriptedBroker() as broker:
         authenticator = Authenticator(broker)
         broker.cluster.put_messages("t", 0, [b"1"])
-        consumer = SingleConsumer(broker.address, sasl=OAuthBearer(lambda: "token"), **QUICK)
+        consumer = SingleConsumer(broker.address, sasl=OAuthBearer(lambda: "token"), **SHORT_TIMEOUTS)
         yield consumer.connect()
         assert (yield consumer.consume("t", start=consumer.BEGINNING)) == [1]
         authenticator.refusals = 2

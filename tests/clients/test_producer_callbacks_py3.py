@@ -7,7 +7,7 @@ import pytest
 
 from kiel import exc
 from tests.clients.test_transactions_py3 import on_asyncio
-from tests.support.transactional import producer_of, scripted_cluster
+from tests.support.transaction_helpers import producer_of, scripted_cluster
 
 
 @pytest.mark.parametrize(

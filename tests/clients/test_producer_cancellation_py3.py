@@ -12,7 +12,12 @@ from tests.clients.test_transaction_completion import close_and_check
 from tests.clients.test_transactions import consume_singly, input_consumer
 from tests.clients.test_transactions_py3 import on_asyncio
 from tests.support.logs import values_in
-from tests.support.transactional import commit_values, completed_transactions, connected_producer, scripted_cluster
+from tests.support.transaction_helpers import (
+    commit_values,
+    completed_transactions,
+    connected_producer,
+    scripted_cluster,
+)
 from tests.support.waiting import until
 
 CANCEL_METHODS = ["cancel", "wait_for", "gather"] + (["timeout", "TaskGroup"] if sys.version_info >= (3, 11) else [])

@@ -7,7 +7,12 @@ import pytest
 from kiel import exc, futures
 from tests.support.logs import values_in
 from tests.support.loop import on_loop
-from tests.support.transactional import begin_transaction, completed_transactions, connected_producer, scripted_cluster
+from tests.support.transaction_helpers import (
+    begin_transaction,
+    completed_transactions,
+    connected_producer,
+    scripted_cluster,
+)
 from tests.support.waiting import failure
 
 VALUES = [b"%0100d" % number for number in range(200)]

@@ -5,10 +5,10 @@ from tornado import gen
 
 from kiel import Producer
 from kiel.exc import TransactionAbortedError, UnknownTopicError
-from tests.support import transactional
+from tests.support import transaction_helpers
 from tests.support.loop import on_loop
 from tests.support.scripted import KAFKA_2_0, KAFKA_4_4, Error, ScriptedCluster
-from tests.support.transactional import begin_transaction, scripted_cluster
+from tests.support.transaction_helpers import begin_transaction, scripted_cluster
 from tests.support.waiting import failure
 
 UNKNOWN_TOPIC_OR_PARTITION = 3
@@ -124,7 +124,7 @@ def test_stale_broker_metadata_does_not_fail_records():
 def test_transaction_aborts_immediately_for_removed_partition(logbook):
     """The coordinator rejects the partition, so no Produce request is sent whose response could reveal the change."""
     with scripted_cluster(protocol=1, partitions=4) as cluster:
-        producer = yield transactional.connected_producer(cluster)
+        producer = yield transaction_helpers.connected_producer(cluster)
         transaction = yield begin_transaction(producer)
         yield [producer.produce("t", b"old", partition=partition) for partition in (2, 3)]
         yield transaction.commit()

@@ -7,7 +7,7 @@ import pytest
 import kiel
 from tests.clients.test_consumer_py3 import run
 from tests.support.batches import batch, empty
-from tests.support.transactional import scripted_cluster
+from tests.support.transaction_helpers import scripted_cluster
 
 BEGINNING = kiel.SingleConsumer.BEGINNING
 END = kiel.SingleConsumer.END

@@ -8,13 +8,13 @@ from kiel.exc import KielError
 from kiel.sasl import Plain
 from tests.support.accounts import Accounts
 from tests.support.certificates import Authority, server_context
-from tests.support.clients import QUICK
+from tests.support.clients import SHORT_TIMEOUTS
 from tests.support.loop import on_loop
 from tests.support.scripted import ScriptedBroker, ScriptedCluster
 from tests.support.secrets import PASSWORD, WRONG_PASSWORD
 from tests.support.waiting import failure, until
 
-SETTINGS = {name: value for name, value in QUICK.items() if name != "max_wait_time"}
+SETTINGS = {name: value for name, value in SHORT_TIMEOUTS.items() if name != "max_wait_time"}
 KINDS = {
     "producer": lambda brokers, **options: Producer(brokers, **options),
     "single": lambda brokers, **options: SingleConsumer(brokers, max_wait_time=200, **options),

@@ -23,7 +23,7 @@ UNKNOWN_TOPIC_OR_PARTITION = 3
 HOUR = 3600 * 1000
 
 
-def put(cluster, partition, *values, **options):
+def append_values(cluster, partition, *values, **options):
     """Append one batch per value, with a timestamp that is ``ago`` milliseconds in the past."""
     timestamp = int(time.time() * 1000) - options.get("ago", 0)
     for value in values:
@@ -51,14 +51,14 @@ def hide_topic(cluster, seconds=2.0):
 @on_loop()
 def test_consumer_keeps_position_while_topic_is_temporarily_unknown(versions):
     with cluster_with_topic(versions) as cluster:
-        put(cluster, 0, 1, 2, 3)
+        append_values(cluster, 0, 1, 2, 3)
         consumer = yield consumer_of(cluster, deserializer=int, metadata_max_age_ms=1000)
         assert (yield gathered(consumer, "t", 3)) == [1, 2, 3]
         hiding = hide_topic(cluster)
         assert isinstance((yield failure(gathered(consumer, "t", 1))), UnknownTopicError)
         assert consumer.position("t", 0) == 3 and consumer.acknowledged == {"t": {0: 3}}
         yield hiding
-        put(cluster, 0, 4)
+        append_values(cluster, 0, 4)
         assert (yield gathered(consumer, "t", 1)) == [4]
         yield consumer.close()
 
@@ -68,13 +68,13 @@ def test_consumer_keeps_position_while_topic_is_temporarily_unknown(versions):
 def test_recreated_topic_without_id_is_detected_by_offset_out_of_range(logbook, reset, values):
     """Kafka 2.0 has no topic ids."""
     with cluster_with_topic(KAFKA_2_0) as cluster:
-        put(cluster, 0, 1, 2, 3)
+        append_values(cluster, 0, 1, 2, 3)
         consumer = yield consumer_of(cluster, deserializer=int, auto_offset_reset=reset)
         yield gathered(consumer, "t", 3)
         cluster.delete("t")
         assert isinstance((yield failure(gathered(consumer, "t", 1))), UnknownTopicError)
         cluster.topics = {"t": {0: 1}}
-        put(cluster, 0, 7)
+        append_values(cluster, 0, 7)
         if values is None:
             error = yield failure(gathered(consumer, "t", 1))
             assert isinstance(error, NoOffsetsError) and "t[0]: offset 3 is out of range" in str(error)
@@ -89,10 +89,10 @@ def check_member_resumes(cluster, consumer, group):
     """Hide the topic after the member has consumed and committed records, and check that it resumes in place."""
     app = Bearing(consumer, "t")
     yield until(lambda: app.values == [1, 2, 3] and committed(cluster, group) == {0: 3})
-    put(cluster, 0, 4)
+    append_values(cluster, 0, 4)
     yield until(lambda: 4 in app.values)
     yield hide_topic(cluster)
-    put(cluster, 0, 5)
+    append_values(cluster, 0, 5)
     yield until(lambda: 5 in app.values)
     assert app.values == [1, 2, 3, 4, 5]
     assert {type(error) for error in app.told} <= {UnknownTopicError} and len(app.told) <= 1
@@ -107,7 +107,7 @@ def test_member_keeps_position_while_topic_is_temporarily_unknown(logbook, reset
     with cluster_with_topic(KAFKA_2_0) as cluster:
         consumer = yield member_of(cluster, topics=topics, auto_offset_reset=reset)
         yield consumer.determine_offsets("t")
-        put(cluster, 0, 1, 2, 3)
+        append_values(cluster, 0, 1, 2, 3)
         yield check_member_resumes(cluster, consumer, GROUP)
         logbook.allow("topic t does not exist")
 
@@ -119,7 +119,7 @@ def test_one_stale_metadata_response_causes_no_rebalance():
         yield consumer.determine_offsets("t")
         generation = consumer.health()["generation"]
         cluster.brokers[0].on("metadata", [Error(UNKNOWN_TOPIC_OR_PARTITION)])
-        put(cluster, 0, 1)
+        append_values(cluster, 0, 1)
         app = Bearing(consumer, "t")
         yield until(lambda: not cluster.brokers[0].scripted_left("metadata"), 3)
         yield gen.sleep(2)
@@ -132,7 +132,7 @@ def test_one_stale_metadata_response_causes_no_rebalance():
 def test_zookeeper_member_keeps_position_while_topic_is_temporarily_unknown(zookeeper, logbook, topics):
     group = next(test_grouped.groups)
     with cluster_with_topic(KAFKA_2_0) as cluster:
-        put(cluster, 0, 1, 2, 3)
+        append_values(cluster, 0, 1, 2, 3)
         consumer = yield grouped_member_of(cluster, zookeeper, group, topics)
         yield check_member_resumes(cluster, consumer, group)
         logbook.allow("topic t does not exist")
@@ -145,16 +145,16 @@ def test_zookeeper_member_keeps_position_while_topic_is_temporarily_unknown(zook
 @on_loop()
 def test_latest_skips_only_old_records_of_topic_discovered_late(logbook, times):
     with cluster_with_topic(partitions=2) as cluster:
-        put(cluster, 0, 1, 2, ago=HOUR)
-        put(cluster, 1, 3, ago=HOUR)
+        append_values(cluster, 0, 1, 2, ago=HOUR)
+        append_values(cluster, 1, 3, ago=HOUR)
         cluster.brokers[0].on("metadata", Error(UNKNOWN_TOPIC_OR_PARTITION), times=times)
         consumer = yield member_of(cluster, auto_offset_reset="latest")
         app = Bearing(consumer, "t")
         # This record is written before the member discovers the topic.
-        put(cluster, 0, 4)
+        append_values(cluster, 0, 4)
         yield until(lambda: 4 in app.values)
         assert consumer.offsets == {"t": {0: 3, 1: 1}}
-        put(cluster, 1, 5)
+        append_values(cluster, 1, 5)
         yield until(lambda: 5 in app.values)
         assert app.values == [4, 5]
         logbook.allow("topic t does not exist")
@@ -165,10 +165,10 @@ def test_latest_skips_only_old_records_of_topic_discovered_late(logbook, times):
 def test_latest_skips_only_old_records_of_late_topic_in_zookeeper_group(zookeeper, logbook):
     group = next(test_grouped.groups)
     with cluster_with_topic() as cluster:
-        put(cluster, 0, 1, 2, ago=HOUR)
+        append_values(cluster, 0, 1, 2, ago=HOUR)
         cluster.brokers[0].on("metadata", [Error(UNKNOWN_TOPIC_OR_PARTITION)])
         app = Bearing((yield grouped_member_of(cluster, zookeeper, group, auto_offset_reset="latest")), "t")
-        put(cluster, 0, 4)
+        append_values(cluster, 0, 4)
         yield until(lambda: app.values)
         assert app.values == [4]
         logbook.allow("topic t does not exist")
@@ -182,8 +182,8 @@ def test_latest_reads_new_partition_from_member_start_time(logbook):
         consumer = yield member_of(cluster, auto_offset_reset="latest", metadata_max_age_ms=1000)
         yield consumer.determine_offsets("t")
         app = Bearing(consumer, "t")
-        put(cluster, 1, 1, 2, ago=HOUR)
-        put(cluster, 1, 3)
+        append_values(cluster, 1, 1, 2, ago=HOUR)
+        append_values(cluster, 1, 3)
         cluster.topics["t"] = {0: 1, 1: 1}
         yield until(lambda: app.values, 5)
         assert app.values == [3]
@@ -209,16 +209,16 @@ def test_latest_reads_new_topic_from_beginning_before_kafka_0_10_1(logbook):
 @on_loop()
 def test_start_at_end_skips_only_old_records_of_topic_discovered_late():
     with cluster_with_topic() as cluster:
-        put(cluster, 0, 1, 2, ago=HOUR)
+        append_values(cluster, 0, 1, 2, ago=HOUR)
         cluster.topic_errors["t"] = UNKNOWN_TOPIC_OR_PARTITION
         consumer = yield consumer_of(cluster, deserializer=int)
         assert isinstance((yield failure(consumer.consume("t", start=consumer.END))), UnknownTopicError)
         cluster.topic_errors.clear()
-        put(cluster, 0, 3)
+        append_values(cluster, 0, 3)
         assert (yield gathered(consumer, "t", 1, start=consumer.END)) == [3]
         # A partition that is added later also starts at the first record written since the consumer started.
-        put(cluster, 1, 4, ago=HOUR)
-        put(cluster, 1, 5)
+        append_values(cluster, 1, 4, ago=HOUR)
+        append_values(cluster, 1, 5)
         cluster.topics["t"][1] = 1
         yield consumer.cluster.refresh()
         assert (yield gathered(consumer, "t", 1, start=consumer.END)) == [5]
@@ -228,7 +228,7 @@ def test_start_at_end_skips_only_old_records_of_topic_discovered_late():
 @on_loop()
 def test_start_at_beginning_reads_all_records_of_topic_discovered_late():
     with cluster_with_topic() as cluster:
-        put(cluster, 0, 1, 2, ago=HOUR)
+        append_values(cluster, 0, 1, 2, ago=HOUR)
         cluster.topic_errors["t"] = UNKNOWN_TOPIC_OR_PARTITION
         consumer = yield consumer_of(cluster, deserializer=int)
         assert isinstance((yield failure(gathered(consumer, "t", 1))), UnknownTopicError)

@@ -193,7 +193,7 @@ def test_offsets_follow_deliveries_while_another_topic_starts():
 
 
 @on_loop()
-def test_deserializer_is_a_plain_attribute():
+def test_deserializer_attribute_can_be_reassigned_after_connect():
     with scripted_group(1) as cluster:
         consumer = yield custom_consumer(cluster, deserializer=None)
         assert "deserializer" in vars(consumer)
@@ -278,7 +278,7 @@ def test_offsets_and_allocation_serialize_and_copy_like_plain_containers():
 
 
 @on_loop()
-def test_close_releases_a_consumer_whose_closing_flag_was_assigned():
+def test_close_closes_connections_after_application_sets_closing_flag():
     with scripted_group(1) as cluster:
         consumer = yield consumer_of(cluster)
         yield consume_exactly(consumer, 5, BEGINNING)
@@ -297,7 +297,7 @@ def test_fetch_handler_that_skips_inherited_handler_raises_usage_error():
 
 
 @on_loop()
-def test_original_positional_arguments_and_zero_wait_time_are_accepted():
+def test_kiel_0_9_positional_arguments_and_zero_wait_time_are_accepted():
     with scripted_group(1) as cluster:
         consumer = kiel.SingleConsumer(cluster.addresses, bytes, 0, 0, 32 * 2**20, auto_offset_reset="none")
         assert (consumer.max_wait_time, consumer.prefetch_bytes, consumer.auto_offset_reset) == (0, 32 * 2**20, "none")
@@ -325,7 +325,7 @@ def test_close_rejects_timeout_as_first_argument():
         assert consumer.acknowledged
 
 
-def test_error_codes_have_their_original_names():
+def test_error_codes_keep_their_kiel_0_9_names():
     assert (errors.no_error, errors.offset_metadata_too_large, errors.offsets_load_in_progress) == (0, 12, 14)
     assert errors.not_partition_leader in errors.retriable and errors.no_error not in errors.retriable
     names = [constants.ERROR_CODES[code] for code in (-1, 16, 82)]

@@ -8,7 +8,7 @@ import kiel
 from kiel.web import health, metric_definitions
 from tests.clients.test_consumer_py3 import run
 from tests.support.batches import batch_of
-from tests.support.transactional import scripted_cluster
+from tests.support.transaction_helpers import scripted_cluster
 from tests.support.waiting import until
 
 

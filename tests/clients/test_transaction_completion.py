@@ -7,7 +7,7 @@ from kiel import exc, futures
 from tests.clients.test_transactions import input_consumer
 from tests.support.loop import on_loop
 from tests.support.scripted import KAFKA_0_10, Error, HangUp, Late, Never
-from tests.support.transactional import (
+from tests.support.transaction_helpers import (
     TRANSACTION_VERSIONS,
     begin_transaction,
     commit_values,

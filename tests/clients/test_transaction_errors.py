@@ -8,7 +8,7 @@ from kiel.protocol import errors
 from tests.clients.test_transactions import input_consumer
 from tests.support.loop import on_loop
 from tests.support.scripted import Error
-from tests.support.transactional import (
+from tests.support.transaction_helpers import (
     TRANSACTION_VERSIONS,
     begin_transaction,
     commit_values,

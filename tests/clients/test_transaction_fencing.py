@@ -4,7 +4,7 @@ import pytest
 
 from tests.support.loop import on_loop
 from tests.support.scripted import Error, HangUp
-from tests.support.transactional import (
+from tests.support.transaction_helpers import (
     KAFKA_2_4,
     TRANSACTION_VERSIONS,
     begin_transaction,

@@ -7,7 +7,7 @@ from tests.clients.test_transactions import input_consumer
 from tests.support.clients import consumer_of, member_of
 from tests.support.loop import on_loop
 from tests.support.scripted import Late
-from tests.support.transactional import (
+from tests.support.transaction_helpers import (
     begin_transaction,
     commit_values,
     completed_transactions,

@@ -11,7 +11,7 @@ from tests.clients.test_transactions_in_doubt import commit_in_doubt, consume_wi
 from tests.support.clients import member_of
 from tests.support.loop import on_loop
 from tests.support.scripted import Error
-from tests.support.transactional import (
+from tests.support.transaction_helpers import (
     ID,
     begin_transaction,
     commit_values,

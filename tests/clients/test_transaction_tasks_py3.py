@@ -10,7 +10,7 @@ from tornado import gen
 from kiel import exc
 from tests.clients.test_transaction_scope import committed_offsets, two_topic_consumer
 from tests.clients.test_transactions_py3 import on_asyncio
-from tests.support.transactional import (
+from tests.support.transaction_helpers import (
     commit_values,
     completed_transactions,
     connected_producer,
@@ -58,14 +58,14 @@ async def test_produce_from_task_outside_transaction_block_warns_once(logbook):
         await producer.produce_many("t", [b"x"])
         await producer.produce("t", b"x")
 
-    async def outsider():
+    async def produce_outside_block():
         await opened.wait()
         await send()
 
     with scripted_cluster() as cluster:
         async with producer_of(cluster) as producer, producer_of(cluster, transactional_id="other") as other:
             opened = asyncio.Event()
-            task = asyncio.ensure_future(outsider())
+            task = asyncio.ensure_future(produce_outside_block())
             async with producer.transaction(), other.transaction():
                 await asyncio.ensure_future(send())
                 assert logbook.lines() == []

@@ -10,7 +10,7 @@ from tests.support.clients import member_of
 from tests.support.logs import numbers_in, values_in
 from tests.support.loop import on_loop
 from tests.support.scripted import KAFKA_0_11, Error, Late
-from tests.support.transactional import (
+from tests.support.transaction_helpers import (
     COORDINATOR_APIS,
     FEATURE,
     KAFKA_2_4,

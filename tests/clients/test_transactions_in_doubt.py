@@ -9,7 +9,7 @@ from tests.clients.test_transaction_completion import apply_and_disconnect
 from tests.clients.test_transactions import input_consumer
 from tests.support.loop import on_loop
 from tests.support.scripted import Never
-from tests.support.transactional import (
+from tests.support.transaction_helpers import (
     TRANSACTION_VERSIONS,
     begin_transaction,
     completed_transactions,

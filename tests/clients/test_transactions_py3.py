@@ -8,7 +8,7 @@ from kiel import exc
 from tests.clients.test_transaction_completion import Unserializable, close_and_check
 from tests.support.clients import member_of
 from tests.support.scripted import Error, Late, Never
-from tests.support.transactional import (
+from tests.support.transaction_helpers import (
     TRANSACTION_VERSIONS,
     commit_values,
     completed_transactions,

@@ -33,7 +33,7 @@ def cache_after(*responses, **options):
     """Return a TopicMetadataCache that has merged each (response, source broker) pair in order."""
     topics = TopicMetadataCache()
     for response, source in responses:
-        topics.take(response, options.get("version", LATEST), source, options.get("is_alone", False))
+        topics.take(response, options.get("version", LATEST), source, options.get("is_only_broker", False))
     return topics
 
 
@@ -50,7 +50,9 @@ def test_older_leader_epoch_is_ignored_only_for_its_partition():
 
 @pytest.mark.parametrize("restored", [[(1, 3), (1, 3)], [(1, 5)]])
 def test_single_broker_is_trusted_after_restore_from_backup(restored):
-    assert leaders(cache_after((metadata([(1, 5)] * 2), "a"), (metadata(restored), "a"), is_alone=True)) == restored
+    assert (
+        leaders(cache_after((metadata([(1, 5)] * 2), "a"), (metadata(restored), "a"), is_only_broker=True)) == restored
+    )
 
 
 @pytest.mark.parametrize("second_broker, elapsed, expected", [("b", 31, (2, 3)), ("b", 5, (1, 5)), ("a", 31, (1, 5))])
@@ -97,12 +99,12 @@ def test_previous_topic_id_is_restored_only_if_two_brokers_report_it():
     assert leaders(topics) == [(1, 5)] and topics.ids == {"t": OLD}
 
 
-@pytest.mark.parametrize("is_alone", [True, False])
-def test_epoch_reset_without_topic_ids_needs_two_brokers_or_the_only_one(is_alone):
+@pytest.mark.parametrize("is_only_broker", [True, False])
+def test_epoch_reset_without_topic_ids_needs_two_brokers_or_the_only_one(is_only_broker):
     responses = [(metadata([(1, 5)], NO_UUID), "a"), (metadata([(2, 0)], NO_UUID), "b")]
-    topics = cache_after(*responses, version=WITHOUT_IDS, is_alone=is_alone)
-    assert leaders(topics) == ([(2, 0)] if is_alone else [(1, 5)])
-    topics.take(metadata([(2, 0)], NO_UUID), WITHOUT_IDS, "c", is_alone)
+    topics = cache_after(*responses, version=WITHOUT_IDS, is_only_broker=is_only_broker)
+    assert leaders(topics) == ([(2, 0)] if is_only_broker else [(1, 5)])
+    topics.take(metadata([(2, 0)], NO_UUID), WITHOUT_IDS, "c", is_only_broker)
     assert leaders(topics) == [(2, 0)]
 
 
@@ -138,7 +140,7 @@ def test_invalid_replication_factor_is_retriable_but_authorization_error_is_not(
     assert not topics.errors["t"].retriable and topics.known == {}
 
 
-def test_start_over_accepts_older_leader_epoch():
+def test_older_leader_epoch_is_accepted_after_reset_cache():
     topics = cache_after((metadata([(1, 5)]), "a"))
     topics.reset_cache()
     topics.take(metadata([(2, 0)]), LATEST, "b", False)

@@ -8,7 +8,7 @@ import org.apache.kafka.common.compress.Compression;
 import org.apache.kafka.common.utils.internals.BufferSupplier;
 import org.apache.kafka.common.utils.internals.ByteBufferOutputStream;
 
-/** Reads lines "read|write CODEC MAGIC HEX" and answers each with what Java's client makes of the bytes, in hex. */
+/** Reads lines "read|write CODEC MAGIC HEX" and prints the bytes as Java's client decompresses or compresses them, in hex. */
 public class Codecs {
     public static void main(String[] args) throws Exception {
         Scanner lines = new Scanner(System.in);

@@ -33,11 +33,11 @@ def test_throttle_time_extends_timeout_of_request_in_flight():
         opened = yield connected(broker)
         broker.throttle_ms = 1000
 
-        def after_the_throttle(call):
+        def respond_after_throttle(call):
             broker.throttle_ms = 0
             return Late(1.0)
 
-        broker.on("metadata", [None, after_the_throttle])
+        broker.on("metadata", [None, respond_after_throttle])
         yield [opened.send(metadata_request()), opened.send(metadata_request())]
         assert opened.state == "ready" and len(broker.connections) == 1
         opened.close()
@@ -59,7 +59,7 @@ def test_request_times_out_after_throttle_ends():
 
 
 @on_loop()
-def test_request_held_by_throttle_times_out_without_closing_connection():
+def test_throttled_request_times_out_without_closing_connection():
     with ScriptedBroker() as broker:
         opened = yield connected(broker)
         broker.throttle_ms = 1500

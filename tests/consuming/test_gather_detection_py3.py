@@ -41,7 +41,7 @@ def test_changed_gather_implementation_is_not_recognized(change):
 
 @pytest.mark.parametrize("is_gathered", [False, True])
 @pytest.mark.parametrize("iterations", range(8))
-def test_result_is_either_received_or_returned_whenever_the_caller_is_cancelled(can_recognize, is_gathered, iterations):
+def test_cancelled_caller_either_receives_batch_or_gives_it_back(can_recognize, is_gathered, iterations):
     async def main():
         outcomes = []
         future = handover(outcomes)
@@ -64,7 +64,7 @@ def test_result_is_either_received_or_returned_whenever_the_caller_is_cancelled(
     asyncio.run(main())
 
 
-def test_cancel_after_completion_returns_the_result_only_in_the_fallback(can_recognize):
+def test_cancelling_completed_future_gives_batch_back_only_in_fallback(can_recognize):
     async def main():
         returned = []
         future = handover(returned)
@@ -76,6 +76,6 @@ def test_cancel_after_completion_returns_the_result_only_in_the_fallback(can_rec
 
 
 @pytest.mark.parametrize("count", [0, 1])
-def test_pending_cancellation_falls_back_to_the_public_counter(count):
+def test_has_pending_cancellation_falls_back_to_task_cancelling(count):
     task = types.SimpleNamespace(cancelling=lambda: count)
     assert gather_detection.has_pending_cancellation(task) is bool(count)

@@ -10,7 +10,7 @@ class Clock(object):
         monkeypatch.setattr(poll_timeout.clock, "now", lambda: self.time)
 
 
-def test_later_call_times_out_after_max_wait_time(monkeypatch):
+def test_calls_after_the_first_time_out_after_max_wait_time(monkeypatch):
     clock = Clock(monkeypatch)
     call = PollTimeout(200)
     assert abs(call.remaining() - 0.2) < 1e-6

@@ -28,7 +28,7 @@ class Application(object):
     def handle(self, record):
         self.handled.append(getattr(record, "value", record)["number"])
 
-    async def play(self, code, **names):
+    async def run_block(self, code, **names):
         """Run a code block, which may use top-level await, and return the names that it defines."""
         names = dict(
             names,

@@ -21,7 +21,7 @@ from tests.docs import blocks
 from tests.docs.application import Application, StopConsuming
 from tests.docs.web_application import WebApplication
 from tests.support.admin import wait_for_partitions
-from tests.support.admin_calls import eventually
+from tests.support.admin_waits import eventually
 from tests.support.certificates import Authority
 
 PAGES = ["README.md"] + sorted(
@@ -36,15 +36,15 @@ COVERED.update(("docs/tracing.rst", text) for text in blocks.TRACING)  # by test
 COVERED.update(("docs/integration.rst", text) for text in ("def store_next", "def poll"))  # by test_child_tasks_py3.py
 COVERED.add(("README.md", "run_until_stopped"))  # by test_readme_service_py3.py
 COVERED.add(("docs/share_groups.rst", ""))  # by test_share_groups_py3.py
-COVERED.add(("docs/blocking.rst", "Celery("))  # by tests/blocking/test_workers_py3.py
+COVERED.add(("docs/blocking.rst", "Celery("))  # by tests/blocking/test_celery_and_gunicorn_py3.py
 COVERED.add(("docs/testing.rst", ""))  # every block, by test_testing_py3.py
 COVERED.add(("docs/schemas.rst", ""))  # every block, by test_schemas_py3.py
 
-# Run by tests/kafka/test_original_api.py and tests/clients/test_original_arguments.py
+# Run by tests/kafka/test_kiel_0_9_api.py and tests/clients/test_kiel_0_9_arguments.py
 COVERED.update(("docs/extending.rst", text) for text in ("Locating", "ThrottleAware", "copartition", "Failover"))
 COVERED.add(("docs/extending.rst", "ShardConsumer"))  # by tests/clients/test_standalone_overrides.py
 
-# Run by tests/kafka/test_hosted_py3.py
+# Run by tests/kafka/test_hosted_clusters_py3.py
 COVERED.update(("docs/hosted.rst", text) for text in ("properties.load", "api_key", "MskIam", "$ConnectionString"))
 COVERED.update(("docs/hosted.rst", text) for text in ("service.cert", "tunnels"))
 
@@ -82,7 +82,7 @@ def application(kiel_cluster):
 def test_consume_loop_example_handles_each_record_once(application, code):
     async def scenario():
         async with application.producing("events"):
-            await application.play(code[0])
+            await application.run_block(code[0])
 
     asyncio.run(scenario())
     assert application.has_handled_each_once()
@@ -92,7 +92,7 @@ def test_consume_loop_example_handles_each_record_once(application, code):
 def test_consumer_group_example_handles_each_record_once(application, code):
     async def scenario():
         async with application.producing("orders"):
-            await application.play(code[0])
+            await application.run_block(code[0])
 
     asyncio.run(scenario())
     assert application.has_handled_each_once()
@@ -101,7 +101,7 @@ def test_consumer_group_example_handles_each_record_once(application, code):
 @with_blocks("docs/migration.rst", "async def send(")
 def test_send_example_applies_backpressure(application, code):
     async def scenario():
-        send = (await application.play(code[0].replace("10000", "10")))["send"]
+        send = (await application.run_block(code[0].replace("10000", "10")))["send"]
         async with kiel.Producer(application.brokers) as producer:
 
             async def one(number):
@@ -134,7 +134,7 @@ def test_process_example_handles_each_record_once(application, kiel_cluster, cod
         nonlocal done
         done = asyncio.Event()
         async with application.producing("orders"):
-            await application.play(code[0], charge=charge, serve=done.wait)
+            await application.run_block(code[0], charge=charge, serve=done.wait)
 
     asyncio.run(scenario())
     assert application.has_handled_each_once()
@@ -155,7 +155,7 @@ def test_batch_handler_example_handles_each_record_once(application, kiel_cluste
         nonlocal consumer
         consumer = kiel.ManagedConsumer(application.brokers, "storing", ["orders"])
         async with application.producing("orders"):
-            await application.play(code[0], consumer=consumer, database=Database())
+            await application.run_block(code[0], consumer=consumer, database=Database())
 
     consumer = None
     asyncio.run(scenario())
@@ -172,7 +172,7 @@ def test_async_iterator_example_handles_each_record_once(application, code):
     async def scenario():
         async with application.producing("events"):
             with pytest.raises(StopConsuming):
-                await application.play(code[0], handle=handle)
+                await application.run_block(code[0], handle=handle)
             assert application.has_handled_each_once()
 
     asyncio.run(scenario())
@@ -189,7 +189,7 @@ def test_give_back_example_redelivers_records_after_handler_error(application, c
 
     async def scenario():
         async with application.producing("events"), kiel.SingleConsumer(application.brokers) as consumer:
-            await application.play(code[0], consumer=consumer, handle=handle)
+            await application.run_block(code[0], consumer=consumer, handle=handle)
 
     asyncio.run(scenario())
     assert application.has_handled_each_once()
@@ -199,7 +199,7 @@ def test_give_back_example_redelivers_records_after_handler_error(application, c
 @with_blocks("README.md", "class Orders")
 def test_readme_handler_serves_concurrent_requests(application, code):
     async def scenario():
-        site = await (await application.play(code[0]))["make_application"](application.brokers)
+        site = await (await application.run_block(code[0]))["make_application"](application.brokers)
         listener, port = bind_unused_port()
         server = httpserver.HTTPServer(site)
         server.add_socket(listener)
@@ -220,7 +220,7 @@ def test_readme_handler_serves_concurrent_requests(application, code):
 
 @with_blocks("README.md", "def active_standby")
 def test_readme_active_standby_allocator_assigns_all_to_one_member(application, code):
-    allocator = asyncio.run(application.play(code[0]))["active_standby"]
+    allocator = asyncio.run(application.run_block(code[0]))["active_standby"]
     assert allocator(["a", "b"], ["orders:0", "orders:1"]) == {"a": {"orders": [0, 1]}, "b": {}}
 
 
@@ -228,7 +228,7 @@ def test_readme_active_standby_allocator_assigns_all_to_one_member(application, 
 def test_manual_commit_includes_last_batch(application, code):
     async def scenario():
         async with application.producing("orders"):
-            await application.play(code[0], handle=application.handled.append)
+            await application.run_block(code[0], handle=application.handled.append)
         async with kiel.Admin(application.brokers) as admin:
             committed = await admin.committed("billing", "orders")
         assert committed == {"orders": {0: application.handled[-1]["number"] + 1}}
@@ -237,7 +237,7 @@ def test_manual_commit_includes_last_batch(application, code):
 
 
 @with_blocks("docs/integration.rst", "FastAPI(")
-def test_fastapi_produces_and_processes(application, kiel_cluster, code):
+def test_fastapi_example_produces_processes_and_reports_health(application, kiel_cluster, code):
     kiel_cluster.create_topic("dlq.billing.orders")
 
     async def request(app, method, path, query=b""):
@@ -248,7 +248,7 @@ def test_fastapi_produces_and_processes(application, kiel_cluster, code):
 
     async def scenario():
         billed = asyncio.Queue()
-        app = (await application.play(code[0], print=lambda _, order: billed.put_nowait(order)))["app"]
+        app = (await application.run_block(code[0], print=lambda _, order: billed.put_nowait(order)))["app"]
         async with app.router.lifespan_context(app):
             assert await request(app, "POST", "/orders", b"item=book") == (200, {"partition": 0, "offset": 0})
             assert await billed.get() == {"item": "book"}
@@ -279,7 +279,7 @@ def test_gen_coroutine_example_consumes_the_first_order(application, code):
     async def scenario():
         async with kiel.Producer(application.brokers) as producer:
             await producer.produce("orders", {"number": 1})
-        names = await application.play(code[0])
+        names = await application.run_block(code[0])
         assert await eventually(lambda: names["first_orders"](application.brokers), bool) == [{"number": 1}]
 
     asyncio.run(scenario())
@@ -288,10 +288,10 @@ def test_gen_coroutine_example_consumes_the_first_order(application, code):
 @with_blocks("docs/producing.rst", "producer.produce(", "produce_many")
 def test_produce_and_produce_many_examples_send_their_records(application, code, capsys):
     async def scenario():
-        await application.play(code[0])
+        await application.run_block(code[0])
         assert capsys.readouterr().out == "0 0\n"
         async with kiel.Producer(application.brokers) as producer:
-            names = await application.play(code[1], producer=producer, source=range(5))
+            names = await application.run_block(code[1], producer=producer, source=range(5))
             assert names["count"] == 5
 
     asyncio.run(scenario())
@@ -313,7 +313,7 @@ def test_external_offset_store_example_saves_total_and_next_offset(application, 
 
     async def scenario():
         store = Store()
-        totals = (await application.play(code[0]))["Totals"](application.brokers, store)
+        totals = (await application.run_block(code[0]))["Totals"](application.brokers, store)
         async with kiel.Producer(application.brokers) as producer:
             for number in range(4):
                 await producer.produce("orders", {"total": number})
@@ -331,14 +331,14 @@ def test_zookeeper_examples_consume_and_assign_partitions(application, zookeeper
 
     async def scenario():
         async with application.producing("orders"):
-            await application.play(code[0])
-        names = await application.play(code[1])
+            await application.run_block(code[0])
+        names = await application.run_block(code[1])
         partitions = ["orders:%d" % number for number in range(4)]
         assignments = names["by_host"](["m1@one:5", "m2@one:6", "m3@two:7"], partitions)
         assert assignments == {"m1@one:5": {"orders": [0]}, "m2@one:6": {"orders": [2]}, "m3@two:7": {"orders": [1, 3]}}
-        options = (await application.play(code[2]))["zk_options"]
+        options = (await application.run_block(code[2]))["zk_options"]
         kiel.GroupedConsumer(application.brokers, "billing", application.zookeeper, zk_options=options)
-        names = await application.play(code[3], reschedule=lambda: None)
+        names = await application.run_block(code[3], reschedule=lambda: None)
         assert names["allocator"].allocation == {"sites": list(range(16))}
         await names["allocator"].stop()
 
@@ -360,13 +360,13 @@ def test_tls_and_sasl_examples_run_without_errors(application, code, tmp_path, m
 
     async def scenario():
         issue()
-        await application.play(code[0])
-        await application.play(code[1])
+        await application.run_block(code[0])
+        await application.run_block(code[1])
         issue(password=b"secret")
-        await application.play(code[2], ssl=ssl, key_password=b"secret")
-        await application.play(code[3], password="secret")
+        await application.run_block(code[2], ssl=ssl, key_password=b"secret")
+        await application.run_block(code[3], password="secret")
         names = dict(json=json, sasl=sasl, credentials="billing", AsyncHTTPClient=AsyncHTTPClient)
-        names = await application.play(code[4], **names)
+        names = await application.run_block(code[4], **names)
         assert await names["token"]() == "of billing"
 
     asyncio.run(scenario())
@@ -375,7 +375,7 @@ def test_tls_and_sasl_examples_run_without_errors(application, code, tmp_path, m
 @with_blocks("docs/security.rst", "sasl.GSSAPI")
 def test_kerberos_example_runs_without_errors(application, code):
     pytest.importorskip("gssapi")
-    asyncio.run(application.play(code[0], sasl=sasl))
+    asyncio.run(application.run_block(code[0], sasl=sasl))
 
 
 @with_blocks("docs/troubleshooting.rst", "logging.basicConfig")
@@ -445,12 +445,12 @@ def test_admin_examples_create_topics_and_reset_offsets(kafka, capsys, monkeypat
     application = Application(kafka.bootstrap)
 
     async def scenario():
-        await application.play(code[0])
+        await application.run_block(code[0])
         async with kiel.Admin(kafka.bootstrap) as admin:
-            await application.play(code[1], admin=admin)
+            await application.run_block(code[1], admin=admin)
             wait_for_partitions([kafka.port(1)], "orders", 3)
             await admin.reset_offsets("billing", "orders", to=0)
-            await application.play(code[2], admin=admin, datetime=datetime)
+            await application.run_block(code[2], admin=admin, datetime=datetime)
             # The billing example uses the same group on this broker.
             assert await admin.committed("billing", "orders") == {"orders": {0: 0, 1: 0, 2: 0}}
 

@@ -11,7 +11,15 @@ import pytest
 import kiel
 from kiel.testing import EmbeddedCluster
 from tests.docs import blocks
-from tests.docs.trial import AFTER_COMMIT, BEFORE_COMMIT, HANDLER, PROTOCOLS, Trial, is_in_failed_member, recipe
+from tests.docs.recipe_trial import (
+    AFTER_COMMIT,
+    BEFORE_COMMIT,
+    HANDLER,
+    PROTOCOLS,
+    RecipeTrial,
+    is_in_failed_member,
+    recipe,
+)
 from tests.support import virtual_time
 
 pytestmark = [pytest.mark.slow, pytest.mark.embedded]
@@ -21,7 +29,7 @@ ALL_FAILURE_POINTS = HANDLER, BEFORE_COMMIT, AFTER_COMMIT
 
 @pytest.fixture(params=list(PROTOCOLS))
 def trial(request, monkeypatch, logbook):
-    """Return a function that runs a Trial until ``total(cluster)`` is the sum of the amounts, and checks it again."""
+    """Return a function that runs a RecipeTrial until ``total(cluster)`` is the sum of the amounts, and rechecks it."""
     logbook.addFilter(lambda record: not is_in_failed_member())
 
     def run(group, topic, program, total, points=(HANDLER, BEFORE_COMMIT), may_raise=(), **options):
@@ -29,7 +37,7 @@ def trial(request, monkeypatch, logbook):
             with EmbeddedCluster(threaded=False) as cluster:
                 for name in {"sums", "euros", "events"} - {topic}:
                     cluster.create_topic(name)
-                trial = Trial(cluster, monkeypatch, request.param, group, topic, program, **options)
+                trial = RecipeTrial(cluster, monkeypatch, request.param, group, topic, program, **options)
                 await trial.run(points, lambda: total(cluster) >= sum(trial.sent), may_raise)
                 assert total(cluster) == sum(trial.sent)
 
@@ -81,7 +89,7 @@ class SqliteStore:
 
 def test_external_offset_store_counts_each_record_exactly_once(trial):
     async def program(member):
-        names = await member.play(recipe("docs/offsets.rst", "class Totals"))
+        names = await member.run_block(recipe("docs/offsets.rst", "class Totals"))
         await until_stopped(member, names["Totals"](names["BROKERS"], SqliteStore(database, member)).run())
 
     def total(cluster):
@@ -105,7 +113,7 @@ def test_consume_loop_loses_no_records_on_crash_or_rebalance(trial, page, text):
             member.work()
             handled.add(amount)
 
-        await member.play(recipe(page, text), handle=handle)
+        await member.run_block(recipe(page, text), handle=handle)
 
     trial("billing", "orders", program, lambda _: sum(handled))
 
@@ -123,7 +131,7 @@ def test_give_back_loses_no_records_on_crash_or_rebalance(trial):
 
         consumer = kiel.ManagedConsumer(member.trial.cluster.brokers, "billing", ["events"])
         await consumer.connect()
-        await member.play(recipe("docs/consuming.rst", "give_back"), consumer=consumer, handle=handle)
+        await member.run_block(recipe("docs/consuming.rst", "give_back"), consumer=consumer, handle=handle)
 
     trial("billing", "events", program, lambda _: sum(handled), points=[HANDLER])
 
@@ -148,7 +156,7 @@ def test_cancelled_child_tasks_lose_no_records_on_crash_or_rebalance(trial, text
         await consumer.connect()
         code = recipe("docs/integration.rst", text)
         while member:
-            parent = asyncio.ensure_future(member.play(code, consumer=consumer, store=store))
+            parent = asyncio.ensure_future(member.run_block(code, consumer=consumer, store=store))
             try:
                 await asyncio.wait([parent])
             finally:
@@ -167,7 +175,9 @@ def test_process_loses_no_records_on_crash_or_rebalance(trial):
             await member.wait_for_io()
             handled.add(order["total"])
 
-        await member.play(recipe("docs/processing.rst", "charge(record"), charge=charge, serve=member.stopping.wait)
+        await member.run_block(
+            recipe("docs/processing.rst", "charge(record"), charge=charge, serve=member.stopping.wait
+        )
 
     trial("billing", "orders", program, lambda _: sum(handled), value=order)
 
@@ -183,7 +193,7 @@ def test_batch_handler_loses_no_records_on_crash_or_rebalance(trial):
 
         consumer = kiel.ManagedConsumer(member.trial.cluster.brokers, "billing", ["orders"])
         code = recipe("docs/processing.rst", "batch_size=500")
-        await until_stopped(member, member.play(code, consumer=consumer, database=Database()))
+        await until_stopped(member, member.run_block(code, consumer=consumer, database=Database()))
 
     trial("billing", "orders", program, lambda _: sum(handled), points=[HANDLER])
 
@@ -192,7 +202,7 @@ def sum_of(topic):
     return lambda cluster: sum(cluster.values(topic))
 
 
-def sum_as_work(member):
+def sum_with_failure_point(member):
     """Return a ``sum`` for recipes that call no other function of the application."""
 
     def add(numbers):
@@ -207,7 +217,7 @@ def test_consume_transform_produce_is_exactly_once(trial):
         producer = kiel.Producer(member.trial.cluster.brokers, transactional_id=member.name)
         await producer.connect()
         code = recipe("docs/transactions.rst", '"sums", ["numbers"]')
-        await member.play(code, producer=producer, sum=sum_as_work(member))
+        await member.run_block(code, producer=producer, sum=sum_with_failure_point(member))
 
     trial("sums", "numbers", program, sum_of("sums"), ALL_FAILURE_POINTS, may_raise=kiel.FencedError)
 
@@ -220,7 +230,7 @@ def test_transactional_process_is_exactly_once(trial, logbook):
 
         consumer = kiel.ManagedConsumer(member.trial.cluster.brokers, "converters", ["dollars"])
         code = recipe("docs/transactions.rst", "async def convert").replace("converter-1", member.name)
-        await until_stopped(member, member.play(code, consumer=consumer, exchange=exchange))
+        await until_stopped(member, member.run_block(code, consumer=consumer, exchange=exchange))
 
     trial("converters", "dollars", program, sum_of("euros"), ALL_FAILURE_POINTS, may_raise=kiel.FencedError)
     # A cooperative member keeps committing during a rebalance, so a commit can cross a change of generation.
@@ -231,7 +241,9 @@ def test_one_producer_per_partition_is_exactly_once(trial):
     async def program(member):
         # As before Kafka 2.5, the broker does not learn the member's generation, so only the transactional id fences.
         member.trial.cluster.set_api_versions("txn_offset_commit", 0, 2)
-        names = await member.play(recipe("docs/transactions.rst", "async def add_up"), sum=sum_as_work(member))
+        names = await member.run_block(
+            recipe("docs/transactions.rst", "async def add_up"), sum=sum_with_failure_point(member)
+        )
         consumer = kiel.ManagedConsumer(
             names["BROKERS"],
             "sums",

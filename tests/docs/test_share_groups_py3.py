@@ -19,7 +19,7 @@ def command(cluster, *words):
     return subprocess.run(arguments, capture_output=True, text=True)
 
 
-def test_handler_enqueues_and_workers_process(kiel_cluster):
+def test_job_queue_example_enqueues_over_http_and_processes_job(kiel_cluster):
     page = blocks.namespace(PAGE)
     brokers = kiel_cluster.brokers
     sent = []

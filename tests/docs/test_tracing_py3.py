@@ -112,7 +112,7 @@ def test_extract_example_continues_the_producer_trace(kiel_cluster, spans):
         async with kiel.SingleConsumer(kiel_cluster.brokers) as consumer:
             await consumer.determine_offsets("orders", consumer.BEGINNING)
             with pytest.raises(StopConsuming):
-                await application.play(code("tracing.extract"), consumer=consumer, tracer=spans.tracer, pack=pack)
+                await application.run_block(code("tracing.extract"), consumer=consumer, tracer=spans.tracer, pack=pack)
 
     asyncio.run(scenario())
     untraced, traced = spans.named("pack")

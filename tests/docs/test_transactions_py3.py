@@ -8,7 +8,7 @@ import pytest
 import kiel
 from tests.docs import blocks
 from tests.docs.application import Application
-from tests.support.admin_calls import eventually
+from tests.support.admin_waits import eventually
 
 pytestmark = pytest.mark.kafka
 
@@ -48,7 +48,7 @@ async def fill(brokers, topic, numbers):
 
 def test_transaction_example_commits_records_to_two_topics(kafka):
     async def scenario():
-        await Application(kafka.bootstrap).play(code('"shop-1"'))
+        await Application(kafka.bootstrap).run_block(code('"shop-1"'))
         assert await committed_values(kafka.bootstrap, "sales") == [{"number": 7}]
         assert await committed_values(kafka.bootstrap, "stock") == [{"item": "tea", "change": -1}]
 
@@ -74,7 +74,7 @@ def test_consume_transform_produce_example_commits_sums_and_offsets(kafka, sums)
     async def scenario():
         await fill(kafka.bootstrap, "numbers", range(10))
         async with kiel.Producer(kafka.bootstrap, transactional_id="sums") as producer:
-            running = application.play(code('"sums", ["numbers"]'), producer=producer)
+            running = application.run_block(code('"sums", ["numbers"]'), producer=producer)
             names, _ = await asyncio.gather(running, stop_when_summed())
             assert await committed_count(names["consumer"], "numbers") == 10
             await names["consumer"].close()
@@ -96,7 +96,7 @@ def test_transactional_process_example_produces_returned_messages(kafka):
                 asyncio.ensure_future(consumer.close())
             return dollars * 2
 
-        await Application(kafka.bootstrap).play(code("async def convert"), consumer=consumer, exchange=exchange)
+        await Application(kafka.bootstrap).run_block(code("async def convert"), consumer=consumer, exchange=exchange)
         assert await committed_values(kafka.bootstrap, "euros") == [0, 2, 4, 6, 8]
 
     asyncio.run(scenario())
@@ -105,7 +105,7 @@ def test_transactional_process_example_produces_returned_messages(kafka):
 def test_gen_coroutine_example_continues_after_a_failed_transaction(kafka, logbook):
     async def scenario():
         async with kiel.Producer(kafka.bootstrap, transactional_id="yields") as producer:
-            names = await Application(kafka.bootstrap).play(code("gen.coroutine"), producer=producer)
+            names = await Application(kafka.bootstrap).run_block(code("gen.coroutine"), producer=producer)
             await names["sell"]("coffee")
             with pytest.raises(kiel.ProduceError):
                 await names["sell"]({"sugar"})
@@ -121,7 +121,7 @@ def test_producer_per_partition_example_commits_sums_and_offsets(kafka, sums):
 
     async def scenario():
         await fill(kafka.bootstrap, "parted", range(30))
-        names = await Application(kafka.bootstrap).play(code("async def add_up"), collections=collections)
+        names = await Application(kafka.bootstrap).run_block(code("async def add_up"), collections=collections)
         consumer = kiel.ManagedConsumer(
             kafka.bootstrap,
             "parted",

@@ -95,7 +95,9 @@ def test_per_user_feed_routes_by_key_and_ends_on_logout(kiel_cluster):
 
     async def scenario():
         context = dict(TopicStream=TopicStream, TopicStreamHandler=TopicStreamHandler, brokers=kiel_cluster.brokers)
-        names = await Application(kiel_cluster.brokers).play(code("def routing_keys") + code("def log_out"), **context)
+        names = await Application(kiel_cluster.brokers).run_block(
+            code("def routing_keys") + code("def log_out"), **context
+        )
         async with names["stream"] as stream, kiel.Producer(kiel_cluster.brokers) as producer:
             site = Site(stream, names["SessionFeed"], get_signed_cookie=lambda self, _: self.get_cookie("u").encode())
             ann = EventSource(site, Cookie="u=ann")
@@ -117,15 +119,15 @@ def test_handler_examples_produce_orders_and_report_readiness(kiel_cluster):
 
     async def scenario():
         application = Application(kiel_cluster.brokers)
-        names = await application.play(code("MyFlights"), web=web, TopicStreamHandler=TopicStreamHandler)
+        names = await application.run_block(code("MyFlights"), web=web, TopicStreamHandler=TopicStreamHandler)
         assert names["MyFlights"].accepts is not TopicStreamHandler.accepts
-        names = await application.play(code("class Orders"))
+        names = await application.run_block(code("class Orders"))
         routes = [("/orders", names["Orders"])]
         async with kiel.Producer(kiel_cluster.brokers) as producer:
             consumer = kiel.SingleConsumer(kiel_cluster.brokers)
             await consumer.connect()
             clients = dict(consumer=consumer, producer=producer)
-            routes += (await application.play(code("health)"), HealthHandler=HealthHandler, **clients))["routes"]
+            routes += (await application.run_block(code("health)"), HealthHandler=HealthHandler, **clients))["routes"]
             listener, port = bind_unused_port()
             server = HTTPServer(web.Application(routes, producer=producer))
             server.add_socket(listener)

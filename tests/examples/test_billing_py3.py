@@ -13,7 +13,7 @@ import pytest
 
 import kiel
 from tests.support import process
-from tests.support.admin_calls import eventually
+from tests.support.admin_waits import eventually
 from tests.support.flights import EXAMPLES
 
 COMMAND = [sys.executable, "-u", "-W", "always", os.path.join(EXAMPLES, "billing.py")]

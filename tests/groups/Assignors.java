@@ -1,6 +1,6 @@
-// Kafka's own assignors behind a text format, for test_against_java.py: a command a line in, an answer a line out.
+// Exposes Kafka's assignors to test_against_java.py. It reads commands, and prints one response line for each.
 //
-//   write ASSIGNOR TOPICS OWNED GENERATION PREVIOUS    what a member tells: "HEX"
+//   write ASSIGNOR TOPICS OWNED GENERATION PREVIOUS    a member's subscription: "HEX"
 //   assign ASSIGNOR, then lines "topic NAME COUNT" and "member ID INSTANCE HEX", then "end":
 //                                                      "ID=HEX ID=HEX ...", or "failed ERROR"
 //

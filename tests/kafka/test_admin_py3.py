@@ -15,7 +15,7 @@ from kiel.clients.admin import DEFAULT_ENTITY, QuotaEntity
 from kiel.protocol.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from tests.support import commands, process
 from tests.support.admin import wait_for_partitions
-from tests.support.admin_calls import eventually
+from tests.support.admin_waits import eventually
 from tests.support.clients import grouped_member_of, member_of
 from tests.support.loop import on_loop
 from tests.support.old_kafka import OldKafka

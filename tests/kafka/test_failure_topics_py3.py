@@ -10,7 +10,7 @@ import pytest
 import kiel
 from kiel.processing import retry_consumer
 from tests.support import commands, secured
-from tests.support.admin_calls import grant
+from tests.support.admin_waits import grant
 from tests.support.processing_helpers import SHORT_BACKOFF, until
 
 SETTINGS = dict(auto_offset_reset="earliest", max_wait_time=100)

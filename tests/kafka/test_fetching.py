@@ -11,7 +11,7 @@ from kiel.protocol.alter_partition_reassignments import (
 )
 from kiel.protocol.fetch import FetchRequest
 from tests.support import admin
-from tests.support.clients import REAL
+from tests.support.clients import REAL_BROKER_TIMEOUTS
 from tests.support.consuming import Noting, gathered
 from tests.support.loop import on_loop
 from tests.support.waiting import until
@@ -22,7 +22,7 @@ FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH = 70, 71
 
 @gen.coroutine
 def noting(servers, **options):
-    consumer = Noting(servers.bootstrap, deserializer=int, **dict(REAL, **options))
+    consumer = Noting(servers.bootstrap, deserializer=int, **dict(REAL_BROKER_TIMEOUTS, **options))
     yield consumer.connect()
     raise gen.Return(consumer)
 

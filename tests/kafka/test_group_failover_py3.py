@@ -112,14 +112,14 @@ def pairs(kafka_cluster, kills, zookeeper, tmpdir):
 class GroupReport:
     """The results of one group. `handled` has the time at which any group first handled each record."""
 
-    def __init__(self, group, servers, flow, deaths, handled):
+    def __init__(self, group, servers, flow, broker_kills, handled):
         events = group.events
         uncommitted = group.uncommitted(servers)
         self.name = group.name
         # The delay behind the fastest group is more informative than the pause, which is mostly caused by the cluster.
         self.behind = group_log.longest(group_log.waits(events, handled))
         self.pause = group_log.longest(group_log.waits(events, flow.appended))
-        self.coordinator_deaths = sum(group.name in death.coordinated_groups for death in deaths)
+        self.coordinator_kills = sum(group.name in kill.coordinated_groups for kill in broker_kills)
         repeats = group_log.repeats(events)
         disorders = group_log.disorders(events)
         # {fault kind: (count, descriptions)}
@@ -134,7 +134,7 @@ class GroupReport:
     def __str__(self):
         text = "%s: its coordinator died %d times; longest pause %.1f s, at most %.1f s behind the first group; " % (
             self.name,
-            self.coordinator_deaths,
+            self.coordinator_kills,
             group_log.seconds(self.pause),
             group_log.seconds(self.behind),
         )
@@ -151,21 +151,21 @@ class GroupReport:
 
 
 async def run_trial(servers, groups, flow, count, rng):
-    """Kill `count` brokers and return a list of Death. The groups and the flow record all other results."""
+    """Kill `count` brokers and return a list of BrokerKill. The groups and the flow record all other results."""
     producing = flow.run()
     first = dict.fromkeys(range(PARTITIONS), 0)
     await until(lambda: all(group.has_reached(first) for group in groups))
     victims = rng.sample([1, 2, 3] * 2, count)
     if count == 1:
         victims = [admin.coordinator_of(servers.port(1), "ManagedConsumer, session of %d s" % SESSION_SECONDS[0])]
-    deaths = await kill_brokers_in_turn(servers, victims, rng, groups[0].topic, [group.name for group in groups])
+    broker_kills = await kill_brokers_in_turn(servers, victims, rng, groups[0].topic, [group.name for group in groups])
     flow.running = False
     await producing
     await at_most(STALL_SECONDS, lambda: all([group.has_reached(flow.ends) for group in groups]))
     for group in groups:
         group.terminate()
     await at_most(STALL_SECONDS, lambda: all([group.has_ended() for group in groups]))
-    return deaths
+    return broker_kills
 
 
 @pytest.mark.parametrize("kills", [1, pytest.param(6, marks=pytest.mark.soak)])
@@ -177,10 +177,10 @@ def test_groups_handle_each_record_once_and_in_order_across_broker_kills(
 ):
     groups = sorted({group for pair in pairs for group in pair}, key=lambda group: group.name)
     flow = Flow(kafka_cluster.bootstrap, groups[0].topic)
-    deaths = yield run_trial(kafka_cluster, groups, flow, kills, random.Random(SEED))
+    broker_kills = yield run_trial(kafka_cluster, groups, flow, kills, random.Random(SEED))
     handled = group_log.first_handled([event for group in groups for event in group.events])
-    reports = {group: GroupReport(group, kafka_cluster, flow, deaths, handled) for group in groups}
-    measured = ["%d records, %d brokers killed" % (len(flow.appended), len(deaths))]
+    reports = {group: GroupReport(group, kafka_cluster, flow, broker_kills, handled) for group in groups}
+    measured = ["%d records, %d brokers killed" % (len(flow.appended), len(broker_kills))]
     record_property("figures", "\n".join(measured + [str(reports[group]) for group in groups]))
     faults = [fault for group, _ in pairs for fault in reports[group].describe_faults()]
     assert not faults, "\n".join(faults)

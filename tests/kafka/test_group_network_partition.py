@@ -91,15 +91,15 @@ class NetworkPartitionTrial(object):
 
     @property
     def last_delivery_seconds(self):
-        """Seconds from the cut until the far member received its last batch."""
-        return max([self.cut_at] + [each.time for each in self._during_the_cut("far")]) - self.cut_at
+        """Seconds from the network partition until the far member received its last batch."""
+        return max([self.cut_at] + [each.time for each in self._deliveries_while_isolated("far")]) - self.cut_at
 
     @property
     def takeover_seconds(self):
-        """Seconds from the cut until the near member first received records from the far member's partitions."""
-        return self._during_the_cut("near")[0].time - self.cut_at
+        """Seconds from the network partition until the near member first consumed the far member's partitions."""
+        return self._deliveries_while_isolated("near")[0].time - self.cut_at
 
-    def _during_the_cut(self, member):
+    def _deliveries_while_isolated(self, member):
         return [
             each
             for each in group_log.handlings(self.events)

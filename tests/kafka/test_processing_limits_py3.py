@@ -9,7 +9,7 @@ import pytest
 import kiel
 from kiel.processing import commit_metadata
 from tests.support import java, needs
-from tests.support.admin_calls import eventually
+from tests.support.admin_waits import eventually
 from tests.support.kafka import KafkaServers
 from tests.support.processing_helpers import until
 

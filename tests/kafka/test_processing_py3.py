@@ -125,7 +125,7 @@ def test_process_continues_after_topic_is_recreated(kafka, logbook):
 
 
 @pytest.mark.slow
-def test_retry_topics_grow_and_are_recreated(kafka, logbook, monkeypatch):
+def test_retry_topic_gains_partitions_with_source_and_is_recreated_if_deleted(kafka, logbook, monkeypatch):
     monkeypatch.setattr(retry_consumer, "CHECK_SECONDS", 0.5)
     kafka.create_topic("widening", 1)
     seen = collections.Counter()
@@ -170,11 +170,11 @@ class MixedMembers(ProcessorPool):
     def __init__(self, earlier, *arguments):
         super().__init__(*arguments)
         # `python -m` imports from the working directory first.
-        self._next_line = ["sh", "-c", 'cd "$0" && exec "$@"', earlier, *self._command]
+        self._next_command = ["sh", "-c", 'cd "$0" && exec "$@"', earlier, *self._command]
 
     def start_member(self):
         super().start_member()
-        self._command, self._next_line = self._next_line, self._command
+        self._command, self._next_command = self._next_command, self._command
 
 
 @pytest.fixture(scope="module", params=earlier_version.COMMITS)

@@ -7,7 +7,7 @@ from tornado import gen
 
 from kiel import GroupedConsumer, ManagedConsumer, Producer, SingleConsumer
 from kiel.sasl import Mechanism
-from tests.support.clients import REAL
+from tests.support.clients import REAL_BROKER_TIMEOUTS
 from tests.support.loop import on_loop
 from tests.support.managing import App
 from tests.support.secured import ONLY_LATEST, mechanism_of
@@ -29,9 +29,9 @@ def ways_into(kafka):
 @gen.coroutine
 def apps_of(topic, zookeeper, options):
     """An application for each kind of consumer, with one of the `options` each, that reads the topic from the start."""
-    group = dict(REAL, topics=[topic], auto_offset_reset="earliest")
+    group = dict(REAL_BROKER_TIMEOUTS, topics=[topic], auto_offset_reset="earliest")
     consumers = [
-        SingleConsumer(**dict(REAL, **options[0])),
+        SingleConsumer(**dict(REAL_BROKER_TIMEOUTS, **options[0])),
         ManagedConsumer(group="managed-" + topic, **dict(group, **options[1])),
         GroupedConsumer(group="grouped-" + topic, zk_hosts=zookeeper.address, **dict(group, **options[2])),
     ]

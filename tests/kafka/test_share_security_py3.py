@@ -8,7 +8,7 @@ import kiel
 from kiel import Acl
 from tests.share.job_queue_py3 import JobQueue, next_batch, outcomes
 from tests.support import secured
-from tests.support.admin_calls import grant
+from tests.support.admin_waits import grant
 from tests.support.waiting import until
 
 pytestmark = secured.ONLY_LATEST

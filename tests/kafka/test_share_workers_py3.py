@@ -18,7 +18,7 @@ async def test_eight_workers_finish_each_job_exactly_once(queue, tmp_path):
 
 
 @scenario(KAFKA)
-async def test_group_is_shared_with_confluent_kafka(queue):
+async def test_kiel_and_confluent_kafka_members_consume_in_one_share_group(queue):
     confluent_kafka = pytest.importorskip("confluent_kafka", "2.16")
     other = confluent_kafka.ShareConsumer({"bootstrap.servers": queue.brokers[0], "group.id": queue.group})
     queue.cleanup.callback(other.close)

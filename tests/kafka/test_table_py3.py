@@ -24,7 +24,7 @@ class Site(process.Server):
     def __init__(self, brokers):
         super().__init__("kiel-table-")
         (self.port,) = free_ports(1)
-        module = "tests.support.table_site_py3"
+        module = "tests.support.table_server_py3"
         self.start(["env", "PYTHONPATH=" + ROOT, sys.executable, "-m", module, brokers, TOPIC, str(self.port)])
 
     async def fetch(self, path, **options):

@@ -8,12 +8,12 @@ from tornado import gen
 import kiel
 from kiel import clock
 from tests.support import admin, group_log
-from tests.support.ensemble import NUMBERS, Ensemble
 from tests.support.group_trial import NEARLY, PARTITIONS, Flow, checkpoint
 from tests.support.loop import on_loop
 from tests.support.recording_app import AssignmentRecorder, RecordingApp, have_reached_offsets
 from tests.support.relay import Relay
 from tests.support.waiting import at_most, until
+from tests.support.zookeeper_ensemble import NUMBERS, ZooKeeperEnsemble
 
 pytestmark = [pytest.mark.kafka, pytest.mark.slow, pytest.mark.timeout(400)]
 
@@ -30,11 +30,11 @@ ELECTION_SECONDS = 180
 
 @pytest.fixture(scope="module")
 def ensemble():
-    with Ensemble(tick_ms=TICK_MS, sync_limit=SYNC_LIMIT) as started:
+    with ZooKeeperEnsemble(tick_ms=TICK_MS, sync_limit=SYNC_LIMIT) as started:
         yield started
 
 
-class Trial(object):
+class EnsembleTrial(object):
     """Runs a consumer group while server `number` of the ensemble fails and is repaired.
 
     ``events`` lists the assignments and deliveries, in group_log.py's format. A subclass defines the fault with
@@ -77,7 +77,7 @@ class Trial(object):
         finally:
             self.flow.running = False
             yield producing
-        yield at_most(60, lambda: have_reached_offsets(self.flow.ends, self._notes(self._apps)))
+        yield at_most(60, lambda: have_reached_offsets(self.flow.ends, self._recorders(self._apps)))
 
     @gen.coroutine
     def _join(self, name, addresses):
@@ -97,15 +97,15 @@ class Trial(object):
         yield consumer.connect()
         self._apps[name] = RecordingApp(consumer, self._topic, name)
 
-    def _notes(self, names):
+    def _recorders(self, names):
         return [self._apps[name].recorder for name in names]
 
     def _are_caught_up(self, names):
         """Whether these members own all partitions, each owns at least one, and they have caught up."""
         assignments = [[partition for _, partition in self._apps[name].share] for name in names]
-        nearly = {partition: last - NEARLY for partition, last in self.flow.ends.items()}
+        min_offsets = {partition: last - NEARLY for partition, last in self.flow.ends.items()}
         is_assigned = all(assignments) and sorted(sum(assignments, [])) == list(range(PARTITIONS))
-        return is_assigned and have_reached_offsets(nearly, self._notes(names))
+        return is_assigned and have_reached_offsets(min_offsets, self._recorders(names))
 
     @gen.coroutine
     def stop(self):
@@ -113,7 +113,7 @@ class Trial(object):
 
     @property
     def events(self):
-        logs = list(self._assignment_logs.values()) + self._notes(self._apps)
+        logs = list(self._assignment_logs.values()) + self._recorders(self._apps)
         return [event for each in logs for event in each.events]
 
     def committed(self):
@@ -145,7 +145,7 @@ class Trial(object):
         )
 
 
-class IsolatedServerTrial(Trial):
+class IsolatedServerTrial(EnsembleTrial):
     """Isolates one server from the ensemble. The member named "apart" knows only that server."""
 
     survivors = ("near-1", "near-2", "roaming")
@@ -200,7 +200,7 @@ class IsolatedAndStalledServerTrial(IsolatedServerTrial):
         peer.resume()
 
 
-class KilledServerTrial(Trial):
+class KilledServerTrial(EnsembleTrial):
     """Kills one server. All members know all servers, and two of them are connected to the killed one."""
 
     survivors = ("one", "two", "three", "four")

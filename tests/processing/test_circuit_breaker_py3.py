@@ -100,7 +100,7 @@ def test_good_records_succeed_behind_consecutive_poison_records(seed):
 
 
 @seeds
-def test_only_good_record_succeeds_at_any_offset_among_poison_records(seed):
+def test_single_good_record_among_poison_records_succeeds_at_any_offset(seed):
     good = random.Random(seed).randrange(500)
     assert Simulation(seed, range(500), lambda offset, _: offset != good).run(3).succeeded == {good}
 
@@ -188,7 +188,7 @@ def test_deferred_records_removed_by_compaction_are_skipped():
 
 
 @pytest.mark.parametrize("setting", [{}, {"max_open": 60}, {"threshold": None}, {"threshold": 51}], ids=str)
-def test_poison_on_every_key_is_exhausted_only_with_max_open_or_threshold(setting):
+def test_poison_on_all_keys_exhausts_retries_only_if_breaker_expires_or_stays_closed(setting):
     simulation = Simulation(2, [n % 25 for n in range(150)], lambda offset, _: offset < 50, **setting)
     assert bool(simulation.run(59).exhausted) == ("threshold" in setting)
     assert (len(simulation.run(60).succeeded), len(simulation.exhausted)) == ((100, 50) if setting else (0, 0))

@@ -8,7 +8,7 @@ import kiel
 from tests.support.clients import SCRIPTED
 from tests.support.processing_helpers import until
 from tests.support.scripted import Error
-from tests.support.transactional import scripted_cluster
+from tests.support.transaction_helpers import scripted_cluster
 
 ATTRIBUTES = 22
 CODEC_MASK = 7

@@ -11,7 +11,7 @@ from kiel.processing import committer, consumer_group_runner
 from tests.support.clients import SCRIPTED
 from tests.support.processing_helpers import until
 from tests.support.scripted import Error
-from tests.support.transactional import completed_transactions, scripted_cluster
+from tests.support.transaction_helpers import completed_transactions, scripted_cluster
 
 RECORDS = 300
 OFFSET_METADATA_TOO_LARGE = 12

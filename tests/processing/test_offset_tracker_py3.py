@@ -383,7 +383,7 @@ def test_transaction_markers_need_no_metadata():
         tracker.add(TP, offset, None, "record")
         tracker.passed(TP, offset + 2)
     assert tracker.commits() == {}
-    # The metadata does list a record that is finished although it was never added.
+    # The metadata lists a record that is finished although it was never added.
     tracker.passed(TP, 2001, is_done=True)
     commit = confirm_commits(tracker)
     successor = new_tracker(commit.offset, commit.text, end=3000)

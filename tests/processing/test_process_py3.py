@@ -22,7 +22,7 @@ from tests.support.processing_helpers import (
     until,
     used_partitions,
 )
-from tests.support.transactional import completed_transactions, scripted_cluster
+from tests.support.transaction_helpers import completed_transactions, scripted_cluster
 
 # process() logs each handler error, and what it does with the failed record.
 EXPECTED_WARNINGS = ("retry", "failed and was", "require Kafka 0.11", "process()")

@@ -152,7 +152,7 @@ def test_cancelled_commit_is_not_repeated():
     run(scenario)
 
 
-def test_partly_revoked_batch_stops_processing():
+def test_partly_revoked_batch_is_a_fatal_error_and_commits_nothing():
     async def scenario():
         cluster = Cluster(2)
         member = await new_member(cluster)

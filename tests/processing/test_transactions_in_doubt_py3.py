@@ -11,7 +11,7 @@ from tests.clients.test_transaction_completion import apply_and_disconnect
 from tests.support.clients import SCRIPTED
 from tests.support.processing_helpers import until
 from tests.support.scripted import Never
-from tests.support.transactional import completed_transactions, scripted_cluster
+from tests.support.transaction_helpers import completed_transactions, scripted_cluster
 
 
 @pytest.mark.parametrize("is_done", [False, True], ids=["not done", "done"])

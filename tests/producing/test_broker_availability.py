@@ -1,7 +1,7 @@
 from kiel.producing.broker_availability import BrokerAvailability
 
 
-def test_broker_is_late_when_response_exceeds_timeout():
+def test_broker_is_marked_late_when_response_is_overdue():
     brokers = BrokerAvailability(0.1)
     assert not brokers.is_late(1, 1000)
     brokers.sent(1, 1000)

@@ -7,7 +7,7 @@ from kiel import exc
 from tests.support.logs import numbers_in, values_in
 from tests.support.loop import on_loop
 from tests.support.scripted import KAFKA_2_0, KAFKA_4_4, HangUp
-from tests.support.transactional import (
+from tests.support.transaction_helpers import (
     TRANSACTION_VERSIONS,
     begin_transaction,
     commit_values,
@@ -111,7 +111,7 @@ def test_record_follows_a_recreated_topic_to_its_new_leader(logbook):
 
 
 @on_loop()
-def test_redirected_batch_is_not_renumbered_if_the_new_topic_may_have_it(logbook):
+def test_in_doubt_batch_on_recreated_topic_fails_as_uncertain_without_duplicate(logbook):
     def append_and_step_down(call):
         cluster.brokers[0].usual(call)
         cluster.move("t", 0, 2)

@@ -26,7 +26,7 @@ def expire_in_doubt(acc, **options):
     assert len(acc.expire(10)) == 1
 
 
-def next_numbers(acc, **options):
+def next_batch_identity(acc, **options):
     """Return (producer id, epoch, sequence) of a new batch, and acknowledge it."""
     put(acc, b"next", **options)
     batch = only_batch(acc, now=20)
@@ -48,7 +48,7 @@ def test_rejected_retry_of_in_doubt_batch_fails_whole_batch_as_uncertain(doubt, 
     (outcome,) = answered(acc, only_batch(acc, now=1), name, record_errors=record_errors)
     assert outcome.waiters == [b"a", b"b"]
     assert isinstance(outcome.error, UncertainError) and outcome.error.cause.name == name
-    assert next_numbers(acc) == (7, 1, 0)
+    assert next_batch_identity(acc) == (7, 1, 0)
 
 
 @pytest.mark.parametrize("name", ["unsent", "NOT_ENOUGH_REPLICAS", "UNKNOWN_TOPIC_OR_PARTITION"])
@@ -103,15 +103,15 @@ def test_parts_of_an_in_doubt_batch_fail_as_uncertain_without_idempotence():
 
 def test_epoch_is_bumped_only_in_the_partition_that_failed():
     acc = accumulator()
-    assert next_numbers(acc, partition=1) == (7, 0, 0)
+    assert next_batch_identity(acc, partition=1) == (7, 0, 0)
     expire_in_doubt(acc)
-    assert next_numbers(acc) == (7, 1, 0)
-    assert next_numbers(acc, partition=1) == (7, 0, 1)
+    assert next_batch_identity(acc) == (7, 1, 0)
+    assert next_batch_identity(acc, partition=1) == (7, 0, 1)
 
 
 def test_in_doubt_batch_is_retried_under_old_epoch_before_epoch_bump():
     acc = accumulator(batch_size=1)
-    next_numbers(acc)
+    next_batch_identity(acc)
     put(acc, b"expires", now=1, deadline=10)
     put(acc, b"successor", now=1)
     batches = []
@@ -132,7 +132,7 @@ def test_in_doubt_batch_is_retried_under_old_epoch_before_epoch_bump():
 
 def test_new_batch_is_not_pipelined_behind_an_expired_one():
     acc = accumulator(batch_size=1)
-    next_numbers(acc)
+    next_batch_identity(acc)
     put(acc, b"expires", deadline=21)
     expired = only_batch(acc, now=1)
     acc.sent([expired])
@@ -147,7 +147,7 @@ def test_epoch_bump_after_failed_batch_survives_idle_topic_eviction():
     acc = accumulator()
     expire_in_doubt(acc)
     assert acc.forget({"t"}) == set()
-    assert next_numbers(acc) == (7, 1, 0)
+    assert next_batch_identity(acc) == (7, 1, 0)
 
 
 def test_exhausted_epoch_requires_new_producer_id():
@@ -156,7 +156,7 @@ def test_exhausted_epoch_requires_new_producer_id():
     expire_in_doubt(acc)
     assert acc.numbering.identity is None
     acc.numbering.identity = Identity(8, 0)
-    assert next_numbers(acc) == (8, 0, 0)
+    assert next_batch_identity(acc) == (8, 0, 0)
 
 
 def test_rejected_epoch_bump_requires_new_producer_id():

@@ -5,7 +5,7 @@ import pytest
 from kiel import clock, exc
 from tests.support.loop import on_loop
 from tests.support.scripted import Never
-from tests.support.transactional import (
+from tests.support.transaction_helpers import (
     TRANSACTION_VERSIONS,
     begin_transaction,
     connected_producer,

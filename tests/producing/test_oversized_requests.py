@@ -6,7 +6,7 @@ from kiel import exc
 from tests.support.logs import values_in
 from tests.support.loop import on_loop
 from tests.support.scripted import KAFKA_0_10, KAFKA_4_4, HangUp, Late
-from tests.support.transactional import (
+from tests.support.transaction_helpers import (
     TRANSACTION_VERSIONS,
     begin_transaction,
     commit_values,

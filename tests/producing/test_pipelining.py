@@ -10,7 +10,7 @@ from kiel import ConfigurationError, Producer, TransactionAbortedError
 from kiel.producing.pipelining import CONFIRMED_SECONDS, PipelineWindow
 from tests.producing.test_batching import accumulator, answered, leader_is, put
 from tests.producing.test_sender import connected, one_topic
-from tests.support import transactional
+from tests.support import transaction_helpers
 from tests.support.logs import numbers_in, values_in
 from tests.support.loop import on_loop
 from tests.support.scripted import Error, HangUp
@@ -143,15 +143,15 @@ def test_small_batch_does_not_overtake_one_being_compressed():
         yield producer.close()
 
 
-@pytest.mark.parametrize("protocol", transactional.TRANSACTION_VERSIONS)
+@pytest.mark.parametrize("protocol", transaction_helpers.TRANSACTION_VERSIONS)
 @pytest.mark.parametrize("response", [NOT_LEADER, TOO_LARGE, HangUp(), UNAUTHORIZED])
 @on_loop()
 def test_pipelined_transaction_retries_or_aborts_when_first_batch_fails(protocol, response, logbook):
-    with transactional.scripted_cluster(protocol) as cluster:
-        producer = yield transactional.connected_producer(cluster, batch_size=2)
+    with transaction_helpers.scripted_cluster(protocol) as cluster:
+        producer = yield transaction_helpers.connected_producer(cluster, batch_size=2)
         held = Future()
         cluster.brokers[0].on("produce", [None, held])
-        transaction = yield transactional.begin_transaction(producer)
+        transaction = yield transaction_helpers.begin_transaction(producer)
         for value in VALUES:
             producer.produce("t", value)
         committing = transaction.commit()
@@ -160,10 +160,10 @@ def test_pipelined_transaction_retries_or_aborts_when_first_batch_fails(protocol
         if response is UNAUTHORIZED:
             assert isinstance((yield failure(committing)), TransactionAbortedError)
             logbook.expect("TOPIC_AUTHORIZATION_FAILED")
-            committing = transactional.commit_values(producer, *VALUES)
+            committing = transaction_helpers.commit_values(producer, *VALUES)
         yield committing
         assert (
-            transactional.completed_transactions(cluster)[-1] == ("committed", VALUES)
+            transaction_helpers.completed_transactions(cluster)[-1] == ("committed", VALUES)
             and len(cluster.seen("init_producer_id")) == 1
         )
         yield producer.close()

@@ -70,7 +70,7 @@ def test_committed_transactions_contain_exactly_their_records(name, seeds):
 
 
 @pytest.mark.parametrize("simulation", [Simulation, TransactionSimulation])
-def test_no_fault_causes_false_acknowledgement(simulation, seeds):
+def test_acknowledged_records_are_in_the_log_under_any_fault(simulation, seeds):
     """Lost state plus a lost acknowledgement can duplicate a record, but ``settle`` must find each at its offset."""
     for seed in seeds:
         print("seed %d" % seed)

@@ -150,7 +150,7 @@ def test_partition_with_longer_queue_is_chosen_less_often():
         ([7], 0, [1]),
     ],
 )
-def test_draw_probability_decreases_with_load(loads, last, probabilities):
+def test_partition_is_chosen_less_often_as_its_load_grows(loads, last, probabilities):
     drawn = collections.Counter(draw(list(enumerate(loads)), last, 9, each / 10000.0) for each in range(10000))
     assert [drawn[partition] / 10000.0 for partition in range(len(loads))] == pytest.approx(probabilities, abs=0.02)
 

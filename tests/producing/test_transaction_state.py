@@ -111,7 +111,7 @@ VERDICTS = {
 
 
 @pytest.mark.parametrize("name, expected", [(name, action) for action, names in VERDICTS.items() for name in names])
-def test_broker_error_maps_to_fence_lookup_retry_or_abort(name, expected):
+def test_broker_error_causes_fencing_coordinator_lookup_retry_or_abort(name, expected):
     assert verdict(broker_error(name)) == expected
 
 

@@ -9,7 +9,7 @@ from kiel.producing.written_batch_search import FETCH_BYTES
 from kiel.protocol import records
 from kiel.protocol.fetch import FetchResponse
 from tests.producing.test_sender import NOT_LEADER, TOPIC_REFUSED, connected, one_topic
-from tests.support import transactional
+from tests.support import transaction_helpers
 from tests.support.logs import values_in
 from tests.support.loop import on_loop
 from tests.support.scripted import Error, HangUp, Never
@@ -92,13 +92,13 @@ def test_close_interrupts_search_and_logs_every_failed_record(logbook):
         logbook.expect("1 records were not acknowledged")
 
 
-@pytest.mark.parametrize("protocol", transactional.TRANSACTION_VERSIONS)
+@pytest.mark.parametrize("protocol", transaction_helpers.TRANSACTION_VERSIONS)
 @pytest.mark.parametrize("may_read", [True, False])
 @on_loop()
 def test_transaction_commits_only_if_log_search_verifies_its_batches(protocol, may_read, logbook):
-    with transactional.scripted_cluster(protocol) as cluster:
-        producer = yield transactional.connected_producer(cluster, batch_size=1)
-        transaction = yield transactional.begin_transaction(producer)
+    with transaction_helpers.scripted_cluster(protocol) as cluster:
+        producer = yield transaction_helpers.connected_producer(cluster, batch_size=1)
+        transaction = yield transaction_helpers.begin_transaction(producer)
         cluster.brokers[0].on("fetch", [None if may_read else Error(TOPIC_REFUSED)])
         futures = yield lose_responses(cluster, producer)
         committing = transaction.commit()
@@ -106,7 +106,7 @@ def test_transaction_commits_only_if_log_search_verifies_its_batches(protocol, m
             assert isinstance((yield failure(committing)), TransactionAbortedError)
             assert isinstance(futures[0].exception().cause, TransactionAbortedError)
             logbook.expect("TOPIC_AUTHORIZATION_FAILED")
-            committing = transactional.commit_values(producer, b"first", *VALUES)
+            committing = transaction_helpers.commit_values(producer, b"first", *VALUES)
         yield committing
-        assert transactional.completed_transactions(cluster)[-1] == ("committed", [b"first"] + VALUES)
+        assert transaction_helpers.completed_transactions(cluster)[-1] == ("committed", [b"first"] + VALUES)
         yield producer.close()

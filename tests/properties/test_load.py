@@ -68,7 +68,7 @@ def test_sasl_credentials_are_parsed_from_jaas_and_librdkafka_syntax(load, text,
     assert next(found["sasl"].exchange("host")).decode("utf-8").split("\0") == ["", username, password]
 
 
-def test_each_client_gets_its_own_settings(load):
+def test_load_returns_only_settings_of_the_given_client_class(load):
     text = "bootstrap.servers=PLAINTEXT://a:1,b:2\nrequest.timeout.ms: 60000\nclient.dns.lookup=use_all_dns_ips\n"
     text += "acks=all\nlinger.ms=0.5\ngroup.id=g\nenable.auto.commit=False\nauto.offset.reset=smallest\n"
     common = {"brokers": "a:1,b:2", "request_timeout_ms": 60000}
@@ -208,7 +208,7 @@ def test_invalid_property_error_gives_a_hint_without_leaking_secrets(load, text,
 
 
 @pytest.mark.parametrize("client", [dict, "Producer"])
-def test_client_must_be_a_client_class(load, client):
+def test_non_client_class_raises_configuration_error(load, client):
     with pytest.raises(kiel.ConfigurationError, match="a class such as kiel.Producer"):
         load(BROKERS, client)
 

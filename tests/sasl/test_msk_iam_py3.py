@@ -56,7 +56,7 @@ def test_role_is_passed_to_the_signer(tmp_path, monkeypatch):
     assert token(mechanism, HOST) == b"eu-west-1/role/session"
 
 
-def test_region_precedence(monkeypatch):
+def test_explicit_region_overrides_host_name_which_overrides_environment(monkeypatch):
     with pytest.raises(kiel.AuthenticationError, match="set region"):
         token(sasl.MskIam(), "localhost")
     monkeypatch.setenv("AWS_REGION", "us-east-2")

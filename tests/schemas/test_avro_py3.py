@@ -209,7 +209,7 @@ async def test_invalid_payload_raises_schema_mismatch_error(kiel_registry, regis
 
 
 @hypothesis.given(strategies.binary(max_size=12))
-def test_any_payload_yields_value_or_error(data):
+def test_arbitrary_bytes_decode_to_a_value_or_raise_descriptive_error(data):
     try:
         assert set(read(record("R", a=array(array("null")), b=CHAIN), data)) == {"a", "b"}
     except ValueError as error:
@@ -224,7 +224,7 @@ async def test_empty_record_and_top_level_bytes_have_no_length_prefix(registry, 
 
 
 @async_test
-async def test_large_schema_round_trip(kiel_registry, registry):
+async def test_record_with_300_fields_round_trips(kiel_registry, registry):
     value = {f"field_{number}": number for number in range(300)}
     kiel_registry.register("orders-value", record("Wide", **dict.fromkeys(value, "int")))
     assert await decode(Avro(registry), await encode(Avro(registry), value)) == value

@@ -41,7 +41,7 @@ each_library = pytest.mark.parametrize("define", [dataclass, struct, base_model]
 
 @each_library
 @async_test
-async def test_nested_model_round_trip(registry, define):
+async def test_nested_model_round_trips_in_json_avro_and_json_schema(registry, define):
     line = define("Line", sku=uuid.UUID, state=State)
     order = define("Order", at=datetime.datetime, lines=List[line], note=Optional[str])
     lines = record("Line", sku="string", state={"type": "enum", "name": "State", "symbols": ["NEW"]})
@@ -67,7 +67,7 @@ async def test_class_name_selects_union_branch(registry, define):
 
 
 @each_library
-def test_model_rejects_value_in_both_directions(define):
+def test_invalid_model_value_is_rejected_on_encode_and_decode(define):
     order = define("Order", total=int)
     serde = Json(order)
     changed = order(total=1)
@@ -89,7 +89,7 @@ async def test_model_field_aliases_round_trip(registry):
 
 
 @async_test
-async def test_json_schema_validates_both_directions(registry):
+async def test_json_schema_validates_on_encode_and_decode(registry):
     serde = JsonSchema(registry, JSON_ORDER)
     assert await encode(serde, {"id": 1, "at": NOON}) == framed(1, b'{"id":1,"at":"2024-05-06T12:00:00+00:00"}')
     for attempt in encode(serde, {"id": "x"}), decode(JsonSchema(registry), framed(1, b'{"id": "x"}')):

@@ -65,7 +65,7 @@ async def test_computed_field_is_omitted_if_schema_lacks_it(registry):
 
 
 @async_test
-async def test_reordering_serializer_cannot_swap_branches(registry):
+async def test_union_items_reordered_by_field_serializer_raise_mismatch_error(registry):
     sale = base_model("Sale", id=int)
     refund = base_model("Refund", id=int)
 

@@ -54,7 +54,7 @@ async def test_schema_ids_are_cached_per_registry(registry):
 
 @pytest.mark.parametrize("indent, queries", [(2, [""]), (4, ["", "?normalize=true"])])
 @async_test
-async def test_lookup_sends_original_text_then_normalizes(kiel_registry, registry, indent, queries):
+async def test_schema_lookup_tries_original_text_then_normalized_form(kiel_registry, registry, indent, queries):
     kiel_registry.register("orders-value", json.dumps(ORDER, indent=2))
     avro = Avro(registry, json.dumps(ORDER, indent=indent), register=False)
     assert await encode(avro, {"id": 1}) == framed(1, b"\2\0")
@@ -125,7 +125,7 @@ async def test_lookup_error_reaches_caller_even_after_cache_expiry(kiel_registry
 
 
 @async_test
-async def test_missing_ms_none_waits_for_schema(kiel_registry, logbook):
+async def test_unknown_schema_id_is_retried_until_registered_if_missing_ms_is_none(kiel_registry, logbook):
     avro = Avro(Registry(kiel_registry.url, missing_ms=None))
     assert "Schema not found" in await failure_after(4, avro)
     kiel_registry.register("s", '"int"')
@@ -151,7 +151,7 @@ async def test_missing_reference_raises_schema_error(kiel_registry):
 
 
 @async_test
-async def test_failover_keeps_working_url(kiel_registry, logbook):
+async def test_failover_skips_failed_urls_and_keeps_using_the_working_one(kiel_registry, logbook):
     with EmbeddedRegistry() as broken, socket.socket() as refusing:
         broken.down()
         refusing.bind(("127.0.0.1", 0))
@@ -181,7 +181,7 @@ async def test_unknown_id_is_requested_from_every_url(kiel_registry, logbook):
     logbook.expect("permission")
 
 
-def test_each_event_loop_starts_its_own_request_once(registry):
+def test_pending_schema_lookup_is_started_once_per_event_loop(registry):
     async def poll():
         with pytest.raises(NotReady) as caught:
             avro(framed(1))

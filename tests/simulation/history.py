@@ -143,20 +143,20 @@ class History:
         self.conditions = []
         self.logs = []
         self.violations = []
-        self.is_cut_short = False
+        self.has_stopped_early = False
 
     def log(self, actor, text, is_routine=False):
         self.events.append(Event(self.now(), actor, text, is_routine))
 
     def violate(self, kind, text):
-        if not self.is_cut_short:
+        if not self.has_stopped_early:
             self.log("violation", kind)
             self.violations.append(Violation(kind, text))
 
-    def cut_short(self, kind, text):
+    def stop_early(self, kind, text):
         """Add a violation that ends the run. Later ones would only be its consequences."""
         self.violate(kind, text)
-        self.is_cut_short = True
+        self.has_stopped_early = True
 
     def add_record(self, producer, topic, **fields):
         self.records.append(Record(len(self.records), producer, topic, produced_at=self.now(), **fields))

@@ -10,7 +10,7 @@ import struct
 from selectors import EVENT_READ, EVENT_WRITE
 
 from kiel.testing import apis
-from tests.simulation.loop import TICK_SECONDS, current_process
+from tests.simulation.virtual_loop import TICK_SECONDS, current_process
 
 # Far above the descriptors of real files
 FIRST_DESCRIPTOR = 1000000
@@ -22,16 +22,16 @@ class Network:
     """Connects sockets to the brokers in ``listeners``, which is {(host, port): broker}.
 
     Faults change ``bandwidth_limits`` (bytes per second), ``max_delay`` and ``blocked_until`` (for new connections).
-    None of these delays anything beyond ``heals_at``. Each of ``on_request`` is called with the Connection and the API
-    name, when a request has left the client.
+    None of these delays anything beyond ``faults_end_at``. Each of ``on_request`` is called with the Connection and the
+    API name, when a request has left the client.
     """
 
-    def __init__(self, loop, random, latency, send_buffer_bytes, heals_at):
+    def __init__(self, loop, random, latency, send_buffer_bytes, faults_end_at):
         self.loop = loop
         self.random = random
         self.latency = latency
         self.send_buffer_bytes = send_buffer_bytes
-        self.heals_at = heals_at
+        self.faults_end_at = faults_end_at
         self.bandwidth_limits = [math.inf]
         self.max_delay = 0.0
         self.blocked_until = 0.0
@@ -49,7 +49,7 @@ class Network:
         return self.loop.call_at(when, callback, *args, context=self._context)
 
     def connect(self, sock, address):
-        start = max(self.loop.time(), min(self.blocked_until, self.heals_at))
+        start = max(self.loop.time(), min(self.blocked_until, self.faults_end_at))
         self.call_at(start + 2 * self.latency, self._accept, sock, address)
 
     def _accept(self, sock, address):
@@ -75,12 +75,12 @@ class Pipe:
         self._is_scheduled = False
 
     def hold(self, until):
-        self.held_until = max(self.held_until, min(until, self._network.heals_at))
+        self.held_until = max(self.held_until, min(until, self._network.faults_end_at))
 
     def send(self, message):
         network = self._network
         now = network.loop.time()
-        latest = max(now, network.heals_at)
+        latest = max(now, network.faults_end_at)
         seconds = len(message) / min(network.bandwidth_limits)
         self._busy_until = min(max(now, self._busy_until) + seconds, latest)
         arrival = min(self._busy_until + network.random.random() * network.max_delay, latest) + network.latency

@@ -7,7 +7,7 @@ import itertools
 import kiel
 from tests.simulation.cluster import BOOTSTRAP
 from tests.simulation.history import CLOSING
-from tests.simulation.loop import current_process
+from tests.simulation.virtual_loop import current_process
 
 # A close() may exceed its timeout by this much.
 CLOSE_GRACE_SECONDS = 2.0
@@ -142,7 +142,7 @@ async def supervise(world, name, main):
         process = Process(world, f"{name}.{number}")
         process.start(main)
         await asyncio.shield(process.stopping)
-        if world.has_healed or process.random.random() < 0.7:
+        if world.have_faults_ended or process.random.random() < 0.7:
             if await asyncio.shield(process.task):
                 return
         await asyncio.sleep(process.random.uniform(0.05, 1.0))

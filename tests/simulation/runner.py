@@ -12,9 +12,9 @@ import traceback
 from tests.simulation import checks, faults
 from tests.simulation.determinism import deterministic
 from tests.simulation.history import History
-from tests.simulation.loop import BusyLoopError, VirtualLoop
 from tests.simulation.network import Network
 from tests.simulation.settings import choose
+from tests.simulation.virtual_loop import BusyLoopError, VirtualLoop
 from tests.simulation.workloads import WORKLOADS
 from tests.simulation.world import World
 
@@ -61,7 +61,7 @@ def simulate(seed, settings=None):
         _run_loop(seed, history)
         # A Future logs an exception that nobody retrieved only when it is garbage collected.
         gc.collect()
-    if not history.is_cut_short:
+    if not history.has_stopped_early:
         history.violations[:0] = checks.check(history)
     return history
 
@@ -76,7 +76,7 @@ def _run_loop(seed, history):
         try:
             loop.run_until_complete(_run_world(seed, history, network))
         except BusyLoopError as error:
-            history.cut_short("busy loop", str(error))
+            history.stop_early("busy loop", str(error))
         finally:
             loop.close()
             history.now = functools.partial(float, loop.time())
@@ -88,15 +88,15 @@ async def _run_world(seed, history, network):
     tasks.append(asyncio.ensure_future(_run_workload(world)))
     try:
         done, pending = await asyncio.wait(
-            tasks, timeout=world.heals_at + FINISH_SECONDS, return_when=asyncio.FIRST_EXCEPTION
+            tasks, timeout=world.faults_end_at + FINISH_SECONDS, return_when=asyncio.FIRST_EXCEPTION
         )
         errors = [task.exception() for task in tasks if task in done and task.exception()]
         for error in errors:
             text = "".join(traceback.format_exception(type(error), error, error.__traceback__))
-            history.cut_short("unexpected error", text)
+            history.stop_early("unexpected error", text)
         if pending:
             stuck = [process.name for process in world.processes if not process.task.done()]
-            history.cut_short("stuck", f"{', '.join(stuck)} did not finish within {FINISH_SECONDS} s after the faults")
+            history.stop_early("stuck", f"{', '.join(stuck)} did not finish within {FINISH_SECONDS} s after the faults")
         if not pending:
             await asyncio.sleep(SETTLE_SECONDS)
             _check_leaks(world)

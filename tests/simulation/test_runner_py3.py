@@ -9,7 +9,7 @@ import socket
 
 import pytest
 
-from tests.simulation import loop, report, runner
+from tests.simulation import report, runner, virtual_loop
 from tests.simulation.command import run_simulation
 from tests.simulation.process import supervise
 from tests.simulation.settings import choose
@@ -96,7 +96,7 @@ async def spin(process):
     ],
 )
 def test_runner_reports_leaks_exceptions_hangs_and_busy_loops(simulate_application, monkeypatch, logbook, main, kind):
-    monkeypatch.setattr(loop, "MAX_ITERATIONS", 1000)
+    monkeypatch.setattr(virtual_loop, "MAX_ITERATIONS", 1000)
     assert simulate_application(main).violations[0].kind == kind
     for text in "Task was destroyed", "never retrieved", "a background task failed":
         logbook.allow(text)

@@ -12,14 +12,14 @@ RECOVERY_SECONDS = 5.0
 
 
 class World:
-    """Faults end at ``heals_at``. ``processes`` are all that were ever started."""
+    """Faults end at ``faults_end_at``. ``processes`` are all that were ever started."""
 
     def __init__(self, seed, history, network):
         settings = history.settings
         self.settings = settings
         self.network = network
         self.now = network.loop.time
-        self.heals_at = network.heals_at
+        self.faults_end_at = network.faults_end_at
         self.history = history
         self.cluster = Cluster(settings, network, self.history)
         self.processes = []
@@ -32,20 +32,20 @@ class World:
         return random.Random(f"{self._seed} {name}")
 
     @property
-    def has_healed(self):
-        return self.now() >= self.heals_at
+    def have_faults_ended(self):
+        return self.now() >= self.faults_end_at
 
     @property
     def has_recovered(self):
-        return self.now() >= self.heals_at + RECOVERY_SECONDS
+        return self.now() >= self.faults_end_at + RECOVERY_SECONDS
 
     async def sleep(self, seconds):
         """Sleep, but not beyond the end of the faults."""
-        await asyncio.sleep(min(seconds, self.heals_at - self.now()))
+        await asyncio.sleep(min(seconds, self.faults_end_at - self.now()))
 
     async def recovery(self):
         while not self.has_recovered:
-            await asyncio.sleep(self.heals_at + RECOVERY_SECONDS - self.now())
+            await asyncio.sleep(self.faults_end_at + RECOVERY_SECONDS - self.now())
 
 
 def log_uniform(random, low, high):

@@ -1,12 +1,12 @@
-// Java's consumer behind a text format, for foreign.py: a command a line in, and a line out for what happens to it.
+// Runs Java's consumer for foreign.py. It reads one command per line, and prints one line per event.
 //
-//   join SERVERS GROUP ASSIGNOR TOPICS    become a member; ASSIGNOR is a class beside RangeAssignor, TOPICS is "a,b"
-//   leave                                 leave in order, and say "left"
+//   join SERVERS GROUP ASSIGNOR TOPICS    joins the group; ASSIGNOR is a class in RangeAssignor's package, TOPICS is "a,b"
+//   leave                                 leaves gracefully, and prints "left"
 //
-//   owns TOPIC:PARTITION TOPIC:PARTITION ...    what it owns from now on, after each change
+//   owns TOPIC:PARTITION TOPIC:PARTITION ...    its assignment, after each change
 //   handled TOPIC:PARTITION:OFFSET              a record
 //
-// It ends with its input.
+// It exits at the end of its input.
 
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
@@ -26,8 +26,8 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 
 public class Member {
-    // It commits what it gives up itself: Java's own auto-commit does so before a member joins, and leaves out what a
-    // cooperative one is handed while it waits for the others.
+    // Commits the offsets of revoked partitions. Java's auto-commit runs before a member rejoins, so it misses the
+    // records that a cooperative member receives during the rebalance.
     private static class Owned implements ConsumerRebalanceListener {
         private final KafkaConsumer<byte[], byte[]> consumer;
         private final TreeSet<String> places = new TreeSet<>();

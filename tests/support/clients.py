@@ -12,7 +12,7 @@ from tests.support.scripted import ScriptedCluster
 from tests.support.zookeeper import LONG_SESSION_MS
 
 # These timeouts are short enough for tests, and long enough for a busy machine.
-QUICK = dict(
+SHORT_TIMEOUTS = dict(
     max_wait_time=200,
     request_timeout_ms=5000,
     connect_timeout_ms=5000,
@@ -24,7 +24,7 @@ QUICK = dict(
 )
 
 # A real broker on a busy machine can take seconds to answer its first requests.
-REAL = dict(QUICK, request_timeout_ms=30000, connect_timeout_ms=30000, api_timeout_ms=30000)
+REAL_BROKER_TIMEOUTS = dict(SHORT_TIMEOUTS, request_timeout_ms=30000, connect_timeout_ms=30000, api_timeout_ms=30000)
 
 # A real broker must not remove a member because the machine stalled, or because the test blocked its event loop.
 REAL_SESSION_MS = 30000
@@ -102,7 +102,7 @@ def _is_real(cluster):
 
 
 def _timeouts(cluster):
-    return REAL if _is_real(cluster) else QUICK
+    return REAL_BROKER_TIMEOUTS if _is_real(cluster) else SHORT_TIMEOUTS
 
 
 def _from_earliest(defaults, options):

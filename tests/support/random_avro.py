@@ -76,8 +76,8 @@ class RandomAvro:
             schema.update(precision=self._random.choice([3, 6, 38, 38]), scale=self._random.choice([0, 2, 2, 18, -2]))
         return schema
 
-    def _record(self, name, depth, parents, fewest=0, most=4):
-        count = self._random.randint(fewest, most)
+    def _record(self, name, depth, parents, min_fields=0, max_fields=4):
+        count = self._random.randint(min_fields, max_fields)
         fields = [{"name": self._name("f"), "type": self.schema(depth, (*parents, name))} for _ in range(count)]
         record = {"type": "record", "name": name, "fields": fields}
         self._records[name] = record

@@ -13,7 +13,7 @@ LONGEST = [
     "tests/simulation/test_seeds_py3.py",
     "tests/zookeeper/test_allocator.py",
     "tests/kafka/test_zookeeper_ensemble.py",
-    "tests/kafka/test_transactional_trial_py3.py",
+    "tests/kafka/test_exactly_once_faults_py3.py",
 ]
 REQUESTED_AT_RUN_TIME = {"tests/kafka/test_share_faults_py3.py": "three_brokers"}
 

@@ -85,7 +85,14 @@ class StreamLoad:
 
     async def _start_server(self, stack):
         server = stack.enter_context(contextlib.closing(process.Server("streaming-site-")))
-        command = [sys.executable, "-m", "tests.support.streaming_site", self._broker, self._topic, str(self._port)]
+        command = [
+            sys.executable,
+            "-m",
+            "tests.support.topic_stream_server",
+            self._broker,
+            self._topic,
+            str(self._port),
+        ]
         server.start(["env", "PYTHONPATH=" + ROOT, *command])
         await until(lambda: "listening" in server.log() or not server.running, 60)
         assert server.running, server.log()

@@ -101,7 +101,7 @@ def test_awaitable_filter_or_render_result_hides_record(brokers, logbook, caplog
     logbook.expect("render")
 
 
-def test_filter_set_on_open_connection_applies(brokers):
+def test_filter_assigned_after_connect_applies_to_later_records(brokers):
     async def scenario():
         handlers = []
         async with TopicStream(brokers, "orders") as stream:

@@ -41,14 +41,14 @@ def texts(numbers):
     return list(map(str, numbers))
 
 
-def by_hundred(record):
+def modulo_100(record):
     return record.value % 100
 
 
 # The two ways to select multiples of 100: (stream options, handler methods)
 both_selections = pytest.mark.parametrize(
     "options, methods",
-    [({}, {"accepts": lambda _, each: not by_hundred(each)}), ({"route": by_hundred}, {"routing_keys": lambda _: [0]})],
+    [({}, {"accepts": lambda _, each: not modulo_100(each)}), ({"route": modulo_100}, {"routing_keys": lambda _: [0]})],
     ids=["filter", "route"],
 )
 
@@ -249,7 +249,7 @@ def test_routing_visits_only_matching_records(logbook):
     logbook.expect("flights[0] at offset 4 has no routing key")
 
 
-@pytest.mark.parametrize("route, keys", [(by_hundred, None), (by_hundred, "ann"), (None, ["ann"]), (None, [])])
+@pytest.mark.parametrize("route, keys", [(modulo_100, None), (modulo_100, "ann"), (None, ["ann"]), (None, [])])
 def test_invalid_routing_keys_respond_with_500(logbook, caplog, route, keys):
     async def scenario():
         async with streaming(route=route) as (stream, _):
@@ -264,17 +264,17 @@ def test_invalid_routing_keys_respond_with_500(logbook, caplog, route, keys):
 
 
 @both_transports
-@pytest.mark.parametrize("occasion", ["heartbeat", "close"])
-def test_idle_browser_receives_current_position(monkeypatch, transport, occasion):
-    for module in (fanout, subscriber) if occasion == "heartbeat" else ():
+@pytest.mark.parametrize("trigger", ["heartbeat", "close"])
+def test_idle_browser_receives_current_position(monkeypatch, transport, trigger):
+    for module in (fanout, subscriber) if trigger == "heartbeat" else ():
         monkeypatch.setattr(module, "HEARTBEAT_SECONDS", 0.03)
 
     async def scenario():
-        async with streaming(route=by_hundred) as (stream, append):
+        async with streaming(route=modulo_100) as (stream, append):
             (page,) = await connected(transport(Site(stream, routing_keys=lambda _: [])))
             append(range(3))
             await until(lambda: stream.offsets[0] == 3)
-            if occasion == "close":
+            if trigger == "close":
                 await stream.close()
             await until(lambda: page.last == "3")
             assert page.data == []

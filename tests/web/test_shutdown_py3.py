@@ -41,7 +41,7 @@ class Application:
         arguments = [",".join(brokers), str(self.port), self._path, *extra_arguments]
         with open(self._log, "wb") as log:
             self.process = subprocess.Popen(
-                [sys.executable, "-m", "tests.support.web_application", *arguments],
+                [sys.executable, "-m", "tests.support.graceful_shutdown_app", *arguments],
                 stdout=log,
                 stderr=log,
                 env=commands.environment(str(directory)),

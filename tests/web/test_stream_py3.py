@@ -451,7 +451,7 @@ def test_incoming_websocket_messages_are_ignored(brokers):
 
 
 def test_authorize_accepts_and_render_control_what_browser_receives(brokers, logbook):
-    class Guarded(TopicStreamHandler):
+    class AuthorizingHandler(TopicStreamHandler):
         async def authorize(self):
             if self.request.headers.get("Cookie") != "user=ann":
                 raise web.HTTPError(401)
@@ -465,7 +465,7 @@ def test_authorize_accepts_and_render_control_what_browser_receives(brokers, log
 
     async def scenario():
         async with TopicStream(brokers, "flights", render, latest=2) as stream:
-            site = Site(stream, Guarded)
+            site = Site(stream, AuthorizingHandler)
             refused = Page(site), Page(site, Cookie="user=ann", Origin="http://elsewhere")
             await asyncio.wait([each.ended for each in refused])
             assert [each.code for each in refused] == [401, 403]
@@ -553,7 +553,7 @@ def test_overridden_on_close_is_called_for_both_transports(brokers):
     run(scenario())
 
 
-def test_accepts_may_return_non_bool(brokers):
+def test_accepts_filter_treats_truthy_result_as_true(brokers):
     class Urgent(TopicStreamHandler):
         def accepts(self, record):
             return record.value.get("urgent")

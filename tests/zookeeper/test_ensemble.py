@@ -2,11 +2,11 @@
 
 import pytest
 
-from tests.support.ensemble import NUMBERS, Peer
 from tests.support.kafka import free_ports
 from tests.support.loop import on_loop
 from tests.support.waiting import until
 from tests.support.zookeeper import TICK_MS
+from tests.support.zookeeper_ensemble import NUMBERS, Peer
 from tests.zookeeper.test_allocator import SOON, joined, stop, taken_by
 
 # How long a follower keeps following an unresponsive leader (ZooKeeper's syncLimit).

@@ -24,8 +24,8 @@ def raw_record(headers=HEADERS):
     return decoded(builder.build())[0]
 
 
-def convert(function, values, is_obstacle=lambda value: False):
-    return records.convert(function, values, is_obstacle, float, 1.0)
+def convert(function, values, should_stop=lambda value: False):
+    return records.convert(function, values, should_stop, float, 1.0)
 
 
 def test_header_name_that_is_not_utf8_gets_replacement_characters():
@@ -33,18 +33,18 @@ def test_header_name_that_is_not_utf8_gets_replacement_characters():
     assert record.headers == [(six.u("a\ufffd"), b"v")]
 
 
-@pytest.mark.parametrize("is_read", [False, True])
-def test_content_size_counts_bytes(is_read):
+@pytest.mark.parametrize("are_headers_decoded", [False, True])
+def test_content_size_counts_bytes(are_headers_decoded):
     record = raw_record()
-    assert not is_read or record.headers == HEADERS
+    assert not are_headers_decoded or record.headers == HEADERS
     assert records.content_size(record) == 3 + 5 + (5 + 3) + 7 + (4 + 20000)
     assert records.content_size(raw_record(None)) == 8
 
 
-@pytest.mark.parametrize("is_read", [False, True])
-def test_record_copy_has_independent_headers(is_read):
+@pytest.mark.parametrize("are_headers_decoded", [False, True])
+def test_record_copy_has_independent_headers(are_headers_decoded):
     raw = raw_record()
-    assert not is_read or raw.headers == HEADERS
+    assert not are_headers_decoded or raw.headers == HEADERS
     copy = records.with_content(raw, 1, 2)
     assert copy == ("t", 0, 0, 5, "create", 1, 2, HEADERS)
     del copy.headers[:]
@@ -70,7 +70,7 @@ def test_consecutive_records_keep_their_own_headers():
     assert found[-2].headers == sent[-2]
 
 
-def test_convert_skips_tombstones_and_stops_at_flagged_value_or_error():
+def test_convert_keeps_tombstones_and_stops_at_flagged_value_or_error():
     assert convert(json.loads, ["1", None, "{}"]) == ([1, None, {}], None)
     assert convert(json.loads, ["1", "[2]", "3"], lambda value: isinstance(value, list)) == ([1], [2])
     values, error = convert(int, ["1", "x", "3"])

@@ -17,12 +17,12 @@ FAULTS = {fault.__name__: fault for module in (network, broker, application) for
 async def repeat(world, name):
     """Cause a fault at random times until the fault period ends."""
     random = world.random(name)
-    mean_pause = world.heals_at * log_uniform(random, 0.05, 0.5)
+    mean_pause = world.faults_end_at * log_uniform(random, 0.05, 0.5)
     while True:
         await world.sleep(random.expovariate(1 / mean_pause))
         if random.random() < 0.6:
             await _request_in_flight(world, random)
-        if world.has_healed:
+        if world.have_faults_ended:
             return
         with world.history.during(FAULT, name):
             await FAULTS[name](world, random)
@@ -32,5 +32,5 @@ async def _request_in_flight(world, random):
     """Wait until a request is in flight or has just completed. Clients are idle at most other times."""
     sent = asyncio.get_running_loop().create_future()
     with registered(world.network.on_request, lambda *_: sent.done() or sent.set_result(None)):
-        await asyncio.wait([sent], timeout=max(0, world.heals_at - world.now()))
+        await asyncio.wait([sent], timeout=max(0, world.faults_end_at - world.now()))
     await world.sleep(random.uniform(0, 3 * world.network.latency))

@@ -74,7 +74,7 @@ async def throttling(world, random):
 
     def on_response(channel, call, response):
         if call.api in ("produce", "fetch"):
-            seconds = max(0, min(random.uniform(0, max_seconds), world.heals_at - world.now()))
+            seconds = max(0, min(random.uniform(0, max_seconds), world.faults_end_at - world.now()))
             response.throttle_time_ms = int(seconds * 1000)
             channel.muted_until = world.now() + seconds
 

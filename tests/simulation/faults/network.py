@@ -37,7 +37,7 @@ async def flapping_link(world, random):
         for connection in list(world.network.connections):
             connection.reset(delivers_requests)
         await world.sleep(period)
-        if world.has_healed:
+        if world.have_faults_ended:
             return
 
 
@@ -83,7 +83,7 @@ async def lost_responses(world, random):
 
     def hit(connection):
         connection.loses_responses = True
-        world.network.call_at(min(world.now() + duration(random), world.heals_at), connection.reset)
+        world.network.call_at(min(world.now() + duration(random), world.faults_end_at), connection.reset)
 
     await _hit_requests(world, random, "responses are lost from now on", hit)
 

@@ -4,7 +4,7 @@ import contextlib
 
 from tests.simulation.world import log_uniform
 
-# A fault that hits these keeps a client from sending anything else.
+# A fault that affects these APIs prevents a client from sending any other request.
 DISCOVERY_APIS = ("api_versions", "metadata", "group_coordinator")
 
 
@@ -40,7 +40,7 @@ async def fault_period(world, random, text):
 
 
 def request_filter(random):
-    """Return a function of an API name that says whether to hit a request. It spares a random subset of the APIs."""
+    """Return a function of an API name that returns whether the fault applies. It exempts random APIs."""
     probability = random.choice([0.15, 0.3, 0.6, 1.0])
     is_target = {}
 

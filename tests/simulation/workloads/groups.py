@@ -6,7 +6,7 @@ import functools
 import kiel
 from tests.simulation.history import ACKNOWLEDGED, COMMITTED, Delivery, format_ids, record_id, record_value
 from tests.simulation.process import CallCancelled, supervise
-from tests.simulation.workloads import producers, subclasses, transactions
+from tests.simulation.workloads import consumer_subclasses, producers, transactions
 
 GROUP = "readers"
 INPUT = "input"
@@ -65,7 +65,7 @@ async def _run_members(world, writing, main, has_caught_up):
             world.history.violate("no recovery", f"the group has not caught up after {CATCH_UP_SECONDS} s")
         finished.set()
 
-    delays = [0] + [random.uniform(0, world.heals_at) for _ in range(random.choice([0, 1, 1, 2]))]
+    delays = [0] + [random.uniform(0, world.faults_end_at) for _ in range(random.choice([0, 1, 1, 2]))]
     await asyncio.gather(finish(), *(run_member(f"member{number}", each) for number, each in enumerate(delays)))
 
 
@@ -82,9 +82,9 @@ async def feed(world, topics):
         offset = world.cluster.append(topic, partition, [record_value(record, bytes(300)) for record in records])
         world.history.log("feed", f"{format_ids(each.id for each in records)} at {topic}[{partition}] offset {offset}")
 
-    while not world.has_healed:
+    while not world.have_faults_ended:
         append(*random.choice(partitions))
-        await world.sleep(random.expovariate(FEEDS / world.heals_at))
+        await world.sleep(random.expovariate(FEEDS / world.faults_end_at))
     for topic, partition in partitions:
         append(topic, partition)
 
@@ -105,7 +105,7 @@ async def _work(process):
 
 
 async def consume(name, finished, process):
-    consumer = await connect_consumer(process, producers.TOPICS, subclasses.consumer_class(process))
+    consumer = await connect_consumer(process, producers.TOPICS, consumer_subclasses.consumer_class(process))
     max_records = process.random.choice([None, None, 2])
     iterator = consumer.records() if process.random.random() < 0.4 else None
 
@@ -152,7 +152,7 @@ async def transform(name, finished, process):
         for record in records:
             writer.produce(OUTPUT, is_small=True, source=record_id(record.value))
             await _work(process)
-        if records and not process.world.has_healed and process.random.random() < 0.15:
+        if records and not process.world.have_faults_ended and process.random.random() < 0.15:
             raise transactions.Rollback()
 
     while not finished.is_set():

@@ -68,7 +68,7 @@ class Service:
         random = self._random
         faults = [self._outage, self._outage, self._deploy, self._clock_step, self._deserializer_stall]
         chosen = random.sample(faults, random.randint(1, len(faults)))
-        delays = [0] + [random.uniform(0, world.heals_at) for _ in range(random.choice([0, 0, 1, 2]))]
+        delays = [0] + [random.uniform(0, world.faults_end_at) for _ in range(random.choice([0, 0, 1, 2]))]
         await asyncio.gather(
             self._feed(),
             *(self._repeat(each) for each in dict.fromkeys(chosen)),
@@ -82,8 +82,8 @@ class Service:
         world = self._world
         random = self._world.random(fault.__name__)
         while True:
-            await world.sleep(random.expovariate(3 / world.heals_at))
-            if world.has_healed:
+            await world.sleep(random.expovariate(3 / world.faults_end_at))
+            if world.have_faults_ended:
                 return
             await fault(random)
 
@@ -126,10 +126,10 @@ class Service:
         random = self._random
         if self._crashes:
             self._append(random.choice(self._keys), CRASHING)
-        while not world.has_healed:
+        while not world.have_faults_ended:
             for _ in range(random.choice([1, 3, 25])):
                 self._append(random.choice(self._keys), random.choice(self._kinds))
-            await world.sleep(random.expovariate(8 / world.heals_at))
+            await world.sleep(random.expovariate(8 / world.faults_end_at))
         if await self._catch_up(CATCH_UP_SECONDS) and FLAKY in self._kinds and self._is_group_stable():
             await self._feed_busy_key()
             await self._catch_up(20)
@@ -179,8 +179,8 @@ class Service:
         await supervise(self._world, name, functools.partial(self._main, name))
 
     def _choose_options(self, name, pick):
-        # Poison records at the head of every partition would look like an outage for ever.
-        ordering = pick(self._orderings) if POISON not in self._kinds or not self._world.has_healed else "key"
+        # Poison records at the head of every partition would look like an outage forever.
+        ordering = pick(self._orderings) if POISON not in self._kinds or not self._world.have_faults_ended else "key"
         return dict(
             ordering=ordering,
             concurrency=pick([2, 10, 100]),
@@ -214,7 +214,7 @@ class Service:
         while not (running.done() or self._finished.is_set() or process.stopping.done()):
             await asyncio.wait([running, process.stopping], timeout=1, return_when=asyncio.FIRST_COMPLETED)
             self._probe_liveness(process, consumer)
-            if self._world.has_healed and POISON in self._kinds and options["ordering"] == "partition":
+            if self._world.have_faults_ended and POISON in self._kinds and options["ordering"] == "partition":
                 process.close(10000)
         if not (running.done() or process.stopping.done()):
             await consumer.close()

@@ -4,7 +4,7 @@ import asyncio
 
 import kiel
 from tests.simulation.process import CallCancelled, supervise
-from tests.simulation.workloads.writer import Writer
+from tests.simulation.workloads.record_writer import RecordWriter
 
 TOPICS = ("orders", "stock")
 BURSTS = 14
@@ -26,7 +26,7 @@ def choose_topics(process):
 async def pause(process, count):
     """Sleep for a random time, such that about `count` pauses fill the period of the faults."""
     world = process.world
-    mean = world.heals_at / count if process.random.random() < 0.75 else world.network.latency
+    mean = world.faults_end_at / count if process.random.random() < 0.75 else world.network.latency
     await world.sleep(process.random.expovariate(1 / mean))
 
 
@@ -39,10 +39,10 @@ def produce_fresh(process, writer, topics):
 async def produce(process):
     world = process.world
     producer = await connect_producer(process)
-    writer = Writer(process, producer)
+    writer = RecordWriter(process, producer)
     topics = choose_topics(process)
     waits = process.random.choice([0, 0.2, 0.9])
-    while not world.has_healed:
+    while not world.have_faults_ended:
         writer.produce_some(topics)
         if process.random.random() < waits:
             await _flush(process, producer)

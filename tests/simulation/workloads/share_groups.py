@@ -134,7 +134,7 @@ class JobQueue:
         work = [self._repeat(each) for each in faults if random.random() < 0.25]
         work += [self._interrupt_deliveries()] if random.random() < 0.4 else []
         work += [self._outages()] if self._has_outages else []
-        delays = [0] + [random.uniform(0, world.heals_at) for _ in range(random.choice([0, 0, 1, 2]))]
+        delays = [0] + [random.uniform(0, world.faults_end_at) for _ in range(random.choice([0, 0, 1, 2]))]
         work += [self._supervise(f"worker{number}", delay) for number, delay in enumerate(delays)]
         with contextlib.ExitStack() as stack:
             stack.enter_context(registered(logging.getLogger("kiel").handlers, DropLogHandler(self._history)))
@@ -150,7 +150,7 @@ class JobQueue:
         random = self.world.random("jobs")
         pills = random.choice([0, 0, 1, 1, 1, 3])
         has_bad_import = random.random() < 0.25
-        while not world.has_healed:
+        while not world.have_faults_ended:
             kinds = random.choices([HEALTHY, SLOW, POISON], [20, 1, 2], k=random.choice([1, 2, 5, 10]))
             if pills and random.random() < 0.5:
                 kinds[random.randrange(len(kinds))] = CRASHING
@@ -159,14 +159,14 @@ class JobQueue:
                 kinds = [POISON] * 30 + kinds
                 has_bad_import = False
             self._enqueue(random, kinds)
-            await world.sleep(random.expovariate(FEEDS / world.heals_at) * random.choice([0, 1, 1]))
+            await world.sleep(random.expovariate(FEEDS / world.faults_end_at) * random.choice([0, 1, 1]))
         await world.recovery()
         self._enqueue(random, [HEALTHY] * 3)
         deadline = world.now() + CATCH_UP_SECONDS
         while not self._has_caught_up() and world.now() < deadline:
             await asyncio.sleep(0.5)
         if not self._has_caught_up():
-            self._history.cut_short("no recovery", f"the share group has not caught up after {CATCH_UP_SECONDS} s")
+            self._history.stop_early("no recovery", f"the share group has not caught up after {CATCH_UP_SECONDS} s")
         self._is_finished = True
         for process in world.processes:
             process.close(10000)
@@ -285,7 +285,7 @@ class JobQueue:
 
     async def _outages(self):
         random = self.world.random("outages")
-        while not self.world.has_healed:
+        while not self.world.have_faults_ended:
             await self.world.sleep(duration(random))
             self._is_outage = True
             with self._history.during(share_checks.OUTAGE, None):
@@ -295,7 +295,7 @@ class JobQueue:
     async def _repeat(self, fault):
         random = self.world.random(fault.__name__)
         await self.world.sleep(duration(random))
-        while not self.world.has_healed:
+        while not self.world.have_faults_ended:
             await fault(random)
             await self.world.sleep(duration(random))
 
@@ -331,7 +331,7 @@ class JobQueue:
 
         def interrupt(connection):
             process = connection.socket.process
-            if world.has_healed or process.stopping.done():
+            if world.have_faults_ended or process.stopping.done():
                 return
             self._history.mark(FAULT, kind)
             if kind == "close":
@@ -347,7 +347,7 @@ class JobQueue:
                 world.network.call_at(world.now() + delay, interrupt, channel.connection)
 
         with registered(world.cluster.on_response, on_response):
-            await world.sleep(world.heals_at)
+            await world.sleep(world.faults_end_at)
 
 
 def _is_fetch(call):

@@ -7,7 +7,7 @@ import kiel
 from tests.simulation.history import ABORTED, COMMITTED, OPEN, UNCERTAIN, Transaction
 from tests.simulation.process import CallCancelled, supervise
 from tests.simulation.workloads import producers
-from tests.simulation.workloads.writer import Writer
+from tests.simulation.workloads.record_writer import RecordWriter
 
 TRANSACTIONS = 9
 # The first transaction after the faults may still abort, when it finds that its epoch or producer id is stale.
@@ -37,7 +37,7 @@ async def transact(process, producer, body, consumer=None):
 
     async def block():
         async with producer.transaction(consumer) as transaction:
-            await body(Writer(process, transaction, recorded))
+            await body(RecordWriter(process, transaction, recorded))
             set_outcome(UNCERTAIN)
         set_outcome(COMMITTED)
 
@@ -71,7 +71,7 @@ async def write(transactional_id, process):
     async def write_fresh(writer):
         producers.produce_fresh(process, writer, topics)
 
-    while not world.has_healed:
+    while not world.have_faults_ended:
         await transact(process, producer, write_some)
         await producers.pause(process, 2 * TRANSACTIONS)
     await world.recovery()

@@ -6,7 +6,7 @@ import collections
 from tornado import escape, httpserver, netutil, web
 
 
-class Payments:
+class PaymentService:
     """An HTTP server that listens at ``url``, on a free loopback port.
 
     ``calls`` counts the requests per order number. ``charged`` is the set of charged order numbers.

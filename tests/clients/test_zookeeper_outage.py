@@ -30,26 +30,26 @@ def group():
 
 
 class BlockableRelay(Relay):
-    """A relay in front of ZooKeeper. While it is shut, its clients receive no responses."""
+    """A relay in front of ZooKeeper. While it is blocked, its clients receive no responses."""
 
     def __init__(self, port):
         super(BlockableRelay, self).__init__(port)
         self.address = "127.0.0.1:%d" % self.port
-        self._is_shut = False
+        self._is_blocked = False
         self._streams = set()
 
     def handle_stream(self, stream, address):
         self._streams.add(stream)
-        if not self._is_shut:
+        if not self._is_blocked:
             return super(BlockableRelay, self).handle_stream(stream, address)
 
-    def shut(self):
+    def block(self):
         self.close()
-        self._is_shut = True
+        self._is_blocked = True
 
-    def open(self):
+    def unblock(self):
         self.close()
-        self._is_shut = False
+        self._is_blocked = False
 
     def close(self):
         """Close all connections."""
@@ -191,7 +191,7 @@ def test_disconnected_member_stops_consuming_when_its_partitions_are_reassigned(
             first = yield an_app_at_work(cluster, relay, group, zk_session_timeout_ms=SESSION_MS)
             feed(cluster, range(10, 20))
             yield until(lambda: len(first.values) == 15)
-            relay.shut()
+            relay.block()
             second = Bearing((yield grouped_member_of(cluster, zookeeper, group)))
             yield until(lambda: are_shared(second))
             logbook.expect(SILENT)
@@ -199,7 +199,7 @@ def test_disconnected_member_stops_consuming_when_its_partitions_are_reassigned(
             yield until(lambda: set(range(20, 30)) <= set(second.values))
             yield gen.sleep(0.3)
             assert len(first.values) == 15 and are_shared(first)
-            relay.open()
+            relay.unblock()
             yield until(lambda: len(owned(first)) == len(owned(second)) == 1)
             logbook.expect(OVER)
             feed(cluster, range(30, 40))

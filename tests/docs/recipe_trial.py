@@ -108,7 +108,7 @@ class Member:
             for client in [self.consumer] + self.producers:
                 await client.close(**({"timeout_ms": 1} if self.has_crashed else {}))
 
-    async def play(self, code, **names):
+    async def run_block(self, code, **names):
         """Run a block of the manual, and return the names that it defines."""
         brokers = self.trial.cluster.brokers
         names.update(asyncio=asyncio, collections=collections, kiel=kiel, BROKERS=brokers, serving=self)
@@ -156,7 +156,7 @@ class Member:
         self.connected.set()
 
 
-class Trial:
+class RecipeTrial:
     """``await program(member)`` is the application. ``sent`` has the amount of every record produced to `topic`."""
 
     def __init__(self, cluster, monkeypatch, protocol, group, topic, program, value=lambda amount: amount):

@@ -17,9 +17,9 @@ def consumer_class(process):
     store = _stores.setdefault(world, {})
 
     async def inject_fault(step):
-        if not world.has_healed and process.random.random() < 0.3:
+        if not world.have_faults_ended and process.random.random() < 0.3:
             await world.sleep(process.random.expovariate(1))
-        if process.has_crashed or (not world.has_healed and process.random.random() < 0.2):
+        if process.has_crashed or (not world.have_faults_ended and process.random.random() < 0.2):
             raise kiel.KielError(f"{step} failed")
 
     class Member(kiel.ManagedConsumer):

@@ -1,6 +1,6 @@
 """A web application that uses Kafka and runs in its own process, for tests of graceful shutdown.
 
-    python -m tests.support.web_application BROKERS PORT FILE [fork]
+    python -m tests.support.graceful_shutdown_app BROKERS PORT FILE [fork]
 
 GET / produces a record; with ?hold=1 it first waits for the shutdown. Each record's handler takes half a second, and
 logs its start and end to FILE. With "fork", two processes serve requests.

@@ -13,7 +13,7 @@ import kiel.web
 from kiel.testing import apis
 from tests.cancellation.interruptions_py3 import CANCELLATIONS
 from tests.support.batches import batch, batch_of
-from tests.support.transactional import scripted_cluster
+from tests.support.transaction_helpers import scripted_cluster
 
 CLOSE = "close"
 INTERRUPTED = object()
@@ -50,7 +50,7 @@ def close(client):
     return client.stop() if isinstance(client, kiel.PartitionAllocator) else client.close()
 
 
-class Trial:
+class CancellationTrial:
     """Interrupts a call of the class named `kind` by `method`, after `iterations` of the event loop.
 
     `servers` holds the fixtures that the scenario requires. ``finished_first`` is true if the call finished before the

@@ -13,7 +13,7 @@ from kiel import Acl, properties, sasl
 from tests.docs import blocks
 from tests.docs.application import Application
 from tests.support import aws, maven, process, secured
-from tests.support.admin_calls import eventually, grant
+from tests.support.admin_waits import eventually, grant
 from tests.support.certificates import STORE_PASSWORD
 from tests.support.secrets import PASSWORD
 
@@ -158,7 +158,7 @@ async def produce_one(producer):
 
 def run_example(marker, brokers, **names):
     (code,) = [block for block in blocks.python("docs/hosted.rst") if marker in block]
-    return run(Application(brokers).play(code, sasl=sasl, **names))["producer"]
+    return run(Application(brokers).run_block(code, sasl=sasl, **names))["producer"]
 
 
 def test_documented_provider_examples_connect_and_produce(secured_kafka, tmp_path, monkeypatch):

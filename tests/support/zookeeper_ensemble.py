@@ -62,10 +62,10 @@ class ElectionRelay(Relay):
         yield upstream.write(struct.pack(">q", number))
 
 
-class Ensemble(object):
+class ZooKeeperEnsemble(object):
     """Three Peers that reach each other only through relays. `timing` is passed to each Peer.
 
-        with Ensemble(tick_ms=800) as ensemble:  # needs no event loop, so tests can share it
+        with ZooKeeperEnsemble(tick_ms=800) as ensemble:  # needs no event loop, so tests can share it
             yield ensemble.connect()  # on the test's event loop
             number = ensemble.leader
             ensemble.isolate(number)  # its clients still reach it

@@ -6,7 +6,7 @@ import asyncio
 CHUNK = 100
 
 
-class Handler:
+class CountingHandler:
     """Sleeps for the job's ``handler_ms`` to simulate a database call.
 
     ``enough`` is an Event that is set when the measurement is complete.

@@ -1,6 +1,6 @@
 """Streams a topic at /events, and reports resource usage at /state.
 
-    python -m tests.support.streaming_site BROKER TOPIC PORT
+    python -m tests.support.topic_stream_server BROKER TOPIC PORT
 
 With ?user=NUMBER, a client receives only that user's records.
 """

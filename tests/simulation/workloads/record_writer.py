@@ -36,7 +36,7 @@ class Messages:
             yield value
 
 
-class Writer:
+class RecordWriter:
     """Writes through a Producer, or through a kiel.Transaction together with the history's `transaction`."""
 
     def __init__(self, process, target, transaction=None):

@@ -1,4 +1,4 @@
-"""Serves a Table over HTTP until SIGTERM: ``python -m tests.support.table_site_py3 BROKERS TOPIC PORT``."""
+"""Serves a Table over HTTP until SIGTERM: ``python -m tests.support.table_server_py3 BROKERS TOPIC PORT``."""
 
 import asyncio
 import json

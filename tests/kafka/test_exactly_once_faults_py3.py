@@ -44,7 +44,7 @@ def servers(version, brokers, zookeeper):
 
 @pytest.fixture
 def make_trial(tmp_path):
-    """A function (servers, name, member settings) that creates a Trial. Its processes are stopped after the test."""
+    """A function (servers, name, member settings) that creates a SummingTrial. Its processes stop after the test."""
     trials = []
 
     def make(servers, name, **settings):

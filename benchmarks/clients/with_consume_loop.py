@@ -2,14 +2,14 @@
 
 import asyncio
 
-from benchmarks.clients import handling, with_kiel
+from benchmarks.clients import counting_handler, with_kiel
 
 
 async def handle(job, meter):
     """Handle records concurrently, without committing offsets or preserving order."""
     consumer = with_kiel.member(job, autocommit=False)
     await consumer.connect()
-    handler = handling.Handler(job, meter)
+    handler = counting_handler.CountingHandler(job, meter)
     slots = asyncio.Semaphore(job.at_once)
     tasks = set()
 
