@@ -1,6 +1,7 @@
 """The test helpers that work on both an embedded and a real cluster."""
 
 import collections
+import contextlib
 import itertools
 import os
 import time
@@ -21,7 +22,9 @@ from kiel.testing.cluster_loop import InlineExecutor, LoopThread
 from kiel.testing.state.errors import ApiError
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, Iterable, List, Optional, Tuple  # noqa: F401
+    from typing import Any, Callable, Dict, Iterable, Iterator, List, Optional, Tuple  # noqa: F401
+
+    from kiel.protocol.records import Record  # noqa: F401
 
     Row = Tuple[int, Optional[bytes], Optional[bytes], Any]  # timestamp, key, value, headers
 
@@ -141,7 +144,8 @@ class ClusterHelpers(object):
         # type: (str, Any, Any, Optional[int], Any, Any, Callable[[Any], Any], Any) -> None
         """Append a record. The arguments are those of :meth:`kiel.Producer.produce`.
 
-        A missing topic is created with four partitions. A record without a key or partition goes to partition 0.
+        A missing topic is created with ``num.partitions`` partitions, four by default. A record without a key or
+        partition goes to partition 0.
         """
         settings.function("serializer", serializer)
         self._append(topic, partition, [_encode(topic, message, key, timestamp, headers, serializer, key_serializer)])
@@ -176,16 +180,36 @@ class ClusterHelpers(object):
         :param isolation_level: "read_uncommitted" includes open and aborted transactions
         :raises ConfigurationError: the topic does not exist
         """
-        settings.check_topic(topic)
-        settings.function("deserializer", deserializer)
-        settings.one_of("isolation_level", isolation_level, ("read_committed", "read_uncommitted"))
-        found = self._call(lambda store: store.read(topic, isolation_level))
-        return _deserialize(_deserialize(found, deserializer, False), key_deserializer, True)
+        decode_value = _decoder(deserializer, False)
+        decode_key = _decoder(key_deserializer, True)
+
+        def convert(record):
+            # type: (Record) -> Record
+            return record._replace(value=decode_value(record), key=decode_key(record))
+
+        return self._read(topic, isolation_level, convert, deserializer, key_deserializer)
 
     def values(self, topic, deserializer=from_json, isolation_level="read_committed"):
         # type: (str, Callable[[bytes], Any], str) -> List[Any]
         """Return the values of ``records()``."""
-        return [record.value for record in self.records(topic, deserializer, isolation_level)]
+        return self._read(topic, isolation_level, _decoder(deserializer, False), deserializer, None)
+
+    def _read(self, topic, isolation_level, convert, deserializer, key_deserializer):
+        # type: (str, str, Callable[[Record], Any], Callable[[bytes], Any], Any) -> List[Any]
+        """Convert each record as it is read, so that only the result stays in memory."""
+        settings.check_topic(topic)
+        settings.function("deserializer", deserializer)
+        settings.one_of("isolation_level", isolation_level, ("read_committed", "read_uncommitted"))
+        with self._scan(topic, isolation_level) as records:
+            collect = _collector(records, convert)
+            may_wait = isinstance(deserializer, serde_interface.Serde) or isinstance(key_deserializer, serde_interface.Serde)
+            return _blocking(collect) if may_wait else collect()
+
+    @contextlib.contextmanager
+    def _scan(self, topic, isolation_level):
+        # type: (str, str) -> Iterator[Iterator[Record]]
+        """Provide a topic's raw records. Those of one partition are in order."""
+        yield self._call(lambda store: store.read(topic, isolation_level))
 
     # Consumer groups
 
@@ -273,33 +297,50 @@ def _serialize(value, serializer, topic, is_key):
     return _blocking(data.encode) if isinstance(data, serde_interface.Deferred) else data
 
 
-def _deserialize(records, deserializer, is_key):
-    # type: (List[Any], Any, bool) -> List[Any]
-    """Return the records with their keys or values deserialized."""
-    field, name = ("key", "key_deserializer") if is_key else ("value", "deserializer")
-    is_serde = isinstance(deserializer, serde_interface.Serde)  # type: bool
-    done = []  # type: List[Any]
+def _decoder(deserializer, is_key):
+    # type: (Optional[Callable[[bytes], Any]], bool) -> Callable[[Record], Any]
+    """Return a function that returns a record's deserialized key or value."""
+    name = "key_deserializer" if is_key else "deserializer"
 
-    def decode(record, data):
-        # type: (Any, bytes) -> Any
+    def decode(record):
+        # type: (Record) -> Any
+        data = record.key if is_key else record.value
+        if data is None or deserializer is None or deserializer is bytes:
+            return data
         try:
-            return deserializer.decoder(record.topic, is_key)(data, record.headers) if is_serde else deserializer(data)
+            if isinstance(deserializer, serde_interface.Serde):
+                result = deserializer.decoder(record.topic, is_key)(data, record.headers)
+            else:
+                result = deserializer(data)
         except (serde_interface.NotReady, SchemaError):
             raise
         except Exception as error:
             raise DeserializationError(record, error)
+        return callbacks.refuse_awaitable(name, result)
 
-    def resume():
+    return decode
+
+
+def _collector(records, convert):
+    # type: (Iterator[Record], Callable[[Record], Any]) -> Callable[[], List[Any]]
+    """Return a function that converts all records, ordered by partition. After NotReady, its next call resumes."""
+    by_partition = collections.defaultdict(list)  # type: Dict[int, List[Any]]
+    interrupted = []  # type: List[Record]
+
+    def collect():
         # type: () -> List[Any]
-        for record in records[len(done) :]:
-            data = getattr(record, field)
-            result = None if data is None else callbacks.refuse_awaitable(name, decode(record, data))
-            done.append(record._replace(**{field: result}))
-        return done
+        for record in itertools.chain(interrupted[:], records):
+            try:
+                by_partition[record.partition].append(convert(record))
+            except serde_interface.NotReady:
+                interrupted[:] = [record]
+                raise
+        result = by_partition.pop(0, [])
+        for partition in sorted(by_partition):
+            result += by_partition.pop(partition)
+        return result
 
-    if deserializer is None or deserializer is bytes:
-        return records
-    return _blocking(resume) if is_serde else resume()
+    return collect
 
 
 def _blocking(function):

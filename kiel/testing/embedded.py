@@ -1,11 +1,11 @@
 """EmbeddedCluster: in-memory brokers that speak Kafka's protocol on loopback ports of this process."""
 import atexit
-import socket
+import itertools
 
 from tornado import gen
 
 from kiel import settings
-from kiel.exc import ConfigurationError, KielError, UsageError
+from kiel.exc import ConfigurationError, UsageError
 from kiel.protocol import coordinator, errors, records
 from kiel.testing import apis, names
 from kiel.testing.apis import offsets, produce, transactions
@@ -13,6 +13,7 @@ from kiel.testing.base_cluster import MAX_INT32, ClusterHelpers
 from kiel.testing.cluster_loop import InlineExecutor, LoopThread
 from kiel.testing.faults import EmbeddedBroker, FaultPlan, SeenRequest
 from kiel.testing.server import BrokerTimers
+from kiel.testing.state import broker_configs
 from kiel.testing.state.cluster import DEFAULT_MAX_BYTES, ClusterState
 from kiel.testing.state.errors import ApiError
 
@@ -34,10 +35,12 @@ _open = set()  # type: Set[EmbeddedCluster]
 class MemoryStore(object):
     """Owns the brokers, and gives the helpers direct access to their state, past any injected faults."""
 
-    def __init__(self, brokers, rebalance_delay_ms, max_bytes, faults):
-        # type: (int, int, int, FaultPlan) -> None
-        self.state = ClusterState(BrokerTimers(), rebalance_delay_ms, max_bytes)
-        self.state.brokers = [EmbeddedBroker(self.state, number + 1, faults) for number in range(brokers)]
+    def __init__(self, brokers, rebalance_delay_ms, max_bytes, faults, configs, port):
+        # type: (int, int, int, FaultPlan, Dict[str, str], int) -> None
+        self.state = ClusterState(BrokerTimers(), rebalance_delay_ms, max_bytes, configs)
+        self.state.brokers = [
+            EmbeddedBroker(self.state, number + 1, faults, port and port + number) for number in range(brokers)
+        ]
         self.delete_topic, self.delete_records = self.state.delete_topic, self.state.delete_records
         self.advertise(apis.VERSIONS)
 
@@ -74,9 +77,9 @@ class MemoryStore(object):
 
     def append(self, topic, rows_by_partition):
         # type: (str, Dict[int, List[Any]]) -> None
-        limit = min(BATCH_BYTES, int(self.state.config(topic, "max.message.bytes")))
         for partition, rows in rows_by_partition.items():
             self.state.require(topic, partition)
+            limit = min(BATCH_BYTES, int(self.state.config(topic, "max.message.bytes", partition)))
             try:
                 for data in _batches(rows, limit):
                     produce.append(self.state, topic, partition, data)
@@ -84,8 +87,9 @@ class MemoryStore(object):
                 raise errors.exception(error.code, "%s[%d]" % (topic, partition), error.message)
 
     def read(self, topic, isolation_level):
-        # type: (str, str) -> List[Any]
-        return list(self._scan(topic, {}, isolation_level == "read_committed"))
+        # type: (str, str) -> Iterator[records.Record]
+        """Return an iterator over a snapshot, which decodes the records as the caller's thread consumes it."""
+        return self._scan(topic, {}, isolation_level == "read_committed")
 
     @gen.coroutine
     def first_unconsumed(self, group, topic):
@@ -95,10 +99,11 @@ class MemoryStore(object):
     def _scan(self, topic, commits, read_committed):
         # type: (str, Dict[Tuple[str, int], Tuple[int, str]], bool) -> Iterator[Any]
         self.state.require(topic)
+        snapshots = []
         for partition in sorted(self.state.topics[topic]):
             start, _ = commits.get((topic, partition), (0, u""))
-            for record in self.state.log(topic, partition).records(topic, partition, start, read_committed):
-                yield record
+            snapshots.append(self.state.log(topic, partition).records(topic, partition, start, read_committed))
+        return itertools.chain.from_iterable(snapshots)
 
 
 def _batches(rows, limit):
@@ -112,8 +117,18 @@ def _batches(rows, limit):
     yield builder.build()
 
 
+def _static_configs(configs, brokers, rebalance_delay_ms):
+    # type: (Optional[Dict[str, Any]], int, int) -> Dict[str, str]
+    static = broker_configs.parse_static(configs)
+    if int(static.get("default.replication.factor", 1)) > brokers:
+        raise ConfigurationError("default.replication.factor must not exceed the number of brokers (%d)" % brokers)
+    if rebalance_delay_ms and "group.initial.rebalance.delay.ms" in static:
+        raise ConfigurationError("set either group_rebalance_delay_ms or group.initial.rebalance.delay.ms, not both")
+    return static
+
+
 class EmbeddedCluster(ClusterHelpers):
-    """An in-memory Kafka cluster for tests, on free ports of 127.0.0.1.
+    """An in-memory Kafka cluster for tests, on 127.0.0.1.
 
     ``brokers`` is the list of "host:port" addresses, ordered by broker id. ``bootstrap`` joins them with commas.
 
@@ -123,21 +138,30 @@ class EmbeddedCluster(ClusterHelpers):
     :param group_rebalance_delay_ms: how long an empty consumer group's first rebalance waits for more members
     :param max_bytes: memory limit for stored batches. Beyond it, producing fails with POLICY_VIOLATION
     :param threaded: False runs the brokers on the running event loop instead of in their own thread
+    :param configs: a dict of :ref:`broker configs <embedded-broker-configs>`, such as ``{"num.partitions": 2}``
+    :param port: the port of broker 1; the other brokers use the ports after it. 0 chooses free ports
+    :raises KielError: a port is in use
     :raises ConfigurationError: an argument is invalid, such as an unknown broker or partition
     :raises UsageError: a method is called after ``close()`` or in a forked child
     """
 
     DISCONNECT = names.DISCONNECT
 
-    def __init__(self, brokers=1, group_rebalance_delay_ms=0, max_bytes=DEFAULT_MAX_BYTES, threaded=True):
-        # type: (int, int, int, bool) -> None
+    def __init__(
+        self, brokers=1, group_rebalance_delay_ms=0, max_bytes=DEFAULT_MAX_BYTES, threaded=True, configs=None, port=0
+    ):
+        # type: (int, int, int, bool, Optional[Dict[str, Any]], int) -> None
         settings.whole("brokers", brokers, 1, 1000)
         settings.whole("group_rebalance_delay_ms", group_rebalance_delay_ms, 0, MAX_INT32)
         settings.whole("max_bytes", max_bytes, 1, 2 ** 63 - 1)
+        settings.whole("port", port, 0, 2 ** 16 - brokers)
+        static = _static_configs(configs, brokers, group_rebalance_delay_ms)
         super(EmbeddedCluster, self).__init__(LoopThread() if settings.flag("threaded", threaded) else InlineExecutor())
         self._faults, self._versions = FaultPlan(), dict(apis.VERSIONS)
         try:
-            self._store = self._call(lambda _: MemoryStore(brokers, group_rebalance_delay_ms, max_bytes, self._faults))
+            self._store = self._call(
+                lambda _: MemoryStore(brokers, group_rebalance_delay_ms, max_bytes, self._faults, static, port)
+            )
             self.broker_up()
         except BaseException:
             self.close()
@@ -154,6 +178,17 @@ class EmbeddedCluster(ClusterHelpers):
         super(EmbeddedCluster, self).close()
 
     # Topics
+
+    def compact(self, topic):
+        # type: (str) -> None
+        """Run one pass of Kafka's log cleaner over a topic, so that only the latest record of each key remains.
+
+        Records keep their offsets. A tombstone survives this call, and a call after ``delete.retention.ms`` removes it.
+
+        :raises ConfigurationError: the topic does not exist, or its ``cleanup.policy`` does not include "compact"
+        """
+        settings.check_topic(topic)
+        self._call(lambda store: store.state.compact(topic))
 
     def topic_error(self, topic, error):
         # type: (str, Any) -> None
@@ -187,10 +222,7 @@ class EmbeddedCluster(ClusterHelpers):
     def broker_up(self, broker_id=None):
         # type: (Optional[int]) -> None
         """Restart a broker on its previous port. None restarts all brokers."""
-        try:
-            self._for_brokers(broker_id, EmbeddedBroker.up)
-        except socket.error as error:
-            raise KielError("EmbeddedCluster cannot listen on 127.0.0.1: %s" % error)
+        self._for_brokers(broker_id, EmbeddedBroker.up)
 
     def set_rtt(self, broker_id, ms):
         # type: (Optional[int], int) -> None

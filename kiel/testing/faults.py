@@ -1,12 +1,15 @@
 """EmbeddedCluster's brokers, which add injected errors, latency and request tracking to the handlers."""
 
 import collections
+import errno
 import socket
 
+import six
 from tornado import gen
 from tornado.concurrent import is_future
 
 from kiel import clock, futures
+from kiel.exc import KielError
 from kiel.testing import apis, framing, names
 from kiel.testing.apis.produce import CLOSE_CONNECTION
 from kiel.testing.server import AcceptedConnection, BrokerServer
@@ -14,6 +17,8 @@ from kiel.testing.state.errors import InjectedError
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Deque, Dict, List, Optional, Tuple  # noqa: F401
+
+    from kiel.testing.state.cluster import ClusterState  # noqa: F401
 
 
 class SeenRequest(collections.namedtuple("SeenRequest", "broker_id api_key api timestamp")):
@@ -40,9 +45,10 @@ class FaultPlan(object):
 
 
 class EmbeddedBroker(BrokerServer):
-    def __init__(self, cluster, node_id, faults):
-        # type: (Any, int, FaultPlan) -> None
+    def __init__(self, cluster, node_id, faults, port):
+        # type: (ClusterState, int, FaultPlan, int) -> None
         super(EmbeddedBroker, self).__init__(cluster, node_id, apis.VERSIONS)
+        self.port = port
         self.faults = faults
         self.rtt_ms = 0
         self._reservation = None  # type: Optional[socket.socket]
@@ -74,7 +80,14 @@ class EmbeddedBroker(BrokerServer):
     def up(self):
         # type: () -> None
         self._release_port()
-        super(EmbeddedBroker, self).up()
+        try:
+            super(EmbeddedBroker, self).up()
+        except socket.error as error:
+            advice = (
+                " Stop the process that uses the port, or choose another." if error.errno == errno.EADDRINUSE else ""
+            )
+            text = "Embedded broker %d cannot listen on %s: %s.%s"
+            six.raise_from(KielError(text % (self.node_id, self.address, error.strerror or error, advice)), None)
 
     def down(self):
         # type: () -> None

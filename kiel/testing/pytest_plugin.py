@@ -8,6 +8,7 @@ def pytest_addoption(parser):
         metavar="HOST:PORT[,...]",
         help="run kiel_cluster tests against this Kafka cluster, skipping those that inject faults",
     )
+    parser.addini("kiel_broker_configs", "broker configs of kiel_cluster, one NAME=VALUE per line", type="linelist")
 
 
 def pytest_configure(config):
@@ -25,15 +26,19 @@ def kiel_cluster(request):
     """
     from kiel.testing import EmbeddedCluster
     from kiel.testing.real_cluster import ExternalCluster
+    from kiel.testing.state import broker_configs
 
     marker = request.node.get_closest_marker("kiel_cluster")
     args, options = (marker.args, marker.kwargs) if marker else ((), {})
+    configs = broker_configs.parse_assignments(request.config.getini("kiel_broker_configs"), "kiel_broker_configs")
+    own = options.get("configs")
+    options = dict(options, configs=dict(configs, **own) if isinstance(own, dict) else own or configs)
     addresses = request.config.getoption("kiel_brokers")
     if addresses is None:
         with EmbeddedCluster(*args, **options) as cluster:
             yield cluster
         return
-    with ExternalCluster(addresses, pytest.skip) as cluster:
+    with ExternalCluster(addresses, pytest.skip, options["configs"]) as cluster:
         needed = args[0] if args else options.get("brokers", 1)
         if needed > len(cluster.brokers):
             pytest.skip("the test needs %d brokers, but the cluster has %d" % (needed, len(cluster.brokers)))

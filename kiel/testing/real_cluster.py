@@ -1,5 +1,8 @@
 """The ``kiel_cluster`` fixture on a real cluster (``pytest --kiel-brokers``). It needs Admin, and so Python 3."""
 
+import contextlib
+import itertools
+
 from tornado import gen, locks
 
 import kiel
@@ -9,11 +12,14 @@ from kiel.protocol import errors
 from kiel.testing.base_cluster import POLL_SECONDS, ClusterHelpers
 from kiel.testing.cluster_loop import LoopThread
 from kiel.testing.embedded import EmbeddedCluster
-from kiel.testing.state.cluster import DEFAULT_PARTITIONS
+from kiel.testing.state import broker_configs
+from kiel.testing.state.configs import items
 from kiel.testing.state.errors import ApiError, codes
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, List, Optional, Set  # noqa: F401
+    from typing import Any, Callable, Dict, Iterator, List, Optional, Set  # noqa: F401
+
+    from kiel.protocol.records import Record  # noqa: F401
 
 log = escaping.logger(__name__)
 
@@ -23,21 +29,40 @@ COMPLETING = "PrepareCommit", "PrepareAbort"
 
 
 class ExternalCluster(ClusterHelpers):
-    """EmbeddedCluster's helpers for real brokers. Any other method of EmbeddedCluster calls ``skip(reason)``."""
+    """EmbeddedCluster's helpers for real brokers. Any other method of EmbeddedCluster calls ``skip(reason)``.
+
+    So does the constructor, unless the brokers have the given `configs`. It does not change a cluster that others use.
+    """
 
     DISCONNECT = EmbeddedCluster.DISCONNECT
 
-    def __init__(self, brokers, skip):
-        # type: (Any, Callable[[str], Any]) -> None
+    def __init__(self, brokers, skip, configs=None):
+        # type: (Any, Callable[[str], Any], Optional[Dict[str, Any]]) -> None
+        required = broker_configs.parse_static(configs)
+        partitions = int(required.get("num.partitions", broker_configs.DEFAULT_PARTITIONS))
         super(ExternalCluster, self).__init__(LoopThread())
         self._skip = skip
         try:
-            self._store = self._call(lambda _: KafkaStore(brokers, self._token))
+            self._store = self._call(lambda _: KafkaStore(brokers, self._token, partitions))
             self.brokers = self._call(KafkaStore.connect)
+            differences = self._call(lambda store: store.config_differences(required)) if required else []
+            if differences:
+                skip("the test needs other broker configs: %s" % "; ".join(differences))
         except BaseException:
             self.close()
             raise
         self.bootstrap = ",".join(self.brokers)
+
+    @contextlib.contextmanager
+    def _scan(self, topic, isolation_level):
+        # type: (str, str) -> Iterator[Iterator[Record]]
+        reader = self._call(lambda store: store.reader(topic, isolation_level))
+        try:
+            pages = iter(lambda: self._call(lambda store: store.read_page(reader)), [])  # type: Iterator[List[Record]]
+            yield itertools.chain.from_iterable(pages)
+        finally:
+            if not self._is_closed:
+                self._call(lambda store: store.close_reader(reader))
 
     def __getattr__(self, name):
         # type: (str) -> Any
@@ -53,16 +78,18 @@ class KafkaStore(object):
     groups whose names contain `token`.
     """
 
-    def __init__(self, brokers, token):
-        # type: (Any, str) -> None
+    def __init__(self, brokers, token, partitions):
+        # type: (Any, str, int) -> None
         self._brokers = brokers
         self._token = token
+        self._partitions = partitions
         self._is_connected = False
         self._admin = kiel.Admin(brokers)
         self._producer = None  # type: Any
         self._producer_lock = locks.Lock()  # Several threads may call the helpers.
         self._created = set()  # type: Set[str]
         self._reads = set()  # type: Set[Any]
+        self._readers = set()  # type: Set[TopicReader]
         self._is_closing = False  # type: bool
 
     @gen.coroutine
@@ -75,12 +102,26 @@ class KafkaStore(object):
         raise gen.Return([settings.address_text(broker.host, broker.port) for _, broker in brokers])
 
     @gen.coroutine
+    def config_differences(self, required):
+        # type: (Dict[str, str]) -> Any
+        """Return a description of each config that has another value on some broker."""
+        described = yield self._admin.describe_configs("broker", sorted(self._admin.cluster.brokers))
+        differences = set()
+        for found in described.values():
+            for name, value in required.items():
+                actual = found[name].value if name in found else None
+                if actual is None or sorted(items(actual)) != sorted(items(value)):
+                    differences.add("%s is %s, not %s" % (name, actual or "not set", value))
+        raise gen.Return(sorted(differences))
+
+    @gen.coroutine
     def close(self):
         # type: () -> Any
         self._is_closing = True
         try:
             # A cancelled caught_up() leaves its read running, with a consumer to close.
             yield futures.ended(list(self._reads))
+            yield [self.close_reader(reader) for reader in list(self._readers)]
             if self._is_connected:
                 yield self._clean_up()
         finally:
@@ -143,7 +184,7 @@ class KafkaStore(object):
         # type: (str) -> Any
         if topic not in (yield self._admin.list_topics()):
             try:
-                yield self.create_topic(topic, DEFAULT_PARTITIONS, None, {})
+                yield self.create_topic(topic, self._partitions, None, {})
             except ApiError as error:
                 if error.code != codes.TOPIC_ALREADY_EXISTS:
                     raise
@@ -174,8 +215,53 @@ class KafkaStore(object):
     def first_unconsumed(self, group, topic):
         # type: (str, str) -> Any
         committed = yield _checked(self._admin.committed(group, topic))
-        found = yield self.read(topic, "read_committed", committed.get(topic), first_only=True)
-        raise gen.Return(found[0] if found else None)
+        reader = self.reader(topic, "read_committed", committed.get(topic))
+        try:
+            found = yield self.read_page(reader)
+        finally:
+            yield self.close_reader(reader)
+        raise gen.Return(min(found, key=lambda record: record.partition) if found else None)
+
+    def reader(self, topic, isolation_level, starts=None):
+        # type: (str, str, Optional[Dict[int, int]]) -> TopicReader
+        reader = TopicReader(self._brokers, self._admin, topic, isolation_level, starts or {})
+        self._readers.add(reader)
+        return reader
+
+    def read_page(self, reader):
+        # type: (TopicReader) -> Any
+        if self._is_closing:
+            raise UsageError("the test cluster is closed")
+        return self._track(reader.read_page())
+
+    def close_reader(self, reader):
+        # type: (TopicReader) -> Any
+        self._readers.discard(reader)
+        return self._track(reader.close())
+
+    def _track(self, operation):
+        # type: (Any) -> Any
+        self._reads.add(operation)
+        operation.add_done_callback(self._reads.discard)
+        return operation
+
+
+class TopicReader(object):
+    """Reads a topic up to its end offsets, or its last stable offsets, at the time of the first ``read_page()``."""
+
+    def __init__(self, brokers, admin, topic, isolation_level, starts):
+        # type: (Any, kiel.Admin, str, Any, Dict[int, int]) -> None
+        self._admin = admin
+        self._topic = topic
+        self._starts = starts
+        self._consumer = kiel.SingleConsumer(
+            brokers, deserializer=bytes, isolation_level=isolation_level, max_wait_time=POLL_SECONDS * 1000
+        )  # type: kiel.SingleConsumer[bytes]
+        self._ends = {}  # type: Dict[int, Any]
+
+    def close(self):
+        # type: () -> Any
+        return gen.convert_yielded(self._consumer.close())
 
     @gen.coroutine
     def _await_markers(self, topic):
@@ -193,39 +279,33 @@ class KafkaStore(object):
             found = yield self._admin.describe_transactions(ids)
             ids = [each.id for each in found.values() if each.state in COMPLETING and topic in each.partitions]
 
-    def read(self, topic, isolation_level, starts=None, first_only=False):
-        # type: (str, Any, Optional[Dict[int, int]], bool) -> Any
-        """Return the records up to the current end offsets, or up to the last stable offsets."""
-        if self._is_closing:
-            raise UsageError("the test cluster is closed")
-        reading = self._read(topic, isolation_level, starts, first_only)
-        self._reads.add(reading)
-        reading.add_done_callback(self._reads.discard)
-        return reading
-
     @gen.coroutine
-    def _read(self, topic, isolation_level, starts, first_only):
-        # type: (str, Any, Optional[Dict[int, int]], bool) -> Any
+    def _open(self):
+        # type: () -> Any
+        topic = self._topic
+        consumer = self._consumer
         yield self._await_markers(topic)
         bounds = (yield _checked(self._admin.list_offsets(topic)))[topic]
-        consumer = kiel.SingleConsumer(
-            self._brokers, deserializer=bytes, isolation_level=isolation_level, max_wait_time=POLL_SECONDS * 1000
-        )  # type: Any
-        found = []  # type: List[Any]
         yield consumer.connect()
-        try:
-            yield consumer.determine_offsets(topic, consumer.END)
-            ends = {partition: consumer.position(topic, partition) for partition in bounds}
-            for partition, (start, end) in bounds.items():
-                consumer.seek(topic, partition, min(end, max(start, (starts or {}).get(partition, 0))))
-            deadline = clock.now() + TIMEOUT_SECONDS
-            while not (first_only and found) and any(consumer.position(topic, each) < ends[each] for each in ends):
-                if clock.now() > deadline:
-                    raise DeadlineError("Topic %s could not be read in %d s." % (topic, TIMEOUT_SECONDS))
-                found += yield consumer.consume_records(topic)
-        finally:
-            yield consumer.close()
-        raise gen.Return(sorted(found, key=lambda record: record.partition))
+        yield consumer.determine_offsets(topic, consumer.END)
+        self._ends = {partition: consumer.position(topic, partition) for partition in bounds}
+        for partition, (start, end) in bounds.items():
+            consumer.seek(topic, partition, min(end, max(start, self._starts.get(partition, 0))))
+
+    @gen.coroutine
+    def read_page(self):
+        # type: () -> Any
+        """Return the next records, or an empty list at the end."""
+        if not self._ends:
+            yield self._open()
+        topic = self._topic
+        deadline = clock.now() + TIMEOUT_SECONDS
+        found = []  # type: List[Record]
+        while not found and any(self._consumer.position(topic, each) < end for each, end in self._ends.items()):
+            if clock.now() > deadline:
+                raise DeadlineError("Topic %s could not be read in %d s." % (topic, TIMEOUT_SECONDS))
+            found = yield self._consumer.consume_records(topic)
+        raise gen.Return(found)
 
 
 @gen.coroutine

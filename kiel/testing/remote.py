@@ -2,11 +2,15 @@
 import argparse
 import contextlib
 import json
+import signal
 import subprocess
 import sys
+import time
 
 from kiel.exc import ConfigurationError, KielError
+from kiel.signals import STOP_SIGNALS
 from kiel.testing.embedded import EmbeddedCluster
+from kiel.testing.state.broker_configs import parse_assignments
 
 if False:  # Python 2.7 has no typing module.
     from typing import Dict, Iterator, List  # noqa: F401
@@ -15,6 +19,7 @@ COMMANDS = (
     "create_topic",
     "delete_topic",
     "delete_records",
+    "compact",
     "topic_error",
     "set_leader",
     "broker_down",
@@ -57,21 +62,48 @@ def main(arguments=None):
     parser.add_argument(
         "--topic", action="append", default=[], metavar="NAME[:PARTITIONS]", help="topic to create; repeatable"
     )
+    parser.add_argument(
+        "--port", type=int, default=0, help="port of broker 1; other brokers use the next ones (default: free ports)"
+    )
+    parser.add_argument(
+        "--config", action="append", default=[], metavar="NAME=VALUE",
+        help="broker config, such as num.partitions=2; repeatable",
+    )
+    parser.add_argument(
+        "--no-stdin", action="store_true", help="do not read stdin, and keep running until SIGTERM or SIGINT"
+    )
     options = parser.parse_args(arguments)
     try:
-        with EmbeddedCluster(options.brokers) as cluster:
+        configs = parse_assignments(options.config, "--config")
+        with EmbeddedCluster(options.brokers, configs=configs, port=options.port) as cluster:
             for topic in options.topic:
                 name, _, partitions = topic.partition(":")
                 if partitions and not partitions.isdigit():
                     raise ConfigurationError("--topic must have the form NAME[:PARTITIONS], not %s" % topic)
                 cluster.create_topic(name, int(partitions or 1))
-            _say({"bootstrap": cluster.bootstrap, "brokers": cluster.brokers})
-            for line in iter(sys.stdin.readline, ""):
-                _say(answer(cluster, line))
+            addresses = {"bootstrap": cluster.bootstrap, "brokers": cluster.brokers}
+            if options.no_stdin:
+                _serve_until_stopped(addresses)
+            else:
+                _say(addresses)
+                for line in iter(sys.stdin.readline, ""):
+                    _say(answer(cluster, line))
     except KeyboardInterrupt:
         return 130
     except (KielError, ValueError) as error:
         parser.exit(1, "%s: %s\n" % (parser.prog, error))
+
+
+def _serve_until_stopped(addresses):
+    # type: (Dict[str, object]) -> None
+    """Print the addresses once the signal handlers are installed, and wait for a signal."""
+    received = []
+    for number in STOP_SIGNALS:
+        signal.signal(number, lambda number, frame: received.append(number))
+    _say(addresses)
+    # A signal that reaches the brokers' thread does not interrupt a wait in this one.
+    while not received:
+        time.sleep(0.1)
 
 
 @contextlib.contextmanager

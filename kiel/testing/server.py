@@ -11,6 +11,7 @@ from tornado.ioloop import IOLoop
 from kiel import escaping
 from kiel.exc import ProtocolError
 from kiel.testing import apis, framing
+from kiel.testing.state.broker_configs import BROKER
 from kiel.testing.state.cluster import BrokerNode
 
 if False:  # Python 2.7 has no typing module.
@@ -18,8 +19,8 @@ if False:  # Python 2.7 has no typing module.
 
 log = escaping.logger(__name__)
 
-# Kafka's socket.request.max.bytes
-MAX_REQUEST_BYTES = 100 * 1024 * 1024
+# The default of socket.request.max.bytes
+MAX_REQUEST_BYTES = int(BROKER["socket.request.max.bytes"].default)
 # Event-loop iterations for handling the requests that a client sent just before it disconnected
 DRAIN_ITERATIONS = 5
 
@@ -65,6 +66,7 @@ class BrokerServer(BrokerNode):
         self.ssl_context = None  # type: Any
         self.clients = []  # type: List[Any]
         self.accepted = 0
+        self.max_request_bytes = self.cluster.broker_configs.integer("socket.request.max.bytes")
         self._listener = None  # type: Any
 
     @property
@@ -84,7 +86,7 @@ class BrokerServer(BrokerNode):
             sockets = netutil.bind_sockets(self.port, self.host, family)
             self.port = sockets[0].getsockname()[1]
             self.is_up = True
-            self._listener = tcpserver.TCPServer(ssl_options=self.ssl_context)
+            self._listener = tcpserver.TCPServer(self.ssl_context, max(self.max_request_bytes, MAX_REQUEST_BYTES))
             self._listener.handle_stream = lambda stream, address: self.serve(stream)
             self._listener.add_sockets(sockets)
 
@@ -167,7 +169,7 @@ class AcceptedConnection(object):
         try:
             while True:
                 (size,) = struct.unpack(">I", (yield self.stream.read_bytes(4)))
-                if size > MAX_REQUEST_BYTES:  # as when a client attempts TLS
+                if size > self.broker.max_request_bytes:  # as when a client attempts TLS
                     self.close()
                     return
                 self._calls.append(self.receive((yield self.stream.read_bytes(size))))

@@ -12,11 +12,8 @@ if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Tuple  # noqa: F401
 
     from kiel.testing.framing import Call  # noqa: F401
-    from kiel.testing.state.cluster import BrokerNode  # noqa: F401
+    from kiel.testing.state.cluster import BrokerNode, ClusterState  # noqa: F401
     from kiel.testing.state.errors import InjectedError  # noqa: F401
-
-# Kafka's group.max.session.timeout.ms. There is no minimum, so that tests can expire sessions quickly.
-MAX_SESSION_TIMEOUT_MS = 1800000
 
 
 def _deferred(response_class, **defaults):
@@ -34,6 +31,16 @@ def _request_error(broker, request, error, wrong_type=codes.UNKNOWN_MEMBER_ID):
     return group_error(broker, request.group_id, error.code, request.member_id) or (0 if is_classic else wrong_type)
 
 
+def _limit_error(cluster, request):
+    # type: (ClusterState, join_group.JoinGroupRequest) -> int
+    limit = cluster.broker_configs.integer
+    if not limit("group.min.session.timeout.ms") <= request.session_timeout_ms <= limit("group.max.session.timeout.ms"):
+        return codes.INVALID_SESSION_TIMEOUT
+    group = cluster.group(request.group_id, create=False)
+    is_member = request.member_id in group.members or group.static_member(request.group_instance_id)
+    return 0 if is_member or len(group.members) < limit("group.max.size") else codes.GROUP_MAX_SIZE_REACHED
+
+
 def handle_join_group(broker, call, error):
     # type: (BrokerNode, Call, InjectedError) -> Any
     cluster = broker.cluster
@@ -42,8 +49,9 @@ def handle_join_group(broker, call, error):
         cluster.convert_empty_group(request.group_id, cluster.group_class(cluster.timers, cluster.rebalance_delay_ms))
     code = _request_error(broker, request, error, codes.INCONSISTENT_GROUP_PROTOCOL)
     future, respond = _deferred(join_group.JoinGroupResponse, member_id=request.member_id)
-    if code or not 0 < request.session_timeout_ms <= MAX_SESSION_TIMEOUT_MS:
-        respond(error_code=code or codes.INVALID_SESSION_TIMEOUT)
+    code = code or _limit_error(cluster, request)
+    if code:
+        respond(error_code=code)
     else:
         group = broker.cluster.group(request.group_id, create=not request.member_id)
         group.join(request, call.version, call.client_id or "", respond)

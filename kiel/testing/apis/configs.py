@@ -1,129 +1,288 @@
-"""DescribeConfigs and IncrementalAlterConfigs. Topic and group configs can change; a few broker configs can be read."""
+"""Topic, broker and group configs: DescribeConfigs, AlterConfigs, IncrementalAlterConfigs and ListConfigResources."""
 
-from kiel.protocol import describe_configs, incremental_alter_configs
-from kiel.testing.state import configs
-from kiel.testing.state.cluster import DEFAULT_PARTITIONS
+import collections
+
+from kiel.protocol import alter_configs, describe_configs, incremental_alter_configs, list_config_resources
+from kiel.testing.state import broker_configs, configs
+from kiel.testing.state.broker_configs import CLUSTER_SOURCE, DEFAULT_SOURCE, STATIC_SOURCE, Synonym
 from kiel.testing.state.errors import ApiError, attempt, codes
-from kiel.testing.state.transactions import MAX_TIMEOUT_MS
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, List  # noqa: F401
+    from typing import Any, Callable, Dict, List, Mapping, Optional, Union  # noqa: F401
 
     from kiel.testing.framing import Call  # noqa: F401
-    from kiel.testing.state.cluster import BrokerNode, ClusterState  # noqa: F401
+    from kiel.testing.state.cluster import BrokerNode  # noqa: F401
     from kiel.testing.state.errors import InjectedError  # noqa: F401
 
-# resource types
+    AlterRequest = Union[alter_configs.AlterConfigsRequest, incremental_alter_configs.IncrementalAlterConfigsRequest]
+    AlterResource = Union[alter_configs.AlterConfigsResource, incremental_alter_configs.AlterConfigsResource]
+
+# Resource types
 TOPIC = 2
 BROKER = 4
+BROKER_LOGGER = 8
+CLIENT_METRICS = 16
 GROUP = 32
-TOPIC_SOURCE = 1
-DEFAULT_SOURCE = 5
-GROUP_SOURCE = 8
+
+# Operations of IncrementalAlterConfigs
 SET, DELETE, APPEND, SUBTRACT = range(4)
 
-
-def topic_configs(cluster, overrides):
-    # type: (ClusterState, Dict[str, str]) -> List[Dict[str, Any]]
-    return _entries(cluster.default_configs, overrides, TOPIC_SOURCE)
+# `synonyms` holds the config's values in order of precedence.
+ConfigEntry = collections.namedtuple("ConfigEntry", ("config_type", "read_only", "synonyms"))
 
 
-def _entries(defaults, overrides, source):
-    # type: (Dict[str, str], Dict[str, str], int) -> List[Dict[str, Any]]
-    return [
-        dict(name=name, value=value, config_source=source if name in overrides else DEFAULT_SOURCE)
-        for name, value in sorted(dict(defaults, **overrides).items())
-    ]
+class ConfigResource(object):
+    """A topic, broker or group as one broker sees it. ``overrides`` holds the configs that requests have set."""
+
+    def __init__(self, broker, name, overrides):
+        # type: (BrokerNode, str, Mapping[str, str]) -> None
+        self.overrides = overrides
+        self._broker = broker
+        self._cluster = broker.cluster
+        self._name = name
+
+    def entries(self):
+        # type: () -> Dict[str, ConfigEntry]
+        raise NotImplementedError
+
+    def replace(self, overrides, validate_only):
+        # type: (Mapping[str, Optional[str]], bool) -> None
+        """Replace all overrides, or raise ApiError."""
+        raise NotImplementedError
+
+    def changeable(self):
+        # type: () -> Dict[str, ConfigEntry]
+        """Return the entries whose values APPEND and SUBTRACT start from."""
+        return self.entries()
 
 
-def _broker_configs(cluster):
-    # type: (ClusterState) -> List[Dict[str, Any]]
-    values = (
-        ("auto.create.topics.enable", "true" if cluster.auto_create else "false"),
-        ("default.replication.factor", len(cluster.place_replicas(1)[0])),
-        ("group.initial.rebalance.delay.ms", cluster.rebalance_delay_ms),
-        ("message.max.bytes", cluster.default_configs["max.message.bytes"]),
-        ("num.partitions", DEFAULT_PARTITIONS),
-        ("transaction.max.timeout.ms", MAX_TIMEOUT_MS),
-    )
-    return [dict(name=name, value=str(value), config_source=DEFAULT_SOURCE, read_only=True) for name, value in values]
+class TopicResource(ConfigResource):
+    def entries(self):
+        # type: () -> Dict[str, ConfigEntry]
+        return {
+            name: ConfigEntry(
+                definition.config_type, False, self._cluster.topic_synonyms(self.overrides, name, self._broker.node_id)
+            )
+            for name, definition in configs.TOPIC.items()
+        }
+
+    def replace(self, overrides, validate_only):
+        # type: (Mapping[str, Optional[str]], bool) -> None
+        valid = configs.validate(overrides, configs.TOPIC, "topic")
+        if not validate_only:
+            self._cluster.topic_configs[self._name] = valid
 
 
-def _overrides(cluster, resource):
-    # type: (ClusterState, Any) -> Dict[str, str]
-    if resource.resource_type == GROUP:
-        return dict(cluster.group_configs.get(resource.resource_name, {}))
-    if resource.resource_type != TOPIC:
-        raise ApiError(codes.INVALID_REQUEST, "EmbeddedCluster supports this request only for topic and group configs.")
-    cluster.require(resource.resource_name)
-    return dict(cluster.topic_configs.get(resource.resource_name, {}))
+class GroupResource(ConfigResource):
+    def entries(self):
+        # type: () -> Dict[str, ConfigEntry]
+        return {
+            name: ConfigEntry(definition.config_type, False, self._cluster.group_synonyms(self._name, name))
+            for name, definition in configs.GROUP.items()
+        }
+
+    def replace(self, overrides, validate_only):
+        # type: (Mapping[str, Optional[str]], bool) -> None
+        valid = self._cluster.broker_configs.validate_group(overrides)
+        if not validate_only:
+            self._cluster.group_configs[self._name] = valid
 
 
-def _for_each_resource(broker, call, error, operation, result_class):
-    # type: (BrokerNode, Call, InjectedError, Any, Any) -> List[Any]
-    results = []
-    for each in call.body.resources:
-        fields = attempt(error.code_for(each.resource_name), operation, broker.cluster, call, each)
-        results.append(result_class(resource_type=each.resource_type, resource_name=each.resource_name, **fields))
-    return results
+class BrokerResource(ConfigResource):
+    """The broker itself, or the cluster-wide defaults if the name is empty."""
+
+    def __init__(self, broker, name):
+        # type: (BrokerNode, str) -> None
+        if name not in ("", str(broker.node_id)):
+            raise ApiError(codes.INVALID_REQUEST, "Broker %d cannot respond for broker %s." % (broker.node_id, name))
+        self._id = broker.node_id if name else None
+        super(BrokerResource, self).__init__(broker, name, broker.cluster.broker_configs.dynamic.get(self._id, {}))
+
+    def entries(self):
+        # type: () -> Dict[str, ConfigEntry]
+        if self._id is not None:
+            return dict(self.changeable(), **self._identity())
+        return {
+            name: ConfigEntry(broker_configs.BROKER[name].config_type, False, [Synonym(name, value, CLUSTER_SOURCE)])
+            for name, value in self.overrides.items()
+        }
+
+    def changeable(self):
+        # type: () -> Dict[str, ConfigEntry]
+        return {
+            name: ConfigEntry(
+                each.config_type, name not in broker_configs.DYNAMIC, self._cluster.broker_synonyms(name, self._id)
+            )
+            for name, each in broker_configs.BROKER.items()
+        }
+
+    def _identity(self):
+        # type: () -> Dict[str, ConfigEntry]
+        broker = self._broker
+        values = (
+            ("advertised.listeners", configs.LIST, _listener(*broker.endpoint)),
+            ("broker.id", configs.INT, str(broker.node_id)),
+            ("broker.rack", configs.STRING, broker.rack),
+            ("listeners", configs.LIST, _listener(broker.host, broker.port)),
+            ("node.id", configs.INT, str(broker.node_id)),
+        )
+        return {
+            name: ConfigEntry(kind, True, [Synonym(name, value, DEFAULT_SOURCE if value is None else STATIC_SOURCE)])
+            for name, kind, value in values
+        }
+
+    def replace(self, overrides, validate_only):
+        # type: (Mapping[str, Optional[str]], bool) -> None
+        valid = broker_configs.validate_dynamic(overrides)
+        if not validate_only:
+            self._cluster.broker_configs.dynamic[self._id] = valid
+
+
+def _listener(host, port):
+    # type: (str, int) -> str
+    return "PLAINTEXT://%s:%d" % ("[%s]" % host if ":" in host else host, port)
+
+
+def _resource(broker, resource_type, name):
+    # type: (BrokerNode, int, str) -> ConfigResource
+    cluster = broker.cluster
+    if resource_type == BROKER:
+        return BrokerResource(broker, name)
+    if resource_type == TOPIC:
+        cluster.require(name)
+        return TopicResource(broker, name, cluster.topic_configs.get(name, {}))
+    if resource_type == GROUP and name:
+        return GroupResource(broker, name, cluster.group_configs.get(name, {}))
+    raise ApiError(codes.INVALID_REQUEST, "EmbeddedCluster has configs only for brokers, topics and named groups.")
 
 
 def handle_describe_configs(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
-    results = _for_each_resource(broker, call, error, _describe, describe_configs.DescribeConfigsResult)
+    # type: (BrokerNode, Call[describe_configs.DescribeConfigsRequest], InjectedError) -> describe_configs.DescribeConfigsResponse
+    results = []
+    for each in call.body.resources:
+        fields = attempt(error.code_for(each.resource_name), _describe, broker, call, each)
+        fields.update(resource_type=each.resource_type, resource_name=each.resource_name)
+        results.append(describe_configs.DescribeConfigsResult(**fields))
     return describe_configs.DescribeConfigsResponse(results=results)
 
 
-def _describe(cluster, call, resource):
-    # type: (ClusterState, Call, Any) -> Dict[str, Any]
-    if resource.resource_type == BROKER:
-        entries = _broker_configs(cluster) if resource.resource_name else []
-    elif resource.resource_type == GROUP:
-        entries = _entries(configs.GROUP_DEFAULTS, _overrides(cluster, resource), GROUP_SOURCE)
-    else:
-        entries = topic_configs(cluster, _overrides(cluster, resource))
-    results = [
-        describe_configs.DescribeConfigsResourceResult(
-            is_default=call.version == 0 and entry["config_source"] == DEFAULT_SOURCE, **entry
+def _describe(broker, call, wanted):
+    # type: (BrokerNode, Call[describe_configs.DescribeConfigsRequest], describe_configs.DescribeConfigsResource) -> Dict[str, Any]
+    results = []
+    for name, entry in sorted(_resource(broker, wanted.resource_type, wanted.resource_name).entries().items()):
+        if wanted.configuration_keys and name not in wanted.configuration_keys:
+            continue
+        _, value, source = entry.synonyms[0]
+        synonyms = entry.synonyms if call.body.include_synonyms and value is not None else []
+        results.append(
+            describe_configs.DescribeConfigsResourceResult(
+                name=name,
+                value=value,
+                read_only=entry.read_only,
+                is_default=call.version == 0 and source == DEFAULT_SOURCE,
+                config_source=source,
+                config_type=entry.config_type,
+                synonyms=[describe_configs.DescribeConfigsSynonym(**each._asdict()) for each in synonyms],
+                documentation=None,
+            )
         )
-        for entry in entries
-        if not resource.configuration_keys or entry["name"] in resource.configuration_keys
-    ]
     return {"configs": results}
 
 
+def handle_alter_configs(broker, call, error):
+    # type: (BrokerNode, Call[alter_configs.AlterConfigsRequest], InjectedError) -> alter_configs.AlterConfigsResponse
+    return alter_configs.AlterConfigsResponse(responses=_alter_each(broker, call.body, error, _replaced))
+
+
 def handle_incremental_alter_configs(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
-    results = _for_each_resource(broker, call, error, _alter, incremental_alter_configs.AlterConfigsResourceResponse)
-    return incremental_alter_configs.IncrementalAlterConfigsResponse(responses=results)
+    # type: (BrokerNode, Call[incremental_alter_configs.IncrementalAlterConfigsRequest], InjectedError) -> incremental_alter_configs.IncrementalAlterConfigsResponse
+    responses = _alter_each(broker, call.body, error, _updated)
+    return incremental_alter_configs.IncrementalAlterConfigsResponse(responses=responses)
 
 
-def _alter(cluster, call, resource):
-    # type: (ClusterState, Call, Any) -> None
-    overrides = _overrides(cluster, resource)
-    for change in resource.configs:
+def _alter_each(
+    broker,  # type: BrokerNode
+    request,  # type: AlterRequest
+    error,  # type: InjectedError
+    new_overrides,  # type: Callable[[ConfigResource, AlterResource], Dict[str, str]]
+):
+    # type: (...) -> List[incremental_alter_configs.AlterConfigsResourceResponse]
+    counts = collections.Counter((each.resource_type, each.resource_name) for each in request.resources)
+
+    def alter(wanted):
+        # type: (AlterResource) -> None
+        names = {change.name for change in wanted.configs}
+        if counts[wanted.resource_type, wanted.resource_name] > 1 or len(names) < len(wanted.configs):
+            raise ApiError(codes.INVALID_REQUEST, "A request must name each resource and each of its configs once.")
+        resource = _resource(broker, wanted.resource_type, wanted.resource_name)
+        resource.replace(new_overrides(resource, wanted), request.validate_only)
+
+    results = []
+    for each in request.resources:
+        fields = attempt(error.code_for(each.resource_name), alter, each)
+        fields.update(resource_type=each.resource_type, resource_name=each.resource_name)
+        results.append(incremental_alter_configs.AlterConfigsResourceResponse(**fields))
+    return results
+
+
+def _value(name, value):
+    # type: (str, Optional[str]) -> str
+    if value is None:
+        raise ApiError(codes.INVALID_REQUEST, "%s needs a value." % name)
+    return value
+
+
+def _replaced(resource, wanted):
+    # type: (ConfigResource, AlterResource) -> Dict[str, str]
+    return {change.name: _value(change.name, change.value) for change in wanted.configs}
+
+
+def _updated(resource, wanted):
+    # type: (ConfigResource, AlterResource) -> Dict[str, str]
+    overrides = dict(resource.overrides)
+    for change in wanted.configs:
         name = change.name
         operation = change.config_operation
-        if operation == SET:
-            overrides[name] = change.value
-        elif operation == DELETE:
+        if operation == DELETE:
             overrides.pop(name, None)
-        elif operation in (APPEND, SUBTRACT) and name in configs.LISTS:
-            old = configs.items(cluster.config(resource.resource_name, name))
-            given = configs.items(change.value or "")
+        elif operation == SET:
+            overrides[name] = _value(name, change.value)
+        else:
+            entry = resource.changeable().get(name)
+            if operation not in (APPEND, SUBTRACT) or entry is None or entry.config_type != configs.LIST:
+                raise ApiError(codes.INVALID_CONFIG, "Operation %d does not apply to %s." % (operation, name))
+            old = configs.items(entry.synonyms[0].value)
+            given = configs.items(_value(name, change.value))
             if operation == APPEND:
                 overrides[name] = ",".join(old + [item for item in given if item not in old])
             else:
                 overrides[name] = ",".join(item for item in old if item not in given)
-        else:
-            raise ApiError(codes.INVALID_CONFIG, "Operation %d does not apply to %s." % (operation, name))
-    is_group = resource.resource_type == GROUP
-    overrides = configs.validate(overrides, "group" if is_group else "topic")
-    if not call.body.validate_only:
-        (cluster.group_configs if is_group else cluster.topic_configs)[resource.resource_name] = overrides
+    return overrides
+
+
+def handle_list_config_resources(broker, call, error):
+    # type: (BrokerNode, Call[list_config_resources.ListConfigResourcesRequest], InjectedError) -> list_config_resources.ListConfigResourcesResponse
+    cluster = broker.cluster
+    names = {
+        TOPIC: sorted(cluster.topics),
+        BROKER: [str(each.node_id) for each in cluster.live_brokers()],
+        GROUP: sorted(name for name, overrides in cluster.group_configs.items() if overrides),
+        BROKER_LOGGER: [],
+        CLIENT_METRICS: [],
+    }
+    types = set(call.body.resource_types or names) if call.version else {CLIENT_METRICS}
+    code = error.code or (0 if types.issubset(names) else codes.UNSUPPORTED_VERSION)
+    resources = [
+        list_config_resources.ConfigResource(resource_name=name, resource_type=resource_type)
+        for resource_type in ([] if code else sorted(types))
+        for name in names[resource_type]
+    ]
+    return list_config_resources.ListConfigResourcesResponse(error_code=code, config_resources=resources)
 
 
 APIS = (
     (describe_configs.DescribeConfigsRequest, 4, handle_describe_configs),
+    (alter_configs.AlterConfigsRequest, 2, handle_alter_configs),
     (incremental_alter_configs.IncrementalAlterConfigsRequest, 1, handle_incremental_alter_configs),
+    (list_config_resources.ListConfigResourcesRequest, 1, handle_list_config_resources),
 )

@@ -16,8 +16,6 @@ if False:  # Python 2.7 has no typing module.
     from kiel.testing.state.cluster import BrokerNode  # noqa: F401
     from kiel.testing.state.errors import InjectedError  # noqa: F401
 
-# Kafka's fetch.max.bytes
-MAX_FETCH_BYTES = 55 * 1024 * 1024
 # Special timestamps in ListOffsets
 MAX_TIMESTAMP = -3
 EARLIEST_LOCAL = -4
@@ -58,7 +56,7 @@ def _read(broker, call, error, session):
     names = cluster.names_by_id()
     has_followers = bool(cluster.read_replicas)
     replica = cluster.read_replicas.get(request.rack_id, broker.node_id)
-    max_bytes = min(request.max_bytes, MAX_FETCH_BYTES)
+    max_bytes = min(request.max_bytes, cluster.broker_configs.integer("fetch.max.bytes"))
     size = 0
     for key, wanted in session.partitions.items():
         topic = key[0] or names.get(key[1], "")

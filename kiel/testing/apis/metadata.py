@@ -1,6 +1,8 @@
-"""Discovery: ApiVersions, Metadata and FindCoordinator."""
+"""Discovery: ApiVersions, Metadata, DescribeTopicPartitions and FindCoordinator."""
 
 from kiel.protocol import api_versions, coordinator, metadata
+from kiel.protocol import describe_topic_partitions as describe
+from kiel.testing.state.cluster import check_topic_name
 from kiel.testing.state.errors import attempt, codes
 
 if False:  # Python 2.7 has no typing module.
@@ -9,6 +11,9 @@ if False:  # Python 2.7 has no typing module.
     from kiel.testing.framing import Call  # noqa: F401
     from kiel.testing.state.cluster import BrokerNode, ClusterState  # noqa: F401
     from kiel.testing.state.errors import InjectedError  # noqa: F401
+
+# A bit for each ACL operation that applies to topics. Without an authorizer, a client may use them all.
+TOPIC_OPERATIONS = 0b110111111000
 
 
 def handle_api_versions(broker, call, error):
@@ -52,7 +57,10 @@ def handle_metadata(broker, call, error):
         code = attempt(code, cluster.require, name)["error_code"]
         result = dict(error_code=code, name=name, topic_id=topic.topic_id if code else cluster.topic_id(name))
         if not code:
-            result["partitions"] = [_partition(cluster, name, number, live) for number in sorted(cluster.topics[name])]
+            result["partitions"] = [
+                metadata.MetadataResponsePartition(**_partition(cluster, name, number, live))
+                for number in sorted(cluster.topics[name])
+            ]
         topics.append(metadata.MetadataResponseTopic(**result))
     return metadata.MetadataResponse(
         brokers=[metadata.MetadataResponseBroker(rack=each.rack, **_endpoint(each)) for each in brokers],
@@ -64,15 +72,15 @@ def handle_metadata(broker, call, error):
 
 def _endpoint(broker):
     # type: (BrokerNode) -> Dict[str, Any]
-    host, port = broker.advertised or (broker.host, broker.port)
+    host, port = broker.endpoint
     return dict(node_id=broker.node_id, host=host, port=port)
 
 
 def _partition(cluster, topic, partition, live):
-    # type: (ClusterState, str, int, Set[int]) -> Any
+    # type: (ClusterState, str, int, Set[int]) -> Dict[str, Any]
     leader = cluster.topics[topic][partition]
     replicas = cluster.replicas(topic, partition)
-    return metadata.MetadataResponsePartition(
+    return dict(
         error_code=codes.LEADER_NOT_AVAILABLE if leader is None else 0,
         partition_index=partition,
         leader_id=-1 if leader is None else leader,
@@ -81,6 +89,47 @@ def _partition(cluster, topic, partition, live):
         isr_nodes=[each for each in replicas if each in live],
         offline_replicas=[each for each in replicas if each not in live],
     )
+
+
+def handle_describe_topic_partitions(broker, call, error):
+    # type: (BrokerNode, Call[describe.DescribeTopicPartitionsRequest], InjectedError) -> describe.DescribeTopicPartitionsResponse
+    """Return one page of partitions, ordered by topic name. Unlike Metadata, this never creates a topic."""
+    cluster = broker.cluster
+    request = call.body
+    names = sorted({topic.name for topic in request.topics})
+    cursor = request.cursor or describe.Cursor()
+    if cursor.partition_index < 0 or (request.cursor and names and cursor.topic_name not in names):
+        code = error.code or codes.INVALID_REQUEST
+        refused = [describe.DescribeTopicPartitionsResponseTopic(error_code=code, name=name) for name in names]
+        return describe.DescribeTopicPartitionsResponse(topics=refused)
+    limit = cluster.broker_configs.integer("max.request.partition.size.limit")
+    remaining = max(1, min(request.response_partition_limit, limit))
+    live = {each.node_id for each in cluster.live_brokers()}
+    topics = []
+    next_cursor = None
+    for name in [name for name in names or sorted(cluster.topics) if name >= cursor.topic_name]:
+        if not remaining:
+            next_cursor = describe.Cursor(topic_name=name)
+            break
+        code = attempt(error.code_for(name) or cluster.topic_errors.get(name, 0), check_topic_name, name)["error_code"]
+        code = attempt(code, cluster.require, name)["error_code"]
+        fields = dict(error_code=code, name=name, topic_authorized_operations=TOPIC_OPERATIONS)
+        first = cursor.partition_index if name == cursor.topic_name else 0
+        wanted = [] if code else sorted(cluster.topics[name])[first:]
+        partitions = [
+            describe.DescribeTopicPartitionsResponsePartition(
+                eligible_leader_replicas=[], last_known_elr=[], **_partition(cluster, name, number, live)
+            )
+            for number in wanted[:remaining]
+        ]
+        if not code:
+            fields.update(topic_id=cluster.topic_id(name), partitions=partitions)
+        topics.append(describe.DescribeTopicPartitionsResponseTopic(**fields))
+        if len(wanted) > remaining:
+            next_cursor = describe.Cursor(topic_name=name, partition_index=wanted[remaining])
+            break
+        remaining -= len(wanted)
+    return describe.DescribeTopicPartitionsResponse(topics=topics, next_cursor=next_cursor)
 
 
 def handle_find_coordinator(broker, call, error):
@@ -104,5 +153,6 @@ def handle_find_coordinator(broker, call, error):
 APIS = (
     (api_versions.ApiVersionsRequest, 4, handle_api_versions),
     (metadata.MetadataRequest, 13, handle_metadata),
+    (describe.DescribeTopicPartitionsRequest, 0, handle_describe_topic_partitions),
     (coordinator.GroupCoordinatorRequest, 6, handle_find_coordinator),
 )

@@ -14,8 +14,6 @@ if False:  # Python 2.7 has no typing module.
     from kiel.testing.state.cluster import BrokerNode, ClusterState  # noqa: F401
     from kiel.testing.state.errors import InjectedError  # noqa: F401
 
-# Kafka's offset.metadata.max.bytes
-MAX_METADATA = 4096
 # From this version, TxnOffsetCommit adds the group to the transaction (KIP-890).
 ADDS_GROUP = 5
 # OffsetFetch reports these per partition, and other errors per group.
@@ -43,12 +41,13 @@ def _member_error(broker, request, error, transactional):
 def _accept(cluster, topic, partitions, request_code, error, accepted):
     # type: (ClusterState, str, List[Any], int, InjectedError, Dict[Any, Any]) -> Iterator[Dict[str, int]]
     """Add a topic's valid commits to `accepted`, and yield each partition's response fields."""
+    max_metadata = cluster.broker_configs.integer("offset.metadata.max.bytes")
     for each in partitions:
         partition = each.partition_index
         metadata = each.committed_metadata or ""
         code = request_code or (error.code_for(topic, partition) if topic else codes.UNKNOWN_TOPIC_ID)
         code = code or (0 if cluster.has_partition(topic, partition) else codes.UNKNOWN_TOPIC_OR_PARTITION)
-        code = code or (codes.OFFSET_METADATA_TOO_LARGE if len(metadata) > MAX_METADATA else 0)
+        code = code or (codes.OFFSET_METADATA_TOO_LARGE if len(metadata) > max_metadata else 0)
         if not code:
             accepted[topic, partition] = each.committed_offset, metadata, each.committed_leader_epoch
         yield dict(partition_index=partition, error_code=code)

@@ -1,15 +1,17 @@
-"""Produce: validates batches and appends them."""
+"""Produce, which validates and appends batches, and DescribeProducers."""
 
 from kiel.exc import ProtocolError, UnsupportedCodecError
-from kiel.protocol import produce
+from kiel.protocol import describe_producers, produce
 from kiel.protocol.leaders import LeaderIdAndEpoch
 from kiel.testing.state import batch_format
+from kiel.testing.state.cluster import check_topic_name
 from kiel.testing.state.errors import ApiError, attempt, codes
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Dict  # noqa: F401
 
     from kiel.testing.framing import Call  # noqa: F401
+    from kiel.testing.state.batch_format import AnyBatch  # noqa: F401
     from kiel.testing.state.cluster import BrokerNode, ClusterState  # noqa: F401
     from kiel.testing.state.errors import InjectedError  # noqa: F401
 
@@ -74,10 +76,9 @@ def _check_acks(cluster, acks, topic, partition):
     # type: (ClusterState, int, str, int) -> None
     if acks not in (-1, 0, 1):
         raise ApiError(codes.INVALID_REQUIRED_ACKS)
-    required = int(cluster.config(topic, "min.insync.replicas"))
+    required = int(cluster.config(topic, "min.insync.replicas", partition))
     if acks == -1 and required > 1:
-        replicas = cluster.replicas(topic, partition)
-        if sum(broker.node_id in replicas for broker in cluster.live_brokers()) < min(required, len(replicas)):
+        if len(cluster.live_replicas(topic, partition)) < min(required, len(cluster.replicas(topic, partition))):
             raise ApiError(codes.NOT_ENOUGH_REPLICAS)
 
 
@@ -97,22 +98,31 @@ def _check_transaction(cluster, call, topic, partition, batch):
         raise ApiError(codes.INVALID_TXN_STATE, "The partition was not added to the transaction.")
 
 
+def _check_timestamps(cluster, topic, partition, batch, now):
+    # type: (ClusterState, str, int, AnyBatch, int) -> None
+    if batch.max_timestamp - now > int(cluster.config(topic, "message.timestamp.after.max.ms", partition)):
+        raise ApiError(codes.INVALID_TIMESTAMP, "A timestamp exceeds message.timestamp.after.max.ms.")
+    oldest = now - int(cluster.config(topic, "message.timestamp.before.max.ms", partition))
+    if oldest > 0 and any(0 <= timestamp < oldest for _, timestamp, _, _, _ in batch_format.rows(batch)):
+        raise ApiError(codes.INVALID_TIMESTAMP, "A timestamp exceeds message.timestamp.before.max.ms.")
+
+
 def append(cluster, topic, partition, data):
     # type: (ClusterState, str, int, bytes) -> Dict[str, int]
     """Apply the topic's configs and the memory limit, append `data`, and return the partition's response fields."""
-    if max(map(len, batch_format.split(data))) > int(cluster.config(topic, "max.message.bytes")):
+    if max(map(len, batch_format.split(data))) > int(cluster.config(topic, "max.message.bytes", partition)):
         raise ApiError(codes.MESSAGE_TOO_LARGE)
     parsed = batch_format.parse(data)
     now = cluster.timers.timestamp()
     append_time = -1
-    if "compact" in cluster.config(topic, "cleanup.policy"):
+    if "compact" in cluster.config(topic, "cleanup.policy", partition):
         if any(key is None for batch in parsed for _, _, key, _, _ in batch_format.rows(batch)):
             raise ApiError(codes.INVALID_RECORD, "Records for compacted topic %s need a key." % topic)
-    if parsed[0].magic == 2 and cluster.config(topic, "message.timestamp.type") == "LogAppendTime":
+    if parsed[0].magic == 2 and cluster.config(topic, "message.timestamp.type", partition) == "LogAppendTime":
         data = batch_format.with_append_time(data, now)
         append_time = now
-    elif parsed[0].max_timestamp - now > int(cluster.config(topic, "message.timestamp.after.max.ms")):
-        raise ApiError(codes.INVALID_TIMESTAMP, "A timestamp exceeds message.timestamp.after.max.ms.")
+    else:
+        _check_timestamps(cluster, topic, partition, parsed[0], now)
     cluster.check_capacity(len(data))
     return dict(
         base_offset=cluster.write(topic, partition, data),
@@ -121,4 +131,42 @@ def append(cluster, topic, partition, data):
     )
 
 
-APIS = ((produce.ProduceRequest, 12, handle_produce),)
+def handle_describe_producers(broker, call, error):
+    # type: (BrokerNode, Call[describe_producers.DescribeProducersRequest], InjectedError) -> describe_producers.DescribeProducersResponse
+    topics = []
+    for topic in call.body.topics:
+        partitions = [
+            describe_producers.PartitionResponse(
+                partition_index=each, **attempt(error.code_for(topic.name, each), _producers, broker, topic.name, each)
+            )
+            for each in topic.partition_indexes
+        ]
+        topics.append(describe_producers.TopicResponse(name=topic.name, partitions=partitions))
+    return describe_producers.DescribeProducersResponse(topics=topics)
+
+
+def _producers(broker, topic, partition):
+    # type: (BrokerNode, str, int) -> Dict[str, Any]
+    check_topic_name(topic)
+    broker.cluster.require(topic, partition)
+    if broker.node_id not in broker.cluster.replicas(topic, partition):
+        raise ApiError(codes.NOT_LEADER_OR_FOLLOWER)
+    log = broker.cluster.log(topic, partition)
+    producers = [
+        describe_producers.ProducerState(
+            producer_id=producer_id,
+            producer_epoch=producer.epoch,
+            last_sequence=producer.last_sequence,
+            last_timestamp=producer.last_timestamp,
+            coordinator_epoch=producer.coordinator_epoch,
+            current_txn_start_offset=log.transaction_start(producer_id),
+        )
+        for producer_id, producer in sorted(log.producers.items())
+    ]
+    return dict(active_producers=producers)
+
+
+APIS = (
+    (produce.ProduceRequest, 12, handle_produce),
+    (describe_producers.DescribeProducersRequest, 0, handle_describe_producers),
+)

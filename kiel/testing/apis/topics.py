@@ -1,7 +1,7 @@
 """Topic administration: CreateTopics, DeleteTopics, CreatePartitions, DeleteRecords and DescribeLogDirs."""
 
 from kiel.protocol import create_partitions, create_topics, delete_records, delete_topics, describe_log_dirs
-from kiel.testing.apis.configs import topic_configs
+from kiel.testing.apis.configs import TopicResource
 from kiel.testing.state.errors import ApiError, attempt, codes
 
 if False:  # Python 2.7 has no typing module.
@@ -16,19 +16,25 @@ def handle_create_topics(broker, call, error):
     # type: (BrokerNode, Call, InjectedError) -> Any
     results = []
     for topic in call.body.topics:
-        fields = attempt(error.code_for(topic.name), _create, broker.cluster, topic, call.body.validate_only)
+        fields = attempt(error.code_for(topic.name), _create, broker, topic, call.body.validate_only)
         results.append(create_topics.CreatableTopicResult(name=topic.name, **fields))
     return create_topics.CreateTopicsResponse(topics=results)
 
 
-def _create(cluster, topic, validate_only):
-    # type: (ClusterState, Any, bool) -> Dict[str, Any]
+def _create(broker, topic, validate_only):
+    # type: (BrokerNode, create_topics.CreatableTopic, bool) -> Dict[str, Any]
+    cluster = broker.cluster
     assigned = {each.partition_index: each.broker_ids for each in topic.assignments}
     replicas = [assigned.get(partition, []) for partition in range(len(topic.assignments))]
     replicas = replicas or cluster.place_replicas(topic.num_partitions, topic.replication_factor)
     overrides = {each.name: each.value for each in topic.configs}
     cluster.create_topic(topic.name, replicas, overrides, validate_only)
-    configs = [create_topics.CreatableTopicConfigs(**each) for each in topic_configs(cluster, overrides)]
+    configs = [
+        create_topics.CreatableTopicConfigs(
+            name=name, value=entry.synonyms[0].value, config_source=entry.synonyms[0].source
+        )
+        for name, entry in sorted(TopicResource(broker, topic.name, overrides).entries().items())
+    ]
     fields = dict(num_partitions=len(replicas), replication_factor=len(replicas[0]), configs=configs)
     return fields if validate_only else dict(fields, topic_id=cluster.topic_id(topic.name))
 
@@ -36,10 +42,13 @@ def _create(cluster, topic, validate_only):
 def handle_delete_topics(broker, call, error):
     # type: (BrokerNode, Call, InjectedError) -> Any
     names = broker.cluster.names_by_id()
+    refusal = 0
+    if not broker.cluster.broker_configs.is_enabled("delete.topic.enable"):
+        refusal = codes.TOPIC_DELETION_DISABLED if call.version >= 3 else codes.INVALID_REQUEST
     results = []
     for topic in call.body.topics or [delete_topics.DeleteTopicState(name=name) for name in call.body.topic_names]:
         name = names.get(topic.topic_id) if topic.name is None else topic.name
-        code = codes.UNKNOWN_TOPIC_ID if name is None else error.code_for(name)
+        code = refusal or (codes.UNKNOWN_TOPIC_ID if name is None else error.code_for(name))
         fields = attempt(code, broker.cluster.delete_topic, name)
         results.append(delete_topics.DeletableTopicResult(name=name, topic_id=topic.topic_id, **fields))
     return delete_topics.DeleteTopicsResponse(responses=results)

@@ -8,25 +8,44 @@ from tornado import locks
 
 from kiel import escaping
 from kiel.testing.state import configs
+from kiel.testing.state.broker_configs import (
+    BROKER,
+    DEFAULT_REPLICATION,
+    DEFAULT_SOURCE,
+    DYNAMIC,
+    GROUP_SOURCE,
+    GROUP_SYNONYMS,
+    MAX_PARTITIONS,
+    TOPIC_SOURCE,
+    TOPIC_SYNONYMS,
+    BrokerConfigs,
+    Synonym,
+)
 from kiel.testing.state.classic_group import ClassicGroup
 from kiel.testing.state.errors import ApiError, codes
 from kiel.testing.state.fetch_sessions import FetchSessionCache
 from kiel.testing.state.log import BATCH_OVERHEAD_BYTES, PartitionLog
+from kiel.testing.state.log_cleaner import LogCleaner
 from kiel.testing.state.transactions import TransactionalId
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, List, Optional, Tuple  # noqa: F401
+    from typing import Any, Dict, List, Mapping, Optional, Tuple  # noqa: F401
 
     TP = Tuple[str, int]
 
 log = escaping.logger(__name__)
 
-DEFAULT_PARTITIONS = 4
-DEFAULT_REPLICATION = 3
 DEFAULT_MAX_BYTES = 2**30
-MAX_PARTITIONS = 10000
 
 _TOPIC_NAME = re.compile(r"(?!\.\.?\Z)[a-zA-Z0-9._-]{1,249}\Z")
+
+
+def check_topic_name(name):
+    # type: (str) -> None
+    if not _TOPIC_NAME.match(name):
+        raise ApiError(
+            codes.INVALID_TOPIC_EXCEPTION, "A topic name must have 1 to 249 ASCII letters, digits, '.', '_' or '-'."
+        )
 
 
 class BrokerNode(object):
@@ -44,6 +63,12 @@ class BrokerNode(object):
         self.advertised = None  # type: Optional[Tuple[str, int]]
         self.fetch_sessions = FetchSessionCache()
         self.share_sessions = {}  # type: Dict[Tuple[str, str], Any]  # by group and member id
+
+    @property
+    def endpoint(self):
+        # type: () -> Tuple[str, int]
+        """The host and port that clients are told."""
+        return self.advertised or (self.host, self.port)
 
     def coordinator_error(self, key_type, key):
         # type: (int, str) -> int
@@ -73,18 +98,23 @@ class ClusterState(object):
     group_class = ClassicGroup
     transactional_class = TransactionalId
 
-    def __init__(self, timers, rebalance_delay_ms=0, max_bytes=DEFAULT_MAX_BYTES):
-        # type: (Any, int, int) -> None
+    def __init__(self, timers, rebalance_delay_ms=0, max_bytes=DEFAULT_MAX_BYTES, static_configs=None):
+        # type: (Any, int, int, Optional[Mapping[str, str]]) -> None
         self.timers = timers
-        self.rebalance_delay_ms = rebalance_delay_ms
+        self.broker_configs = BrokerConfigs(static_configs or {})
+        if rebalance_delay_ms:
+            self.broker_configs.static["group.initial.rebalance.delay.ms"] = str(rebalance_delay_ms)
+        self.rebalance_delay_ms = self.broker_configs.integer("group.initial.rebalance.delay.ms")
         self.max_bytes = max_bytes
         self.stored_bytes = 0
         self._was_full = False
         self.cluster_id = "kiel-" + uuid.uuid4().hex[:17]
         self.brokers = []  # type: List[Any]
         self.features = {}  # type: Dict[str, int]
-        self.auto_create = DEFAULT_PARTITIONS  # 0 disables auto-creation
-        self.default_configs = dict(configs.DEFAULTS)
+        self.auto_create = 0  # the partition count of auto-created topics; 0 disables auto-creation
+        if self.broker_configs.is_enabled("auto.create.topics.enable"):
+            self.auto_create = self.broker_configs.integer("num.partitions")
+        self.default_configs = {name: definition.default for name, definition in configs.TOPIC.items()}
         self.topics = {}  # type: Dict[str, Dict[int, Optional[int]]]  # {topic: {partition: leader}}
         self.topic_ids = {}  # type: Dict[str, bytes]
         self.topic_errors = {}  # type: Dict[str, int]
@@ -133,10 +163,6 @@ class ClusterState(object):
             new.pending_offsets = old.pending_offsets
             self.groups[name] = new
 
-    def group_config(self, group, name):
-        # type: (str, str) -> str
-        return self.group_configs.get(group, {}).get(name, configs.GROUP_DEFAULTS[name])
-
     def transactional(self, name):
         # type: (str) -> TransactionalId
         if name not in self.transactional_ids:
@@ -147,6 +173,40 @@ class ClusterState(object):
         # type: () -> int
         self.next_producer_id += 1
         return self.next_producer_id
+
+    # Configs. A config's synonyms are its values in order of precedence.
+
+    def config(self, topic, name, partition=None):
+        # type: (str, str, Optional[int]) -> str
+        """Return a topic config. With `partition`, the dynamic configs of its leader apply too."""
+        leader = None if partition is None else self.topics.get(topic, {}).get(partition)
+        return self.topic_synonyms(self.topic_configs.get(topic, {}), name, leader)[0].value
+
+    def group_config(self, group, name):
+        # type: (str, str) -> str
+        return self.group_synonyms(group, name)[0].value
+
+    def topic_synonyms(self, overrides, name, broker_id):
+        # type: (Mapping[str, str], str, Optional[int]) -> List[Synonym]
+        own = [Synonym(name, overrides[name], TOPIC_SOURCE)] if name in overrides else []
+        if name in TOPIC_SYNONYMS:
+            return own + self.broker_synonyms(TOPIC_SYNONYMS[name], broker_id)
+        return own + [Synonym(name, self.default_configs[name], DEFAULT_SOURCE)]
+
+    def group_synonyms(self, group, name):
+        # type: (str, str) -> List[Synonym]
+        overrides = self.group_configs.get(group, {})
+        own = [Synonym(name, overrides[name], GROUP_SOURCE)] if name in overrides else []
+        if name in GROUP_SYNONYMS:
+            return own + self.broker_synonyms(GROUP_SYNONYMS[name], None)
+        return own + [Synonym(name, configs.GROUP[name].default, DEFAULT_SOURCE)]
+
+    def broker_synonyms(self, name, broker_id):
+        # type: (str, Optional[int]) -> List[Synonym]
+        default = self.default_configs[DYNAMIC[name]] if name in DYNAMIC else BROKER[name].default
+        if name == "default.replication.factor":
+            default = str(min(DEFAULT_REPLICATION, len(self.brokers)))
+        return self.broker_configs.overrides(name, broker_id) + [Synonym(name, default, DEFAULT_SOURCE)]
 
     # Topics
 
@@ -171,20 +231,23 @@ class ClusterState(object):
         # type: () -> Dict[bytes, str]
         return {topic_id: name for name, topic_id in self.topic_ids.items()}
 
-    def config(self, topic, name):
-        # type: (str, str) -> str
-        return self.topic_configs.get(topic, {}).get(name, self.default_configs[name])
-
     def replicas(self, topic, partition):
         # type: (str, int) -> List[int]
         return self._replicas.get((topic, partition)) or [broker.node_id for broker in self.brokers]
+
+    def live_replicas(self, topic, partition):
+        # type: (str, int) -> List[int]
+        live = {broker.node_id for broker in self.live_brokers()}
+        return [each for each in self.replicas(topic, partition) if each in live]
 
     def place_replicas(self, partitions, replication=-1):
         # type: (int, int) -> List[List[int]]
         """Return the replicas of new partitions, round-robin. -1 selects a default."""
         ids = [broker.node_id for broker in self.brokers]
-        partitions = DEFAULT_PARTITIONS if partitions == -1 else partitions
-        replication = min(DEFAULT_REPLICATION, len(ids)) if replication == -1 else replication
+        if partitions == -1:
+            partitions = self.broker_configs.integer("num.partitions")
+        if replication == -1:
+            replication = int(self.broker_synonyms("default.replication.factor", None)[0].value)
         if not 1 <= partitions <= MAX_PARTITIONS:
             raise ApiError(codes.INVALID_PARTITIONS, "The partition count must be 1 to %d." % MAX_PARTITIONS)
         if not 1 <= replication <= len(ids):
@@ -198,17 +261,14 @@ class ClusterState(object):
 
     def create_topic(self, name, replicas, overrides=None, validate_only=False):
         # type: (str, List[List[int]], Optional[Dict[str, str]], bool) -> None
-        if not _TOPIC_NAME.match(name):
-            raise ApiError(
-                codes.INVALID_TOPIC_EXCEPTION, "A topic name must have 1 to 249 ASCII letters, digits, '.', '_' or '-'."
-            )
+        check_topic_name(name)
         if name in self.topics:
             raise ApiError(codes.TOPIC_ALREADY_EXISTS, "Topic %s already exists." % name)
         similar = name.replace(".", "_")
         for other in self.topics if "_" in similar else ():
             if other.replace(".", "_") == similar:
                 raise ApiError(codes.INVALID_TOPIC_EXCEPTION, "Topic %s collides with topic %s." % (name, other))
-        overrides = configs.validate(overrides or {})
+        overrides = configs.validate(overrides or {}, configs.TOPIC, "topic")
         self.add_partitions(name, replicas, validate_only)
         if not validate_only:
             self.topic_configs[name] = overrides
@@ -218,18 +278,30 @@ class ClusterState(object):
         if name not in self.topics:
             self.create_topic(name, self.place_replicas(partitions))
 
-    def add_partitions(self, topic, replicas, validate_only=False):
-        # type: (str, List[List[int]], bool) -> None
+    def check_replicas(self, replicas):
+        # type: (List[List[int]]) -> None
         known = {broker.node_id for broker in self.brokers}
         if not all(ids and len(known.intersection(ids)) == len(ids) == len(replicas[0]) for ids in replicas):
             raise ApiError(
                 codes.INVALID_REPLICA_ASSIGNMENT, "Each partition needs the same number of distinct, existing brokers."
             )
+
+    def add_partitions(self, topic, replicas, validate_only=False):
+        # type: (str, List[List[int]], bool) -> None
+        self.check_replicas(replicas)
         if not validate_only:
             leaders = self.topics.setdefault(topic, {})
             for partition, ids in enumerate(replicas, len(leaders)):
                 leaders[partition] = ids[0]
                 self._replicas[topic, partition] = ids
+
+    def reassign(self, topic, partition, replicas):
+        # type: (str, int, List[int]) -> None
+        """Replace a partition's replicas. The leader changes only if it is not among them."""
+        self._replicas[topic, partition] = replicas
+        if self.topics[topic][partition] not in replicas:
+            self.set_leader(topic, partition, (self.live_replicas(topic, partition) or replicas)[0])
+            self.changed.notify_all()
 
     def set_leader(self, topic, partition, leader):
         # type: (str, int, Optional[int]) -> None
@@ -300,7 +372,7 @@ class ClusterState(object):
         # type: (str, int, int) -> int
         """Delete the records before `offset` (-1: all), and return the log start offset."""
         self.require(topic, partition)
-        if configs.items(self.config(topic, "cleanup.policy")) == ["compact"]:
+        if configs.items(self.config(topic, "cleanup.policy", partition)) == ["compact"]:
             raise ApiError(codes.POLICY_VIOLATION, "Cannot delete records of compacted topic %s." % topic)
         partition_log = self.log(topic, partition)
         size = partition_log.size
@@ -310,3 +382,19 @@ class ClusterState(object):
         partition_log.truncate(max(partition_log.start, end if offset == -1 else offset))
         self.stored_bytes += partition_log.size - size
         return partition_log.start
+
+    def compact(self, topic):
+        # type: (str) -> None
+        """Run one pass of the log cleaner over each partition."""
+        self.require(topic)
+        partitions = [each for each in self.topics[topic] if "compact" in self.config(topic, "cleanup.policy", each)]
+        if not partitions:
+            text = 'Topic %s is not compacted. Create it with configs={"cleanup.policy": "compact"}.'
+            raise ApiError(codes.INVALID_CONFIG, text % topic)
+        for partition in partitions:
+            partition_log = self.log(topic, partition)
+            size = partition_log.size
+            retention_ms = int(self.config(topic, "delete.retention.ms", partition))
+            lag_ms = int(self.config(topic, "min.compaction.lag.ms", partition))
+            LogCleaner(partition_log, self.timers.timestamp(), retention_ms, lag_ms).run()
+            self.stored_bytes += partition_log.size - size

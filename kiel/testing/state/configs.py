@@ -1,90 +1,137 @@
-"""Kafka 4.4's topic and group configs: names, defaults and valid values."""
+"""Kafka 4.4's topic and group configs: names, types, defaults and valid values."""
 
 import re
 
 from kiel.testing.state.errors import ApiError, codes
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, List, Mapping, Optional  # noqa: F401
+    from typing import Dict, List, Mapping, Optional  # noqa: F401
 
-_UNLIMITED = 2**63 - 1
+# Config types in DescribeConfigs
+BOOLEAN = 1
+STRING = 2
+INT = 3
+LONG = 5
+DOUBLE = 6
+LIST = 7
 
-# name: (default, minimum)
-_INTEGERS = {
-    "compression.gzip.level": (-1, -1),
-    "compression.lz4.level": (9, 1),
-    "compression.zstd.level": (3, -131072),
-    "delete.retention.ms": (86400000, 0),
-    "file.delete.delay.ms": (60000, 0),
-    "flush.messages": (_UNLIMITED, 1),
-    "flush.ms": (_UNLIMITED, 0),
-    "index.interval.bytes": (4096, 0),
-    "local.retention.bytes": (-2, -2),
-    "local.retention.ms": (-2, -2),
-    "max.compaction.lag.ms": (_UNLIMITED, 1),
-    "max.decompressed.message.bytes": (2147483639, 1),
-    "max.message.bytes": (1048588, 0),
-    "message.timestamp.after.max.ms": (3600000, 0),
-    "message.timestamp.before.max.ms": (_UNLIMITED, 0),
-    "min.compaction.lag.ms": (0, 0),
-    "min.insync.replicas": (1, 1),
-    "remote.copy.lag.bytes": (-1, -1),
-    "remote.copy.lag.ms": (0, -1),
-    "retention.bytes": (-1, -_UNLIMITED),
-    "retention.ms": (604800000, -1),
-    "segment.bytes": (1073741824, 1048576),
-    "segment.index.bytes": (10485760, 4),
-    "segment.jitter.ms": (0, 0),
-    "segment.ms": (604800000, 1),
-}
+MAX_INT = 2**31 - 1
+MAX_LONG = 2**63 - 1
 
-# name: (default, pattern of a value, or of each item of a list)
-_FLAG = "false", "true|false"
-_REPLICAS = "", r"\*|\d+:\d+"
-_STRINGS = {
-    "cleanup.policy": ("delete", "delete|compact"),
-    "compression.type": ("producer", "producer|uncompressed|gzip|snappy|lz4|zstd"),
-    "errors.deadletterqueue.group.enable": _FLAG,
+
+class ConfigDefinition(object):
+    """A config's type and default. `pattern` matches a valid value, or each item of a valid list."""
+
+    def __init__(self, config_type, default, pattern):
+        # type: (int, str, str) -> None
+        self.config_type = config_type
+        self.default = default
+        self._pattern = pattern
+
+    def parse(self, name, value):
+        # type: (str, str) -> str
+        """Return the normalized value, or raise ApiError."""
+        value = value.lower() if self.config_type == BOOLEAN else value
+        parts = items(value) if self.config_type == LIST else [value]
+        if not all(re.match(r"(%s)\Z" % self._pattern, part) for part in parts):
+            raise ApiError(codes.INVALID_CONFIG, "%s must match %s." % (name, self._pattern))
+        return value
+
+
+class IntegerDefinition(ConfigDefinition):
+    def __init__(self, config_type, default, minimum, maximum):
+        # type: (int, int, int, int) -> None
+        super(IntegerDefinition, self).__init__(config_type, str(default), r"-?[0-9]{1,19}\Z")
+        self._minimum = minimum
+        self._maximum = maximum
+
+    def parse(self, name, value):
+        # type: (str, str) -> str
+        if not re.match(self._pattern, value) or int(value) < self._minimum:
+            raise ApiError(codes.INVALID_CONFIG, "%s must be an integer of at least %d." % (name, self._minimum))
+        if int(value) > self._maximum:
+            raise ApiError(codes.INVALID_CONFIG, "%s must be at most %d." % (name, self._maximum))
+        return str(int(value))
+
+
+def int32(default, minimum, maximum=MAX_INT):
+    # type: (int, int, int) -> ConfigDefinition
+    return IntegerDefinition(INT, default, minimum, maximum)
+
+
+def int64(default, minimum):
+    # type: (int, int) -> ConfigDefinition
+    return IntegerDefinition(LONG, default, minimum, MAX_LONG)
+
+
+def boolean(default):
+    # type: (bool) -> ConfigDefinition
+    return ConfigDefinition(BOOLEAN, str(default).lower(), "true|false")
+
+
+def _choice(default, *others):
+    # type: (str, *str) -> ConfigDefinition
+    return ConfigDefinition(STRING, default, "|".join((default,) + others))
+
+
+_REPLICAS = ConfigDefinition(LIST, "", r"\*|\d+:\d+")
+
+TOPIC = {
+    "cleanup.policy": ConfigDefinition(LIST, "delete", "delete|compact"),
+    "compression.gzip.level": int32(-1, -1),
+    "compression.lz4.level": int32(9, 1),
+    "compression.type": _choice("producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"),
+    "compression.zstd.level": int32(3, -131072),
+    "delete.retention.ms": int64(86400000, 0),
+    "errors.deadletterqueue.group.enable": boolean(False),
+    "file.delete.delay.ms": int64(60000, 0),
+    "flush.messages": int64(MAX_LONG, 1),
+    "flush.ms": int64(MAX_LONG, 0),
     "follower.replication.throttled.replicas": _REPLICAS,
+    "index.interval.bytes": int32(4096, 0),
     "leader.replication.throttled.replicas": _REPLICAS,
-    "message.timestamp.type": ("CreateTime", "CreateTime|LogAppendTime"),
-    "min.cleanable.dirty.ratio": ("0.5", r"0|0?\.\d+|1(\.0*)?|\d(\.\d+)?[eE]-\d+"),
-    "preallocate": _FLAG,
-    "remote.log.copy.disable": _FLAG,
-    "remote.log.delete.on.disable": _FLAG,
-    "remote.storage.enable": _FLAG,
-    "unclean.leader.election.enable": _FLAG,
+    "local.retention.bytes": int64(-2, -2),
+    "local.retention.ms": int64(-2, -2),
+    "max.compaction.lag.ms": int64(MAX_LONG, 1),
+    "max.decompressed.message.bytes": int32(2147483639, 1),
+    "max.message.bytes": int32(1048588, 0),
+    "message.timestamp.after.max.ms": int64(3600000, 0),
+    "message.timestamp.before.max.ms": int64(MAX_LONG, 0),
+    "message.timestamp.type": _choice("CreateTime", "LogAppendTime"),
+    "min.cleanable.dirty.ratio": ConfigDefinition(DOUBLE, "0.5", r"0|0?\.\d+|1(\.0*)?|\d(\.\d+)?[eE]-\d+"),
+    "min.compaction.lag.ms": int64(0, 0),
+    "min.insync.replicas": int32(1, 1),
+    "preallocate": boolean(False),
+    "remote.copy.lag.bytes": int64(-1, -1),
+    "remote.copy.lag.ms": int64(0, -1),
+    "remote.log.copy.disable": boolean(False),
+    "remote.log.delete.on.disable": boolean(False),
+    "remote.storage.enable": boolean(False),
+    "retention.bytes": int64(-1, -MAX_LONG),
+    "retention.ms": int64(604800000, -1),
+    "segment.bytes": int32(1073741824, 1048576),
+    "segment.index.bytes": int32(10485760, 4),
+    "segment.jitter.ms": int64(0, 0),
+    "segment.ms": int64(604800000, 1),
+    "unclean.leader.election.enable": boolean(False),
 }
 
-LISTS = "cleanup.policy", "follower.replication.throttled.replicas", "leader.replication.throttled.replicas"
-
-# Unlike Kafka, any positive time is allowed, so that tests can be quick.
-_GROUP_INTEGERS = {
-    "consumer.assignment.interval.ms": (1000, 0),
-    "consumer.heartbeat.interval.ms": (5000, 1),
-    "consumer.session.timeout.ms": (45000, 1),
-    "share.assignment.interval.ms": (1000, 0),
-    "share.delivery.count.limit": (5, 2),
-    "share.heartbeat.interval.ms": (5000, 1),
-    "share.partition.max.record.locks": (2000, 100),
-    "share.record.lock.duration.ms": (30000, 1),
-    "share.session.timeout.ms": (45000, 1),
+# Unlike Kafka, any positive time is allowed by default, so that tests can be quick.
+GROUP = {
+    "consumer.assignment.interval.ms": int32(1000, 0),
+    # Kafka's default is 5,000 ms, which would slow every test with two members.
+    "consumer.heartbeat.interval.ms": int32(200, 1),
+    "consumer.session.timeout.ms": int32(45000, 1),
+    "share.assignment.interval.ms": int32(1000, 0),
+    "share.auto.offset.reset": _choice("latest", "earliest"),
+    "share.delivery.count.limit": int32(5, 2),
+    "share.heartbeat.interval.ms": int32(5000, 1),
+    "share.isolation.level": _choice("read_uncommitted", "read_committed"),
+    "share.partition.max.record.locks": int32(2000, 100),
+    "share.record.lock.duration.ms": int32(30000, 1),
+    "share.renew.acknowledge.enable": boolean(True),
+    "share.session.timeout.ms": int32(45000, 1),
 }
-_GROUP_STRINGS = {
-    "share.auto.offset.reset": ("latest", "latest|earliest"),
-    "share.isolation.level": ("read_uncommitted", "read_uncommitted|read_committed"),
-    "share.renew.acknowledge.enable": ("true", "true|false"),
-}
-
-
-def _defaults(*tables):
-    # type: (*Mapping[str, Any]) -> Dict[str, str]
-    return {name: str(default) for table in tables for name, (default, _) in table.items()}
-
-
-DEFAULTS = _defaults(_INTEGERS, _STRINGS)
-GROUP_DEFAULTS = _defaults(_GROUP_INTEGERS, _GROUP_STRINGS)
-_RULES = {"topic": (_INTEGERS, _STRINGS), "group": (_GROUP_INTEGERS, _GROUP_STRINGS)}
 
 
 def items(value):
@@ -92,26 +139,14 @@ def items(value):
     return [item.strip() for item in value.split(",") if item.strip()]
 
 
-def validate(overrides, kind="topic"):
-    # type: (Mapping[str, Optional[str]], str) -> Dict[str, str]
-    """Return the normalized configs, or raise ApiError."""
-    return {name: _validate(kind, name, value) for name, value in overrides.items()}
-
-
-def _validate(kind, name, value):
-    # type: (str, str, Optional[str]) -> str
-    integers, strings = _RULES[kind]
-    if name not in integers and name not in strings:
-        raise ApiError(codes.INVALID_CONFIG, "%s is not a %s config." % (name, kind))
-    if value is None:
-        raise ApiError(codes.INVALID_CONFIG, "%s needs a value." % name)
-    value = value.strip().lower() if strings.get(name) is _FLAG else value.strip()
-    if name in integers:
-        minimum = integers[name][1]
-        if not re.match(r"-?[0-9]{1,19}\Z", value) or not minimum <= int(value) <= _UNLIMITED:
-            raise ApiError(codes.INVALID_CONFIG, "%s must be an integer of at least %d." % (name, minimum))
-    else:
-        pattern = strings[name][1]
-        if not all(re.match(r"(%s)\Z" % pattern, item) for item in (items(value) if name in LISTS else [value])):
-            raise ApiError(codes.INVALID_CONFIG, "%s must match %s." % (name, pattern))
-    return value
+def validate(overrides, definitions, kind):
+    # type: (Mapping[str, Optional[str]], Mapping[str, ConfigDefinition], str) -> Dict[str, str]
+    """Return the normalized configs of a `kind` of resource, or raise ApiError."""
+    result = {}
+    for name, value in overrides.items():
+        if name not in definitions:
+            raise ApiError(codes.INVALID_CONFIG, "%s is not a %s config." % (name, kind))
+        if value is None:
+            raise ApiError(codes.INVALID_CONFIG, "%s needs a value." % name)
+        result[name] = definitions[name].parse(name, value.strip())
+    return result

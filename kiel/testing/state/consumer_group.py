@@ -20,10 +20,6 @@ JOIN = 0
 LEAVE = -1
 STATIC_LEAVE = -2
 
-SESSION_TIMEOUT_MS = 45000
-# Kafka's default is 5,000 ms, which would slow every test with two members.
-HEARTBEAT_INTERVAL_MS = 200
-
 
 class HeartbeatingMember(object):
     """``assigned`` and ``revoking`` map (topic id, partition) to the epoch in which the member received it."""
@@ -95,9 +91,9 @@ class ConsumerProtocolGroup(CoordinatedGroup):
         # type: (str) -> bool
         return any(member.is_subscribed(topic) for member in self.members.values())
 
-    def _config(self, name, default):
-        # type: (str, int) -> int
-        return int(self._cluster.group_configs.get(self._name, {}).get(name, default))
+    def _config(self, name):
+        # type: (str) -> int
+        return int(self._cluster.group_config(self._name, name))
 
     # Commits
 
@@ -141,12 +137,12 @@ class ConsumerProtocolGroup(CoordinatedGroup):
         self._assign()
         before = set(member.assigned)
         self._reconcile(member_id, owned)
-        self._expire_after(member_id, "session", self._config("consumer.session.timeout.ms", SESSION_TIMEOUT_MS))
+        self._expire_after(member_id, "session", self._config("consumer.session.timeout.ms"))
         is_full = owned is not None and request.rebalance_timeout_ms != -1 and has_subscription(request)
         return dict(
             member_id=member_id,
             member_epoch=member.epoch,
-            heartbeat_interval_ms=self._config("consumer.heartbeat.interval.ms", HEARTBEAT_INTERVAL_MS),
+            heartbeat_interval_ms=self._config("consumer.heartbeat.interval.ms"),
             assignment=set(member.assigned) if is_full or before != set(member.assigned) else None,
         )
 
@@ -157,6 +153,9 @@ class ConsumerProtocolGroup(CoordinatedGroup):
             if self.members[holder].epoch != STATIC_LEAVE:
                 raise ApiError(codes.UNRELEASED_INSTANCE_ID, "Member %s still has the instance id." % holder)
             self.members[request.member_id] = self.members.pop(holder)
+        limit = self._cluster.broker_configs.integer("group.consumer.max.size")
+        if request.member_id not in self.members and len(self.members) >= limit:
+            raise ApiError(codes.GROUP_MAX_SIZE_REACHED, "The group has its maximum of %d member(s)." % limit)
         return self.members.setdefault(request.member_id, HeartbeatingMember(request.instance_id))
 
     def _member(self, request):

@@ -11,7 +11,9 @@ from kiel.testing.state import batch_format
 from kiel.testing.state.errors import ApiError, codes
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Deque, Dict, Iterator, List, Optional, Tuple  # noqa: F401
+    from typing import Container, Deque, Dict, Iterable, Iterator, List, Optional, Tuple  # noqa: F401
+
+    from kiel.testing.state.batch_format import AnyBatch  # noqa: F401
 
 # Kafka recognizes a retry of any of a producer's last five batches.
 RETAINED_BATCHES = 5
@@ -25,11 +27,27 @@ StoredBatch = collections.namedtuple("StoredBatch", ("base_offset", "last_offset
 class ProducerEntry(object):
     """A producer's epoch on one partition, and the (base sequence, count, base offset) of its latest batches."""
 
-    def __init__(self, epoch):
-        # type: (int) -> None
+    def __init__(self, epoch, coordinator_epoch):
+        # type: (int, int) -> None
         self.epoch = epoch
+        self.coordinator_epoch = coordinator_epoch  # -1 until the first transaction marker
         self.next_sequence = 0
+        self.last_timestamp = -1
         self.recent = collections.deque(maxlen=RETAINED_BATCHES)  # type: Deque[Tuple[int, int, int]]
+
+    @property
+    def last_sequence(self):
+        # type: () -> int
+        return (self.next_sequence - 1) % SEQUENCE_MODULUS if self.recent else -1
+
+    @property
+    def last_offset(self):
+        # type: () -> Optional[int]
+        """The offset of the last record in this epoch, if there is one."""
+        if not self.recent:
+            return None
+        _, count, base_offset = self.recent[-1]
+        return base_offset + count - 1
 
 
 class PartitionLog(object):
@@ -41,6 +59,7 @@ class PartitionLog(object):
         self.start = 0
         self.end = 0
         self.size = 0
+        self.cleaned_end = 0  # Compaction has left gaps only before this offset.
         self.epochs = [(0, 0)]  # (leader epoch, its first offset)
         self.producers = {}  # type: Dict[int, ProducerEntry]
         self._open = {}  # type: Dict[int, int]  # {producer id: first offset of its open transaction}
@@ -54,6 +73,11 @@ class PartitionLog(object):
     def visible_end(self, read_committed):
         # type: (bool) -> int
         return self.last_stable_offset if read_committed else self.end
+
+    def transaction_start(self, producer_id):
+        # type: (int) -> int
+        """Return the first offset of a producer's open transaction, or -1."""
+        return self._open.get(producer_id, -1)
 
     # Writing
 
@@ -86,7 +110,7 @@ class PartitionLog(object):
         return base
 
     def _append_message(self, message, data):
-        # type: (Any, bytes) -> None
+        # type: (AnyBatch, bytes) -> None
         if message.codec and message.magic == 0:
             # The offsets inside such a wrapper are absolute, so its messages are stored separately.
             builder = records.builder(0)
@@ -98,7 +122,7 @@ class PartitionLog(object):
             self.put(batch_format.at_offset(data, last), self.end, last)
 
     def _check_sequence(self, batch):
-        # type: (Any) -> Optional[int]
+        # type: (AnyBatch) -> Optional[int]
         """Return the original offset of a duplicate, or None for the next batch. Raise ApiError for any other."""
         producer = self.producers.get(batch.producer_id)
         expected = 0
@@ -117,16 +141,17 @@ class PartitionLog(object):
         return None
 
     def _producer(self, batch):
-        # type: (Any) -> ProducerEntry
+        # type: (AnyBatch) -> ProducerEntry
         producer = self.producers.get(batch.producer_id)
         if producer is None or producer.epoch < batch.producer_epoch:
-            producer = ProducerEntry(batch.producer_epoch)
+            producer = ProducerEntry(batch.producer_epoch, -1 if producer is None else producer.coordinator_epoch)
             self.producers[batch.producer_id] = producer
+        producer.last_timestamp = batch.max_timestamp
         return producer
 
     def _end_transaction(self, marker):
-        # type: (Any) -> None
-        self._producer(marker)
+        # type: (AnyBatch) -> None
+        self._producer(marker).coordinator_epoch = 0
         first = self._open.pop(marker.producer_id, None)
         if first is not None and marker.control_type() == "abort":
             self._aborted.append((self.end, marker.producer_id, first))
@@ -151,11 +176,21 @@ class PartitionLog(object):
         # type: (int) -> None
         """Advance the log start offset and free the batches before it."""
         index = self._index(start)
-        self.size -= sum(len(batch.data) + BATCH_OVERHEAD_BYTES for batch in self.batches[:index])
+        self.size -= _size(self.batches[:index])
         del self.batches[:index]
         del self._aborted[: bisect.bisect_left(self._aborted, (start,))]
         self.start = start
         self.end = max(self.end, start)
+
+    def replace_cleaned(self, end, retained, empty_transactions):
+        # type: (int, List[StoredBatch], Container[int]) -> None
+        """Replace the batches before `end`, and forget the aborted transactions whose markers are at these offsets."""
+        first = self._index(self.start)
+        index = self._index(end)
+        self.size += _size(retained) - _size(self.batches[first:index])
+        self.batches[first:index] = retained
+        self._aborted = [each for each in self._aborted if each[0] not in empty_transactions]
+        self.cleaned_end = max(self.cleaned_end, end)
 
     # Leader epochs
 
@@ -218,7 +253,8 @@ class PartitionLog(object):
 
     def max_timestamp(self):
         # type: () -> int
-        return max([0] + [batch.max_timestamp for stored in self.batches for batch in batch_format.parse(stored.data)])
+        batches = (batch for stored in self.batches for batch in batch_format.parse(stored.data))
+        return max([0] + [batch.max_timestamp for batch in batches if batch.count])
 
     def find_timestamp(self, timestamp, end):
         # type: (int, int) -> Tuple[int, int]
@@ -230,22 +266,46 @@ class PartitionLog(object):
                         return row[1], row[0]
         return -1, -1
 
-    def records(self, topic, partition, start, read_committed):
-        # type: (str, int, int, bool) -> Iterator[Any]
-        """Yield each Record that a consumer would receive from offset `start`."""
+    def scan(self, start, end):
+        # type: (int, int) -> Iterator[Tuple[StoredBatch, AnyBatch, bool]]
+        """Iterate over the batches between two offsets, each with its header and whether it was aborted.
+
+        The iterator reads a snapshot, so another thread can use it while the log changes.
+        """
+        return _scan(list(self._between(start, end)), self.aborted_between(start, end))
+
+    def offsets(self, start, end):
+        # type: (int, int) -> Iterator[int]
+        """Iterate over the offsets of all records and markers in the batches between two offsets."""
+        return (row[0] for _, batch, _ in self.scan(start, end) for row in batch_format.rows(batch))
+
+    def records(self, topic, partition, start, read_committed, end=None):
+        # type: (str, int, int, bool, Optional[int]) -> Iterator[records.Record]
+        """Iterate over a snapshot of the records that a consumer would receive from offset `start`."""
         start = max(start, self.start)
-        end = self.visible_end(read_committed)
-        upcoming = self.aborted_between(start, end) if read_committed else []
-        upcoming.sort(key=lambda transaction: -transaction[1])
-        aborted = set()
-        for stored in self._between(start, end):
-            while upcoming and upcoming[-1][1] <= stored.base_offset:
-                aborted.add(upcoming.pop()[0])
-            (batch,) = batch_format.parse(stored.data)
-            if batch.is_control:
-                aborted.discard(batch.producer_id)
-            elif batch.producer_id not in aborted:
-                timestamp_type = "append" if batch.timestamp_type else "create"
-                for row in batch_format.rows(batch):
-                    if row[0] >= start:
-                        yield records.Record(topic, partition, row[0], row[1], timestamp_type, *row[2:])
+        batches = self.scan(start, self.visible_end(read_committed) if end is None else end)
+        return (
+            records.Record(topic, partition, row[0], row[1], "append" if batch.timestamp_type else "create", *row[2:])
+            for _, batch, is_aborted in batches
+            if not (batch.is_control or (is_aborted and read_committed))
+            for row in batch_format.rows(batch)
+            if row[0] >= start
+        )
+
+
+def _size(batches):
+    # type: (Iterable[StoredBatch]) -> int
+    return sum(len(batch.data) + BATCH_OVERHEAD_BYTES for batch in batches)
+
+
+def _scan(batches, aborted_transactions):
+    # type: (List[StoredBatch], List[Tuple[int, int]]) -> Iterator[Tuple[StoredBatch, AnyBatch, bool]]
+    upcoming = sorted(aborted_transactions, key=lambda transaction: -transaction[1])
+    aborted = set()
+    for stored in batches:
+        while upcoming and upcoming[-1][1] <= stored.base_offset:
+            aborted.add(upcoming.pop()[0])
+        (batch,) = batch_format.parse(stored.data)
+        if batch.is_control:
+            aborted.discard(batch.producer_id)
+        yield stored, batch, batch.producer_id in aborted

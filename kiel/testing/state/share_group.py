@@ -142,6 +142,7 @@ class DeliveryWindow(object):
         self._advance()
         read_committed = self._group.config("share.isolation.level") == "read_committed"
         window = int(self._group.config("share.partition.max.record.locks"))
+        self._skip_gaps(window)
         end = min(self._log.visible_end(read_committed), self.start + window)
         free = [each for each in range(self.start, end) if each not in self._locks and each not in self._finished]
         if not free or count <= 0:
@@ -149,7 +150,7 @@ class DeliveryWindow(object):
         data, end = self._read(free[0], free[:count][-1] + 1, max_bytes)
         offsets = [each for each in free[:count] if each < end]
         if read_committed and self._log.aborted_between(free[0], end):
-            visible = {record.offset for record in self._log.records("", 0, free[0], True)}
+            visible = {record.offset for record in self._log.records("", 0, free[0], True, end)}
             self._finished.update(set(offsets) - visible)
             offsets = sorted(visible.intersection(offsets))
             self._advance()
@@ -163,6 +164,18 @@ class DeliveryWindow(object):
                 ranges.append([offset, offset, deliveries])
         self._lock(member_id, offsets)
         return data, ranges
+
+    def _skip_gaps(self, window):
+        # type: (int) -> None
+        """Finish the offsets in the window that compaction has removed, unless a member still holds them."""
+        previous = -1
+        while previous < self.start < self._log.cleaned_end:
+            previous = self.start
+            end = min(self.start + window, self._log.cleaned_end)
+            self._finished.update(
+                set(range(self.start, end)).difference(self._log.offsets(self.start, end), self._locks)
+            )
+            self._advance()
 
     def _read(self, offset, end, max_bytes):
         # type: (int, int, int) -> Tuple[bytes, int]

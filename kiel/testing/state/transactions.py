@@ -14,8 +14,6 @@ COMMITTED = "committed"
 ABORTED = "aborted"
 STATE_NAMES = {EMPTY: "Empty", ONGOING: "Ongoing", COMMITTED: "CompleteCommit", ABORTED: "CompleteAbort"}
 
-# Kafka's transaction.max.timeout.ms
-MAX_TIMEOUT_MS = 900000
 # The last 16-bit epoch is reserved for markers.
 MAX_EPOCH = 2**15 - 2
 NO_PRODUCER = (-1, -1)
@@ -47,7 +45,7 @@ class TransactionalId(object):
     def initialize(self, producer, timeout_ms):
         # type: (Producer, int) -> int
         """Bump the epoch. An open transaction is aborted first, even for a stale epoch, and the caller retries."""
-        if not 0 < timeout_ms <= MAX_TIMEOUT_MS:
+        if not 0 < timeout_ms <= self.cluster.broker_configs.integer("transaction.max.timeout.ms"):
             return codes.INVALID_TRANSACTION_TIMEOUT
         if self.state == ONGOING and (producer in (NO_PRODUCER, self._previous) or producer[0] == self.producer_id):
             self.complete(ABORTED, bumps_epoch=True)
