@@ -132,7 +132,7 @@ class KafkaStore(object):
         # type: () -> Any
         yield self._close_producer()
         topics, groups = yield [self._admin.list_topics(), self._admin.list_groups()]
-        yield [self.delete_topic(topic) for topic in topics if topic in self._created or self._token in topic]
+        yield [self._discard_topic(topic) for topic in topics if topic in self._created or self._token in topic]
         for group in groups:
             try:
                 if self._token in group:
@@ -140,6 +140,16 @@ class KafkaStore(object):
             except (BrokerError, UsageError) as error:
                 # A static or crashed member stays until its session expires.
                 log.info("Consumer group %s was not deleted: %s", group, error)
+
+    @gen.coroutine
+    def _discard_topic(self, topic):
+        # type: (str) -> Any
+        try:
+            yield self.delete_topic(topic)
+        except ApiError as error:
+            if error.code != codes.TOPIC_DELETION_DISABLED:
+                raise
+            log.info("Topic %s was not deleted, because the cluster has delete.topic.enable=false", topic)
 
     @gen.coroutine
     def _close_producer(self):

@@ -207,13 +207,10 @@ def _alter_each(
     new_overrides,  # type: Callable[[ConfigResource, AlterResource], Dict[str, str]]
 ):
     # type: (...) -> List[incremental_alter_configs.AlterConfigsResourceResponse]
-    counts = collections.Counter((each.resource_type, each.resource_name) for each in request.resources)
-
     def alter(wanted):
         # type: (AlterResource) -> None
-        names = {change.name for change in wanted.configs}
-        if counts[wanted.resource_type, wanted.resource_name] > 1 or len(names) < len(wanted.configs):
-            raise ApiError(codes.INVALID_REQUEST, "A request must name each resource and each of its configs once.")
+        if len({change.name for change in wanted.configs}) < len(wanted.configs):
+            raise ApiError(codes.INVALID_REQUEST, "A request must name each config of a resource only once.")
         resource = _resource(broker, wanted.resource_type, wanted.resource_name)
         resource.replace(new_overrides(resource, wanted), request.validate_only)
 
