@@ -1,7 +1,6 @@
 """The test helpers that work on both an embedded and a real cluster."""
 
 import collections
-import contextlib
 import itertools
 import os
 import time
@@ -22,11 +21,25 @@ from kiel.testing.cluster_loop import InlineExecutor, LoopThread
 from kiel.testing.state.errors import ApiError
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, Iterable, Iterator, List, Optional, Tuple  # noqa: F401
+    from typing import (  # noqa: F401
+        Any,
+        Callable,
+        ContextManager,
+        Dict,
+        Iterable,
+        Iterator,
+        List,
+        Optional,
+        Tuple,
+        Union,
+    )
 
     from kiel.protocol.records import Record  # noqa: F401
+    from kiel.testing.embedded import MemoryStore  # noqa: F401
+    from kiel.testing.real_cluster import KafkaStore  # noqa: F401
 
     Row = Tuple[int, Optional[bytes], Optional[bytes], Any]  # timestamp, key, value, headers
+    Store = Union[MemoryStore, KafkaStore]
 
 REGISTRY_TIMEOUT_MS = 30000
 POLL_SECONDS = 0.02
@@ -36,15 +49,15 @@ MAX_INT32 = 2**31 - 1
 class ClusterHelpers(object):
     """Validates arguments and serializes values in the caller's thread, and runs the rest on the executor.
 
-    Subclasses set ``_store`` to a MemoryStore or a KafkaStore, which have the same methods.
+    Subclasses set ``_store`` to a MemoryStore or a KafkaStore, which have the same methods, and define ``_scan()``.
     """
 
     def __init__(self, executor):
-        # type: (Any) -> None
+        # type: (Union[InlineExecutor, LoopThread]) -> None
         self._executor = executor
         self._pid = os.getpid()
         self._is_closed = False
-        self._store = None  # type: Any
+        self._store = None  # type: Optional[Store]
         self._token = uuid.uuid4().hex[:12]
         self._numbers = itertools.count(1)
         self.brokers = []  # type: List[str]
@@ -55,7 +68,7 @@ class ClusterHelpers(object):
         return self
 
     def __exit__(self, *exception):
-        # type: (*Any) -> None
+        # type: (*object) -> None
         self.close()
 
     def __repr__(self):
@@ -84,12 +97,12 @@ class ClusterHelpers(object):
             raise UsageError("cannot use an %s in a forked child; create one in this process" % type(self).__name__)
 
     def _submit(self, operation):
-        # type: (Callable[[Any], Any]) -> Any
+        # type: (Callable[[Store], Any]) -> Any
         self._check_usable()
         return self._executor.submit(operation, self._store)
 
     def _call(self, operation):
-        # type: (Callable[[Any], Any]) -> Any
+        # type: (Callable[[Store], Any]) -> Any
         """Run ``operation(store)`` on the executor and wait for its result."""
         try:
             return self._submit(operation).result()
@@ -205,23 +218,22 @@ class ClusterHelpers(object):
             may_wait = isinstance(deserializer, serde_interface.Serde) or isinstance(key_deserializer, serde_interface.Serde)
             return _blocking(collect) if may_wait else collect()
 
-    @contextlib.contextmanager
     def _scan(self, topic, isolation_level):
-        # type: (str, str) -> Iterator[Iterator[Record]]
+        # type: (str, str) -> ContextManager[Iterator[Record]]
         """Provide a topic's raw records. Those of one partition are in order."""
-        yield self._call(lambda store: store.read(topic, isolation_level))
+        raise NotImplementedError
 
     # Consumer groups
 
     def caught_up(self, group, topics, timeout_ms=30000):
-        # type: (str, Any, float) -> Any
+        # type: (str, Any, float) -> Future[None]
         """Return a Future that resolves once a consumer group has committed all ``records()`` of some topics.
 
         :param topics: a name or a list. Topics are checked in order, so list retry topics after their source
         :raises DeadlineError: the group still lags after `timeout_ms`, or a topic still does not exist
         """
         wait = CatchUpWait(group, topics, timeout_ms)  # type: CatchUpWait
-        result = Future()  # type: Any
+        result = Future()  # type: Future[None]
 
         @gen.coroutine
         def poll():
@@ -256,7 +268,7 @@ class CatchUpWait(object):
 
     @gen.coroutine
     def is_over(self, store):
-        # type: (Any) -> Any
+        # type: (Store) -> Any
         for topic in self._topics:
             try:
                 record = yield store.first_unconsumed(self._group, topic)

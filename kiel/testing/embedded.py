@@ -1,5 +1,6 @@
 """EmbeddedCluster: in-memory brokers that speak Kafka's protocol on loopback ports of this process."""
 import atexit
+import contextlib
 import itertools
 
 from tornado import gen
@@ -176,6 +177,11 @@ class EmbeddedCluster(ClusterHelpers):
         """Stop the brokers and their thread, and discard all data. Safe to call twice."""
         _open.discard(self)
         super(EmbeddedCluster, self).close()
+
+    @contextlib.contextmanager
+    def _scan(self, topic, isolation_level):
+        # type: (str, str) -> Iterator[Iterator[records.Record]]
+        yield self._call(lambda store: store.read(topic, isolation_level))
 
     # Topics
 

@@ -18,6 +18,9 @@ from kiel.testing.state.errors import InjectedError
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Deque, Dict, List, Optional, Tuple  # noqa: F401
 
+    from tornado.iostream import IOStream  # noqa: F401
+
+    from kiel.protocol.schema import Request  # noqa: F401
     from kiel.testing.state.cluster import ClusterState  # noqa: F401
 
 
@@ -54,13 +57,14 @@ class EmbeddedBroker(BrokerServer):
         self._reservation = None  # type: Optional[socket.socket]
 
     def serve(self, stream):
-        # type: (Any) -> Any
+        # type: (IOStream) -> Any
         return EmbeddedConnection(self, stream).run()
 
     def set_rtt(self, ms):
         # type: (int) -> None
         self.rtt_ms = ms
         for connection in list(self.clients):
+            assert isinstance(connection, EmbeddedConnection)
             connection.flush()
 
     def suspend(self):
@@ -103,12 +107,13 @@ class EmbeddedBroker(BrokerServer):
 
 class EmbeddedConnection(AcceptedConnection):
     def __init__(self, broker, stream):
-        # type: (EmbeddedBroker, Any) -> None
+        # type: (EmbeddedBroker, IOStream) -> None
         super(EmbeddedConnection, self).__init__(broker, stream)
+        self.broker = broker  # type: EmbeddedBroker
         self._responses = collections.deque()  # type: Deque[Tuple[float, bytes]]  # (time when ready, frame)
 
     def receive(self, data):
-        # type: (bytes) -> framing.Call
+        # type: (bytes) -> framing.Call[Request]
         call = super(EmbeddedConnection, self).receive(data)
         seen = self.broker.faults.seen
         if seen is not None:
@@ -117,9 +122,9 @@ class EmbeddedConnection(AcceptedConnection):
 
     @gen.coroutine
     def respond(self, call):
-        # type: (framing.Call) -> Any
-        code = self.broker.faults.next_error(names.KEYS[call.api], self.broker.node_id)
-        response = CLOSE_CONNECTION
+        # type: (framing.Call[Request]) -> Any
+        code = self.broker.faults.next_error(names.api_key(call.api), self.broker.node_id)
+        response = CLOSE_CONNECTION  # type: Any
         if code != names.DISCONNECT:
             response = apis.HANDLERS[call.api](self.broker, call, InjectedError(code))
         if is_future(response):

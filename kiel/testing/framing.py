@@ -7,19 +7,38 @@ from kiel.exc import ProtocolError
 from kiel.protocol.compiled_codec import compile_plan
 from kiel.protocol.primitives import read_uvarint
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict  # noqa: F401
+MYPY = False
+if MYPY:  # Python 2.7 has no typing module.
+    from typing import Any, Dict, Generic, Optional, Tuple, Type, TypeVar  # noqa: F401
 
-# A received request. `connection` numbers the broker's connections from 1. `body` is None for an ApiVersions request
-# in an unsupported version.
-Call = collections.namedtuple("Call", ("api", "version", "body", "time", "connection", "correlation_id", "client_id"))
+    from kiel.protocol.schema import Request, Response  # noqa: F401
+    from kiel.testing.server import BrokerServer  # noqa: F401
+
+    Body = TypeVar("Body", bound=Request, covariant=True)
+
+    class Call(Generic[Body]):
+        """The named tuple below, with the class of its request as a type parameter."""
+
+        def __init__(self, api, version, body, time, connection, correlation_id, client_id):
+            # type: (str, int, Body, float, int, int, Optional[str]) -> None
+            self.api = api
+            self.version = version
+            self.body = body
+            self.time = time
+            self.connection = connection
+            self.correlation_id = correlation_id
+            self.client_id = client_id
+else:
+    # A received request. `connection` numbers the broker's connections from 1. `body` is None for an ApiVersions
+    # request in an unsupported version.
+    Call = collections.namedtuple("Call", "api version body time connection correlation_id client_id")
 
 _HEADER = struct.Struct(">hhih")
-_plans = {}  # type: Dict[Any, Any]
+_plans = {}  # type: Dict[Tuple[Type[Request], int], Any]
 
 
 def parse_request(broker, data, time, connection):
-    # type: (Any, bytes, float, int) -> Call
+    # type: (BrokerServer, bytes, float, int) -> Call[Request]
     """Decode a request without its length prefix. Raise ProtocolError if it is malformed or not advertised."""
     if len(data) < _HEADER.size:
         raise ProtocolError("the request header is incomplete")
@@ -41,7 +60,7 @@ def parse_request(broker, data, time, connection):
 
 
 def decode_body(request_class, data, version, start):
-    # type: (Any, bytes, int, int) -> Any
+    # type: (Type[Request], bytes, int, int) -> Any
     """Ignore trailing bytes, as Kafka does. librdkafka sends some when it requests metadata for all topics."""
     if (request_class, version) not in _plans:
         _plans[request_class, version] = compile_plan(request_class, version, request_class.is_flexible(version))
@@ -60,7 +79,7 @@ def _skip_tagged_fields(data, position):
 
 
 def response_frame(response, call):
-    # type: (Any, Call) -> bytes
+    # type: (Response, Call[Request]) -> bytes
     # An unsupported ApiVersions request is refused in version 0 (KIP-511).
     pieces = response.pieces(0 if call.body is None else call.version)
     is_flexible = call.body is not None and call.body.response.flexible_header and call.body.is_flexible(call.version)

@@ -20,6 +20,7 @@ if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Dict, Iterator, List, Optional, Set  # noqa: F401
 
     from kiel.protocol.records import Record  # noqa: F401
+    from kiel.testing.base_cluster import Row  # noqa: F401
 
 log = escaping.logger(__name__)
 
@@ -43,9 +44,10 @@ class ExternalCluster(ClusterHelpers):
         super(ExternalCluster, self).__init__(LoopThread())
         self._skip = skip
         try:
-            self._store = self._call(lambda _: KafkaStore(brokers, self._token, partitions))
-            self.brokers = self._call(KafkaStore.connect)
-            differences = self._call(lambda store: store.config_differences(required)) if required else []
+            self._kafka = self._call(lambda _: KafkaStore(brokers, self._token, partitions))  # type: KafkaStore
+            self._store = self._kafka
+            self.brokers = self._call(lambda _: self._kafka.connect())
+            differences = self._call(lambda _: self._kafka.config_differences(required)) if required else []
             if differences:
                 skip("the test needs other broker configs: %s" % "; ".join(differences))
         except BaseException:
@@ -56,13 +58,13 @@ class ExternalCluster(ClusterHelpers):
     @contextlib.contextmanager
     def _scan(self, topic, isolation_level):
         # type: (str, str) -> Iterator[Iterator[Record]]
-        reader = self._call(lambda store: store.reader(topic, isolation_level))
+        reader = self._call(lambda _: self._kafka.reader(topic, isolation_level))
         try:
-            pages = iter(lambda: self._call(lambda store: store.read_page(reader)), [])  # type: Iterator[List[Record]]
+            pages = iter(lambda: self._call(lambda _: self._kafka.read_page(reader)), [])
             yield itertools.chain.from_iterable(pages)
         finally:
             if not self._is_closed:
-                self._call(lambda store: store.close_reader(reader))
+                self._call(lambda _: self._kafka.close_reader(reader))
 
     def __getattr__(self, name):
         # type: (str) -> Any
@@ -85,7 +87,7 @@ class KafkaStore(object):
         self._partitions = partitions
         self._is_connected = False
         self._admin = kiel.Admin(brokers)
-        self._producer = None  # type: Any
+        self._producer = None  # type: Optional[kiel.Producer]
         self._producer_lock = locks.Lock()  # Several threads may call the helpers.
         self._created = set()  # type: Set[str]
         self._reads = set()  # type: Set[Any]
@@ -204,7 +206,7 @@ class KafkaStore(object):
 
     @gen.coroutine
     def append(self, topic, rows_by_partition):
-        # type: (str, Dict[int, List[Any]]) -> Any
+        # type: (str, Dict[int, List[Row]]) -> Any
         with (yield self._producer_lock.acquire()):
             if self._producer is None:
                 self._producer = kiel.Producer(self._brokers, serializer=bytes)

@@ -15,7 +15,11 @@ from kiel.testing.state.broker_configs import BROKER
 from kiel.testing.state.cluster import BrokerNode
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Deque, Dict, Hashable, List  # noqa: F401
+    import ssl  # noqa: F401
+    from typing import Any, Callable, Deque, Dict, Hashable, List, Optional, Tuple  # noqa: F401
+
+    from kiel.protocol.schema import Request  # noqa: F401
+    from kiel.testing.state.cluster import ClusterState  # noqa: F401
 
 log = escaping.logger(__name__)
 
@@ -30,7 +34,7 @@ class BrokerTimers(object):
 
     def __init__(self):
         # type: () -> None
-        self._timers = {}  # type: Dict[Hashable, Any]
+        self._timers = {}  # type: Dict[Hashable, Tuple[IOLoop, object]]
 
     def timestamp(self):
         # type: () -> int
@@ -60,11 +64,11 @@ class BrokerServer(BrokerNode):
     request_classes = apis.REQUESTS
     decode = staticmethod(framing.decode_body)
 
-    def __init__(self, *args):
-        # type: (*Any) -> None
-        super(BrokerServer, self).__init__(*args)
-        self.ssl_context = None  # type: Any
-        self.clients = []  # type: List[Any]
+    def __init__(self, cluster, node_id, versions, host="127.0.0.1"):
+        # type: (ClusterState, int, Dict[str, Tuple[int, int]], str) -> None
+        super(BrokerServer, self).__init__(cluster, node_id, versions, host)
+        self.ssl_context = None  # type: Optional[ssl.SSLContext]
+        self.clients = []  # type: List[AcceptedConnection]
         self.accepted = 0
         self.max_request_bytes = self.cluster.broker_configs.integer("socket.request.max.bytes")
         self._listener = None  # type: Any
@@ -75,7 +79,7 @@ class BrokerServer(BrokerNode):
         return "%s:%d" % ("[%s]" % self.host if ":" in self.host else self.host, self.port)
 
     def serve(self, stream):
-        # type: (Any) -> Any
+        # type: (iostream.IOStream) -> Any
         raise NotImplementedError
 
     def up(self):
@@ -109,7 +113,7 @@ class AcceptedConnection(object):
     """Reads requests as they arrive. Like Kafka, it handles them one at a time."""
 
     def __init__(self, broker, stream):
-        # type: (Any, Any) -> None
+        # type: (BrokerServer, iostream.IOStream) -> None
         broker.clients.append(self)
         broker.accepted += 1
         self.broker = broker
@@ -117,7 +121,7 @@ class AcceptedConnection(object):
         self.number = broker.accepted
         self.changed = locks.Condition()
         self.closed = False
-        self._calls = collections.deque()  # type: Deque[framing.Call]
+        self._calls = collections.deque()  # type: Deque[framing.Call[Request]]
         stream.set_nodelay(True)
         stream.set_close_callback(lambda: IOLoop.current().add_callback(self._drain))
 
@@ -126,11 +130,11 @@ class AcceptedConnection(object):
         return gen.multi([self._read(), self._handle()])
 
     def receive(self, data):
-        # type: (bytes) -> framing.Call
+        # type: (bytes) -> framing.Call[Request]
         return framing.parse_request(self.broker, data, IOLoop.current().time(), self.number)
 
     def respond(self, call):
-        # type: (framing.Call) -> Any
+        # type: (framing.Call[Request]) -> Any
         """Handle a request. The next one waits for the returned Future."""
         raise NotImplementedError
 

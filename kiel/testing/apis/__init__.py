@@ -22,7 +22,11 @@ from kiel.testing.apis import (
 )
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, List  # noqa: F401
+    from typing import Any, Callable, Dict, List, Optional, Tuple, Type  # noqa: F401
+
+    from kiel.protocol.schema import Request  # noqa: F401
+
+    Api = Tuple[Type[Request], int, Callable[..., Any]]
 
 _FAMILIES = (
     classic_groups,
@@ -39,8 +43,8 @@ _FAMILIES = (
     topics,
     transactions,
 )
-_APIS = [api for family in _FAMILIES for api in family.APIS]  # type: List[Any]
+_APIS = [api for family in _FAMILIES for api in family.APIS]  # type: List[Api]
 
-REQUESTS = {request.key: request for request, _, _ in _APIS}
-VERSIONS = {request.api: (request.versions[0], highest) for request, highest, _ in _APIS}
+REQUESTS = {request.key: request for request, _, _ in _APIS}  # type: Dict[Optional[int], Type[Request]]
+VERSIONS = {str(request.api): (request.versions[0], highest) for request, highest, _ in _APIS}
 HANDLERS = {request.api: handler for request, _, handler in _APIS}

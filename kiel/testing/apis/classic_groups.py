@@ -9,30 +9,45 @@ from kiel.testing.state.classic_group import STABLE, ClassicGroup
 from kiel.testing.state.errors import codes
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Tuple  # noqa: F401
+    from typing import Callable, Tuple, Type, TypeVar  # noqa: F401
 
+    from kiel.protocol.describe_groups import DescribeGroupsRequest, DescribeGroupsResponse  # noqa: F401
+    from kiel.protocol.heartbeat import HeartbeatRequest, HeartbeatResponse  # noqa: F401
+    from kiel.protocol.join_group import JoinGroupRequest, JoinGroupResponse  # noqa: F401
+    from kiel.protocol.leave_group import LeaveGroupRequest, LeaveGroupResponse  # noqa: F401
+    from kiel.protocol.schema import Request, Response  # noqa: F401
+    from kiel.protocol.sync_group import SyncGroupRequest, SyncGroupResponse  # noqa: F401
     from kiel.testing.framing import Call  # noqa: F401
     from kiel.testing.state.cluster import BrokerNode, ClusterState  # noqa: F401
     from kiel.testing.state.errors import InjectedError  # noqa: F401
 
+    R = TypeVar("R", bound=Response)
+
 
 def _deferred(response_class, **defaults):
-    # type: (Any, **Any) -> Tuple[Any, Callable[..., None]]
+    # type: (Type[R], **object) -> Tuple[Future[R], Callable[..., None]]
     """Return a Future of a response, and the callback that resolves it from the response's fields."""
-    future = Future()  # type: Any
+    future = Future()  # type: Future[R]
     return future, lambda **fields: futures.resolve(future, response_class(**dict(defaults, **fields)))
 
 
 def _request_error(broker, request, error, wrong_type=codes.UNKNOWN_MEMBER_ID):
-    # type: (BrokerNode, Any, InjectedError, int) -> int
+    # type: (BrokerNode, Request, InjectedError, int) -> int
     if not request.group_id:
         return codes.INVALID_GROUP_ID
     is_classic = isinstance(broker.cluster.group(request.group_id, create=False), ClassicGroup)
     return group_error(broker, request.group_id, error.code, request.member_id) or (0 if is_classic else wrong_type)
 
 
+def _classic_group(cluster, name, create=False):
+    # type: (ClusterState, str, bool) -> ClassicGroup
+    group = cluster.group(name, create)
+    assert isinstance(group, ClassicGroup), "_request_error() refuses other groups"
+    return group
+
+
 def _limit_error(cluster, request):
-    # type: (ClusterState, join_group.JoinGroupRequest) -> int
+    # type: (ClusterState, JoinGroupRequest) -> int
     limit = cluster.broker_configs.integer
     if not limit("group.min.session.timeout.ms") <= request.session_timeout_ms <= limit("group.max.session.timeout.ms"):
         return codes.INVALID_SESSION_TIMEOUT
@@ -42,7 +57,7 @@ def _limit_error(cluster, request):
 
 
 def handle_join_group(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[JoinGroupRequest], InjectedError) -> Future[JoinGroupResponse]
     cluster = broker.cluster
     request = call.body
     if request.group_id in cluster.groups and not error.code:
@@ -53,31 +68,31 @@ def handle_join_group(broker, call, error):
     if code:
         respond(error_code=code)
     else:
-        group = broker.cluster.group(request.group_id, create=not request.member_id)
+        group = _classic_group(cluster, request.group_id, create=not request.member_id)
         group.join(request, call.version, call.client_id or "", respond)
     return future
 
 
 def handle_sync_group(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[SyncGroupRequest], InjectedError) -> Future[SyncGroupResponse]
     future, respond = _deferred(sync_group.SyncGroupResponse)
     code = _request_error(broker, call.body, error)
     if code:
         respond(error_code=code)
     else:
-        broker.cluster.group(call.body.group_id, create=False).sync(call.body, respond)
+        _classic_group(broker.cluster, call.body.group_id).sync(call.body, respond)
     return future
 
 
 def handle_heartbeat(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[HeartbeatRequest], InjectedError) -> HeartbeatResponse
     code = _request_error(broker, call.body, error)
-    code = code or broker.cluster.group(call.body.group_id, create=False).heartbeat(call.body)
+    code = code or _classic_group(broker.cluster, call.body.group_id).heartbeat(call.body)
     return heartbeat.HeartbeatResponse(error_code=code)
 
 
 def handle_leave_group(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[LeaveGroupRequest], InjectedError) -> LeaveGroupResponse
     request = call.body
     code = _request_error(broker, call.body, error, wrong_type=0)
     group = broker.cluster.group(request.group_id, create=False)
@@ -97,14 +112,14 @@ def handle_leave_group(broker, call, error):
 
 
 def handle_describe_groups(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[DescribeGroupsRequest], InjectedError) -> DescribeGroupsResponse
     return describe_groups.DescribeGroupsResponse(
         groups=[_describe(broker, name, call.version, error.code_for(name)) for name in call.body.groups]
     )
 
 
 def _describe(broker, name, version, injected):
-    # type: (BrokerNode, str, int, int) -> Any
+    # type: (BrokerNode, str, int, int) -> describe_groups.DescribedGroup
     group = broker.cluster.groups.get(name)
     code = group_error(broker, name, injected)
     if code or not isinstance(group, ClassicGroup):

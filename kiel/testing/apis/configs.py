@@ -10,11 +10,21 @@ from kiel.testing.state.errors import ApiError, attempt, codes
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Dict, List, Mapping, Optional, Union  # noqa: F401
 
+    from kiel.protocol.alter_configs import AlterConfigsRequest, AlterConfigsResponse  # noqa: F401
+    from kiel.protocol.describe_configs import DescribeConfigsRequest, DescribeConfigsResponse  # noqa: F401
+    from kiel.protocol.incremental_alter_configs import (  # noqa: F401
+        IncrementalAlterConfigsRequest,
+        IncrementalAlterConfigsResponse,
+    )
+    from kiel.protocol.list_config_resources import (  # noqa: F401
+        ListConfigResourcesRequest,
+        ListConfigResourcesResponse,
+    )
     from kiel.testing.framing import Call  # noqa: F401
     from kiel.testing.state.cluster import BrokerNode  # noqa: F401
     from kiel.testing.state.errors import InjectedError  # noqa: F401
 
-    AlterRequest = Union[alter_configs.AlterConfigsRequest, incremental_alter_configs.IncrementalAlterConfigsRequest]
+    AlterRequest = Union[AlterConfigsRequest, IncrementalAlterConfigsRequest]
     AlterResource = Union[alter_configs.AlterConfigsResource, incremental_alter_configs.AlterConfigsResource]
 
 # Resource types
@@ -157,7 +167,7 @@ def _resource(broker, resource_type, name):
 
 
 def handle_describe_configs(broker, call, error):
-    # type: (BrokerNode, Call[describe_configs.DescribeConfigsRequest], InjectedError) -> describe_configs.DescribeConfigsResponse
+    # type: (BrokerNode, Call[DescribeConfigsRequest], InjectedError) -> DescribeConfigsResponse
     results = []
     for each in call.body.resources:
         fields = attempt(error.code_for(each.resource_name), _describe, broker, call, each)
@@ -167,7 +177,7 @@ def handle_describe_configs(broker, call, error):
 
 
 def _describe(broker, call, wanted):
-    # type: (BrokerNode, Call[describe_configs.DescribeConfigsRequest], describe_configs.DescribeConfigsResource) -> Dict[str, Any]
+    # type: (BrokerNode, Call[DescribeConfigsRequest], describe_configs.DescribeConfigsResource) -> Dict[str, Any]
     results = []
     for name, entry in sorted(_resource(broker, wanted.resource_type, wanted.resource_name).entries().items()):
         if wanted.configuration_keys and name not in wanted.configuration_keys:
@@ -190,12 +200,12 @@ def _describe(broker, call, wanted):
 
 
 def handle_alter_configs(broker, call, error):
-    # type: (BrokerNode, Call[alter_configs.AlterConfigsRequest], InjectedError) -> alter_configs.AlterConfigsResponse
+    # type: (BrokerNode, Call[AlterConfigsRequest], InjectedError) -> AlterConfigsResponse
     return alter_configs.AlterConfigsResponse(responses=_alter_each(broker, call.body, error, _replaced))
 
 
 def handle_incremental_alter_configs(broker, call, error):
-    # type: (BrokerNode, Call[incremental_alter_configs.IncrementalAlterConfigsRequest], InjectedError) -> incremental_alter_configs.IncrementalAlterConfigsResponse
+    # type: (BrokerNode, Call[IncrementalAlterConfigsRequest], InjectedError) -> IncrementalAlterConfigsResponse
     responses = _alter_each(broker, call.body, error, _updated)
     return incremental_alter_configs.IncrementalAlterConfigsResponse(responses=responses)
 
@@ -258,7 +268,7 @@ def _updated(resource, wanted):
 
 
 def handle_list_config_resources(broker, call, error):
-    # type: (BrokerNode, Call[list_config_resources.ListConfigResourcesRequest], InjectedError) -> list_config_resources.ListConfigResourcesResponse
+    # type: (BrokerNode, Call[ListConfigResourcesRequest], InjectedError) -> ListConfigResourcesResponse
     cluster = broker.cluster
     names = {
         TOPIC: sorted(cluster.topics),

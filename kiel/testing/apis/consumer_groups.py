@@ -14,6 +14,14 @@ from kiel.testing.state.errors import ApiError, attempt, codes
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Dict, Iterable, List, Tuple  # noqa: F401
 
+    from kiel.protocol.consumer_group_describe import (  # noqa: F401
+        ConsumerGroupDescribeRequest,
+        ConsumerGroupDescribeResponse,
+    )
+    from kiel.protocol.consumer_group_heartbeat import (  # noqa: F401
+        ConsumerGroupHeartbeatRequest,
+        ConsumerGroupHeartbeatResponse,
+    )
     from kiel.testing.framing import Call  # noqa: F401
     from kiel.testing.state.cluster import BrokerNode, ClusterState  # noqa: F401
     from kiel.testing.state.errors import InjectedError  # noqa: F401
@@ -22,13 +30,13 @@ CONSUMER_MEMBER_TYPE = 1
 
 
 def handle_consumer_group_heartbeat(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[ConsumerGroupHeartbeatRequest], InjectedError) -> ConsumerGroupHeartbeatResponse
     code = group_error(broker, call.body.group_id, error.code, call.body.member_id)
     return heartbeat.ConsumerGroupHeartbeatResponse(**attempt(code, _heartbeat, broker.cluster, call))
 
 
 def _heartbeat(cluster, call):
-    # type: (ClusterState, Call) -> Dict[str, Any]
+    # type: (ClusterState, Call[ConsumerGroupHeartbeatRequest]) -> Dict[str, Any]
     request = call.body
     name = call.body.group_id
     if call.version == 0 and request.member_epoch == JOIN:
@@ -44,7 +52,7 @@ def _heartbeat(cluster, call):
 
 
 def _validate(request):
-    # type: (Any) -> None
+    # type: (ConsumerGroupHeartbeatRequest) -> None
     if not request.group_id or not request.member_id:
         raise ApiError(codes.INVALID_REQUEST, "The group id and the member id must not be empty.")
     if request.member_epoch < STATIC_LEAVE or (request.member_epoch == STATIC_LEAVE and not request.instance_id):
@@ -78,7 +86,7 @@ def _by_topic(partitions):
 
 
 def handle_consumer_group_describe(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[ConsumerGroupDescribeRequest], InjectedError) -> ConsumerGroupDescribeResponse
     groups = [
         describe.DescribedGroup(
             group_id=name, **attempt(group_error(broker, name, error.code_for(name)), _describe, broker, name)
@@ -94,7 +102,7 @@ def _describe(broker, name):
     names = broker.cluster.names_by_id()
 
     def assignment(partitions):
-        # type: (Iterable[Tuple[bytes, int]]) -> Any
+        # type: (Iterable[Tuple[bytes, int]]) -> describe.Assignment
         topics = _by_topic(tp for tp in partitions if tp[0] in names)
         return describe.Assignment(
             topic_partitions=[describe.TopicPartitions(topic_name=names[each["topic_id"]], **each) for each in topics]

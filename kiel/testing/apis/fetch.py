@@ -10,11 +10,19 @@ from kiel.protocol import fetch, list_offsets, offset_for_leader_epoch
 from kiel.testing.state.errors import ApiError, codes
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Iterator, Tuple  # noqa: F401
+    from typing import Any, Dict, Generator, Iterator, Tuple  # noqa: F401
 
+    from kiel.protocol.fetch import FetchRequest  # noqa: F401
+    from kiel.protocol.list_offsets import OffsetRequest, OffsetResponse  # noqa: F401
+    from kiel.protocol.offset_for_leader_epoch import (  # noqa: F401
+        OffsetForLeaderEpochRequest,
+        OffsetForLeaderEpochResponse,
+    )
     from kiel.testing.framing import Call  # noqa: F401
     from kiel.testing.state.cluster import BrokerNode  # noqa: F401
     from kiel.testing.state.errors import InjectedError  # noqa: F401
+    from kiel.testing.state.fetch_sessions import CachedFetch, Key  # noqa: F401
+    from kiel.testing.state.log import PartitionLog  # noqa: F401
 
 # Special timestamps in ListOffsets
 MAX_TIMESTAMP = -3
@@ -23,7 +31,7 @@ EARLIEST_LOCAL = -4
 
 @gen.coroutine
 def handle_fetch(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[FetchRequest], InjectedError) -> Generator[Any, Any, None]
     """Respond once there is an error or `min_bytes` of records, or after `max_wait_ms`."""
     deadline = clock.now() + call.body.max_wait_ms / 1000.0
     try:
@@ -49,7 +57,7 @@ def handle_fetch(broker, call, error):
 
 
 def _read(broker, call, error, session):
-    # type: (BrokerNode, Call, InjectedError, Any) -> Iterator[Tuple[Any, Any]]
+    # type: (BrokerNode, Call[FetchRequest], InjectedError, CachedFetch) -> Iterator[Tuple[Key, fetch.PartitionData]]
     """Yield (session key, PartitionData) for the partitions that have something new to report."""
     cluster = broker.cluster
     request = call.body
@@ -67,7 +75,7 @@ def _read(broker, call, error, session):
         if code:
             yield key, fetch.PartitionData(partition_index=partition, error_code=code, high_watermark=-1, records=b"")
             continue
-        log = cluster.log(topic, partition)  # type: Any
+        log = cluster.log(topic, partition)
         fields = {}  # type: Dict[str, Any]
         if not log.start <= offset <= log.end:
             fields["error_code"] = codes.OFFSET_OUT_OF_RANGE
@@ -82,7 +90,7 @@ def _read(broker, call, error, session):
 
 
 def _read_log(log, call, offset, max_bytes, at_least_one):
-    # type: (Any, Call, int, int, bool) -> Dict[str, Any]
+    # type: (PartitionLog, Call[FetchRequest], int, int, bool) -> Dict[str, Any]
     read_committed = call.body.isolation_level
     data, end = log.read(offset, log.visible_end(read_committed), max_bytes, at_least_one, call.version < 3)
     if not data:
@@ -95,9 +103,9 @@ def _read_log(log, call, offset, max_bytes, at_least_one):
 
 
 def handle_list_offsets(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[OffsetRequest], InjectedError) -> OffsetResponse
     def look_up(topic, wanted):
-        # type: (str, Any) -> Any
+        # type: (str, list_offsets.ListOffsetsPartition) -> list_offsets.ListOffsetsPartitionResponse
         partition = wanted.partition_index
         code = error.code_for(topic, partition) or broker.partition_error(topic, partition, wanted.current_leader_epoch)
         fields = {} if code else _find_offset(broker.cluster.log(topic, partition), call, wanted.timestamp)
@@ -114,7 +122,7 @@ def handle_list_offsets(broker, call, error):
 
 
 def _find_offset(log, call, target):
-    # type: (Any, Call, int) -> Dict[str, Any]
+    # type: (PartitionLog, Call[OffsetRequest], int) -> Dict[str, Any]
     end = log.visible_end(call.body.isolation_level)
     if target >= 0 or target == MAX_TIMESTAMP:
         timestamp, offset = log.find_timestamp(target if target >= 0 else log.max_timestamp(), end)
@@ -129,9 +137,9 @@ def _find_offset(log, call, target):
 
 
 def handle_offset_for_leader_epoch(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[OffsetForLeaderEpochRequest], InjectedError) -> OffsetForLeaderEpochResponse
     def end_of_epoch(topic, wanted):
-        # type: (str, Any) -> Any
+        # type: (str, offset_for_leader_epoch.OffsetForLeaderPartition) -> offset_for_leader_epoch.EpochEndOffset
         partition = wanted.partition
         code = error.code_for(topic, partition) or broker.partition_error(topic, partition, wanted.current_leader_epoch)
         epoch, end = (-1, -1) if code else broker.cluster.log(topic, partition).end_of(wanted.leader_epoch)

@@ -5,8 +5,10 @@ from kiel.protocol.coordinator import GROUP
 from kiel.testing.state.errors import codes
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, List  # noqa: F401
+    from typing import List  # noqa: F401
 
+    from kiel.protocol.delete_groups import DeleteGroupsRequest, DeleteGroupsResponse  # noqa: F401
+    from kiel.protocol.list_groups import ListGroupsRequest, ListGroupsResponse  # noqa: F401
     from kiel.testing.framing import Call  # noqa: F401
     from kiel.testing.state.cluster import BrokerNode  # noqa: F401
     from kiel.testing.state.errors import InjectedError  # noqa: F401
@@ -22,7 +24,7 @@ def group_error(broker, group_id, injected, member_id=""):
 
 
 def handle_list_groups(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[ListGroupsRequest], InjectedError) -> ListGroupsResponse
     groups = [
         list_groups.ListedGroup(
             group_id=name, protocol_type=group.protocol_type, group_state=group.state_name, group_type=group.group_type
@@ -41,7 +43,7 @@ def _matches(value, accepted):
 
 
 def handle_delete_groups(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[DeleteGroupsRequest], InjectedError) -> DeleteGroupsResponse
     groups = broker.cluster.groups
     results = []
     for name in call.body.groups_names:

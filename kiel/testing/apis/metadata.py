@@ -8,7 +8,15 @@ from kiel.testing.state.errors import attempt, codes
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Dict, Set  # noqa: F401
 
+    from kiel.protocol.api_versions import ApiVersionsRequest, ApiVersionsResponse  # noqa: F401
+    from kiel.protocol.coordinator import GroupCoordinatorRequest, GroupCoordinatorResponse  # noqa: F401
+    from kiel.protocol.describe_topic_partitions import (  # noqa: F401
+        DescribeTopicPartitionsRequest,
+        DescribeTopicPartitionsResponse,
+    )
+    from kiel.protocol.metadata import MetadataRequest, MetadataResponse  # noqa: F401
     from kiel.testing.framing import Call  # noqa: F401
+    from kiel.testing.server import BrokerServer  # noqa: F401
     from kiel.testing.state.cluster import BrokerNode, ClusterState  # noqa: F401
     from kiel.testing.state.errors import InjectedError  # noqa: F401
 
@@ -17,9 +25,9 @@ TOPIC_OPERATIONS = 0b110111111000
 
 
 def handle_api_versions(broker, call, error):
-    # type: (Any, Call, InjectedError) -> Any
+    # type: (BrokerServer, Call[ApiVersionsRequest], InjectedError) -> ApiVersionsResponse
     features = sorted(broker.cluster.features.items())
-    ranges = [(key, broker.versions.get(request.api)) for key, request in sorted(broker.request_classes.items())]
+    ranges = [(key, broker.versions.get(str(request.api))) for key, request in sorted(broker.request_classes.items())]
     return api_versions.ApiVersionsResponse(
         error_code=codes.UNSUPPORTED_VERSION if call.body is None else error.code,
         api_keys=[
@@ -39,7 +47,7 @@ def handle_api_versions(broker, call, error):
 
 
 def handle_metadata(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[MetadataRequest], InjectedError) -> MetadataResponse
     cluster = broker.cluster
     request = call.body
     wanted = request.topics
@@ -92,7 +100,7 @@ def _partition(cluster, topic, partition, live):
 
 
 def handle_describe_topic_partitions(broker, call, error):
-    # type: (BrokerNode, Call[describe.DescribeTopicPartitionsRequest], InjectedError) -> describe.DescribeTopicPartitionsResponse
+    # type: (BrokerNode, Call[DescribeTopicPartitionsRequest], InjectedError) -> DescribeTopicPartitionsResponse
     """Return one page of partitions, ordered by topic name. Unlike Metadata, this never creates a topic."""
     cluster = broker.cluster
     request = call.body
@@ -133,7 +141,7 @@ def handle_describe_topic_partitions(broker, call, error):
 
 
 def handle_find_coordinator(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[GroupCoordinatorRequest], InjectedError) -> GroupCoordinatorResponse
     cluster = broker.cluster
     request = call.body
 
@@ -141,7 +149,7 @@ def handle_find_coordinator(broker, call, error):
         # type: (str) -> Dict[str, Any]
         found = cluster.broker(cluster.coordinator_id(request.key_type, key))
         code = error.code or (0 if found in cluster.live_brokers() else codes.COORDINATOR_NOT_AVAILABLE)
-        return dict(error_code=code, node_id=-1, port=-1) if code else _endpoint(found)
+        return dict(error_code=code, node_id=-1, port=-1) if code or found is None else _endpoint(found)
 
     if call.version < 4:
         return coordinator.GroupCoordinatorResponse(**find(request.coordinator_key))

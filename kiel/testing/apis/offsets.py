@@ -8,11 +8,19 @@ from kiel.testing.state.errors import codes
 from kiel.testing.state.group import CoordinatedGroup
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Iterator, List, Tuple  # noqa: F401
+    from typing import Dict, Iterator, List, Optional, Tuple, Union  # noqa: F401
 
+    from kiel.protocol.offset_commit import OffsetCommitRequest, OffsetCommitResponse  # noqa: F401
+    from kiel.protocol.offset_delete import OffsetDeleteRequest, OffsetDeleteResponse  # noqa: F401
+    from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchResponse  # noqa: F401
+    from kiel.protocol.schema import Struct  # noqa: F401
+    from kiel.protocol.txn_offset_commit import TxnOffsetCommitRequest, TxnOffsetCommitResponse  # noqa: F401
     from kiel.testing.framing import Call  # noqa: F401
     from kiel.testing.state.cluster import BrokerNode, ClusterState  # noqa: F401
     from kiel.testing.state.errors import InjectedError  # noqa: F401
+    from kiel.testing.state.group import Offsets  # noqa: F401
+
+    CommitRequest = Union[OffsetCommitRequest, TxnOffsetCommitRequest]
 
 # From this version, TxnOffsetCommit adds the group to the transaction (KIP-890).
 ADDS_GROUP = 5
@@ -21,7 +29,7 @@ PARTITION_ERRORS = codes.UNKNOWN_TOPIC_OR_PARTITION, codes.TOPIC_AUTHORIZATION_F
 
 
 def _member_error(broker, request, error, transactional):
-    # type: (BrokerNode, Any, InjectedError, bool) -> int
+    # type: (BrokerNode, CommitRequest, InjectedError, bool) -> int
     group = broker.cluster.group(request.group_id, create=False)
     member_id = request.member_id
     epoch = request.generation_id_or_member_epoch
@@ -29,7 +37,7 @@ def _member_error(broker, request, error, transactional):
     code = group_error(broker, request.group_id, error.request_code, member_id)
     code = code or group.commit_error(member_id, epoch, request.group_instance_id, transactional)
     partitions = (
-        (ids.get(topic.name) or getattr(topic, "topic_id", None), each.partition_index)
+        (ids.get(topic.name) or getattr(topic, "topic_id", b""), each.partition_index)
         for topic in request.topics
         for each in topic.partitions
     )
@@ -39,7 +47,7 @@ def _member_error(broker, request, error, transactional):
 
 
 def _accept(cluster, topic, partitions, request_code, error, accepted):
-    # type: (ClusterState, str, List[Any], int, InjectedError, Dict[Any, Any]) -> Iterator[Dict[str, int]]
+    # type: (ClusterState, str, List[Struct], int, InjectedError, Offsets) -> Iterator[Dict[str, int]]
     """Add a topic's valid commits to `accepted`, and yield each partition's response fields."""
     max_metadata = cluster.broker_configs.integer("offset.metadata.max.bytes")
     for each in partitions:
@@ -54,13 +62,13 @@ def _accept(cluster, topic, partitions, request_code, error, accepted):
 
 
 def handle_offset_commit(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[OffsetCommitRequest], InjectedError) -> OffsetCommitResponse
     cluster = broker.cluster
     request = call.body
     code = _member_error(broker, request, error, False)
     names = cluster.names_by_id()
     topics = []
-    accepted = {}  # type: Dict[Any, Any]
+    accepted = {}  # type: Offsets
     for topic in request.topics:
         name = topic.name or names.get(topic.topic_id, "")
         results = _accept(cluster, name, topic.partitions, code, error, accepted)
@@ -72,13 +80,13 @@ def handle_offset_commit(broker, call, error):
 
 
 def handle_txn_offset_commit(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[TxnOffsetCommitRequest], InjectedError) -> TxnOffsetCommitResponse
     cluster = broker.cluster
     request = call.body
     topics = []
     code = group_error(broker, request.group_id, error.request_code, request.member_id)
     code = code or _transaction_error(cluster, call) or _member_error(broker, request, error, True)
-    accepted = {}  # type: Dict[Any, Any]
+    accepted = {}  # type: Offsets
     for topic in request.topics:
         results = _accept(cluster, topic.name, topic.partitions, code, error, accepted)
         parts = [txn_offset_commit.TxnOffsetCommitResponsePartition(**fields) for fields in results]
@@ -89,7 +97,7 @@ def handle_txn_offset_commit(broker, call, error):
 
 
 def _transaction_error(cluster, call):
-    # type: (ClusterState, Call) -> int
+    # type: (ClusterState, Call[TxnOffsetCommitRequest]) -> int
     request = call.body
     transaction = cluster.transactional(call.body.transactional_id)
     code = transaction.producer_error((request.producer_id, request.producer_epoch))
@@ -101,7 +109,7 @@ def _transaction_error(cluster, call):
 
 
 def handle_offset_fetch(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[OffsetFetchRequest], InjectedError) -> OffsetFetchResponse
     if call.version >= 8:
         return offset_fetch.OffsetFetchResponse(groups=[_fetch(broker, call, error, each) for each in call.body.groups])
     result = _fetch(broker, call, error, call.body)
@@ -109,14 +117,14 @@ def handle_offset_fetch(broker, call, error):
 
 
 def _fetch(broker, call, error, wanted):
-    # type: (BrokerNode, Call, InjectedError, Any) -> Any
+    # type: (BrokerNode, Call[OffsetFetchRequest], InjectedError, Struct) -> offset_fetch.OffsetFetchResponseGroup
     group = broker.cluster.group(wanted.group_id, create=False)
     if group.group_type == "share":  # Its start offsets are not committed offsets.
         group = CoordinatedGroup()
     group_code = group_error(broker, wanted.group_id, 0 if error.code in PARTITION_ERRORS else error.request_code)
 
     def committed(topic, partition):
-        # type: (str, int) -> Any
+        # type: (str, int) -> offset_fetch.OffsetFetchResponsePartition
         tp = topic, partition
         code = group_code or error.code_for(*tp) or (0 if topic else codes.UNKNOWN_TOPIC_ID)
         code = code or (codes.UNSTABLE_OFFSET_COMMIT if call.body.require_stable and group.is_pending(tp) else 0)
@@ -141,7 +149,7 @@ def _fetch(broker, call, error, wanted):
 
 
 def _select(cluster, group, topics):
-    # type: (ClusterState, Any, Any) -> List[Tuple[str, bytes, List[int]]]
+    # type: (ClusterState, CoordinatedGroup, Optional[List[Struct]]) -> List[Tuple[str, bytes, List[int]]]
     """Return the name, id and partitions of the requested topics. None selects all with committed offsets."""
     if topics is None:
         by_topic = itertools.groupby(sorted(group.offsets), lambda tp: tp[0])
@@ -151,7 +159,7 @@ def _select(cluster, group, topics):
 
 
 def handle_offset_delete(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[OffsetDeleteRequest], InjectedError) -> OffsetDeleteResponse
     cluster = broker.cluster
     request = call.body
     topics = []

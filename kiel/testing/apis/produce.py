@@ -3,6 +3,7 @@
 from kiel.exc import ProtocolError, UnsupportedCodecError
 from kiel.protocol import describe_producers, produce
 from kiel.protocol.leaders import LeaderIdAndEpoch
+from kiel.protocol.records import Batch
 from kiel.testing.state import batch_format
 from kiel.testing.state.cluster import check_topic_name
 from kiel.testing.state.errors import ApiError, attempt, codes
@@ -10,6 +11,8 @@ from kiel.testing.state.errors import ApiError, attempt, codes
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Dict  # noqa: F401
 
+    from kiel.protocol.describe_producers import DescribeProducersRequest, DescribeProducersResponse  # noqa: F401
+    from kiel.protocol.produce import ProduceRequest  # noqa: F401
     from kiel.testing.framing import Call  # noqa: F401
     from kiel.testing.state.batch_format import AnyBatch  # noqa: F401
     from kiel.testing.state.cluster import BrokerNode, ClusterState  # noqa: F401
@@ -25,7 +28,7 @@ CLOSE_CONNECTION = object()
 
 
 def handle_produce(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[ProduceRequest], InjectedError) -> object
     topics = []
     failed = False
     for topic in call.body.topic_data:
@@ -53,7 +56,7 @@ def _current_leader(cluster, topic, partition):
 
 
 def _produce(cluster, call, topic, part):
-    # type: (ClusterState, Call, str, Any) -> Dict[str, int]
+    # type: (ClusterState, Call[ProduceRequest], str, produce.PartitionProduceData) -> Dict[str, int]
     _check_acks(cluster, call.body.acks, topic, part.index)
     data = part.records.tobytes() if part.records else b""
     try:
@@ -61,7 +64,7 @@ def _produce(cluster, call, topic, part):
         is_one_batch = [batch.magic for batch in parsed] == [2]
         if not parsed or parsed[0].is_control or (call.version >= RECORD_BATCHES and not is_one_batch):
             raise ApiError(codes.INVALID_RECORD, "Send exactly one batch of data records per partition.")
-        if is_one_batch and parsed[0].crc != batch_format.checksum(data):
+        if is_one_batch and isinstance(parsed[0], Batch) and parsed[0].crc != batch_format.checksum(data):
             raise ApiError(codes.CORRUPT_MESSAGE, "The batch's checksum is wrong.")
         if parsed[0].is_transactional:
             _check_transaction(cluster, call, topic, part.index, parsed[0])
@@ -83,7 +86,7 @@ def _check_acks(cluster, acks, topic, partition):
 
 
 def _check_transaction(cluster, call, topic, partition, batch):
-    # type: (ClusterState, Call, str, int, Any) -> None
+    # type: (ClusterState, Call[ProduceRequest], str, int, AnyBatch) -> None
     if call.body.transactional_id is None:
         raise ApiError(codes.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
     transaction = cluster.transactional(call.body.transactional_id)
@@ -132,7 +135,7 @@ def append(cluster, topic, partition, data):
 
 
 def handle_describe_producers(broker, call, error):
-    # type: (BrokerNode, Call[describe_producers.DescribeProducersRequest], InjectedError) -> describe_producers.DescribeProducersResponse
+    # type: (BrokerNode, Call[DescribeProducersRequest], InjectedError) -> DescribeProducersResponse
     topics = []
     for topic in call.body.topics:
         partitions = [

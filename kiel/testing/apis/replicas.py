@@ -8,6 +8,15 @@ from kiel.protocol import elect_leaders, list_partition_reassignments
 from kiel.testing.state.errors import ApiError, attempt, codes
 
 if False:  # Python 2.7 has no typing module.
+    from kiel.protocol.alter_partition_reassignments import (  # noqa: F401
+        AlterPartitionReassignmentsRequest,
+        AlterPartitionReassignmentsResponse,
+    )
+    from kiel.protocol.elect_leaders import ElectLeadersRequest, ElectLeadersResponse  # noqa: F401
+    from kiel.protocol.list_partition_reassignments import (  # noqa: F401
+        ListPartitionReassignmentsRequest,
+        ListPartitionReassignmentsResponse,
+    )
     from kiel.testing.framing import Call  # noqa: F401
     from kiel.testing.state.cluster import BrokerNode, ClusterState  # noqa: F401
     from kiel.testing.state.errors import InjectedError  # noqa: F401
@@ -18,7 +27,7 @@ UNCLEAN = 1
 
 
 def handle_elect_leaders(broker, call, error):
-    # type: (BrokerNode, Call[elect_leaders.ElectLeadersRequest], InjectedError) -> elect_leaders.ElectLeadersResponse
+    # type: (BrokerNode, Call[ElectLeadersRequest], InjectedError) -> ElectLeadersResponse
     cluster = broker.cluster
     request = call.body
     selects_all = request.topic_partitions is None
@@ -56,7 +65,7 @@ def _elect(cluster, topic, partition, election_type):
 
 
 def handle_alter_partition_reassignments(broker, call, error):
-    # type: (BrokerNode, Call[alter.AlterPartitionReassignmentsRequest], InjectedError) -> alter.AlterPartitionReassignmentsResponse
+    # type: (BrokerNode, Call[AlterPartitionReassignmentsRequest], InjectedError) -> AlterPartitionReassignmentsResponse
     may_resize = call.body.allow_replication_factor_change
     topics = []
     for topic in call.body.topics:
@@ -84,7 +93,7 @@ def _reassign(cluster, topic, wanted, may_resize):
 
 
 def handle_list_partition_reassignments(broker, call, error):
-    # type: (BrokerNode, Call[list_partition_reassignments.ListPartitionReassignmentsRequest], InjectedError) -> list_partition_reassignments.ListPartitionReassignmentsResponse
+    # type: (BrokerNode, Call[ListPartitionReassignmentsRequest], InjectedError) -> ListPartitionReassignmentsResponse
     return list_partition_reassignments.ListPartitionReassignmentsResponse(error_code=error.code, error_message=None)
 
 

@@ -11,12 +11,22 @@ from kiel.testing.apis.share_groups import share_group
 from kiel.testing.state.errors import ApiError, attempt, codes
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Deque, Dict, List, Set, Tuple  # noqa: F401
+    from typing import Any, Deque, Dict, Generator, List, Set, Tuple, Type, Union  # noqa: F401
 
+    from kiel.protocol.schema import Struct  # noqa: F401
+    from kiel.protocol.share_acknowledge import (  # noqa: F401
+        AcknowledgementBatch,
+        ShareAcknowledgeRequest,
+        ShareAcknowledgeResponse,
+    )
+    from kiel.protocol.share_fetch import ShareFetchRequest  # noqa: F401
     from kiel.testing.framing import Call  # noqa: F401
+    from kiel.testing.state.cluster import BrokerNode  # noqa: F401
     from kiel.testing.state.errors import InjectedError  # noqa: F401
+    from kiel.testing.state.share_group import DeliveryWindow  # noqa: F401
 
     Key = Tuple[bytes, int]  # topic id and partition
+    ShareRequest = Union[ShareFetchRequest, ShareAcknowledgeRequest]
 
 OPEN = 0
 CLOSE = -1
@@ -26,7 +36,7 @@ class BrokerShareSession(object):
     """A member's session at one broker. Closing it, or its ``connection``, releases the member's records."""
 
     def __init__(self, broker, request):
-        # type: (Any, Any) -> None
+        # type: (BrokerNode, ShareRequest) -> None
         self._broker = broker
         self._group_id = request.group_id
         self._member_id = request.member_id
@@ -34,7 +44,7 @@ class BrokerShareSession(object):
         self.epoch = 0
         self.is_closed = False
         self.partitions = collections.deque()  # type: Deque[Key]
-        self._windows = set()  # type: Set[Any]
+        self._windows = set()  # type: Set[DeliveryWindow]
 
     def close(self):
         # type: () -> None
@@ -44,9 +54,9 @@ class BrokerShareSession(object):
             window.release(self._member_id)
 
     def _window(self, key, error):
-        # type: (Key, InjectedError) -> Any
+        # type: (Key, InjectedError) -> DeliveryWindow
         cluster = self._broker.cluster
-        tp = cluster.names_by_id().get(key[0]), key[1]
+        tp = cluster.names_by_id().get(key[0], ""), key[1]
         code = (error.code_for(*tp) or self._broker.partition_error(*tp)) if tp[0] else codes.UNKNOWN_TOPIC_ID
         if code:
             raise ApiError(code)
@@ -55,15 +65,15 @@ class BrokerShareSession(object):
         return window
 
     def acknowledge(self, request, error):
-        # type: (Any, InjectedError) -> Dict[Key, Dict[str, Any]]
+        # type: (ShareRequest, InjectedError) -> Dict[Key, Dict[str, Any]]
         def apply(key, batches):
-            # type: (Key, Any) -> None
+            # type: (Key, List[AcknowledgementBatch]) -> None
             self._window(key, error).acknowledge(self._member_id, batches)
 
         return {key: attempt(0, apply, key, batches) for key, batches in _named(request) if batches}
 
     def acquire(self, request, error):
-        # type: (Any, InjectedError) -> Dict[Key, Dict[str, Any]]
+        # type: (ShareRequest, InjectedError) -> Dict[Key, Dict[str, Any]]
         results = {}  # type: Dict[Key, Dict[str, Any]]
         count = request.max_records
         size = request.max_bytes
@@ -86,7 +96,7 @@ class BrokerShareSession(object):
 
 
 def _named(request):
-    # type: (Any) -> List[Tuple[Key, Any]]
+    # type: (ShareRequest) -> List[Tuple[Key, List[AcknowledgementBatch]]]
     return [
         ((topic.topic_id, each.partition_index), each.acknowledgement_batches)
         for topic in request.topics
@@ -95,7 +105,7 @@ def _named(request):
 
 
 def _session(broker, call, error):
-    # type: (Any, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[ShareRequest], InjectedError) -> BrokerShareSession
     """Return the request's session, with its epoch advanced, or raise ApiError."""
     request = call.body
     code = error.request_code
@@ -114,14 +124,14 @@ def _session(broker, call, error):
         session.partitions.clear()
     elif session is None and epoch != OPEN:
         raise ApiError(codes.SHARE_SESSION_NOT_FOUND)
-    elif epoch == OPEN or epoch not in (CLOSE, session.epoch):
+    elif session is None or epoch == OPEN or epoch not in (CLOSE, session.epoch):
         raise ApiError(codes.INVALID_SHARE_SESSION_EPOCH)
     session.epoch = epoch + 1
     return session
 
 
 def _response(broker, request, results, topic_class, partition_class, **defaults):
-    # type: (Any, Any, Dict[Key, Dict[str, Any]], Any, Any, **Any) -> Any
+    # type: (BrokerNode, ShareRequest, Dict[Key, Dict[str, Any]], Type[Struct], Type[Struct], **object) -> Any
     topics = collections.defaultdict(list)
     defaults["current_leader"] = share_acknowledge.ShareLeader(leader_id=-1, leader_epoch=-1)
     for (topic_id, partition), fields in sorted(results.items()):
@@ -134,7 +144,7 @@ def _response(broker, request, results, topic_class, partition_class, **defaults
 
 @gen.coroutine
 def handle_share_fetch(broker, call, error):
-    # type: (Any, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[ShareFetchRequest], InjectedError) -> Generator[Any, Any, None]
     request = call.body
     deadline = clock.now() + call.body.max_wait_ms / 1000.0
     try:
@@ -160,7 +170,7 @@ def handle_share_fetch(broker, call, error):
 
 
 def handle_share_acknowledge(broker, call, error):
-    # type: (Any, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[ShareAcknowledgeRequest], InjectedError) -> ShareAcknowledgeResponse
     try:
         session = _session(broker, call, error)
     except ApiError as refusal:

@@ -13,11 +13,20 @@ from kiel.testing.state.errors import ApiError, attempt, codes
 from kiel.testing.state.share_group import ShareGroup
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict  # noqa: F401
+    from typing import Any, Callable, Dict, TypeVar  # noqa: F401
 
+    from kiel.protocol.describe_share_group_offsets import (  # noqa: F401
+        DescribeShareGroupOffsetsRequest,
+        DescribeShareGroupOffsetsResponse,
+    )
+    from kiel.protocol.schema import Request, Response  # noqa: F401
+    from kiel.protocol.share_group_describe import ShareGroupDescribeRequest, ShareGroupDescribeResponse  # noqa: F401
     from kiel.testing.framing import Call  # noqa: F401
     from kiel.testing.state.cluster import BrokerNode, ClusterState  # noqa: F401
     from kiel.testing.state.errors import InjectedError  # noqa: F401
+
+    R = TypeVar("R", bound=Request)
+    Handler = Callable[[BrokerNode, Call[R], InjectedError], Response]
 
 
 def share_group(cluster, name, create=False, must_be_empty=False):
@@ -31,11 +40,11 @@ def share_group(cluster, name, create=False, must_be_empty=False):
 
 
 def _at_coordinator(operation):
-    # type: (Callable[[ClusterState, Call], Any]) -> Any
+    # type: (Callable[[ClusterState, Call[R]], Dict[str, Any]]) -> Handler[R]
     """Return the handler of a request for one group. `operation` returns the response's fields."""
 
     def handle(broker, call, error):
-        # type: (BrokerNode, Call, InjectedError) -> Any
+        # type: (BrokerNode, Call[R], InjectedError) -> Response
         code = group_error(broker, call.body.group_id, error.code, getattr(call.body, "member_id", ""))
         return call.body.response(**attempt(code, operation, broker.cluster, call))
 
@@ -43,19 +52,20 @@ def _at_coordinator(operation):
 
 
 def _heartbeat(cluster, call):
-    # type: (ClusterState, Call) -> Dict[str, Any]
+    # type: (ClusterState, Call[share_group_heartbeat.ShareGroupHeartbeatRequest]) -> Dict[str, Any]
     request = call.body
     group = share_group(cluster, request.group_id, create=request.member_epoch == 0)
-    epoch, assignment = group.heartbeat(request, call.client_id or "")
-    if assignment is not None:
-        topics = [HeartbeatTopicPartitions(topic_id=key, partitions=each) for key, each in assignment.items()]
+    epoch, assigned = group.heartbeat(request, call.client_id or "")
+    assignment = None
+    if assigned is not None:
+        topics = [HeartbeatTopicPartitions(topic_id=key, partitions=each) for key, each in assigned.items()]
         assignment = HeartbeatAssignment(topic_partitions=topics)
     interval = int(group.config("share.heartbeat.interval.ms"))
     return dict(member_id=request.member_id, member_epoch=epoch, heartbeat_interval_ms=interval, assignment=assignment)
 
 
 def handle_describe(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[ShareGroupDescribeRequest], InjectedError) -> ShareGroupDescribeResponse
     groups = [
         share_group_describe.DescribedShareGroup(
             group_id=name, **attempt(group_error(broker, name, error.code_for(name)), _describe, broker.cluster, name)
@@ -73,7 +83,7 @@ def _describe(cluster, name):
     for member_id, member in sorted(group.members.items()):
         topics = [
             TopicPartitions(topic_id=topic_id, topic_name=names[topic_id], partitions=partitions)
-            for topic_id, partitions in member.assignment.items()
+            for topic_id, partitions in (member.assignment or {}).items()
             if topic_id in names
         ]
         members.append(
@@ -90,7 +100,7 @@ def _describe(cluster, name):
 
 
 def handle_describe_offsets(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[DescribeShareGroupOffsetsRequest], InjectedError) -> DescribeShareGroupOffsetsResponse
     groups = []
     for wanted in call.body.groups:
         fields = attempt(group_error(broker, wanted.group_id, error.code), _start_offsets, broker.cluster, wanted)
@@ -99,7 +109,7 @@ def handle_describe_offsets(broker, call, error):
 
 
 def _start_offsets(cluster, wanted):
-    # type: (ClusterState, Any) -> Dict[str, Any]
+    # type: (ClusterState, offsets.DescribeShareGroupOffsetsRequestGroup) -> Dict[str, Any]
     windows = share_group(cluster, wanted.group_id).partitions
     topics = []
     named = [(topic.topic_name, each) for topic in wanted.topics or () for each in topic.partitions]
@@ -117,7 +127,7 @@ def _start_offsets(cluster, wanted):
 
 
 def _alter_offsets(cluster, call):
-    # type: (ClusterState, Call) -> Dict[str, Any]
+    # type: (ClusterState, Call[alter.AlterShareGroupOffsetsRequest]) -> Dict[str, Any]
     group = share_group(cluster, call.body.group_id, create=True, must_be_empty=True)
     topics = []
     for topic in call.body.topics:
@@ -132,7 +142,7 @@ def _alter_offsets(cluster, call):
 
 
 def _delete_offsets(cluster, call):
-    # type: (ClusterState, Call) -> Dict[str, Any]
+    # type: (ClusterState, Call[delete.DeleteShareGroupOffsetsRequest]) -> Dict[str, Any]
     group = share_group(cluster, call.body.group_id, must_be_empty=True)
     names = [topic.topic_name for topic in call.body.topics]
     for tp in [tp for tp in group.partitions if tp[0] in names]:

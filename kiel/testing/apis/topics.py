@@ -7,13 +7,18 @@ from kiel.testing.state.errors import ApiError, attempt, codes
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Dict  # noqa: F401
 
+    from kiel.protocol.create_partitions import CreatePartitionsRequest, CreatePartitionsResponse  # noqa: F401
+    from kiel.protocol.create_topics import CreateTopicsRequest, CreateTopicsResponse  # noqa: F401
+    from kiel.protocol.delete_records import DeleteRecordsRequest, DeleteRecordsResponse  # noqa: F401
+    from kiel.protocol.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse  # noqa: F401
+    from kiel.protocol.describe_log_dirs import DescribeLogDirsRequest, DescribeLogDirsResponse  # noqa: F401
     from kiel.testing.framing import Call  # noqa: F401
     from kiel.testing.state.cluster import BrokerNode, ClusterState  # noqa: F401
     from kiel.testing.state.errors import InjectedError  # noqa: F401
 
 
 def handle_create_topics(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[CreateTopicsRequest], InjectedError) -> CreateTopicsResponse
     results = []
     for topic in call.body.topics:
         fields = attempt(error.code_for(topic.name), _create, broker, topic, call.body.validate_only)
@@ -40,7 +45,7 @@ def _create(broker, topic, validate_only):
 
 
 def handle_delete_topics(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[DeleteTopicsRequest], InjectedError) -> DeleteTopicsResponse
     names = broker.cluster.names_by_id()
     refusal = 0
     if not broker.cluster.broker_configs.is_enabled("delete.topic.enable"):
@@ -55,7 +60,7 @@ def handle_delete_topics(broker, call, error):
 
 
 def handle_create_partitions(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[CreatePartitionsRequest], InjectedError) -> CreatePartitionsResponse
     results = []
     for topic in call.body.topics:
         fields = attempt(error.code_for(topic.name), _grow, broker.cluster, topic, call.body.validate_only)
@@ -64,7 +69,7 @@ def handle_create_partitions(broker, call, error):
 
 
 def _grow(cluster, topic, validate_only):
-    # type: (ClusterState, Any, bool) -> None
+    # type: (ClusterState, create_partitions.CreatePartitionsTopic, bool) -> None
     cluster.require(topic.name)
     current = len(cluster.topics[topic.name])
     replication = len(cluster.replicas(topic.name, 0))
@@ -78,9 +83,9 @@ def _grow(cluster, topic, validate_only):
 
 
 def handle_delete_records(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[DeleteRecordsRequest], InjectedError) -> DeleteRecordsResponse
     def delete(topic, partition, offset):
-        # type: (str, int, int) -> Any
+        # type: (str, int, int) -> delete_records.DeleteRecordsPartitionResult
         code = error.code_for(topic, partition) or broker.partition_error(topic, partition)
         try:
             start = -1 if code else broker.cluster.delete_records(topic, partition, offset)
@@ -99,7 +104,7 @@ def handle_delete_records(broker, call, error):
 
 
 def handle_describe_log_dirs(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[DescribeLogDirsRequest], InjectedError) -> DescribeLogDirsResponse
     cluster = broker.cluster
     topics = []
     wanted = cluster.topics if call.body.topics is None else {each.topic: each.partitions for each in call.body.topics}

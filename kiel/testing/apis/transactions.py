@@ -9,8 +9,15 @@ from kiel.testing.state.errors import codes
 from kiel.testing.state.transactions import STATE_NAMES
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any  # noqa: F401
-
+    from kiel.protocol.add_offsets_to_txn import AddOffsetsToTxnRequest, AddOffsetsToTxnResponse  # noqa: F401
+    from kiel.protocol.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnResponse  # noqa: F401
+    from kiel.protocol.describe_transactions import (  # noqa: F401
+        DescribeTransactionsRequest,
+        DescribeTransactionsResponse,
+    )
+    from kiel.protocol.end_txn import EndTxnRequest, EndTxnResponse  # noqa: F401
+    from kiel.protocol.init_producer_id import InitProducerIdRequest, InitProducerIdResponse  # noqa: F401
+    from kiel.protocol.schema import Request  # noqa: F401
     from kiel.testing.framing import Call  # noqa: F401
     from kiel.testing.state.cluster import BrokerNode  # noqa: F401
     from kiel.testing.state.errors import InjectedError  # noqa: F401
@@ -20,14 +27,14 @@ BUMPS_EPOCH = 5
 
 
 def _for_version(code, call):
-    # type: (int, Call) -> int
+    # type: (int, Call[Request]) -> int
     """Replace PRODUCER_FENCED in versions that predate it (KIP-588)."""
     is_old = call.version < (4 if call.api == "init_producer_id" else 2)
     return codes.INVALID_PRODUCER_EPOCH if is_old and code == codes.PRODUCER_FENCED else code
 
 
 def handle_init_producer_id(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[InitProducerIdRequest], InjectedError) -> InitProducerIdResponse
     request = call.body
     name = call.body.transactional_id
     code = error.code
@@ -46,7 +53,7 @@ def handle_init_producer_id(broker, call, error):
 
 
 def handle_add_partitions_to_txn(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[AddPartitionsToTxnRequest], InjectedError) -> AddPartitionsToTxnResponse
     """Add all of the partitions or none."""
     cluster = broker.cluster
     request = call.body
@@ -78,7 +85,7 @@ def handle_add_partitions_to_txn(broker, call, error):
 
 
 def handle_add_offsets_to_txn(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[AddOffsetsToTxnRequest], InjectedError) -> AddOffsetsToTxnResponse
     request = call.body
     transaction = broker.cluster.transactional(call.body.transactional_id)
     code = error.code or broker.coordinator_error(TRANSACTION, request.transactional_id)
@@ -89,7 +96,7 @@ def handle_add_offsets_to_txn(broker, call, error):
 
 
 def handle_end_txn(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[EndTxnRequest], InjectedError) -> EndTxnResponse
     request = call.body
     transaction = broker.cluster.transactional(call.body.transactional_id)
     producer = request.producer_id, request.producer_epoch
@@ -101,7 +108,7 @@ def handle_end_txn(broker, call, error):
 
 
 def handle_list_transactions(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[ListTransactionsRequest], InjectedError) -> ListTransactionsResponse
     request = call.body
     now = broker.cluster.timers.timestamp()
     listed = [
@@ -116,14 +123,14 @@ def handle_list_transactions(broker, call, error):
 
 
 def handle_describe_transactions(broker, call, error):
-    # type: (BrokerNode, Call, InjectedError) -> Any
+    # type: (BrokerNode, Call[DescribeTransactionsRequest], InjectedError) -> DescribeTransactionsResponse
     return describe_transactions.DescribeTransactionsResponse(
         transaction_states=[_describe(broker, name, error.code_for(name)) for name in call.body.transactional_ids]
     )
 
 
 def _describe(broker, name, injected):
-    # type: (BrokerNode, str, int) -> Any
+    # type: (BrokerNode, str, int) -> describe_transactions.DescribeTransactionsState
     transaction = broker.cluster.transactional_ids.get(name)
     code = injected or broker.coordinator_error(TRANSACTION, name)
     if code or transaction is None:

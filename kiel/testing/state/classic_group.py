@@ -15,7 +15,12 @@ from kiel.testing.state.errors import codes
 from kiel.testing.state.group import CoordinatedGroup
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, List, Optional, Set  # noqa: F401
+    from typing import Any, Callable, Dict, List, Optional, Set, Union  # noqa: F401
+
+    from kiel.protocol.heartbeat import HeartbeatRequest  # noqa: F401
+    from kiel.protocol.join_group import JoinGroupRequest  # noqa: F401
+    from kiel.protocol.sync_group import SyncGroupRequest  # noqa: F401
+    from kiel.testing.server import BrokerTimers  # noqa: F401
 
     Respond = Callable[..., None]
 
@@ -34,7 +39,7 @@ class JoinedMember(object):
     """A member's latest JoinGroup. ``waiting`` holds the callbacks of its unanswered "join" and "sync" requests."""
 
     def __init__(self, request, client_id):
-        # type: (Any, str) -> None
+        # type: (JoinGroupRequest, str) -> None
         self.instance_id = request.group_instance_id
         self.client_id = client_id
         self.protocols = collections.OrderedDict((each.name, each.metadata) for each in request.protocols)
@@ -53,7 +58,7 @@ class ClassicGroup(CoordinatedGroup):
     group_type = "classic"
 
     def __init__(self, timers, initial_delay_ms):
-        # type: (Any, int) -> None
+        # type: (BrokerTimers, int) -> None
         super(ClassicGroup, self).__init__()
         self.members = collections.OrderedDict()  # type: Dict[str, JoinedMember]
         self.state = EMPTY
@@ -106,7 +111,7 @@ class ClassicGroup(CoordinatedGroup):
         return all(protocol in member.protocols for member in self.members.values())
 
     def _join_error(self, request):
-        # type: (Any) -> int
+        # type: (JoinGroupRequest) -> int
         has_other_type = self.members and request.protocol_type != self.protocol_type
         if has_other_type or not any(self._is_common(each.name) for each in request.protocols):
             return codes.INCONSISTENT_GROUP_PROTOCOL
@@ -117,7 +122,7 @@ class ClassicGroup(CoordinatedGroup):
     # Requests
 
     def join(self, request, version, client_id, respond):
-        # type: (Any, int, str, Respond) -> None
+        # type: (JoinGroupRequest, int, str, Respond) -> None
         code = self._join_error(request)
         if code:
             return respond(error_code=code)
@@ -166,7 +171,7 @@ class ClassicGroup(CoordinatedGroup):
         return dict(self.join_result(new_id), leader=old_leader, members=[])
 
     def sync(self, request, respond):
-        # type: (Any, Respond) -> None
+        # type: (SyncGroupRequest, Respond) -> None
         code = self.heartbeat(request)
         if code:
             return respond(error_code=code)
@@ -184,7 +189,7 @@ class ClassicGroup(CoordinatedGroup):
                 self._respond(member_id, "sync", fields)
 
     def heartbeat(self, request):
-        # type: (Any) -> int
+        # type: (Union[HeartbeatRequest, SyncGroupRequest]) -> int
         code = self._member_error(request.member_id, request.generation_id, request.group_instance_id)
         if code:
             return code

@@ -29,7 +29,11 @@ from kiel.testing.state.log_cleaner import LogCleaner
 from kiel.testing.state.transactions import TransactionalId
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, List, Mapping, Optional, Tuple  # noqa: F401
+    from typing import Dict, List, Mapping, Optional, Tuple  # noqa: F401
+
+    from kiel.testing.apis.share_fetch import BrokerShareSession  # noqa: F401
+    from kiel.testing.server import BrokerTimers  # noqa: F401
+    from kiel.testing.state.group import CoordinatedGroup  # noqa: F401
 
     TP = Tuple[str, int]
 
@@ -62,7 +66,7 @@ class BrokerNode(object):
         self.rack = None  # type: Optional[str]
         self.advertised = None  # type: Optional[Tuple[str, int]]
         self.fetch_sessions = FetchSessionCache()
-        self.share_sessions = {}  # type: Dict[Tuple[str, str], Any]  # by group and member id
+        self.share_sessions = {}  # type: Dict[Tuple[str, str], BrokerShareSession]  # by group and member id
 
     @property
     def endpoint(self):
@@ -99,7 +103,7 @@ class ClusterState(object):
     transactional_class = TransactionalId
 
     def __init__(self, timers, rebalance_delay_ms=0, max_bytes=DEFAULT_MAX_BYTES, static_configs=None):
-        # type: (Any, int, int, Optional[Mapping[str, str]]) -> None
+        # type: (BrokerTimers, int, int, Optional[Mapping[str, str]]) -> None
         self.timers = timers
         self.broker_configs = BrokerConfigs(static_configs or {})
         if rebalance_delay_ms:
@@ -109,7 +113,7 @@ class ClusterState(object):
         self.stored_bytes = 0
         self._was_full = False
         self.cluster_id = "kiel-" + uuid.uuid4().hex[:17]
-        self.brokers = []  # type: List[Any]
+        self.brokers = []  # type: List[BrokerNode]
         self.features = {}  # type: Dict[str, int]
         self.auto_create = 0  # the partition count of auto-created topics; 0 disables auto-creation
         if self.broker_configs.is_enabled("auto.create.topics.enable"):
@@ -123,7 +127,7 @@ class ClusterState(object):
         self.logs = {}  # type: Dict[TP, PartitionLog]
         self.read_replicas = {}  # type: Dict[str, int]  # {consumer's rack: broker id} (KIP-392)
         self.coordinators = {}  # type: Dict[Tuple[int, str], int]  # {(key type, key): broker id}
-        self.groups = {}  # type: Dict[str, Any]
+        self.groups = {}  # type: Dict[str, CoordinatedGroup]
         self.group_configs = {}  # type: Dict[str, Dict[str, str]]
         self.transactional_ids = {}  # type: Dict[str, TransactionalId]
         self.next_producer_id = 1000
@@ -133,11 +137,11 @@ class ClusterState(object):
     # Brokers and coordinators
 
     def broker(self, node_id):
-        # type: (Optional[int]) -> Any
+        # type: (Optional[int]) -> Optional[BrokerNode]
         return next((broker for broker in self.brokers if broker.node_id == node_id), None)
 
     def live_brokers(self):
-        # type: () -> List[Any]
+        # type: () -> List[BrokerNode]
         return [broker for broker in self.brokers if broker.is_up]
 
     def coordinator_id(self, key_type, key):
@@ -146,7 +150,7 @@ class ClusterState(object):
         return self.coordinators.get((key_type, key), default.node_id)
 
     def group(self, name, create=True):
-        # type: (str, bool) -> Any
+        # type: (str, bool) -> CoordinatedGroup
         """Return a group. An unknown group is empty, and is stored only with `create`."""
         group = self.groups.get(name) or self.group_class(self.timers, self.rebalance_delay_ms)
         if create:
@@ -154,7 +158,7 @@ class ClusterState(object):
         return group
 
     def convert_empty_group(self, name, new):
-        # type: (str, Any) -> None
+        # type: (str, CoordinatedGroup) -> None
         """Store `new` if the group is unknown, or is an empty consumer group of the other protocol. Keep offsets."""
         old = self.groups.setdefault(name, new)
         if not old.members and {old.group_type, new.group_type} == {"classic", "consumer"}:
@@ -311,8 +315,7 @@ class ClusterState(object):
             self._replicas[topic, partition] = [leader] + replicas[1:]
         self.topics[topic][partition] = leader
         for group in self.groups.values():
-            if group.group_type == "share" and (topic, partition) in group.partitions:
-                group.partitions[topic, partition].release()
+            group.on_leader_change((topic, partition))
         self.epochs[topic, partition] = self.epochs.get((topic, partition), 0) + 1
         self.log(topic, partition).begin_epoch(self.epochs[topic, partition])
 

@@ -14,6 +14,9 @@ from kiel.testing.state.group import CoordinatedGroup
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Dict, Iterable, List, Optional, Set, Tuple  # noqa: F401
 
+    from kiel.protocol.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest  # noqa: F401
+    from kiel.testing.state.cluster import ClusterState  # noqa: F401
+
     IdPartition = Tuple[bytes, int]
 
 JOIN = 0
@@ -40,7 +43,7 @@ class HeartbeatingMember(object):
         self.revoking = {}  # type: Dict[IdPartition, int]
 
     def update(self, request, client_id):
-        # type: (Any, str) -> None
+        # type: (ConsumerGroupHeartbeatRequest, str) -> None
         self.client_id = client_id
         for name in (
             "rack_id",
@@ -69,7 +72,7 @@ class ConsumerProtocolGroup(CoordinatedGroup):
     protocol_type = "consumer"
 
     def __init__(self, cluster, name):
-        # type: (Any, str) -> None
+        # type: (ClusterState, str) -> None
         super(ConsumerProtocolGroup, self).__init__()
         self.members = collections.OrderedDict()  # type: Dict[str, HeartbeatingMember]
         self.epoch = 1
@@ -77,7 +80,7 @@ class ConsumerProtocolGroup(CoordinatedGroup):
         self._cluster = cluster
         self._name = name
         self._timers = cluster.timers
-        self._assignor_input = None  # type: Any
+        self._assignor_input = None  # type: object
 
     @property
     def state_name(self):
@@ -114,7 +117,7 @@ class ConsumerProtocolGroup(CoordinatedGroup):
     # Heartbeats
 
     def heartbeat(self, request, client_id):
-        # type: (Any, str) -> Dict[str, Any]
+        # type: (ConsumerGroupHeartbeatRequest, str) -> Dict[str, Any]
         """Return the response's fields, with the assignment as a set or None. Raise ApiError."""
         member_id = request.member_id
         epoch = request.member_epoch
@@ -147,7 +150,7 @@ class ConsumerProtocolGroup(CoordinatedGroup):
         )
 
     def _join(self, request):
-        # type: (Any) -> HeartbeatingMember
+        # type: (ConsumerGroupHeartbeatRequest) -> HeartbeatingMember
         holder = self.static_member(request.instance_id)
         if holder:
             if self.members[holder].epoch != STATIC_LEAVE:
@@ -159,7 +162,7 @@ class ConsumerProtocolGroup(CoordinatedGroup):
         return self.members.setdefault(request.member_id, HeartbeatingMember(request.instance_id))
 
     def _member(self, request):
-        # type: (Any) -> HeartbeatingMember
+        # type: (ConsumerGroupHeartbeatRequest) -> HeartbeatingMember
         if self.static_member(request.instance_id) not in ("", request.member_id):
             raise ApiError(codes.FENCED_INSTANCE_ID)
         if request.member_id not in self.members:
@@ -221,7 +224,7 @@ class ConsumerProtocolGroup(CoordinatedGroup):
 
 
 def has_subscription(request):
-    # type: (Any) -> bool
+    # type: (ConsumerGroupHeartbeatRequest) -> bool
     return request.subscribed_topic_names is not None or request.subscribed_topic_regex is not None
 
 

@@ -45,7 +45,7 @@ class InjectedError(object):
     """Fails a request with `code`. `about` limits the failure to some topics or (topic, partition) pairs."""
 
     def __init__(self, code, about=None):
-        # type: (int, Optional[Container[Any]]) -> None
+        # type: (int, Optional[Container[object]]) -> None
         self.code = code
         self.about = about
 

@@ -7,7 +7,9 @@ from kiel.protocol.fetch import LAST_WITH_NAMES
 from kiel.testing.state.errors import ApiError, codes
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Tuple  # noqa: F401
+    from typing import Dict, Tuple  # noqa: F401
+
+    from kiel.protocol.fetch import FetchPartition, FetchRequest, PartitionData  # noqa: F401
 
     Key = Tuple[str, bytes, int]  # topic name, topic id, partition
 
@@ -23,12 +25,12 @@ class CachedFetch(object):
         self.id = session_id
         self.epoch = 0
         self.uses_topic_ids = uses_topic_ids
-        self.partitions = collections.OrderedDict()  # type: Dict[Key, Any]
+        self.partitions = collections.OrderedDict()  # type: Dict[Key, FetchPartition]
         # The high watermark, last stable offset and log start offset that the client last received
         self.reported = {}  # type: Dict[Key, Tuple[int, int, int]]
 
     def update(self, request):
-        # type: (Any) -> None
+        # type: (FetchRequest) -> None
         self.epoch += 1
         for topic in request.topics:
             for wanted in topic.partitions:
@@ -39,7 +41,7 @@ class CachedFetch(object):
                 self.reported.pop((topic.topic, topic.topic_id, partition), None)
 
     def mark_sent(self, key, data):
-        # type: (Key, Any) -> None
+        # type: (Key, PartitionData) -> None
         """Record a partition's response. One that returned records moves to the end, so that none starves."""
         self.reported[key] = data.high_watermark, data.last_stable_offset, data.log_start_offset
         if data.records:
@@ -53,7 +55,7 @@ class FetchSessionCache(object):
         self._ids = itertools.count(1)
 
     def resolve(self, request, version):
-        # type: (Any, int) -> CachedFetch
+        # type: (FetchRequest, int) -> CachedFetch
         """Return the request's session with its changes applied, or raise ApiError."""
         uses_topic_ids = version > LAST_WITH_NAMES
         if request.session_epoch <= 0:

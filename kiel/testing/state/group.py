@@ -55,6 +55,10 @@ class CoordinatedGroup(object):
         """Remove a member, if present, and reassign its partitions."""
         raise NotImplementedError
 
+    def on_leader_change(self, tp):
+        # type: (TP) -> None
+        """Drop any state that lives in the partition's leader."""
+
     def leave(self, member_id, instance_id):
         # type: (str, Optional[str]) -> int
         """Apply LeaveGroup, which administrators send to groups of any protocol. Return the error code."""

@@ -6,7 +6,11 @@ from kiel.testing.state.errors import ApiError, codes
 from kiel.testing.state.group import CoordinatedGroup
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Iterable, List, Optional, Set, Tuple  # noqa: F401
+    from typing import Dict, Iterable, List, Optional, Set, Tuple  # noqa: F401
+
+    from kiel.protocol.share_acknowledge import AcknowledgementBatch  # noqa: F401
+    from kiel.protocol.share_group_heartbeat import ShareGroupHeartbeatRequest  # noqa: F401
+    from kiel.testing.state.cluster import ClusterState  # noqa: F401
 
 RELEASE = 2
 RENEW = 4
@@ -19,7 +23,7 @@ class ShareGroupMember(object):
         self.epoch = 0
         self.previous_epoch = 0
         self.topics = []  # type: List[str]
-        self.assignment = None  # type: Any  # {topic id: partitions}
+        self.assignment = None  # type: Optional[Dict[bytes, List[int]]]  # {topic id: partitions}
 
 
 class ShareGroup(CoordinatedGroup):
@@ -29,8 +33,9 @@ class ShareGroup(CoordinatedGroup):
     protocol_type = "share"
 
     def __init__(self, cluster, name):
-        # type: (Any, str) -> None
+        # type: (ClusterState, str) -> None
         super(ShareGroup, self).__init__()
+        self.members = {}  # type: Dict[str, ShareGroupMember]
         self.cluster = cluster
         self._name = name
         self.epoch = 0
@@ -63,7 +68,7 @@ class ShareGroup(CoordinatedGroup):
         self.cluster.timers.cancel(self.members.pop(member_id, None))
 
     def heartbeat(self, request, client_id):
-        # type: (Any, str) -> Tuple[int, Any]
+        # type: (ShareGroupHeartbeatRequest, str) -> Tuple[int, Optional[Dict[bytes, List[int]]]]
         """Return the member epoch, and the assignment or None if the member knows it."""
         member_id = request.member_id
         cluster = self.cluster
@@ -102,6 +107,11 @@ class ShareGroup(CoordinatedGroup):
         # type: (Tuple[str, int], int) -> None
         self.delete_offset(tp)
         self.partitions[tp] = DeliveryWindow(self, tp, offset)
+
+    def on_leader_change(self, tp):
+        # type: (Tuple[str, int]) -> None
+        if tp in self.partitions:
+            self.partitions[tp].release()
 
     def delete_offset(self, tp):
         # type: (Tuple[str, int]) -> None
@@ -188,7 +198,7 @@ class DeliveryWindow(object):
         return bytes(data), offset
 
     def acknowledge(self, member_id, batches):
-        # type: (str, List[Any]) -> None
+        # type: (str, List[AcknowledgementBatch]) -> None
         """Apply all acknowledgements, or raise ApiError and apply none."""
         kinds = {}  # type: Dict[int, int]
         last = -1  # type: int

@@ -4,7 +4,9 @@ from kiel.testing.state import batch_format
 from kiel.testing.state.errors import codes
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Iterable, Set, Tuple  # noqa: F401
+    from typing import Iterable, Set, Tuple  # noqa: F401
+
+    from kiel.testing.state.cluster import ClusterState  # noqa: F401
 
     Producer = Tuple[int, int]  # id and epoch
 
@@ -23,7 +25,7 @@ class TransactionalId(object):
     """Methods that take a producer's (id, epoch) return an error code, or 0."""
 
     def __init__(self, cluster):
-        # type: (Any) -> None
+        # type: (ClusterState) -> None
         self.cluster = cluster
         self.producer_id = cluster.new_producer_id()
         self.epoch = -1
