@@ -50,7 +50,7 @@ def test_records_within_the_compaction_lag_neither_change_nor_supersede(cluster)
 
 def test_log_start_offset_inside_a_batch_stays(cluster):
     cluster.create_topic("table", configs={"cleanup.policy": "compact,delete"})
-    cluster.produce_many("table", "abcc", key=str)
+    cluster.produce_many("table", list("abcc"), key=str)
     cluster.delete_records("table", 0, 1)
     cluster.compact("table")
     assert offsets(cluster) == [1, 3]
@@ -82,7 +82,7 @@ async def test_group_resumes_inside_a_gap_and_passes_an_empty_tail(cluster):
     for value, key in (0, "a"), (1, "a"), (2, "a"), (3, "b"), (None, "b"):
         cluster.produce("table", value, key=key)
     async with kiel.Admin(cluster.brokers) as admin:
-        await admin.reset_offsets("readers", "table", to={0: 1})
+        await admin.reset_offsets("readers", "table", to=1)
     cluster.compact("table")
     cluster.compact("table")
     seen = []
@@ -99,11 +99,11 @@ async def test_group_resumes_inside_a_gap_and_passes_an_empty_tail(cluster):
 async def test_share_group_skips_gaps_and_released_records_that_were_removed(cluster):
     async with kiel.Admin(cluster.brokers) as admin:
         await admin.alter_configs("group", {"workers": {"share.auto.offset.reset": "earliest"}})
-        cluster.produce_many("table", "ab", key=str)
+        cluster.produce_many("table", ["a", "b"], key=str)
         async with kiel.ShareConsumer(cluster.brokers, "workers", ["table"], max_wait_time=50) as consumer:
             first, _ = await consume(consumer, 2)
             # The gap is wider than share.partition.max.record.locks.
-            cluster.produce_many("table", "ab" * 2500, key=str)
+            cluster.produce_many("table", ["a", "b"] * 2500, key=str)
             cluster.compact("table")
             consumer.release(first)
             assert [record.offset for record in await consume(consumer, 2)] == [5000, 5001]
