@@ -12,11 +12,12 @@ import selectors
 import sys
 import threading
 import time
-from typing import Any, Dict
+from typing import Any, Collection, Dict
 
 from tornado import ioloop
 
 import kiel
+from kiel.type_aliases import TP
 
 TIMEOUT_SECONDS = 300
 
@@ -40,7 +41,7 @@ def emit(**fields: Any) -> None:
     print(json.dumps(dict(fields, time=time.time())), flush=True)
 
 
-def on_rebalance(consumer: Any, old: Any, new: Any) -> None:
+def on_rebalance(consumer: object, old: Collection[TP], new: Collection[TP]) -> None:
     emit(took=sorted(set(new) - set(old)), gave=sorted(set(old) - set(new)))
 
 

@@ -113,7 +113,7 @@ def test_the_tests_cluster_is_a_house_of_its_own():
             if name.endswith(".py"):
                 with open(os.path.join(folder, name), "rb") as source:
                     packages = set(rooms_imported(source.read()))
-                assert packages <= GROUND | {"clients", "producing", "protocol", "testing"}
+                assert packages <= GROUND | {"clients", "compression", "producing", "protocol", "testing"}
 
 
 def test_every_error_can_be_had_from_kiel():

@@ -117,11 +117,11 @@ async def call(function: Callable[..., Any], data: bytes, context: Any, count: i
         function(data, context)
 
 
-async def produce(producer: Any, topic: str, value: Any, count: int) -> None:
+async def produce(producer: kiel.Producer, topic: str, value: Any, count: int) -> None:
     await producer.produce_many(topic, [value] * count)
 
 
-async def consume(consumer: Any, topic: str, count: int) -> None:
+async def consume(consumer: "kiel.SingleConsumer[Any, Any]", topic: str, count: int) -> None:
     while count:
         count -= len(await consumer.consume(topic, consumer.BEGINNING, min(count, 1000)))
 

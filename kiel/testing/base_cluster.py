@@ -215,7 +215,9 @@ class ClusterHelpers(object):
         settings.one_of("isolation_level", isolation_level, ("read_committed", "read_uncommitted"))
         with self._scan(topic, isolation_level) as records:
             collect = _collector(records, convert)
-            may_wait = isinstance(deserializer, serde_interface.Serde) or isinstance(key_deserializer, serde_interface.Serde)
+            may_wait = isinstance(deserializer, serde_interface.Serde) or isinstance(
+                key_deserializer, serde_interface.Serde
+            )
             return _blocking(collect) if may_wait else collect()
 
     def _scan(self, topic, isolation_level):

@@ -34,8 +34,7 @@ if False:  # Python 2.7 has no typing module.
     from kiel.testing.apis.share_fetch import BrokerShareSession  # noqa: F401
     from kiel.testing.server import BrokerTimers  # noqa: F401
     from kiel.testing.state.group import CoordinatedGroup  # noqa: F401
-
-    TP = Tuple[str, int]
+    from kiel.type_aliases import TP  # noqa: F401
 
 log = escaping.logger(__name__)
 

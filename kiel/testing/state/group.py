@@ -8,7 +8,8 @@ from kiel.testing.state.errors import codes
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Dict, Iterable, Optional, Tuple  # noqa: F401
 
-    TP = Tuple[str, int]
+    from kiel.type_aliases import TP  # noqa: F401
+
     Offsets = Dict[TP, Tuple[int, str, int]]  # offset, metadata, leader epoch
 
 

@@ -11,6 +11,7 @@ if False:  # Python 2.7 has no typing module.
     from kiel.protocol.share_acknowledge import AcknowledgementBatch  # noqa: F401
     from kiel.protocol.share_group_heartbeat import ShareGroupHeartbeatRequest  # noqa: F401
     from kiel.testing.state.cluster import ClusterState  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
 
 RELEASE = 2
 RENEW = 4
@@ -39,7 +40,7 @@ class ShareGroup(CoordinatedGroup):
         self.cluster = cluster
         self._name = name
         self.epoch = 0
-        self.partitions = {}  # type: Dict[Tuple[str, int], DeliveryWindow]
+        self.partitions = {}  # type: Dict[TP, DeliveryWindow]
 
     def config(self, name):
         # type: (str) -> str
@@ -96,7 +97,7 @@ class ShareGroup(CoordinatedGroup):
         return member.epoch, assignment
 
     def window(self, tp):
-        # type: (Tuple[str, int]) -> DeliveryWindow
+        # type: (TP) -> DeliveryWindow
         """Return a partition's state. The first fetch fixes its start offset."""
         if tp not in self.partitions:
             log = self.cluster.log(*tp)
@@ -104,17 +105,17 @@ class ShareGroup(CoordinatedGroup):
         return self.partitions[tp]
 
     def reset(self, tp, offset):
-        # type: (Tuple[str, int], int) -> None
+        # type: (TP, int) -> None
         self.delete_offset(tp)
         self.partitions[tp] = DeliveryWindow(self, tp, offset)
 
     def on_leader_change(self, tp):
-        # type: (Tuple[str, int]) -> None
+        # type: (TP) -> None
         if tp in self.partitions:
             self.partitions[tp].release()
 
     def delete_offset(self, tp):
-        # type: (Tuple[str, int]) -> None
+        # type: (TP) -> None
         if tp in self.partitions:
             self.partitions.pop(tp).release()
         super(ShareGroup, self).delete_offset(tp)
@@ -131,7 +132,7 @@ class DeliveryWindow(object):
     """One partition's records from ``start``, the oldest that is not finished."""
 
     def __init__(self, group, tp, start):
-        # type: (ShareGroup, Tuple[str, int], int) -> None
+        # type: (ShareGroup, TP, int) -> None
         self._group = group
         self._tp = tp
         self._log = group.cluster.log(*tp)

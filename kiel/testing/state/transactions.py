@@ -7,6 +7,7 @@ if False:  # Python 2.7 has no typing module.
     from typing import Iterable, Set, Tuple  # noqa: F401
 
     from kiel.testing.state.cluster import ClusterState  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
 
     Producer = Tuple[int, int]  # id and epoch
 
@@ -32,7 +33,7 @@ class TransactionalId(object):
         self.state = EMPTY
         self.timeout_ms = 0
         self.start_time_ms = -1
-        self.partitions = set()  # type: Set[Tuple[str, int]]
+        self.partitions = set()  # type: Set[TP]
         self.groups = set()  # type: Set[str]
         # The producer before the last epoch bump, which may retry or recover, unless it was fenced
         self._previous = NO_PRODUCER
@@ -64,7 +65,7 @@ class TransactionalId(object):
         return 0
 
     def add(self, partitions=(), groups=()):
-        # type: (Iterable[Tuple[str, int]], Iterable[str]) -> None
+        # type: (Iterable[TP], Iterable[str]) -> None
         """Add partitions or consumer groups to the transaction, and begin it if necessary."""
         if self.state != ONGOING:
             self.state = ONGOING
