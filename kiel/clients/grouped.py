@@ -274,7 +274,7 @@ class GroupedConsumer(GroupConsumer):
         try:
             yield changed
         except ZooKeeperError as error:
-            self._group.tell(error)
+            self._group.report_error(error)
 
     def _remove(self, tps):
         if tps:

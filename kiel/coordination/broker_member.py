@@ -380,4 +380,4 @@ class BrokerMember(Member):
 
     def _raise(self, error):
         # type: (Exception) -> None
-        self._group.tell(error)
+        self._group.report_error(error)

@@ -235,7 +235,7 @@ class ClassicMember(BrokerMember):
     @gen.coroutine
     def _share_out(self, action):
         try:
-            given = yield self._leader.share_out(action.protocol, action.members)
+            given = yield self._leader.assign(action.protocol, action.members)
         except KielError as error:
             self.post(events.Failed(action.attempt, error))
         else:

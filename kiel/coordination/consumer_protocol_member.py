@@ -89,4 +89,4 @@ class ConsumerProtocolMember(HeartbeatMember):
             return self._fall_back(error)
         if isinstance(error, BrokerError) and error.name in _ADVICE:
             error = errors.exception(error.code, error.about, "%s (%s)" % (error.text, _ADVICE[error.name]))
-        self._group.tell(error)
+        self._group.report_error(error)

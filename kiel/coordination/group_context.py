@@ -258,7 +258,7 @@ class GroupContext(PartitionSource):
 
     # -- errors for the application
 
-    def tell(self, error):
+    def report_error(self, error):
         # type: (Exception) -> None
         """Queue `error` for a waiting call or the next one."""
         if self._errors.put(error):

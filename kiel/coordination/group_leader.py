@@ -39,7 +39,7 @@ class GroupLeader(object):
         return list(self._partitions)
 
     @gen.coroutine
-    def share_out(self, protocol_name, members):
+    def assign(self, protocol_name, members):
         # type: (str, Iterable[JoinGroupResponseMember]) -> Any
         """Return {member id: encoded assignment} for the members in a JoinGroup response, or raise AllocationError."""
         protocol = self._protocols[protocol_name]

@@ -165,7 +165,7 @@ class GroupOffsets(object):
         for tp, error in sorted(news.items()):
             if getattr(error, "code", None) == _GROUP_REFUSED:
                 # No offset will be committed, whatever the partition.
-                self._group.tell(error)
+                self._group.report_error(error)
             log.error(
                 "group %s: offset %d of %s[%d] was not committed; the next commit, if any, retries it: %s",
                 self._group.name, sent[tp], tp[0], tp[1], error,

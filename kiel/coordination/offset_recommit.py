@@ -79,7 +79,7 @@ class RecommitSchedule(object):
         found = [tp for tp in _first(self._known, limit) if self._known[tp].since <= due]
         return found + _first(self._uncertain, limit - len(found))
 
-    def put_off(self, tp):
+    def requeue(self, tp):
         # type: (TP) -> None
         """Move a failed partition to the end of the queue."""
         known = self._known.pop(tp, None) or self._uncertain.pop(tp, None)
@@ -148,7 +148,7 @@ class OffsetRecommitter(object):
                 # The offset was changed externally or removed. Leave it alone until this member commits again.
                 self._due.forget(tp)
             elif result is not None:
-                self._due.put_off(tp)
+                self._due.requeue(tp)
         self._log_failures([result for result in results.values() if isinstance(result, KielError)])
 
     def _log_failures(self, failures):

@@ -82,7 +82,7 @@ class Ownership(object):
                 yield job(self, *details)
             except Exception as error:
                 log.exception("group %s: assigning or revoking partitions failed during a rebalance", self._group.name)
-                self._group.tell(error)
+                self._group.report_error(error)
         self._is_working = False
         self._idle.ring()
 
@@ -261,14 +261,14 @@ class Ownership(object):
         advice = "return offsets only for consumer.starting_partitions, and use seek() to move a running partition"
         if any(running.values()) and not self._group.is_processing:
             text = "group %s: post_rebalance_callback returned offsets that would move running partitions (%s); %s"
-            self._group.tell(UsageError(text % (self._group.name, _in_words(set(running)), advice)))
+            self._group.report_error(UsageError(text % (self._group.name, _in_words(set(running)), advice)))
         elif running:
             self._assignment.overrides.warn_once("offsets for running partitions are ignored; %s" % advice)
 
     def _step_failed(self, error):
         # NoOffsetsError is the original way to say "not yet", and any other error would end process().
         if not (isinstance(error, NoOffsetsError) or self._group.is_processing):
-            self._group.tell(error)
+            self._group.report_error(error)
 
     def find_offsets(self, readers):
         """Start those of these readers that have no position at their committed offsets, in the background."""
@@ -431,7 +431,7 @@ class Ownership(object):
                 self._assignment.overrides.warnings.warn(name, text, self._group.name, name, error)
             else:
                 log.exception("group %s: rebalance callback %s failed", self._group.name, name)
-            self._group.tell(error)
+            self._group.report_error(error)
             answer = None
         finally:
             self.is_calling_back = False

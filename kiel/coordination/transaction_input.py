@@ -166,7 +166,7 @@ class TransactionInput(object):
         if gone:
             raise CommitFailedError(self._group.name, gone)
 
-    def told(self, offsets, metadata):
+    def prepare_commit(self, offsets, metadata):
         # type: (Dict[TP, int], Union[str, Dict[TP, str], None]) -> Dict[TP, Committed]
         """Return {tp: Committed} to send. `metadata` is a string or {tp: string}."""
         group_offsets = self._group.offsets

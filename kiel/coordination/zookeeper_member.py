@@ -256,7 +256,7 @@ class ZookeeperMember(Member):
                 self._group.name,
                 error,
             )
-            self._group.tell(error)
+            self._group.report_error(error)
 
     def set_coordinator(self, broker_id):
         self.coordinator_id = broker_id
@@ -283,7 +283,7 @@ class ZookeeperMember(Member):
                 self._group.member_changed()
                 break
             if verdict.word(found) == "refused":
-                self._group.tell(found)
+                self._group.report_error(found)
             yield self._tasks.sleep_unless_closed(max(LEAST_PAUSE, self._tasks.backoff(attempt)))
             attempt += 1
         self._is_finding = False

@@ -163,7 +163,7 @@ class BaseStateMachine(object):
         # type: () -> Optional[float]
         raise NotImplementedError
 
-    def _say_goodbye(self):
+    def _send_leave(self):
         # type: () -> None
         """Leave without waiting for the response."""
         raise NotImplementedError
@@ -367,7 +367,7 @@ class BaseStateMachine(object):
     def _enter_absent(self, before):
         # type: (str) -> None
         self._drop()
-        self._say_goodbye()
+        self._send_leave()
 
     def _enter_failed(self, before):
         # type: (str) -> None

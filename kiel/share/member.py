@@ -128,7 +128,7 @@ class ShareContext:
         if self.member.machine.is_stale:
             self._on_absence()
 
-    def tell(self, error: Exception) -> None:
+    def report_error(self, error: Exception) -> None:
         if getattr(error, "name", None) == "GROUP_ID_NOT_FOUND":
             text = "group %s is not a share group; choose another name, or delete that group (%s)"
             error = ConfigurationError(text % (self.name, error))

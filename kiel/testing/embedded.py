@@ -10,9 +10,9 @@ from kiel.exc import ConfigurationError, UsageError
 from kiel.protocol import coordinator, errors, records
 from kiel.testing import apis, names
 from kiel.testing.apis import offsets, produce, transactions
-from kiel.testing.base_cluster import MAX_INT32, ClusterHelpers
+from kiel.testing.cluster_helpers import MAX_INT32, ClusterHelpers
 from kiel.testing.cluster_loop import InlineExecutor, LoopThread
-from kiel.testing.faults import EmbeddedBroker, FaultPlan, SeenRequest
+from kiel.testing.fault_injection import EmbeddedBroker, FaultPlan, SeenRequest
 from kiel.testing.server import BrokerTimers
 from kiel.testing.state import broker_configs
 from kiel.testing.state.cluster import DEFAULT_MAX_BYTES, ClusterState

@@ -25,7 +25,7 @@ def kiel_cluster(request):
     With ``--kiel-brokers``, it has the same helpers for that cluster.
     """
     from kiel.testing import EmbeddedCluster
-    from kiel.testing.real_cluster import ExternalCluster
+    from kiel.testing.external_cluster import ExternalCluster
     from kiel.testing.state import broker_configs
 
     marker = request.node.get_closest_marker("kiel_cluster")

@@ -50,7 +50,7 @@ def test_failing_partitions_do_not_starve_the_others():
         found = schedule.next(60)
         seen.update(found)
         for tp in found:
-            schedule.put_off(tp)
+            schedule.requeue(tp)
     assert seen == set(tps)
 
 

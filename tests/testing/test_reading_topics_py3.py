@@ -6,7 +6,7 @@ import pytest
 
 import kiel
 from kiel.testing import EmbeddedCluster
-from kiel.testing.real_cluster import ExternalCluster
+from kiel.testing.external_cluster import ExternalCluster
 
 pytestmark = pytest.mark.embedded
 

@@ -29,7 +29,7 @@ def test_buffer_and_key_index_hold_newest_entries(records, max_records, max_byte
         assert buffer.entries() == kept and buffer.size == sum(each.size for each in kept)
         assert buffer.entries("ab") == [each for each in kept if each.routing_keys & {"a", "b"}]
         assert set(buffer._by_key) == {key for each in kept for key in each.routing_keys}
-        assert parse_event_id(added[-1].mark) == offsets
+        assert parse_event_id(added[-1].event_id) == offsets
 
 
 def test_record_size_counts_toward_byte_limit_but_event_id_does_not():
@@ -83,8 +83,8 @@ def test_event_id_is_not_compacted_within_length_limit():
 
 def test_compact_id_fits_1000_partitions_with_12_digits():
     offsets = {partition: partition**7 % 10**12 for partition in range(1000)}
-    mark = format_event_id(offsets)
-    assert mark.startswith("~") and len(mark) <= MAX_LENGTH and parse_event_id(mark) == offsets
+    event_id = format_event_id(offsets)
+    assert event_id.startswith("~") and len(event_id) <= MAX_LENGTH and parse_event_id(event_id) == offsets
 
 
 @given(st.dictionaries(st.integers(0, 800), st.integers(0, 2**63 - 1)))
@@ -93,9 +93,9 @@ def test_compact_event_id_round_trips(changes):
     assert parse_event_id(format_event_id(offsets)) == offsets
 
 
-@pytest.mark.parametrize("mark", ["", "x", "1\n", "-1", "~", "~1.AAA", "~.AAAAAAAA", "~1." + "_" * 520, "1" * 20])
-def test_invalid_event_id_is_ignored(mark):
-    assert parse_event_id(mark) is None
+@pytest.mark.parametrize("event_id", ["", "x", "1\n", "-1", "~", "~1.AAA", "~.AAAAAAAA", "~1." + "_" * 520, "1" * 20])
+def test_invalid_event_id_is_ignored(event_id):
+    assert parse_event_id(event_id) is None
 
 
 def test_encoded_events_are_shared_only_for_the_same_entries():

@@ -293,8 +293,8 @@ def test_long_event_id_is_compacted_and_logged_once(monkeypatch, logbook, transp
             append(range(3))
             await page.until(3)
             assert compact.startswith("~")
-            for mark in compact, ".".join("0" * 50):
-                await transport(Site(stream), mark).until(3)
+            for event_id in compact, ".".join("0" * 50):
+                await transport(Site(stream), event_id).until(3)
 
     run(scenario())
     assert len(logbook.expect("large_client_header_buffers")) == 1

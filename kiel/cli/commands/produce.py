@@ -174,7 +174,7 @@ class ProduceCommand:
         chunks = BackgroundReader(self._file, self._reader)
         sender = RecordSender(self._producer, topic, number, self._headers, report.refuse, chunks.stop)
         if self._file.isatty():
-            report.say("Type one record per line. Press Ctrl-D to finish.")
+            report.write_line("Type one record per line. Press Ctrl-D to finish.")
         else:
             report.show_progress(sender, chunks)
         try:
@@ -210,7 +210,7 @@ class ProduceCommand:
         try:
             async for records in chunks:
                 if self._reader.hint and not (sender.taken or report.refused):
-                    report.say("warning: " + self._reader.hint)
+                    report.write_line("warning: " + self._reader.hint)
                 if self._transcoder is not None:
                     records = await self._transcoder.encode(records, self._reader.kind.startswith("CSV"))
                 for line, cause in records.refused:

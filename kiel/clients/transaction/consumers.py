@@ -68,7 +68,7 @@ class TransactionConsumers(object):
         # type: (TransactionInput, Dict[TP, int], Union[str, Dict[TP, str], None]) -> Any
         """Add validated offsets to the transaction, and report a rejection to their TransactionInput."""
         try:
-            commits = source.told(offsets, metadata)
+            commits = source.prepare_commit(offsets, metadata)
             yield self._manager.commit_offsets(source.group_name, source.committer, commits, source.may_retry)
         except TransactionAbortedError as error:
             source.refused(error.cause)

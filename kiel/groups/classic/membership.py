@@ -360,7 +360,7 @@ class Membership(BaseStateMachine):
         super(Membership, self)._enter_fenced(before)
         self.member_id = ""
 
-    def _say_goodbye(self):
+    def _send_leave(self):
         """Leave without waiting for an answer, so that the group needn't wait for the session's end.
 
         A member that has no coordinator to say it to goes by its id when it joins again: nobody waits for it then.

@@ -272,7 +272,7 @@ class HeartbeatMembership(BaseStateMachine):
         # type: () -> bool
         return self._task is None and not self.owned
 
-    def _say_goodbye(self):
+    def _send_leave(self):
         # type: () -> None
         if self._may_be_member and self.coordinator is not None:
             self._may_be_member = False

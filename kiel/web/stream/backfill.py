@@ -213,8 +213,8 @@ class Backfill:
 
     def positions(self) -> Dict[int, int]:
         """Return {partition: the offset from which the backfill is complete}, including empty partitions."""
-        # The consumer's position may be past a transaction marker, unlike a mark from another process, so it is not
-        # used. A partition whose leader was unavailable starts at its first record.
+        # The consumer's position may be past a transaction marker, unlike an event id from another process, so it is
+        # not used. A partition whose leader was unavailable starts at its first record.
         return {
             partition: self._starts[partition] if partition in self._starts else records[0][0].offset
             for partition, records in self._found.items()

@@ -25,7 +25,7 @@ class Entry(NamedTuple):
     routing_keys: RoutingKeys
 
     @property
-    def mark(self) -> str:
+    def event_id(self) -> str:
         """The event id."""
         return event_ids.encode(self.position)
 
@@ -145,7 +145,7 @@ class StreamBuffer:
         return {each: offset for each, offset in seen.items() if offset <= self.offsets.get(each, offset)}
 
     def seen_here(self, seen: Dict[int, int]) -> Dict[int, int]:
-        """Return the offsets in `seen` that cover buffered records. A mark may list unknown or idle partitions."""
+        """Return the offsets in `seen` that cover buffered records. An event id may list unknown or idle partitions."""
         return {each: seen[each] for each, offset in self._complete_from.items() if seen.get(each, 0) > offset}
 
     def missed(self, seen: Dict[int, int]) -> int:

@@ -1,7 +1,8 @@
-"""Encodes a browser's position, the next offset of every partition, as an event id ("mark").
+"""Encodes a browser's position, the next offset of every partition, as an event id.
 
-A mark is valid in any process, however that process interleaves the partitions. The plain form lists the offsets from
-partition 0 on: "15.20..7". Every version of kiel reads it, so it is used whenever it fits a proxy's header limit.
+An event id is valid in any process, however that process interleaves the partitions. The plain form lists the
+offsets from partition 0 on: "15.20..7". Every version of kiel reads it, so it is used whenever it fits a proxy's header
+limit.
 
 The compact form has one "~base.bits" per block of partitions. `bits` is URL-safe base64 of equally wide integers: 0 for
 an unknown offset, otherwise 1 plus the offset's distance from `base`.
@@ -50,7 +51,7 @@ def advance(blocks: Blocks, offsets: Dict[int, int]) -> Blocks:
 
 
 def encode(blocks: Blocks) -> str:
-    """Return the mark of a position."""
+    """Return the event id of a position."""
     plain = ".".join(blocks)
     if len(plain) <= MAX_LENGTH:
         return plain
@@ -58,17 +59,17 @@ def encode(blocks: Blocks) -> str:
 
 
 def format_event_id(offsets: Dict[int, int]) -> str:
-    """Return the mark for {partition: next offset}."""
+    """Return the event id for {partition: next offset}."""
     return encode(advance((), offsets))
 
 
-def parse_event_id(mark: str) -> Optional[Dict[int, int]]:
-    """Parse a mark into {partition: next offset}; return None if it is invalid."""
-    if _COMPACT.fullmatch(mark):
-        mark = ".".join(map(_unpack, mark[1:].split("~")))
-    if not mark or not _PLAIN.fullmatch(mark):
+def parse_event_id(event_id: str) -> Optional[Dict[int, int]]:
+    """Parse an event id into {partition: next offset}; return None if it is invalid."""
+    if _COMPACT.fullmatch(event_id):
+        event_id = ".".join(map(_unpack, event_id[1:].split("~")))
+    if not event_id or not _PLAIN.fullmatch(event_id):
         return None
-    return {partition: int(offset) for partition, offset in enumerate(mark.split(".")) if offset}
+    return {partition: int(offset) for partition, offset in enumerate(event_id.split(".")) if offset}
 
 
 @functools.lru_cache(maxsize=4096)

@@ -42,7 +42,7 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         self._stream = stream
         self._stream_subscriber: Optional[Subscriber] = None
         self._ended = asyncio.Event()  # set when the browser disconnects or the stream ends
-        self._mark: Optional[str] = ""  # the event id to resume after; None if the browser must reconnect
+        self._event_id: Optional[str] = ""  # the event id to resume after; None if the browser must reconnect
         self._last = ""  # the last event id sent over the WebSocket
         self._stream_keys: Optional[RoutingKeys] = None
         self._is_upgraded = False
@@ -93,7 +93,7 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         origin = self._allowed_origin()
         self._stream_keys = await self._resolve_routing_keys()
         last = self.request.headers.get("Last-Event-ID") or self.get_query_argument("last", "")
-        self._mark = await self._stream.catch_up(last)
+        self._event_id = await self._stream.catch_up(last)
         if self._finished or self._is_disconnected:
             # Tornado reports a disconnection only once, and would still open a WebSocket.
             return
@@ -194,7 +194,7 @@ class TopicStreamHandler(websocket.WebSocketHandler):
             super().close(*self._close_frame)
         else:
             record_filter = RecordFilter(self._has_record_filter, self._passes_record_filter)
-            self._stream_subscriber = self._stream.add(self, record_filter, self._stream_keys, self._mark)
+            self._stream_subscriber = self._stream.add(self, record_filter, self._stream_keys, self._event_id)
 
     def detach(self) -> iostream.IOStream:
         # The WebSocket handshake has replaced finish() with a function that raises.
@@ -251,27 +251,27 @@ class TopicStreamHandler(websocket.WebSocketHandler):
 
     # -- sending
 
-    def send(self, entries: List[Entry], missed: Optional[int], mark: str) -> Any:
+    def send(self, entries: List[Entry], missed: Optional[int], event_id: str) -> Any:
         """Send entries, or a heartbeat if there is nothing to report. Return a Future of the write.
 
-        `missed` is None if the number is unknown. `mark` is the event id before the entries; it is used if records
+        `missed` is None if the number is unknown. `event_id` is the event id before the entries; it is used if records
         were missed or there are no entries.
         """
         # Pages test or add up the count, so 0 would hide a gap from them.
         count = 1 if missed is None else missed
         if self._is_upgraded:
-            last = entries[-1].mark if entries else mark
+            last = entries[-1].event_id if entries else event_id
             if last == self._last and not entries and not count:
                 self.ping()
                 return futures.resolved(None)
             self._last = last
             message = {"records": [entry.text for entry in entries], "missed": count, "last": last}
             return self.write_message(json.dumps(dict(message, gap=True) if missed is None else message))
-        events = [_named_event("missed", mark, str(count))] if count else []
+        events = [_named_event("missed", event_id, str(count))] if count else []
         if missed is None:
-            events.append(_named_event("gap", mark))
+            events.append(_named_event("gap", event_id))
         events.append(self._stream.window.encode_events(entries))
-        self.write(b"".join(events) or _named_event("position", mark))
+        self.write(b"".join(events) or _named_event("position", event_id))
         return self.flush()
 
 
@@ -279,9 +279,9 @@ _ACCEPT_ALL = TopicStreamHandler.accepts
 _NO_OPTIONS = web.RequestHandler.options
 
 
-def _named_event(name: str, mark: str, data: str = "{}") -> bytes:
+def _named_event(name: str, event_id: str, data: str = "{}") -> bytes:
     """Encode a server-sent event that bypasses ``onmessage``. Without data, no listener would receive it."""
-    return ("id: %s\nevent: %s\ndata: %s\n\n" % (mark, name, data)).encode("ascii")
+    return ("id: %s\nevent: %s\ndata: %s\n\n" % (event_id, name, data)).encode("ascii")
 
 
 def _verdict(name: str, result: Any) -> bool:

@@ -237,23 +237,23 @@ class TopicStream:
 
     # -- browsers
 
-    async def catch_up(self, mark: str) -> Optional[str]:
-        """Wait until the buffer reaches a browser's mark, which may come from a process that is further ahead.
+    async def catch_up(self, event_id: str) -> Optional[str]:
+        """Wait until the buffer reaches a browser's event id, which may come from a process that is further ahead.
 
-        Return the mark to resume at, or None if the wait timed out and the browser must reconnect.
+        Return the event id to resume at, or None if the wait timed out and the browser must reconnect.
         """
         if not self._connect_was_called:
             raise UsageError("the TopicStream for topic %s is not connected; await its connect() first" % self.topic)
         async with self._connecting:
             # Wait for the backfill.
             pass
-        seen = event_ids.parse_event_id(mark) or {}
+        seen = event_ids.parse_event_id(event_id) or {}
         began = clock.now()
         while self.window.ahead(seen) and not (self._consumer.closing or self.failure):
             if clock.now() >= began + BEHIND_SECONDS:
                 return await self._catch_up_to_end_offsets(seen, began)
             await self._until_next_poll(POLL_SECONDS / 10)
-        return mark
+        return event_id
 
     async def _until_next_poll(self, seconds: float) -> None:
         self._waiting += 1
@@ -271,7 +271,7 @@ class TopicStream:
         return self._ends
 
     async def _catch_up_to_end_offsets(self, seen: Dict[int, int], began: float) -> Optional[str]:
-        """Continue `catch_up` after BEHIND_SECONDS, comparing the mark with the end offsets."""
+        """Continue `catch_up` after BEHIND_SECONDS, comparing the event id with the end offsets."""
         consumer = self._consumer
         topic = self.topic
         ahead = self.window.ahead(seen)
@@ -299,15 +299,19 @@ class TopicStream:
         return event_ids.format_event_id(seen)
 
     def add(
-        self, handler: BrowserConnection, record_filter: RecordFilter, keys: Optional[RoutingKeys], mark: Optional[str]
+        self,
+        handler: BrowserConnection,
+        record_filter: RecordFilter,
+        keys: Optional[RoutingKeys],
+        event_id: Optional[str],
     ) -> Optional[Subscriber]:
-        """Subscribe a browser, or disconnect it if that is impossible. `mark` is the result of ``catch_up``."""
-        if mark is None or self._consumer.closing or self.failure or not self._jobs:
+        """Subscribe a browser, or disconnect it if that is impossible. `event_id` is the result of ``catch_up``."""
+        if event_id is None or self._consumer.closing or self.failure or not self._jobs:
             # A keep-alive connection can bring a request after close(), or connect() failed. The browser may retry.
             handler.end()
             return None
         subscriber = Subscriber(self._fanout, self.window, handler, record_filter, keys)
-        seen = event_ids.parse_event_id(mark)
+        seen = event_ids.parse_event_id(event_id)
         if seen is None:
             subscriber.begin_with(self._latest)
         else:

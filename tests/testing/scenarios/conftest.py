@@ -3,7 +3,7 @@ import six
 
 from kiel.protocol.coordinator import GROUP, TRANSACTION, GroupCoordinatorRequest
 from kiel.testing import EmbeddedCluster
-from kiel.testing.real_cluster import ExternalCluster
+from kiel.testing.external_cluster import ExternalCluster
 from tests.testing.scenarios.raw_requests import describe, repeat
 from tests.testing.wire import Wire
 

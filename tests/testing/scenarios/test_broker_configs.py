@@ -16,7 +16,7 @@ from kiel.protocol.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from kiel.protocol.metadata import MetadataRequest, MetadataRequestTopic
 from kiel.testing import EmbeddedCluster
 from kiel.testing.apis.configs import APPEND, BROKER, DELETE, GROUP, TOPIC
-from kiel.testing.real_cluster import ExternalCluster
+from kiel.testing.external_cluster import ExternalCluster
 from kiel.testing.state import broker_configs
 from tests.support import needs
 from tests.support.kafka import KafkaServers

@@ -12,7 +12,7 @@ from kiel.protocol.describe_transactions import DescribeTransactionsRequest
 from kiel.protocol.end_txn import EndTxnRequest
 from kiel.protocol.init_producer_id import InitProducerIdRequest
 from kiel.testing import EmbeddedCluster
-from kiel.testing.real_cluster import ExternalCluster
+from kiel.testing.external_cluster import ExternalCluster
 from kiel.testing.server import MAX_REQUEST_BYTES
 from tests.support import needs
 from tests.support.kafka import KafkaServers

@@ -4,7 +4,7 @@ import pytest
 
 import kiel
 from kiel.testing import EmbeddedCluster
-from kiel.testing.real_cluster import ExternalCluster
+from kiel.testing.external_cluster import ExternalCluster
 from tests.testing.scenarios.support_py3 import asynchronous, eventually
 
 

@@ -26,7 +26,7 @@ class ProduceReport:
         self._progress = output.ProgressLine()
         self.refused = 0
 
-    def say(self, text: str) -> None:
+    def write_line(self, text: str) -> None:
         """Write a line to stderr, replacing the progress line."""
         self._progress.clear()
         sys.stderr.write(output.plain(text) + "\n")
@@ -34,7 +34,7 @@ class ProduceReport:
 
     def refuse(self, line: int, cause: str) -> None:
         """Report a rejected line."""
-        self.say("line %d: %s" % (line, cause))
+        self.write_line("line %d: %s" % (line, cause))
         self.refused += 1
         if self._is_json and len(self._listed) < MAX_LISTED:
             self._listed.append({"line": line, "error": cause})

@@ -9,7 +9,7 @@ import kiel
 from kiel import clock, escaping, futures, settings
 from kiel.exc import BrokerError, DeadlineError, ProduceError, RecordTooLargeError, UnsupportedVersionError, UsageError
 from kiel.protocol import errors
-from kiel.testing.base_cluster import POLL_SECONDS, ClusterHelpers
+from kiel.testing.cluster_helpers import POLL_SECONDS, ClusterHelpers
 from kiel.testing.cluster_loop import LoopThread
 from kiel.testing.embedded import EmbeddedCluster
 from kiel.testing.state import broker_configs
@@ -20,7 +20,7 @@ if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Dict, Iterator, List, Optional, Set  # noqa: F401
 
     from kiel.protocol.records import Record  # noqa: F401
-    from kiel.testing.base_cluster import Row  # noqa: F401
+    from kiel.testing.cluster_helpers import Row  # noqa: F401
 
 log = escaping.logger(__name__)
 

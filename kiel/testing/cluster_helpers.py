@@ -36,7 +36,7 @@ if False:  # Python 2.7 has no typing module.
 
     from kiel.protocol.records import Record  # noqa: F401
     from kiel.testing.embedded import MemoryStore  # noqa: F401
-    from kiel.testing.real_cluster import KafkaStore  # noqa: F401
+    from kiel.testing.external_cluster import KafkaStore  # noqa: F401
 
     Row = Tuple[int, Optional[bytes], Optional[bytes], Any]  # timestamp, key, value, headers
     Store = Union[MemoryStore, KafkaStore]

@@ -7,7 +7,7 @@ import pytest
 
 import kiel
 from kiel.testing import EmbeddedCluster
-from kiel.testing.real_cluster import ExternalCluster
+from kiel.testing.external_cluster import ExternalCluster
 from kiel.testing.state.transactions import ONGOING, STATE_NAMES
 from tests.support.waiting import until
 from tests.testing.scenarios.support_py3 import asynchronous
