@@ -4,6 +4,7 @@ import time
 
 import pytest
 from tornado import gen
+from tornado.concurrent import Future
 from tornado.ioloop import IOLoop
 
 from kiel import clock
@@ -53,3 +54,16 @@ def test_alarm_fires_once_at_earliest_deadline_passed_to_set_by():
         alarm.set_by(began + seconds)
     yield gen.sleep(0.3)
     assert len(fired) == 1 and 0.05 <= fired[0] - began < 0.1
+
+
+@on_loop()
+def test_alarm_looks_up_its_loop_only_when_set_and_is_unset_after_firing():
+    loops = []
+    fired = Future()
+    alarm = clock.Alarm(lambda: loops[0], lambda: fired.set_result(alarm.is_set))
+    alarm.stop()
+    assert not alarm.is_set
+    loops.append(IOLoop.current())
+    alarm.set_in(0.01)
+    assert alarm.is_set
+    assert (yield fired) is False
