@@ -135,7 +135,7 @@ class GroupedConsumer(GroupConsumer):
         yield super(GroupedConsumer, self)._connect()
         self.check_usable()
         self._subscription.update(self.cluster)
-        self.allocator._attach(self._rebalance, self._group.tell)
+        self.allocator._attach(self._rebalance, self._group.report_error)
         member = ZookeeperMember(self._group, self.allocator, self.rebalance_drain_ms / 1000.0)
         seconds = self.zk_session_timeout_ms / 1000.0
         # Whoever is to have a partition asks the same coordinator where to begin, so the last commit may take its time.
