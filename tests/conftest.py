@@ -22,7 +22,7 @@ WATCHED = ("kiel", "tornado", "asyncio", "concurrent")
 VIRTUAL_TIME = (
     "cancellation clients cluster connection consuming coordination processing producing sasl share web"
 ).split()
-VIRTUAL_TIME += ["test_callbacks", "test_clock", "test_futures"]
+VIRTUAL_TIME += ["test_awaitable_results", "test_clock", "test_futures"]
 
 # Property tests generate the same examples on every run, however busy the machine is.
 hypothesis.settings.register_profile(

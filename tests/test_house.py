@@ -14,12 +14,12 @@ PURE = ("protocol", "compression", "groups", os.path.join("metrics", "producer_c
     for name in (
         "broker_availability", "batch", "batching", "producer_buffer", "acks_zero_leader_checks", "partitioner",
         "sequence_numbers", "sticky_partitioner", "transaction_requests", "transaction_state", "batch_completion",
-        "pipelining", "batch_size_estimator",
+        "pipelining", "max_message_bytes_estimator",
     )  # fmt: skip
 )
 if six.PY3:
-    names = "handler_batches", "offset_tracker", "key_queues", "circuit_breaker", "partition_state", "commit_metadata"
-    names += "deferred_records", "record_scheduler", "record_buffer", "tracked_partitions", "delay_queue"
+    names = "handler_batches", "record_tracker", "key_queues", "circuit_breaker", "partition_state", "commit_metadata"
+    names += "key_backlog_overflow", "backoff_scheduler", "buffer_usage", "tracked_partitions", "delay_queue"
     PURE += tuple(os.path.join("processing", name + ".py") for name in names)
     PURE += os.path.join("share", "lock_tracker.py"), os.path.join("share", "session.py")
 # From top to bottom: what is imported stands further down, or in the same room.
@@ -27,8 +27,8 @@ FLOORS = ["cli", "web", "schemas", "properties", "clients", "processing", "share
 FLOORS += ["coordination", "consuming", "producing", "cluster"]
 FLOORS += ["connection", "groups", "zookeeper", "protocol", "sasl", "compression", "metrics", "the ground"]
 GROUND = {"exc", "constants", "settings", "backoff", "clock", "process", "futures", "libraries"}
-GROUND |= {"__version__", "tracing", "callbacks", "serde_interface", "config_files", "signals", "escaping"}
-GROUND |= {"background_tasks", "log_once", "loop_affinity", "type_aliases"}
+GROUND |= {"__version__", "tracing", "awaitable_results", "serde_interface", "config_file_reader", "signals"}
+GROUND |= {"background_tasks", "escaping", "log_once", "loop_affinity", "type_aliases"}
 # What Python 2.7 can't read
 PYTHON3 = (os.path.join("cli", "commands"), os.path.join("clients", "admin"), os.path.join("clients", "processing"))
 PYTHON3 += (os.path.join("clients", "share"), "share", "processing", "schemas", "web")

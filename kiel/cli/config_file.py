@@ -19,7 +19,7 @@ import re
 import six
 from six.moves import configparser
 
-from kiel import config_files, settings
+from kiel import config_file_reader, settings
 from kiel.exc import ConfigurationError
 
 if False:  # Python 2.7 has no typing module.
@@ -96,8 +96,8 @@ def _unquoted(value):
 def _read_lines(path):
     # type: (str) -> List[str]
     try:
-        data = config_files.read(path)
-        return list(io.StringIO(data.decode(config_files.encoding_of(data)), newline=None))
+        data = config_file_reader.read(path)
+        return list(io.StringIO(data.decode(config_file_reader.encoding_of(data)), newline=None))
     except EnvironmentError as error:
         reason = error.strerror
     except UnicodeError:

@@ -7,7 +7,7 @@ import time
 
 from tornado import gen
 
-from kiel import callbacks, constants, escaping, futures, settings
+from kiel import awaitable_results, constants, escaping, futures, settings
 from kiel.clients.attribute_snapshots import Allocation, OffsetsAttribute, ReportingSet
 from kiel.clients.json_values import from_json
 from kiel.clients.lookup import OffsetLookup
@@ -266,7 +266,7 @@ class BaseConsumer(OffsetLookup):
             raise UsageError("a %s is already in progress; await or cancel it first" % call)
         check = None if topic is None else self.check_topic(topic)
         if check is not None:
-            is_running = callbacks.is_awaitable(callbacks.refuse_generator("check_topic", check))
+            is_running = awaitable_results.is_awaitable(awaitable_results.refuse_generator("check_topic", check))
             check = futures.keep_quiet(self._overrides.result_of("check_topic", check)) if is_running else None
         current = self._deserializers
         if current.deserializer is not self.deserializer or current.key_deserializer is not self.key_deserializer:

@@ -28,7 +28,7 @@ if False:  # Python 2.7 has no typing module.
     from kiel.coordination.group_context import GroupContext  # noqa: F401
     from kiel.coordination.transaction_input import TransactionInput  # noqa: F401
     from kiel.metrics.latency_histograms import LatencyHistograms  # noqa: F401
-    from kiel.share.delivery import ShareDelivery  # noqa: F401
+    from kiel.share.batch_delivery import ShareBatchDelivery  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
     GroupClient = Union[GroupConsumer, ShareConsumer]
@@ -138,7 +138,7 @@ def transaction_input(consumer):
 
 
 def share_delivery(consumer):
-    # type: (ShareConsumer) -> ShareDelivery
+    # type: (ShareConsumer) -> ShareBatchDelivery
     return consumer._delivery
 
 

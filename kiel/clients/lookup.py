@@ -4,7 +4,7 @@ from tornado import gen
 from kiel import clock, futures
 from kiel.clients.client import Client
 from kiel.clients.times import milliseconds
-from kiel.consuming import offsets, partition_errors
+from kiel.consuming import offsets, retriable_errors
 from kiel.exc import BrokerConnectionError, DeadlineError, KielError
 from kiel.protocol import errors
 
@@ -56,7 +56,7 @@ class OffsetLookup(Client):
             results, _ = yield offsets.ask(self, missing)
             failed = [result for result in results.values() if isinstance(result, KielError)]
             for error in failed:
-                if not (_is_unreachable(error) or partition_errors.passes(error)):
+                if not (_is_unreachable(error) or retriable_errors.passes(error)):
                     raise error
             found.update({tp: result for tp, result in results.items() if not isinstance(result, KielError)})
             if not failed or (in_part and found and all(_is_unreachable(error) for error in failed)):

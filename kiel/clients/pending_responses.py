@@ -6,7 +6,7 @@ import sys
 from tornado import gen
 from tornado.concurrent import Future, future_set_exc_info
 
-from kiel import callbacks, clock, futures
+from kiel import awaitable_results, clock, futures
 from kiel.exc import BrokerConnectionError, ClosedError, KielError, ProtocolError, UsageError
 from kiel.metrics.latency_histograms import REQUEST
 
@@ -101,9 +101,9 @@ class PendingResponse(object):
                 self._dispatch.exc_info = futures.exc_info(error)
             except Exception:  # application handlers may raise anything
                 self._dispatch.exc_info = sys.exc_info()
-        if result is not None and callbacks.is_awaitable(result):
+        if result is not None and awaitable_results.is_awaitable(result):
             self._is_done = True
-            self._dispatch.tasks.spawn(self._await_handler(callbacks.as_future(result)))
+            self._dispatch.tasks.spawn(self._await_handler(awaitable_results.as_future(result)))
         else:
             self._end(result)
 

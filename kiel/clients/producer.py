@@ -11,7 +11,7 @@ import six
 from tornado import gen
 from tornado.concurrent import Future
 
-from kiel import callbacks, clock, escaping, futures, settings
+from kiel import awaitable_results, clock, escaping, futures, settings
 from kiel import compression as codecs
 from kiel.clients.client import Client
 from kiel.clients.json_values import to_json
@@ -481,7 +481,7 @@ class Producer(Client):
     def _make_key(self, key_maker, message):
         key = key_maker(message)
         if type(key) not in _PLAIN_KEYS:
-            callbacks.refuse_awaitable("key_maker" if key_maker is self.key_maker else "key", key)
+            awaitable_results.refuse_awaitable("key_maker" if key_maker is self.key_maker else "key", key)
         return key
 
     def _measure(self, waiter, topic, key, value, headers, cost):

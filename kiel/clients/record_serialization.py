@@ -4,7 +4,7 @@ import numbers
 
 import six
 
-from kiel import callbacks
+from kiel import awaitable_results
 from kiel.clients.json_values import to_json
 from kiel.producing.partitioner import encode_key
 from kiel.protocol.records import to_bytes
@@ -43,7 +43,7 @@ def serialized(message, serializer, topic="", is_key=False):
     try:
         return to_bytes(value, "the %s's result" % name)
     except TypeError:
-        callbacks.refuse_awaitable(name, value)
+        awaitable_results.refuse_awaitable(name, value)
         raise
 
 

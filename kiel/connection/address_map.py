@@ -1,6 +1,6 @@
 """Maps advertised broker addresses to reachable ones, for tunnels and port-forwards."""
 
-from kiel import callbacks, settings
+from kiel import awaitable_results, settings
 from kiel.exc import BrokerConnectionError, ConfigurationError, text_of
 
 if False:  # Python 2.7 has no typing module.
@@ -33,7 +33,7 @@ def target(address_map, host, port):
         return host, port
     address = settings.address_text(host, port)
     try:
-        mapped = callbacks.refuse_awaitable("address_map", address_map(address))
+        mapped = awaitable_results.refuse_awaitable("address_map", address_map(address))
         return (host, port) if mapped is None else _address("the result of address_map", mapped)
     except Exception as error:  # the application's function may raise anything
         reason = "address_map failed: %s: %s" % (type(error).__name__, text_of(error))

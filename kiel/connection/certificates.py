@@ -10,7 +10,7 @@ import threading
 import six
 from tornado import netutil
 
-from kiel import config_files, escaping, settings
+from kiel import config_file_reader, escaping, settings
 from kiel.exc import ConfigurationError
 
 if False:  # Python 2.7 has no typing module.
@@ -153,8 +153,8 @@ class CertificateLoader(object):
         # A pipe can be read only once.
         if key not in self._paths or not os.path.isfile(self._paths[key]):
             return self._texts.get(key)
-        data = config_files.read(self._paths[key], PEM_LIMIT_MIB)
-        return None if config_files.encoding_of(data) == "utf-8" else _normalize_pem(decode_pem(data))
+        data = config_file_reader.read(self._paths[key], PEM_LIMIT_MIB)
+        return None if config_file_reader.encoding_of(data) == "utf-8" else _normalize_pem(decode_pem(data))
 
     @contextlib.contextmanager
     def _as_file(self, key):
@@ -182,7 +182,7 @@ class CertificateLoader(object):
 def decode_pem(data):
     # type: (bytes) -> str
     """Decode the contents of a PEM file. Only its comments can have characters that are not ASCII."""
-    return data.decode(config_files.encoding_of(data), "replace")
+    return data.decode(config_file_reader.encoding_of(data), "replace")
 
 
 def _normalize_pem(text):

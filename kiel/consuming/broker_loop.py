@@ -6,7 +6,7 @@ from tornado import gen
 from tornado.concurrent import Future
 
 from kiel import clock, escaping, futures
-from kiel.consuming import partition_errors
+from kiel.consuming import retriable_errors
 from kiel.consuming.fetch_requests import BOUNDED, FetchRequests
 from kiel.consuming.partition import Chunk
 from kiel.consuming.positions import Positions
@@ -350,10 +350,10 @@ class BrokerLoop(object):
         log.debug("fetch failed: %s", error)
         if row.reaction == errors.RESET_OFFSET:
             self._positions.out_of_range(reader)
-        elif code == partition_errors.CORRUPT_MESSAGE:
+        elif code == retriable_errors.CORRUPT_MESSAGE:
             cause = errors.exception(code, text="the broker cannot read its log at this offset; use seek() to skip it")
             self._fetcher.fail(reader, CorruptRecordError(reader.topic, reader.partition, reader.fetch_offset, cause))
-        elif partition_errors.passes(error):
+        elif retriable_errors.passes(error):
             self._fetcher.put_off(reader, error)
             if row.reaction == errors.REFRESH_METADATA:
                 self._fetcher.heal()

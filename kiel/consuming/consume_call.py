@@ -1,8 +1,8 @@
 """The lifecycle of one ``consume()`` call: wait for records, take them, and deliver them unless it is cancelled."""
 
 from kiel import clock, escaping
+from kiel.consuming.consume_timeout import ConsumeTimeout, FirstPollProgress
 from kiel.consuming.delivery import NEXT_ITERATION
-from kiel.consuming.poll_timeout import FirstPollProgress, PollTimeout
 from kiel.exc import ClosedError, NoOffsetsError
 
 if False:  # Python 2.7 has no typing module.
@@ -76,7 +76,7 @@ class ConsumeCall(object):
         delivery = self.delivery
         is_first = requested not in self._assignment.begun
         awaited = FirstPollProgress(self._readers, lambda: source.has_assignment) if is_first else None
-        wait = PollTimeout(self._consumer.max_wait_time, awaited)
+        wait = ConsumeTimeout(self._consumer.max_wait_time, awaited)
         if check is not None:
             # The override may wait for a rebalance, which must not wait for this call.
             source.poll(requested, False)

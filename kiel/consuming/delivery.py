@@ -1,5 +1,5 @@
 """One call of consume(): taking deserialized records from readers, without holding the loop for long."""
-from kiel import callbacks, constants, escaping
+from kiel import awaitable_results, constants, escaping
 from kiel.consuming import gc_pause
 from kiel.consuming.deserializer_holds import BAD_RECORD, UNUSABLE_SCHEMA, DeserializerHold, classify
 from kiel.consuming.partition import WORKING
@@ -254,8 +254,8 @@ class Delivery(object):
     def _call_on_error(self, reader, piece, error):
         """Pass the record to the application's callback, and skip it once that has succeeded."""
         try:
-            answer = callbacks.refuse_generator("on_error", self._on_error(error.record, error))
-            if callbacks.is_awaitable(answer):
+            answer = awaitable_results.refuse_generator("on_error", self._on_error(error.record, error))
+            if awaitable_results.is_awaitable(answer):
                 running = self._error_callback = RunningCallback(answer, self._fetcher.holds.tasks)
                 yield running.future
                 self._error_callback = None

@@ -13,7 +13,7 @@ import sys
 
 from tornado.concurrent import Future
 
-from kiel.consuming import gather_detection
+from kiel.consuming import gather_cancellation
 
 if sys.version_info >= (3,):
     import asyncio
@@ -54,7 +54,7 @@ class Returnable(Future):
                 if self.on_cancel is not None:
                     self.on_cancel()
                 return True
-            if gather_detection.is_cancelling(sys._getframe(1)):
+            if gather_cancellation.is_cancelling(sys._getframe(1)):
                 self.return_result()
                 # True makes gather raise CancelledError even if all of its Futures have completed.
                 return self.is_returned
@@ -70,7 +70,7 @@ class Returnable(Future):
 
         def result(self):
             task, self._waiting_task = self._waiting_task, None
-            if task is not None and gather_detection.is_completing(sys._getframe(1)):
+            if task is not None and gather_cancellation.is_completing(sys._getframe(1)):
                 loop = task.get_loop()
                 if asyncio.current_task(loop) is not task:
                     # gather is completing, so this runs immediately before the task resumes.
@@ -78,7 +78,7 @@ class Returnable(Future):
             return Future.result(self)
 
         def _return_if_cancelled(self, task):
-            if gather_detection.has_pending_cancellation(task):
+            if gather_cancellation.has_pending_cancellation(task):
                 self.return_result()
 
 

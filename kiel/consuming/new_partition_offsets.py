@@ -16,7 +16,7 @@ import time
 
 from tornado import gen
 
-from kiel.consuming import offsets, partition_errors
+from kiel.consuming import offsets, retriable_errors
 from kiel.exc import KielError, UnsupportedVersionError
 from kiel.protocol import errors
 from kiel.protocol.list_offsets import EARLIEST, LATEST
@@ -61,7 +61,7 @@ def begin(client, assignment, tps, since, unpositioned):
         elif not isinstance(result, KielError):
             assignment.start_at(tp, result)
             assignment.started(tp, result, since)
-        elif not partition_errors.passes(result):
+        elif not retriable_errors.passes(result):
             has_failed = True
             assignment.fail(tp, result)
     raise gen.Return(has_failed)

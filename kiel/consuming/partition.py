@@ -4,8 +4,8 @@ import operator
 
 import six
 
+from kiel.consuming.consume_timeout import FETCHES, POSITIONS
 from kiel.consuming.leader_epochs import UNKNOWN, LeaderEpochs
-from kiel.consuming.poll_timeout import FETCHES, POSITIONS
 from kiel.consuming.ready_partitions import OpenBatches
 from kiel.exc import (
     CorruptRecordError,

@@ -9,7 +9,7 @@ import collections
 from tornado import gen
 
 from kiel import clock, escaping, futures
-from kiel.consuming import offsets, partition_errors
+from kiel.consuming import offsets, retriable_errors
 from kiel.consuming.leader_epochs import UNKNOWN
 from kiel.exc import BrokerConnectionError, KielError, NoOffsetsError, UnsupportedVersionError
 from kiel.protocol import errors
@@ -68,7 +68,7 @@ class Positions(object):
         if isinstance(result, BrokerConnectionError) and not result.permanent:
             return
         if isinstance(result, KielError):
-            if partition_errors.passes(result):
+            if retriable_errors.passes(result):
                 self._fetcher.put_off(reader, result)
             else:
                 self._fetcher.fail(reader, result)
@@ -127,7 +127,7 @@ class Positions(object):
         if code:
             error = errors.exception(code, about="%s[%d]" % (reader.topic, reader.partition))
             log.debug("log truncation check (OffsetForLeaderEpoch) failed: %s", error)
-            if partition_errors.passes(error):
+            if retriable_errors.passes(error):
                 self._fetcher.put_off(reader, error)
                 self._fetcher.heal()
             else:

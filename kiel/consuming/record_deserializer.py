@@ -11,7 +11,7 @@ from tornado import gen
 from tornado.concurrent import Future
 from tornado.iostream import StreamClosedError
 
-from kiel import callbacks, futures
+from kiel import awaitable_results, futures
 from kiel.exc import Retry
 from kiel.protocol.records import convert, with_content
 from kiel.serde_interface import Serde
@@ -77,7 +77,7 @@ def deserialize(deserializer, raw_values, clock, slice_end):
 
 def _is_awaitable(value):
     # type: (object) -> bool
-    return type(value) not in _PLAIN_TYPES and callbacks.is_awaitable(value)
+    return type(value) not in _PLAIN_TYPES and awaitable_results.is_awaitable(value)
 
 
 class RecordDeserializer(object):
@@ -104,14 +104,14 @@ class RecordDeserializer(object):
         key = raw.key
         if key is not None and self.key_deserializer is not None:
             key = self._decoders(raw.topic)[0](key, raw.headers)
-            if type(key) not in _PLAIN_TYPES and callbacks.is_awaitable(key):
+            if type(key) not in _PLAIN_TYPES and awaitable_results.is_awaitable(key):
                 return ChainedResult(key, lambda key: self._with_key(raw, key))
         return self._with_key(raw, key)
 
     def _with_key(self, raw, key):
         # type: (Record, Any) -> Union[Record, ChainedResult]
         value = None if raw.value is None else self._decoders(raw.topic)[1](raw.value, raw.headers)
-        if type(value) not in _PLAIN_TYPES and callbacks.is_awaitable(value):
+        if type(value) not in _PLAIN_TYPES and awaitable_results.is_awaitable(value):
             return ChainedResult(value, lambda value: with_content(raw, key, value))
         return with_content(raw, key, value)
 
@@ -173,7 +173,7 @@ class ChainedResult(Future):  # type: ignore[type-arg]
         except Exception as raised:  # the application's code may raise anything
             self.set_exception(raised)
             return
-        if callbacks.is_awaitable(result):
+        if awaitable_results.is_awaitable(result):
             self._wait(result, lambda final: final)
         else:
             self.set_result(result)
@@ -195,7 +195,7 @@ class RunningCallback(object):
 
     def __init__(self, awaitable, tasks):
         # type: (Any, Optional[BackgroundTasks]) -> None
-        self.future = callbacks.as_future(awaitable)
+        self.future = awaitable_results.as_future(awaitable)
         self._is_own_task = sys.version_info >= (3,) and not is_shared(awaitable)
         self._tasks = tasks
 

@@ -4,7 +4,7 @@ import functools
 
 from tornado import gen
 
-from kiel import callbacks, clock, escaping, futures
+from kiel import awaitable_results, clock, escaping, futures
 from kiel.consuming.rate_limited_warnings import RateLimitedWarnings
 from kiel.consuming.record_deserializer import RunningCallback
 from kiel.exc import ClosedError
@@ -70,7 +70,7 @@ class SubclassOverrides(object):
     def result_of(self, name, result):
         # type: (str, Any) -> Any
         """Await what a step returned. One that hangs does not block close(), which cancels a native coroutine."""
-        if not callbacks.is_awaitable(callbacks.refuse_generator(name, result)):
+        if not awaitable_results.is_awaitable(awaitable_results.refuse_generator(name, result)):
             raise gen.Return(result)
         running = RunningCallback(result, self._tasks)
         began = clock.now()

@@ -4,7 +4,7 @@ import numbers
 
 import six
 
-from kiel import callbacks
+from kiel import awaitable_results
 from kiel.exc import AllocationError
 from kiel.groups import Subscription
 from kiel.groups.protocol import JavaProtocol
@@ -35,7 +35,7 @@ class CheckedAssignor(object):
                 for given in self._protocol.assign_in_steps(members, partitions):
                     yield None
             else:
-                given = callbacks.refuse_awaitable("assign()", self._protocol.assign(members, partitions))
+                given = awaitable_results.refuse_awaitable("assign()", self._protocol.assign(members, partitions))
         except Exception as error:
             raise self._failed("assign", error)
         shares = collections.OrderedDict()
@@ -55,7 +55,7 @@ class CheckedAssignor(object):
 
     def _call(self, method, checked, *arguments):
         try:
-            given = callbacks.refuse_awaitable(method + "()", getattr(self._protocol, method)(*arguments))
+            given = awaitable_results.refuse_awaitable(method + "()", getattr(self._protocol, method)(*arguments))
         except Exception as error:
             raise self._failed(method, error)
         try:

@@ -5,12 +5,12 @@ from tornado import gen
 
 from kiel import clock, escaping, futures, settings
 from kiel.consuming.partition_source import PartitionSource
-from kiel.coordination.coordinator_lookup import CoordinatorLookup
+from kiel.coordination.coordinator_override import CoordinatorOverride
 from kiel.coordination.error_pacing import AGAIN_SECONDS, ErrorPacing
 from kiel.coordination.group_offsets import GroupOffsets
-from kiel.coordination.idle_application_check import IdleApplicationCheck
 from kiel.coordination.ownership import Ownership
 from kiel.coordination.polling import Polling
+from kiel.coordination.rebalance_wait_monitor import RebalanceWaitMonitor
 from kiel.coordination.stranded_retry_warning import StrandedRetryWarning
 from kiel.exc import DeadlineError, UnknownTopicError, UsageError
 from kiel.log_once import LogOnce
@@ -63,11 +63,11 @@ class GroupContext(PartitionSource):
         self.ownership = _NOT_SET_UP  # type: Ownership
         self.polling = _NOT_SET_UP  # type: Polling
         self.stranded_retries = StrandedRetryWarning(self)
-        self.coordinator = CoordinatorLookup(self)
+        self.coordinator = CoordinatorOverride(self)
         self.is_processing = False  # from the call of process(), which becomes the Assignment's processor later
         self.log_once = LogOnce(log)
         self._errors = ErrorPacing()
-        self._idle_check = IdleApplicationCheck(self)
+        self._idle_check = RebalanceWaitMonitor(self)
         self._topic_errors_raised = {}  # type: Dict[str, float]  # {topic: when a call for any topic last raised its error}
         assignment.on_acknowledged.append(self._commit_acknowledged)
 

@@ -5,7 +5,7 @@ import types
 
 from tornado import gen
 
-from kiel import callbacks, clock, escaping, futures, settings
+from kiel import awaitable_results, clock, escaping, futures, settings
 from kiel.consuming import new_partition_offsets
 from kiel.consuming.offsets import RESETS
 from kiel.exc import ConfigurationError, KielError, NoOffsetsError, UsageError
@@ -422,8 +422,8 @@ class Ownership(object):
         self.is_calling_back = True
         try:
             answer = self._run(callback, partitions)
-            if callbacks.is_awaitable(answer):
-                answer = yield self._answered(name, callbacks.as_future(answer))
+            if awaitable_results.is_awaitable(answer):
+                answer = yield self._answered(name, awaitable_results.as_future(answer))
             answer = None if answer is _LATE else check(answer)
         except Exception as error:
             if self._load_failures and check is _checked_offsets:
@@ -470,7 +470,7 @@ class Ownership(object):
 
 
 def _check_finished(result):
-    return callbacks.refuse_generator("pre_rebalance_callback", result)
+    return awaitable_results.refuse_generator("pre_rebalance_callback", result)
 
 
 def _checked_offsets(result):
@@ -496,7 +496,7 @@ def _run_generator(result):
             pairs.append(pair)
         else:
             return pairs
-    return callbacks.refuse_generator("post_rebalance_callback", result)
+    return awaitable_results.refuse_generator("post_rebalance_callback", result)
 
 
 def _in_order(tps):

@@ -1,4 +1,4 @@
-"""Starts the handlers that the OffsetTracker allows, and routes their outcomes, for every kind of group."""
+"""Starts the handlers that the RecordTracker allows, and routes their outcomes, for every kind of group."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from kiel.consuming.record_deserializer import RecordDeserializer
 from kiel.exc import DeserializationError, HandlerTimeoutError, KielError, Reject, Retry, SchemaError
 from kiel.metrics.latency_histograms import LatencyHistograms
 from kiel.processing import events
+from kiel.processing.backoff_scheduler import BackoffScheduler
 from kiel.processing.callback_results import RefusedResultError
 from kiel.processing.circuit_breaker import CircuitBreaker
 from kiel.processing.dead_letters import DeadLetters
@@ -24,11 +25,10 @@ from kiel.processing.events import describe, summarize
 from kiel.processing.failure_policy import FailurePolicy
 from kiel.processing.handler_batches import HandlerBatches
 from kiel.processing.handler_calls import HandlerCalls
-from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.options import Options
 from kiel.processing.output_records import NotSentError
 from kiel.processing.partition_state import RUNNING, TO_FOLLOW, UNDECIDED, Task
-from kiel.processing.record_scheduler import RecordScheduler
+from kiel.processing.record_tracker import RecordTracker
 from kiel.processing.retry_topics import RetryTopics
 from kiel.processing.spans import Spans, in_trace_of
 
@@ -44,9 +44,9 @@ FATAL_ERRORS = (NotSentError, RefusedResultError, SchemaError)
 CHECK_SECONDS = 0.5
 
 
-def new_schedule(options: Options) -> RecordScheduler:
+def new_schedule(options: Options) -> BackoffScheduler:
     breaker = CircuitBreaker(options.backoff, options.breaker_threshold, options.breaker_max_open)
-    return RecordScheduler(options.backoff, breaker, options.rate, lambda when: time.time() + when - clock.now())
+    return BackoffScheduler(options.backoff, breaker, options.rate, lambda when: time.time() + when - clock.now())
 
 
 class BaseRunner:
@@ -60,7 +60,7 @@ class BaseRunner:
         self,
         consumer: GroupClient,
         durations: LatencyHistograms,
-        tracker: OffsetTracker,
+        tracker: RecordTracker,
         deserialize: RecordDeserializer,
         holds: DeserializerHolds,
         handler: Callable[..., Any],

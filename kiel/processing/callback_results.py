@@ -8,7 +8,7 @@ from typing import Any, Awaitable, Callable, Iterable
 
 from tornado import gen
 
-from kiel import callbacks
+from kiel import awaitable_results
 from kiel.exc import ConfigurationError
 
 
@@ -24,16 +24,16 @@ async def resolve(
     `wait` wraps Futures whose work continues when they are cancelled: those of a gen.coroutine or an executor.
     """
     try:
-        callbacks.refuse_generator(name, result)
+        awaitable_results.refuse_generator(name, result)
     except ConfigurationError as error:
         raise RefusedResultError(str(error)) from None
-    if not (callbacks.is_awaitable(result) or is_work(result)):
+    if not (awaitable_results.is_awaitable(result) or is_work(result)):
         return result
     while True:
         if isinstance(result, (list, tuple)):
             result = await _resolve_all(name, result, wait)
         elif gen.is_future(result) and not isinstance(result, asyncio.Task):
-            result = await wait(callbacks.as_future(result))
+            result = await wait(awaitable_results.as_future(result))
         else:
             result = await result
         if not is_work(result):

@@ -24,7 +24,7 @@ class GroupConsumer(GroupClient, Consumer, Protocol):
     auto_commit_interval_ms: float
     rebalance_drain_ms: float
 
-class AssignedConsumer(Consumer, Protocol):
+class RetryTopicReader(Consumer, Protocol):
     @property
     def is_connected(self) -> bool: ...
     @property

@@ -1,4 +1,4 @@
-"""Commits the OffsetTracker's offsets and metadata when they change."""
+"""Commits the RecordTracker's offsets and metadata when they change."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Callable, Dict, Optional, Set
 from kiel import clock, escaping, futures
 from kiel.exc import CommitFailedError, FencedError, KielError, TransactionAbortedError
 from kiel.processing import commit_metadata
-from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition_state import Commit
+from kiel.processing.record_tracker import RecordTracker
 from kiel.processing.transactional_output import Outbox
 from kiel.type_aliases import TP
 
@@ -41,7 +41,7 @@ class Committer:
     :param group: its GroupContext
     """
 
-    def __init__(self, consumer: GroupConsumer, group: GroupContext, tracker: OffsetTracker) -> None:
+    def __init__(self, consumer: GroupConsumer, group: GroupContext, tracker: RecordTracker) -> None:
         self._consumer = consumer
         self._group = group
         self._tracker = tracker
@@ -126,7 +126,7 @@ class TransactionalCommitter(Committer):
     the maximum length to discover the brokers' limit.
     """
 
-    def __init__(self, consumer: GroupConsumer, group: GroupContext, tracker: OffsetTracker, outbox: Outbox) -> None:
+    def __init__(self, consumer: GroupConsumer, group: GroupContext, tracker: RecordTracker, outbox: Outbox) -> None:
         super().__init__(consumer, group, tracker)
         self._outbox = outbox
         self._abort_requested = asyncio.Event()

@@ -12,15 +12,15 @@ from kiel.background_tasks import BackgroundTasks
 from kiel.consuming.record_deserializer import RecordDeserializer
 from kiel.metrics.latency_histograms import LatencyHistograms
 from kiel.processing.base_runner import BaseRunner, new_schedule
+from kiel.processing.buffer_usage import BufferUsage
 from kiel.processing.committer import Committer, TransactionalCommitter
 from kiel.processing.dead_letters import DeadLetters
-from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.options import Options
 from kiel.processing.output_records import to_messages, with_schema_ids
 from kiel.processing.partition_state import Task
 from kiel.processing.rebalance_listener import RebalanceListener
-from kiel.processing.record_buffer import RecordBuffer
 from kiel.processing.record_feeder import RETRY_SECONDS, RecordFeeder
+from kiel.processing.record_tracker import RecordTracker
 from kiel.processing.retry_consumer import RetryConsumer
 from kiel.processing.retry_topics import Original, RetryTopics
 from kiel.processing.transactional_output import TransactionalOutput
@@ -28,7 +28,7 @@ from kiel.type_aliases import TP
 
 if TYPE_CHECKING:
     from kiel.coordination.group_context import GroupContext
-    from kiel.processing.client_interfaces import AssignedConsumer, GroupConsumer
+    from kiel.processing.client_interfaces import GroupConsumer, RetryTopicReader
     from kiel.protocol.records.record_interface import Record
 
 log = escaping.logger(__name__)
@@ -67,7 +67,7 @@ class ConsumerGroupRunner(BaseRunner):
     :param take: returns a Future of the next raw Records of any topic
     :param deserialize: the application's deserializer
     :param dead_letters: None unless `on_failure` is "dead-letter"
-    :param reader: an unconnected AssignedConsumer for the retry topics
+    :param reader: an unconnected RetryTopicReader for the retry topics
     :param transactions: carries all output and offset commits; None without a `transactional_id`
     """
 
@@ -82,15 +82,15 @@ class ConsumerGroupRunner(BaseRunner):
         options: Options,
         dead_letters: Optional[DeadLetters],
         retries: RetryTopics,
-        reader: AssignedConsumer,
+        reader: RetryTopicReader,
         transactions: Optional[TransactionalOutput] = None,
     ) -> None:
         active = options.concurrency * (options.batch_size or 1)
         limit = max(MIN_BUFFERED_RECORDS, 2 * active)
         # Transactions must commit every finished record, and a partition that is one key has no others to let pass.
         can_defer = transactions is None and options.ordering == "key"
-        buffer = RecordBuffer(limit, min(1.0, PARKED_RECORD_BYTES * limit / consumer.prefetch_bytes), can_defer)
-        tracker = OffsetTracker(
+        buffer = BufferUsage(limit, min(1.0, PARKED_RECORD_BYTES * limit / consumer.prefetch_bytes), can_defer)
+        tracker = RecordTracker(
             active, options.max_attempts, new_schedule(options), is_exact=transactions is not None, buffer=buffer
         )
         super().__init__(

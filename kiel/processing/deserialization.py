@@ -18,8 +18,8 @@ from kiel.consuming.record_deserializer import (
     is_shared,
 )
 from kiel.exc import DeserializationError
-from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition_state import PartitionHold, Task
+from kiel.processing.record_tracker import RecordTracker
 from kiel.protocol.records import with_content
 
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ class Deserialization:
         self,
         deserializer: RecordDeserializer,
         holds: DeserializerHolds,
-        tracker: OffsetTracker,
+        tracker: RecordTracker,
         changed: Callable[[], None],
     ) -> None:
         self._deserializer = deserializer

@@ -11,13 +11,13 @@ from typing import Any, Callable, Dict, List, NamedTuple, Optional, Set
 
 from tornado import gen
 
-from kiel import callbacks, clock, escaping
+from kiel import awaitable_results, clock, escaping
 from kiel.exc import text_of
 from kiel.log_once import LogOnce
 from kiel.metrics.latency_histograms import HANDLER, LatencyHistograms
 from kiel.processing.circuit_breaker import CircuitBreaker
-from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition_state import Task
+from kiel.processing.record_tracker import RecordTracker
 
 log = escaping.logger(__name__)
 
@@ -102,8 +102,10 @@ class EventReporter:
         event = ProcessingEvent(kind, record.topic, record.partition, record.offset, task.all_attempts, seconds, error)
         try:
             result = self._on_event(event)
-            if result is not None and callbacks.is_awaitable(callbacks.refuse_generator("on_event", result)):
-                future = callbacks.as_future(result)
+            if result is not None and awaitable_results.is_awaitable(
+                awaitable_results.refuse_generator("on_event", result)
+            ):
+                future = awaitable_results.as_future(result)
                 future.add_done_callback(self._event_finished)
                 # A Future is already running and belongs to the application, so it is only watched for errors.
                 if not gen.is_future(result):
@@ -202,7 +204,7 @@ def describe(error: BaseException) -> str:
     return "%s (%s:%d, in %s)" % (summarize(error), os.path.basename(path), line, name)
 
 
-def partitions(tracker: OffsetTracker) -> Dict[str, Dict[int, Dict[str, Any]]]:
+def partitions(tracker: RecordTracker) -> Dict[str, Dict[int, Dict[str, Any]]]:
     """Return {topic: {partition: its progress and the state of its oldest unfinished record}}."""
     found: Dict[str, Dict[int, Dict[str, Any]]] = {}
     for partition in tracker.partitions():

@@ -1,6 +1,6 @@
 """Groups runnable records into batches for batch handlers.
 
-Like the OffsetTracker, it has no clock: callers pass `now` in seconds.
+Like the RecordTracker, it has no clock: callers pass `now` in seconds.
 """
 
 from __future__ import annotations
@@ -8,8 +8,8 @@ from __future__ import annotations
 import collections
 from typing import Callable, Deque, List, Optional, Tuple
 
-from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition_state import Task
+from kiel.processing.record_tracker import RecordTracker
 
 
 class HandlerBatches:
@@ -20,7 +20,7 @@ class HandlerBatches:
     :param is_by_partition: whether a batch holds consecutive records of one partition
     """
 
-    def __init__(self, tracker: OffsetTracker, size: int, wait: float, is_by_partition: bool) -> None:
+    def __init__(self, tracker: RecordTracker, size: int, wait: float, is_by_partition: bool) -> None:
         self._tracker = tracker
         self._size = size
         self._wait = wait

@@ -1,6 +1,6 @@
 """Applies ``max_records_per_second`` at the moment a handler is called.
 
-RecordScheduler already admits records at that rate. But they can pile up behind a busy executor, a slow
+BackoffScheduler already admits records at that rate. But they can pile up behind a busy executor, a slow
 deserializer or a full set of batches, and would then start all at once.
 """
 
@@ -15,7 +15,7 @@ from typing import Callable, Deque, Tuple
 from tornado.ioloop import IOLoop
 
 from kiel import clock
-from kiel.processing.record_scheduler import RateLimit
+from kiel.processing.backoff_scheduler import RateLimit
 
 # A waiting thread notices a cancellation within this time.
 THREAD_SLEEP_SECONDS = 0.1

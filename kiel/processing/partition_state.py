@@ -22,7 +22,7 @@ from typing import (
 )
 
 from kiel.processing.commit_metadata import CommitMetadata, max_varint_bytes
-from kiel.processing.deferred_records import DeferredRecords
+from kiel.processing.key_backlog_overflow import KeyBacklogOverflow
 from kiel.processing.key_queues import KeyQueues
 from kiel.type_aliases import TP
 
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from kiel.consuming.deserializer_holds import HoldStatus
     from kiel.protocol.records.record_interface import Record
 
-# A received record: its offset, its ordering key, the raw Record and its weight in the RecordBuffer
+# A received record: its offset, its ordering key, the raw Record and its weight in the BufferUsage
 Entry = Tuple[int, Optional[Hashable], "Record", float]
 
 # After this many starts without progress, the records that may have been running each time run one by one, to isolate a
@@ -74,7 +74,7 @@ class Task:
     - ``is_counted``: ``attempts`` already includes the current attempt
     - ``is_alone``: it must not be batched
     - ``is_following``: it is in a batch behind the previous record of its key
-    - ``is_parked``: its ``weight`` counts as parked in the RecordBuffer
+    - ``is_parked``: its ``weight`` counts as parked in the BufferUsage
     - ``has_failed``: it has failed since this member received it
     - ``open_period``: the circuit breaker's open period in which it last failed or was suspended, or 0
     - ``not_before``: the retry time to commit, in seconds since the epoch, or 0
@@ -208,7 +208,7 @@ class PartitionState:
         self.received_count = 0
         self.load = 0.0
         self.parked = 0.0
-        self.overflow: Optional[DeferredRecords] = None
+        self.overflow: Optional[KeyBacklogOverflow] = None
         self.is_unsorted = False  # whether reread records were appended to `tasks`; `offset` sorts them
         self.is_closing = False
         self.is_over = False
@@ -312,7 +312,7 @@ class PartitionState:
         attempts.update((offset, times) for offset, times in self._attempts.items() if offset >= unread)
         return CommitMetadata(self.offset, self.begun, done, attempts, not_before, backoffs)
 
-    def _gaps(self, overflow: DeferredRecords) -> Iterator[Tuple[int, int]]:
+    def _gaps(self, overflow: KeyBacklogOverflow) -> Iterator[Tuple[int, int]]:
         """Yield the ranges of received offsets that are neither buffered nor deferred."""
         at = self.offset
         buffered = ((offset, offset + 1) for offset in self.tasks)

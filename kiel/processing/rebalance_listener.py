@@ -10,8 +10,8 @@ from kiel.exc import KielError
 from kiel.processing.committer import LAST_SECONDS, Committer, TransactionalCommitter
 from kiel.processing.failure_policy import FailurePolicy
 from kiel.processing.handler_calls import CANCELLED_SECONDS, HandlerCalls
-from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.record_feeder import FINAL, RETRY_SECONDS, RecordFeeder
+from kiel.processing.record_tracker import RecordTracker
 from kiel.processing.retry_consumer import RetryConsumer
 from kiel.type_aliases import TP
 
@@ -34,7 +34,7 @@ class RebalanceListener:
     def __init__(
         self,
         group: GroupContext,
-        tracker: OffsetTracker,
+        tracker: RecordTracker,
         feeder: RecordFeeder,
         retry_consumer: RetryConsumer,
         handlers: HandlerCalls,

@@ -1,4 +1,4 @@
-"""Feeds the consumer's records to the OffsetTracker, with backpressure per partition."""
+"""Feeds the consumer's records to the RecordTracker, with backpressure per partition."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ from kiel.exc import (
     KielError,
     UsageError,
 )
-from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition_state import Entry
+from kiel.processing.record_tracker import RecordTracker
 from kiel.protocol.records import content_size
 from kiel.type_aliases import TP
 
@@ -86,7 +86,7 @@ def _runs(records: List[Record]) -> Iterator[Tuple[TP, List[Record]]]:
 class RecordFeeder:
     """Reads the source partitions.
 
-    ``begun`` is the set that the OffsetTracker tracks. ``known`` has the committed offsets of owned partitions that it
+    ``begun`` is the set that the RecordTracker tracks. ``known`` has the committed offsets of owned partitions that it
     does not track yet. No records are accepted from partitions in ``unready``.
 
     :param consumer: the connected group consumer
@@ -105,7 +105,7 @@ class RecordFeeder:
         consumer: GroupConsumer,
         group: GroupContext,
         take: Callable[[int], Awaitable[List[Record]]],
-        tracker: OffsetTracker,
+        tracker: RecordTracker,
         capacity: int,
         key_of: Callable[[Record], Optional[Hashable]],
         forwarded: Callable[[TP], Optional[Dict[int, Optional[int]]]],

@@ -28,9 +28,9 @@ from kiel.exc import KielError
 from kiel.processing import commit_metadata
 from kiel.processing.delay_queue import DelayQueue, DueTimes
 from kiel.processing.failure_topic_admin import needs_permission
-from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.pending_retry_scan import PendingRetryScan
 from kiel.processing.record_feeder import next_records
+from kiel.processing.record_tracker import RecordTracker
 from kiel.processing.retry_topics import Original, RetryTopics, is_follower, original
 from kiel.protocol.records import content_size
 from kiel.type_aliases import TP
@@ -38,7 +38,7 @@ from kiel.type_aliases import TP
 if TYPE_CHECKING:
     from kiel.coordination.commits import Committed
     from kiel.coordination.group_context import GroupContext
-    from kiel.processing.client_interfaces import AssignedConsumer
+    from kiel.processing.client_interfaces import RetryTopicReader
     from kiel.protocol.records.record_interface import Record
 
 log = escaping.logger(__name__)
@@ -69,9 +69,9 @@ class _Source(NamedTuple):
 class RetryConsumer:
     """Scans each new retry partition for pending keys, then reads it again to deliver its records.
 
-    :param reader: an unconnected AssignedConsumer
+    :param reader: an unconnected RetryTopicReader
     :param group: the consumer's GroupContext
-    :param capacity: the buffer size, as for ``OffsetTracker.is_full``
+    :param capacity: the buffer size, as for ``RecordTracker.is_full``
     :param is_owned: returns whether a partition is owned and not being revoked
     :param put: called with a retry partition, the offset in it, and the Original
     :param on_deleted: called with deleted or recreated retry partitions, whose state must be discarded
@@ -82,9 +82,9 @@ class RetryConsumer:
     def __init__(
         self,
         topics: RetryTopics,
-        reader: AssignedConsumer,
+        reader: RetryTopicReader,
         group: GroupContext,
-        tracker: OffsetTracker,
+        tracker: RecordTracker,
         capacity: int,
         is_owned: Callable[[TP], bool],
         put: Callable[[TP, int, Original], None],

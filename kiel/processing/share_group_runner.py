@@ -21,7 +21,7 @@ from kiel.processing.options import Options
 from kiel.processing.partition_state import EXHAUSTED, Task
 from kiel.processing.record_feeder import FINAL
 from kiel.processing.retry_topics import RetryTopics
-from kiel.processing.share_offset_tracker import ISOLATED_DELIVERIES, ShareOffsetTracker
+from kiel.processing.share_record_tracker import ISOLATED_DELIVERIES, ShareRecordTracker
 from kiel.share.fetcher import ShareFetcher
 from kiel.share.lock_tracker import ACCEPT, RELEASE, Acquisition
 from kiel.share.record_decoder import RecordSlice
@@ -44,7 +44,7 @@ MAX_RETRYING_BYTES = 64 * 2**20
 class ShareGroupRunner(BaseRunner):
     """The fetcher's Receiver while ``process()`` runs."""
 
-    _tracker: ShareOffsetTracker
+    _tracker: ShareRecordTracker
 
     def __init__(
         self,
@@ -59,7 +59,7 @@ class ShareGroupRunner(BaseRunner):
     ) -> None:
         consumer = fetcher.client
         deserializer = RecordDeserializer(consumer.deserializer, consumer.key_deserializer)
-        tracker = ShareOffsetTracker(options, fetcher, self._abandon)
+        tracker = ShareRecordTracker(options, fetcher, self._abandon)
         super().__init__(consumer, durations, tracker, deserializer, holds, handler, options, dead_letters, retries)
         self._fetcher = fetcher
         self._member = member

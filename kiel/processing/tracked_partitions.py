@@ -7,10 +7,10 @@ import math
 from typing import TYPE_CHECKING, Collection, Dict, Hashable, Iterable, List, Optional, Set
 
 from kiel.processing import commit_metadata
+from kiel.processing.backoff_scheduler import BackoffScheduler
+from kiel.processing.buffer_usage import BufferUsage
 from kiel.processing.key_queues import KeyQueues
 from kiel.processing.partition_state import NONE, RUNNING, WAITING, Commit, Entry, PartitionState, Task
-from kiel.processing.record_buffer import RecordBuffer
-from kiel.processing.record_scheduler import RecordScheduler
 from kiel.type_aliases import TP
 
 if TYPE_CHECKING:
@@ -18,10 +18,10 @@ if TYPE_CHECKING:
 
 
 class TrackedPartitions:
-    """The part of the OffsetTracker that starts no records. See there for the parameters."""
+    """The part of the RecordTracker that starts no records. See there for the parameters."""
 
     def __init__(
-        self, concurrency: int, schedule: RecordScheduler, max_characters: int, is_exact: bool, buffer: RecordBuffer
+        self, concurrency: int, schedule: BackoffScheduler, max_characters: int, is_exact: bool, buffer: BufferUsage
     ) -> None:
         self._concurrency = concurrency
         self._is_exact = is_exact

@@ -23,9 +23,9 @@ from kiel.exc import (
     UnknownTopicError,
 )
 from kiel.processing.failure_producer import FailureProducer
-from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.output_records import Message
 from kiel.processing.partition_state import Commit, PartitionState
+from kiel.processing.record_tracker import RecordTracker
 from kiel.producing.batching import may_pass
 from kiel.type_aliases import TP
 
@@ -370,7 +370,7 @@ class TransactionalOutput(NamedTuple):
     send_offsets: SendOffsets
     serialize: Callable[[Message], Message]
 
-    def outbox(self, tracker: OffsetTracker, wake: Callable[[], None], stop: Callable[[BaseException], None]) -> Outbox:
+    def outbox(self, tracker: RecordTracker, wake: Callable[[], None], stop: Callable[[BaseException], None]) -> Outbox:
         """Create the Outbox, and route retries and dead letters through it."""
         outbox = Outbox(self.topics.producer, self.send_offsets, tracker.source_of, wake, stop)
 

@@ -19,7 +19,7 @@ from kiel.exc import (
 )
 from kiel.producing import batch_completion, oversized_requests, pipelining
 from kiel.producing.batch import Batch, Queue, needed
-from kiel.producing.batch_size_estimator import BatchSizeEstimator
+from kiel.producing.max_message_bytes_estimator import MaxMessageBytesEstimator
 from kiel.protocol import errors, records
 
 # When nothing is due.
@@ -68,7 +68,7 @@ class Accumulator(object):
         self.generation = 0
         self.lacks_leader, self.unconnected, self.is_buffer_full = set(), set(), False
         self._queues = {}
-        # {topic: BatchSizeEstimator}, where a batch was too large
+        # {topic: MaxMessageBytesEstimator}, where a batch was too large
         self._limits = {}
         # The queues whose next batch need not wait for a response; the longest waiting first.
         self._sendable = collections.OrderedDict()
@@ -353,7 +353,7 @@ class Accumulator(object):
     def _update_size_limit(self, batch, kind, now):
         # In an uncompressed message set, the limit applies to each message.
         if kind == batch_completion.TOO_LARGE and (batch.builder.magic == 2 or batch.builder.codec):
-            limit = self._limits.setdefault(batch.topic, BatchSizeEstimator(self._batch_bytes))
+            limit = self._limits.setdefault(batch.topic, MaxMessageBytesEstimator(self._batch_bytes))
             limit.refuse(batch.builder.size, batch.sent_bytes, now)
         elif kind == batch_completion.ACKNOWLEDGED and batch.topic in self._limits:
             limit = self._limits[batch.topic]

@@ -4,7 +4,7 @@ import collections
 import six
 from tornado import gen
 
-from kiel import callbacks, clock, constants, futures
+from kiel import awaitable_results, clock, constants, futures
 from kiel.exc import DeadlineError, KielError, RecordTooLargeError, SchemaError, SchemaMismatchError, UnknownTopicError
 from kiel.producing import batching
 from kiel.producing.missing_topic_log import MissingTopicLog
@@ -178,7 +178,7 @@ class Intake(object):
     def _custom_partition(self, topic, key):
         partition = self._client.partitioner(key, list(topic.partitions))
         if partition not in topic.partitions:
-            callbacks.refuse_awaitable("partitioner", partition)
+            awaitable_results.refuse_awaitable("partitioner", partition)
             raise ValueError("partitioner chose %r; it must return one of %r" % (partition, topic.partitions))
         return partition
 

@@ -15,8 +15,8 @@ from kiel.exc import MOST_NAMED, BrokerConnectionError, KielError, ProtocolError
 from kiel.producing import batch_completion, batching, written_batch_search
 from kiel.producing.acks_zero_leader_checks import AcksZeroLeaderChecks
 from kiel.producing.batch import Identity, UnsupportedRecords, split_indexes
-from kiel.producing.leader_connections import LeaderConnections
 from kiel.producing.pipelining import PipelineWindow
+from kiel.producing.verified_connections import VerifiedConnections
 from kiel.protocol import errors
 from kiel.protocol.init_producer_id import InitProducerIdRequest
 from kiel.protocol.produce import PartitionProduceData, ProduceRequest, TopicProduceData, newest_magic
@@ -52,7 +52,7 @@ class Sender(object):
         self._tasks = tasks
         self._client, self._accumulator, self._settle, self._tend = client, accumulator, settle, tend
         self._turns, self._availability = turns, turns.availability
-        self._connections = LeaderConnections(
+        self._connections = VerifiedConnections(
             client, tasks, accumulator, self._availability, self.schedule, self._connection_failed
         )
         self._counts = counts

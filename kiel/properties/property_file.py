@@ -6,7 +6,7 @@ import re
 import javaproperties
 import six
 
-from kiel import config_files, settings
+from kiel import config_file_reader, settings
 from kiel.exc import ConfigurationError
 
 if False:  # Python 2.7 has no typing module.
@@ -27,12 +27,12 @@ class PropertyFile(object):
     def __init__(self, path):
         # type: (Union[str, os.PathLike[str]]) -> None
         try:
-            data = config_files.read(os.path.expanduser(path))
+            data = config_file_reader.read(os.path.expanduser(path))
         except (EnvironmentError, AttributeError, TypeError, ValueError) as error:
             reason = getattr(error, "strerror", None) or "expected a path"
             six.raise_from(ConfigurationError("cannot read the file: %s" % reason), None)
         try:
-            text = data.decode(config_files.encoding_of(data))
+            text = data.decode(config_file_reader.encoding_of(data))
         except UnicodeError:
             text = data.decode("latin-1")
         if "\0" in text:

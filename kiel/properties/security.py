@@ -6,7 +6,7 @@ import ssl
 
 import six
 
-from kiel import config_files, sasl, settings
+from kiel import config_file_reader, sasl, settings
 from kiel.connection.certificates import PEM_LIMIT_MIB, PEM_MARKER, decode_pem
 from kiel.exc import ConfigurationError
 from kiel.properties.property_file import BOOLEANS
@@ -69,7 +69,7 @@ def _pem_store(source, store):
     if path is None:
         return None
     try:
-        if PEM_MARKER in decode_pem(config_files.read(os.path.expanduser(path), PEM_LIMIT_MIB)):
+        if PEM_MARKER in decode_pem(config_file_reader.read(os.path.expanduser(path), PEM_LIMIT_MIB)):
             return path
     except (EnvironmentError, TypeError, ValueError) as error:
         if not path.lower().endswith((".jks", ".p12", ".pfx")):

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 
 from tornado.httpclient import HTTPResponse
 
-from kiel import callbacks, clock, escaping, settings
+from kiel import awaitable_results, clock, escaping, settings
 from kiel.connection import tls
 from kiel.consuming.record_deserializer import RunningCallback
 from kiel.exc import ConfigurationError, SchemaError
@@ -128,7 +128,7 @@ class RegistryTransport:
             return None
         try:
             token = self._token_provider()
-            if callbacks.is_awaitable(token):
+            if awaitable_results.is_awaitable(token):
                 running = RunningCallback(token, None)
                 token = await cancellable_http.result_by(clock.now() + TIMEOUT_SECONDS, running.future, running.cancel)
         except Exception as error:  # The application's error message may contain a secret.

@@ -10,7 +10,7 @@ import six
 from tornado import gen
 from tornado.concurrent import Future
 
-from kiel import callbacks, clock, futures, serde_interface, settings
+from kiel import awaitable_results, clock, futures, serde_interface, settings
 from kiel.clients.json_values import from_json, to_json
 from kiel.clients.record_serialization import serialized
 from kiel.clients.times import milliseconds
@@ -287,7 +287,7 @@ class CatchUpWait(object):
 
 def _encode(topic, message, key, timestamp, headers, serializer, key_serializer):
     # type: (str, Any, Any, Any, Any, Callable[[Any], Any], Any) -> Row
-    callbacks.refuse_awaitable("key", key)
+    awaitable_results.refuse_awaitable("key", key)
     headers = serde_interface.without_id_header(
         serde_interface.without_id_header(headers, serializer, False), key_serializer, True
     )
@@ -330,7 +330,7 @@ def _decoder(deserializer, is_key):
             raise
         except Exception as error:
             raise DeserializationError(record, error)
-        return callbacks.refuse_awaitable(name, result)
+        return awaitable_results.refuse_awaitable(name, result)
 
     return decode
 

@@ -7,7 +7,7 @@ import six
 from tornado import gen
 from tornado.ioloop import IOLoop
 
-from kiel import callbacks, clock, futures, loop_affinity
+from kiel import awaitable_results, clock, futures, loop_affinity
 from kiel.exc import UsageError
 
 if False:  # Python 2.7 has no typing module.
@@ -18,7 +18,7 @@ if False:  # Python 2.7 has no typing module.
 def _invoke(function, args):
     # type: (Callable[..., Any], Any) -> Any
     result = function(*args)
-    is_pending = not isinstance(result, (list, dict)) and callbacks.is_awaitable(result)
+    is_pending = not isinstance(result, (list, dict)) and awaitable_results.is_awaitable(result)
     raise gen.Return((yield result) if is_pending else result)
 
 

@@ -9,10 +9,10 @@ from kiel import settings
 from kiel.exc import ConfigurationError, UsageError
 from kiel.protocol import coordinator, errors, records
 from kiel.testing import apis, names
-from kiel.testing.apis import offsets, produce, transactions
+from kiel.testing.apis import committed_offsets, produce, transactions
 from kiel.testing.cluster_helpers import MAX_INT32, ClusterHelpers
 from kiel.testing.cluster_loop import InlineExecutor, LoopThread
-from kiel.testing.fault_injection import EmbeddedBroker, FaultPlan, SeenRequest
+from kiel.testing.embedded_broker import EmbeddedBroker, FaultPlan, SeenRequest
 from kiel.testing.server import BrokerTimers
 from kiel.testing.state import broker_configs
 from kiel.testing.state.cluster import DEFAULT_MAX_BYTES, ClusterState
@@ -27,7 +27,8 @@ BATCH_BYTES = 64 * 1024
 COORDINATOR_TYPES = {"group": coordinator.GROUP, "transaction": coordinator.TRANSACTION}
 # The API versions that transaction.version 2 requires (KIP-890)
 TRANSACTIONS_V2 = {
-    "produce": produce.ADDS_PARTITIONS, "txn_offset_commit": offsets.ADDS_GROUP, "end_txn": transactions.BUMPS_EPOCH
+    "produce": produce.ADDS_PARTITIONS, "txn_offset_commit": committed_offsets.ADDS_GROUP,
+    "end_txn": transactions.BUMPS_EPOCH
 }
 
 _open = set()  # type: Set[EmbeddedCluster]

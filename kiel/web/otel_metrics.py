@@ -17,9 +17,9 @@ from kiel.log_once import LogOnce
 from kiel.metrics import loop_delay
 from kiel.metrics.latency_histograms import BOUNDS
 from kiel.protocol.chunked_decoder import finish
-from kiel.web import metric_definitions
+from kiel.web import metric_collector
 from kiel.web.client_list_validation import ClientLike, ClientOrStream, client_list
-from kiel.web.metric_definitions import COUNTER, HISTOGRAM, INSTRUMENTS, LOOP_DELAY, Attributes, Instrument, Sample
+from kiel.web.metric_collector import COUNTER, HISTOGRAM, INSTRUMENTS, LOOP_DELAY, Attributes, Instrument, Sample
 from kiel.web.stream.topic_stream import TopicStream
 
 log = escaping.logger(__name__)
@@ -30,7 +30,7 @@ Series = Tuple[Tuple[str, Union[str, int]], ...]
 Found = Dict[Instrument, List[Sample]]
 
 # How long a metric reader on another thread waits for the event loop, which may be blocked on that reader.
-COLLECT_SECONDS = 1.0 + metric_definitions.LAG_SECONDS
+COLLECT_SECONDS = 1.0 + metric_collector.LAG_SECONDS
 
 # How often consumers are reminded to keep their end offsets current.
 LAG_POLL_SECONDS = 1.0
@@ -81,7 +81,7 @@ class _Instruments:
             loop_delay.of(ioloop.IOLoop.current()).listen(functools.partial(self._record_duration, LOOP_DELAY, {}))
         for name, client in self._groups[loop].add(clients).items():
             listen = functools.partial(self._listen, name)
-            listen(metric_definitions.underlying_client(client))
+            listen(metric_collector.underlying_client(client))
             if isinstance(client, TopicStream):
                 client.on_new_client.append(listen)
 
@@ -95,8 +95,8 @@ class _Instruments:
         client = reference()
         if client is None:
             return
-        common = metric_definitions.client_attributes(name, getattr(client, "group_name", None))
-        found, attributes = metric_definitions.operation_metric(
+        common = metric_collector.client_attributes(name, getattr(client, "group_name", None))
+        found, attributes = metric_collector.operation_metric(
             common, internal_api.broker_addresses(client), what, which, error
         )
         self._record_duration(found, attributes, seconds)
@@ -187,7 +187,7 @@ class _LoopClients:
 
     def _track_lag(self) -> None:
         """Keep end offsets current for a metric reader that runs on the event loop, where it cannot wait for them."""
-        for each in metric_definitions.end_offset_lookups(self._named.values()):
+        for each in metric_collector.end_offset_lookups(self._named.values()):
             each.keep_refreshing()
         self._loop.call_later(LAG_POLL_SECONDS, self._track_lag)
 
@@ -196,7 +196,7 @@ class _LoopClients:
         self._retire_closed()
         known = {id(client) for client in self._named.values()}
         before = set(self._named)
-        metric_definitions.add_names(self._named, [client for client in clients if id(client) not in known])
+        metric_collector.add_names(self._named, [client for client in clients if id(client) not in known])
         return {name: client for name, client in self._named.items() if name not in before}
 
     def collect(self) -> None:
@@ -211,7 +211,7 @@ class _LoopClients:
         self._take(*finish(self._gather()))
 
     async def _collect_on_loop(self) -> None:
-        await metric_definitions.refresh_lag(self._named.values())
+        await metric_collector.refresh_lag(self._named.values())
         self._take(*await futures.in_slices(self._gather()))
 
     def _gather(self) -> Iterator[Tuple[Found, Found, int]]:
@@ -222,11 +222,11 @@ class _LoopClients:
         closed = list(self._closed)
         for name, client in closed:
             gathered: Found = {}
-            for gathered in metric_definitions.gather({name: client}):
+            for gathered in metric_collector.gather({name: client}):
                 yield found, last, 0
             for instrument, samples in gathered.items():
                 last.setdefault(instrument, []).extend(samples)
-        for found in metric_definitions.gather(dict(self._named)):
+        for found in metric_collector.gather(dict(self._named)):
             yield found, last, len(closed)
 
     def _take(self, found: Found, last: Found, count: int) -> None:
@@ -240,4 +240,4 @@ class _LoopClients:
         self._named = {name: client for name, client in self._named.items() if not self._has_closed(client)}
 
     def _has_closed(self, client: ClientOrStream) -> bool:
-        return self._loop.is_closed() or internal_api.has_closed(metric_definitions.underlying_client(client))
+        return self._loop.is_closed() or internal_api.has_closed(metric_collector.underlying_client(client))

@@ -8,9 +8,9 @@ from typing import Any, Dict, Iterable, Iterator, List, Tuple
 from tornado import iostream, web
 
 from kiel import clock, constants, futures, libraries
-from kiel.web import metric_definitions
+from kiel.web import metric_collector
 from kiel.web.client_list_validation import ClientLike, ClientOrStream, client_list
-from kiel.web.metric_definitions import COUNTER, HISTOGRAM, Instrument, Sample
+from kiel.web.metric_collector import COUNTER, HISTOGRAM, Instrument, Sample
 
 SUFFIXES = {"s": "_seconds", "By": "_bytes"}
 
@@ -42,11 +42,11 @@ class MetricsHandler(web.RequestHandler):
         self.set_header("Content-Type", library.CONTENT_TYPE_LATEST)
         self.set_header("Cache-Control", "no-store")
         self.write(library.generate_latest(registry))
-        await metric_definitions.refresh_lag(self._clients)
+        await metric_collector.refresh_lag(self._clients)
         since = clock.now()
         named: Dict[str, ClientOrStream] = {}
-        metric_definitions.add_names(named, self._clients)
-        for text in texts(library, await futures.in_slices(metric_definitions.gather(named, self._by_partition))):
+        metric_collector.add_names(named, self._clients)
+        for text in texts(library, await futures.in_slices(metric_collector.gather(named, self._by_partition))):
             self.write(text)
             if clock.now() - since > constants.SLICE_SECONDS:
                 # Flushing also stops Tornado from hashing the whole body for an ETag.

@@ -13,7 +13,7 @@ from kazoo.exceptions import (
 )
 from tornado import gen
 
-from kiel import callbacks, clock, escaping, futures, settings
+from kiel import awaitable_results, clock, escaping, futures, settings
 from kiel.exc import ClosedError, KielError, UsageError, ZooKeeperError
 from kiel.zookeeper import shares
 from kiel.zookeeper.link import Link
@@ -266,10 +266,10 @@ class PartitionAllocator(object):
 
         def call(*arguments):
             try:
-                result = None if callback is None else callbacks.refuse_generator(name, callback(*arguments))
-                if callbacks.is_awaitable(result):
+                result = None if callback is None else awaitable_results.refuse_generator(name, callback(*arguments))
+                if awaitable_results.is_awaitable(result):
                     # It runs in the background: waiting here would delay the session's heartbeats.
-                    running = callbacks.as_future(result)
+                    running = awaitable_results.as_future(result)
                     self._callbacks.add(running)
                     running.add_done_callback(self._callbacks.discard)
                     running.add_done_callback(finished)

@@ -14,7 +14,7 @@ from tornado import ioloop
 from tornado.concurrent import Future
 
 from kiel import escaping, futures
-from kiel.zookeeper.kazoo_log import KazooLog
+from kiel.zookeeper.kazoo_log_parser import KazooLogParser
 
 log = escaping.logger(__name__)
 
@@ -52,7 +52,7 @@ class Bridge(object):
         if options.get("handler") is not None:
             pauses["sleep_func"] = options["handler"].sleep_func
         options.setdefault("connection_retry", pauses)
-        self._on_state, self._log = on_state, KazooLog(logging.getLogger("kazoo.client"), {})
+        self._on_state, self._log = on_state, KazooLogParser(logging.getLogger("kazoo.client"), {})
         # kazoo shares the session's time-out out among its hosts.
         attempts = min(ATTEMPTS, int(session_seconds / LEAST_SECONDS))
         hosts = ",".join([hosts] * max(1, attempts // (hosts.count(",") + 1)))

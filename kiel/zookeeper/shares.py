@@ -2,7 +2,7 @@
 import collections
 import itertools
 
-from kiel import callbacks
+from kiel import awaitable_results
 from kiel.exc import AllocationError
 
 # An error names no more partitions than this.
@@ -74,7 +74,7 @@ def _by_members(members, tps):
 def _call(allocator_fn, members, partitions):
     """Steps to [(member, (topic, number))] as the function gives them."""
     try:
-        given = callbacks.refuse_awaitable("allocator_fn", allocator_fn(members, partitions))
+        given = awaitable_results.refuse_awaitable("allocator_fn", allocator_fn(members, partitions))
         yield None
         yield [
             (member, (topic, int(number)))

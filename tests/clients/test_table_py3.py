@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 import kiel
-from kiel.web import health, metric_definitions
+from kiel.web import health, metric_collector
 from tests.clients.test_consumer_py3 import run
 from tests.support.batches import batch_of
 from tests.support.transaction_helpers import scripted_cluster
@@ -174,9 +174,9 @@ def test_outage_serves_the_last_state_and_shows_staleness(cluster, logbook):
             assert (table, problems(table)) == ({"tea": 1}, [])
             assert table.health()["stale_ms"] > 17000 and table.client.lag("events") == {0: None}
             assert table.health()["error"] == "no broker is reachable"
-            samples = list(metric_definitions.gather({"table": table}))[-1]
-            assert samples[metric_definitions.TABLE_STALENESS][0][1] > 17
-            assert samples[metric_definitions.TABLE_KEYS][0][1] == 1
+            samples = list(metric_collector.gather({"table": table}))[-1]
+            assert samples[metric_collector.TABLE_STALENESS][0][1] > 17
+            assert samples[metric_collector.TABLE_KEYS][0][1] == 1
             cluster.broker_up()
             await until(lambda: table.health()["stale_ms"] < 2000)
 

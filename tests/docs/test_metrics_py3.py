@@ -10,7 +10,7 @@ import pytest
 from tornado import httpclient
 
 import kiel
-from kiel.web import metric_definitions, prometheus
+from kiel.web import metric_collector, prometheus
 from tests.docs import blocks
 from tests.docs.web_application import WebApplication
 from tests.support import process
@@ -70,8 +70,8 @@ async def send_until(brokers, condition):
 
 
 def names_for_prometheus():
-    suffixes = {metric_definitions.COUNTER: ["_total"], metric_definitions.GAUGE: [""]}
-    for each in metric_definitions.INSTRUMENTS:
+    suffixes = {metric_collector.COUNTER: ["_total"], metric_collector.GAUGE: [""]}
+    for each in metric_collector.INSTRUMENTS:
         for suffix in suffixes.get(each.kind, ["_bucket", "_count", "_sum"]):
             yield prometheus.name_of(each) + suffix
 
@@ -90,4 +90,4 @@ def test_grafana_dashboard_queries_only_existing_metrics():
 
 def test_metrics_page_documents_every_metric():
     page = blocks.page("docs/metrics.rst")
-    assert [each.name for each in metric_definitions.INSTRUMENTS if "``%s``" % each.name not in page] == []
+    assert [each.name for each in metric_collector.INSTRUMENTS if "``%s``" % each.name not in page] == []

@@ -12,11 +12,11 @@ import random
 import pytest
 
 from kiel import backoff
+from kiel.processing.backoff_scheduler import BackoffScheduler
+from kiel.processing.buffer_usage import BufferUsage
 from kiel.processing.circuit_breaker import CircuitBreaker
-from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.partition_state import DONE, EXHAUSTED
-from kiel.processing.record_buffer import RecordBuffer
-from kiel.processing.record_scheduler import RecordScheduler
+from kiel.processing.record_tracker import RecordTracker
 
 TP = ("orders", 0)
 BUFFER = 200
@@ -34,9 +34,9 @@ class Simulation:
             return backoff.delay(attempts - 1, 1, 30, rng.random())
 
         self.breaker = CircuitBreaker(delay, **breaker)
-        schedule = RecordScheduler(delay, self.breaker, rate)
-        buffer = RecordBuffer(BUFFER, parked_weight, can_defer=True)
-        self.tracker = OffsetTracker([1, 10, 100][seed % 3], 5, schedule, buffer=buffer)
+        schedule = BackoffScheduler(delay, self.breaker, rate)
+        buffer = BufferUsage(BUFFER, parked_weight, can_defer=True)
+        self.tracker = RecordTracker([1, 10, 100][seed % 3], 5, schedule, buffer=buffer)
         self.tracker.begin(TP, 0, "", 0)
         self.tracker.confirm(TP, self.tracker.commits()[TP])
         self.keys = list(keys)

@@ -9,8 +9,8 @@ import time
 import pytest
 
 import kiel
-from kiel.processing.offset_tracker import OffsetTracker
-from kiel.processing.record_scheduler import RecordScheduler
+from kiel.processing.backoff_scheduler import BackoffScheduler
+from kiel.processing.record_tracker import RecordTracker
 from tests.support.processing_helpers import SHORT_BACKOFF, dead_letters, member, produce_orders, total_committed, until
 
 TP = ("orders", 0)
@@ -36,7 +36,7 @@ def unclosed(brokers):
 
 
 def test_dropped_partitions_free_their_concurrency_slots():
-    tracker = OffsetTracker(5, 3, RecordScheduler(float))
+    tracker = RecordTracker(5, 3, BackoffScheduler(float))
     for _ in range(100):
         tracker.begin(TP, 0, "", 10)
         for tp, commit in tracker.commits().items():

@@ -5,9 +5,9 @@ import random
 
 import pytest
 
-from kiel.processing.offset_tracker import OffsetTracker
+from kiel.processing.backoff_scheduler import BackoffScheduler
 from kiel.processing.partition_state import EXHAUSTED, RUNNING, TO_FOLLOW, Commit
-from kiel.processing.record_scheduler import RecordScheduler
+from kiel.processing.record_tracker import RecordTracker
 
 SOURCE = "orders", 0
 DELAYS = 20, 50
@@ -37,13 +37,13 @@ class Cluster:
 
 
 class Member:
-    """A simulated group member that drives an OffsetTracker as ConsumerGroupRunner does."""
+    """A simulated group member that drives a RecordTracker as ConsumerGroupRunner does."""
 
     def __init__(self, cluster):
         self.cluster = cluster
         self.rng = cluster.rng
-        self.tracker = OffsetTracker(
-            cluster.rng.randint(1, 8), 1, RecordScheduler(lambda attempts: 1), cluster.rng.choice([60, 4096])
+        self.tracker = RecordTracker(
+            cluster.rng.randint(1, 8), 1, BackoffScheduler(lambda attempts: 1), cluster.rng.choice([60, 4096])
         )
         self.sent_to_retry = set()
         self.in_progress = []
@@ -144,7 +144,7 @@ class SmallMetadataTracker:
 
     def __init__(self):
         self.retry = Cluster.retry(DELAYS[0])
-        self.tracker = OffsetTracker(10**6, 5, RecordScheduler(lambda attempts: 1), max_characters=80, is_exact=True)
+        self.tracker = RecordTracker(10**6, 5, BackoffScheduler(lambda attempts: 1), max_characters=80, is_exact=True)
         self.tracker.begin(SOURCE, 0, "", 0)
         self.tracker.begin(self.retry, 0, "", 0, SOURCE, DELAYS[0])
         self.commit()

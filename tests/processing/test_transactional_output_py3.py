@@ -10,10 +10,10 @@ import pytest
 
 from kiel.exc import KielError, ProduceError, TransactionAbortedError, UnknownTopicError
 from kiel.processing import transactional_output
+from kiel.processing.backoff_scheduler import BackoffScheduler
 from kiel.processing.committer import TransactionalCommitter
-from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.output_records import Message
-from kiel.processing.record_scheduler import RecordScheduler
+from kiel.processing.record_tracker import RecordTracker
 from kiel.processing.transactional_output import Outbox
 from kiel.protocol import errors
 from tests.support.fake_transactional_producer import FakeTransactionalProducer
@@ -38,12 +38,12 @@ class Cluster:
 
 
 class Member:
-    """A simulated group member that handles records with an OffsetTracker and an Outbox, and commits periodically."""
+    """A simulated group member that handles records with a RecordTracker and an Outbox, and commits periodically."""
 
     def __init__(self, cluster, tps=TPS):
         self.cluster = cluster
         self.jobs = []
-        self.tracker = OffsetTracker(8, 5, RecordScheduler(lambda attempts: 0.001), is_exact=True)
+        self.tracker = RecordTracker(8, 5, BackoffScheduler(lambda attempts: 0.001), is_exact=True)
         self.outbox = Outbox(
             cluster.producer,
             lambda transaction, commits, _: transaction.send_offsets(commits),

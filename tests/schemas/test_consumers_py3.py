@@ -10,7 +10,7 @@ import pytest
 import kiel
 from kiel.schemas import Avro, Registry
 from kiel.web import TopicStream
-from kiel.web.stream import backfill
+from kiel.web.stream import startup_backfill
 from tests.support import stream_clients
 from tests.support.schemas import ORDER, TIMESTAMP, async_test, decode, framed, record, share_member
 from tests.support.waiting import until
@@ -351,7 +351,7 @@ def test_stream_connect_timeout_names_unresolved_schema_id(kiel_cluster, append,
         stream = TopicStream(kiel_cluster.brokers, "orders", deserializer=outage)
         connecting = asyncio.ensure_future(stream.connect())
         await until(lambda: hold_status(stream.client)["attempts"])
-        monkeypatch.setattr(backfill, "clock", types.SimpleNamespace(now=lambda: float("inf")))
+        monkeypatch.setattr(startup_backfill, "clock", types.SimpleNamespace(now=lambda: float("inf")))
         with pytest.raises(kiel.DeadlineError, match="deserializing the latest records of topic orders: .*schema id 2"):
             await connecting
         await stream.close()

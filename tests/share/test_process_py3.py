@@ -10,7 +10,7 @@ import kiel
 from kiel import clock
 from kiel.schemas import Avro, Registry
 from kiel.testing import EmbeddedRegistry
-from kiel.web import health, metric_definitions
+from kiel.web import health, metric_collector
 from tests.share.job_queue_py3 import ALL_BACKENDS, collect, next_batch, outcomes, scenario
 from tests.support.waiting import until
 
@@ -54,7 +54,7 @@ async def test_failed_record_is_dead_lettered_then_accepted(queue, logbook):
     async with kiel.SingleConsumer(queue.brokers) as reader:
         dead_letter = await reader.records("dlq.%s.%s" % (queue.group, queue.topic), reader.BEGINNING).__anext__()
     headers = dict(dead_letter.headers)
-    assert (dead_letter.value, headers["__dlq.errors.delivery.count"], headers["kiel.share.delivery.count"]) == (
+    assert (dead_letter.value, headers["__dlq.errors.delivery.count"], headers["kiel.share.batch_delivery.count"]) == (
         7,
         b"2",
         b"1",
@@ -229,9 +229,9 @@ async def test_health_detects_a_stall_and_metrics_count_records_and_outcomes(que
     assert health.problems(consumer, 1000) == []
     await asyncio.sleep(2)
     assert [each.is_fatal for each in health.problems(consumer, 1000)] == [True]
-    *_, samples = metric_definitions.gather({"worker": consumer})
-    assert {labels["outcome"]: n for labels, n in samples[metric_definitions.ACKNOWLEDGED] if n} == {"rejected": 1}
-    assert [count for _, count in samples[metric_definitions.CONSUMED]] == [2]
+    *_, samples = metric_collector.gather({"worker": consumer})
+    assert {labels["outcome"]: n for labels, n in samples[metric_collector.ACKNOWLEDGED] if n} == {"rejected": 1}
+    assert [count for _, count in samples[metric_collector.CONSUMED]] == [2]
 
 
 @scenario()

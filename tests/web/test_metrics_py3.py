@@ -23,7 +23,7 @@ from tornado.testing import bind_unused_port
 import kiel
 from kiel.consuming import end_offsets
 from kiel.exc import ConfigurationError
-from kiel.web import MetricsHandler, TopicStream, instrument, metric_definitions, otel_metrics, prometheus
+from kiel.web import MetricsHandler, TopicStream, instrument, metric_collector, otel_metrics, prometheus
 from tests.support import batches
 from tests.support.processing_helpers import until
 from tests.support.scripted import ScriptedCluster
@@ -377,7 +377,7 @@ def test_every_export_has_lag_of_paused_partition(monkeypatch, exporter, provide
     # Disable periodic lookups, as on the first scrape or after a long interval.
     monkeypatch.setattr(end_offsets, "KEEP_SECONDS", -1)
     monkeypatch.setattr(end_offsets, "FRESH_SECONDS", 30)
-    monkeypatch.setattr(metric_definitions, "LAG_SECONDS", 30)
+    monkeypatch.setattr(metric_collector, "LAG_SECONDS", 30)
     monkeypatch.setattr(otel_metrics, "COLLECT_SECONDS", 30)
 
     async def lag(consumer):

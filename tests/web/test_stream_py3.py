@@ -12,7 +12,7 @@ from tornado import httpclient, web
 import kiel
 from kiel import clock
 from kiel.web import TopicStream, TopicStreamHandler
-from kiel.web.stream import backfill
+from kiel.web.stream import startup_backfill
 from kiel.web.stream import topic_stream as web_stream
 from tests.support import batches
 from tests.support.processing_helpers import until
@@ -84,7 +84,7 @@ def test_browser_resumes_without_gaps_after_server_downtime(brokers):
     run(scenario())
 
 
-def test_backfill_fetches_little_more_than_buffer_can_hold(brokers):
+def test_backfill_keeps_newest_records_without_reading_whole_topic(brokers):
     async def connected(**options):
         async with TopicStream(brokers, "flights", latest=5, max_wait_time=20, **options) as stream:
             entries = stream.window.entries()
@@ -110,7 +110,7 @@ def test_backfill_fetches_little_more_than_buffer_can_hold(brokers):
 
 
 def test_backfill_timeout_keeps_new_records(monkeypatch, logbook):
-    monkeypatch.setattr(backfill, "OLDER_RECORDS_SECONDS", 0.5)
+    monkeypatch.setattr(startup_backfill, "OLDER_RECORDS_SECONDS", 0.5)
 
     async def scenario():
         with ScriptedCluster(brokers=2) as cluster:

@@ -10,7 +10,7 @@ import threading
 from concurrent.futures import Future
 from typing import Any, Dict, List, Optional, Sequence, Set, Union
 
-from kiel import callbacks, escaping, settings
+from kiel import awaitable_results, escaping, settings
 from kiel.clients.blocking.producer_thread import ProducerThread
 from kiel.clients.producer import Producer
 from kiel.clients.record import RecordMetadata
@@ -82,7 +82,7 @@ class BlockingProducer:
         value: Union[bytes, Deferred, Exception, None]
         try:
             if key is None and chosen.key_maker is not None:
-                key = callbacks.refuse_awaitable("key_maker", chosen.key_maker(message))
+                key = awaitable_results.refuse_awaitable("key_maker", chosen.key_maker(message))
             if key is not None and chosen.key_serializer is not None:
                 key = serialized(key, chosen.key_serializer, topic, True)
             value = None if message is None else serialized(message, chosen.serializer, topic)

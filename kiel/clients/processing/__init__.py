@@ -9,7 +9,7 @@ from kiel import compression, constants, escaping, futures
 from kiel.clients import internal_api
 from kiel.clients.admin import Admin
 from kiel.clients.json_values import to_json
-from kiel.clients.processing.assigned_consumer import AssignedConsumer
+from kiel.clients.processing.retry_topic_reader import RetryTopicReader
 from kiel.clients.producer import Producer
 from kiel.clients.record_serialization import serialized
 from kiel.consuming.processor_interface import Processor
@@ -175,7 +175,7 @@ class Processing(Processor):
             options,
             dead_letters,
             retries,
-            AssignedConsumer(**client_settings),
+            RetryTopicReader(**client_settings),
             transactions,
         )
         self._runner = runner

@@ -26,7 +26,7 @@ from kiel.protocol.records.batch import MAX_DECOMPRESSED_BYTES
 from kiel.protocol.share_acknowledge import ShareAcknowledgeResponse
 from kiel.protocol.share_fetch import ShareFetchResponse
 from kiel.protocol.share_group_heartbeat import ShareGroupHeartbeatResponse
-from kiel.share.delivery import ShareDelivery
+from kiel.share.batch_delivery import ShareBatchDelivery
 from kiel.share.delivery_limit import read_limit
 from kiel.share.fetcher import ShareFetcher
 from kiel.share.lock_tracker import ACCEPT, REJECT, RELEASE
@@ -100,7 +100,7 @@ class ShareConsumer(Client):
         self.skipped: Counter[str] = collections.Counter()
         self._fetcher = ShareFetcher(self, self._tasks)
         self._holds = DeserializerHolds(self, self._tasks, None)
-        self._fetcher.receiver = ShareDelivery(self._fetcher, self._holds)
+        self._fetcher.receiver = ShareBatchDelivery(self._fetcher, self._holds)
         self._delivery = self._fetcher.receiver
         self._group = ShareContext(self._fetcher, self._subscription, self._delivery.abandon)
         self._delivery.member = self._group.member

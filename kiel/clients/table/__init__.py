@@ -21,7 +21,7 @@ from typing import (
     Union,
 )
 
-from kiel import backoff, callbacks, clock, constants, escaping, futures, settings
+from kiel import awaitable_results, backoff, clock, constants, escaping, futures, settings
 from kiel.clients import internal_api
 from kiel.clients.record import RecordMetadata
 from kiel.clients.single import SingleConsumer
@@ -340,8 +340,8 @@ class Table(Mapping[K, V]):
 
     async def _report(self, key: K, old: Optional[V], new: Optional[V]) -> None:
         try:
-            result = callbacks.refuse_generator("on_change", self.on_change(key, old, new))
-            if callbacks.is_awaitable(result):
+            result = awaitable_results.refuse_generator("on_change", self.on_change(key, old, new))
+            if awaitable_results.is_awaitable(result):
                 running = RunningCallback(result, internal_api.tasks(self.client))
                 try:
                     # Awaiting it directly would end the table's task if only the callback was cancelled.

@@ -9,7 +9,7 @@ from typing import Any, List, Optional, Tuple
 
 from tornado import iostream, web, websocket
 
-from kiel import callbacks, escaping, futures
+from kiel import awaitable_results, escaping, futures
 from kiel.exc import UsageError
 from kiel.log_once import LogOnce
 from kiel.processing.callback_results import resolve
@@ -169,7 +169,7 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         if self._finished:
             return
         if answer is not None:
-            if not callbacks.refuse_generator("authorize", answer):
+            if not awaitable_results.refuse_generator("authorize", answer):
                 raise web.HTTPError(403)
         else:
             text = "%s.authorize() returned None, which admits the request to topic %s; return True or False"
@@ -288,4 +288,4 @@ def _verdict(name: str, result: Any) -> bool:
     """The result of a synchronous access check. Awaitables and generators are refused, since they are always true."""
     if isinstance(result, bool):
         return result
-    return bool(callbacks.refuse_generator(name, callbacks.refuse_awaitable(name, result)))
+    return bool(awaitable_results.refuse_generator(name, awaitable_results.refuse_awaitable(name, result)))

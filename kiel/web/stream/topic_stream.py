@@ -7,7 +7,7 @@ import json
 from functools import partial
 from typing import Any, Callable, Dict, Iterable, List, Optional, Sequence, Tuple, Union
 
-from kiel import Record, callbacks, clock, escaping, futures, settings
+from kiel import Record, awaitable_results, clock, escaping, futures, settings
 from kiel.clients import internal_api
 from kiel.clients.json_values import from_json, to_json
 from kiel.clients.single import SingleConsumer
@@ -17,9 +17,9 @@ from kiel.log_once import LogOnce
 from kiel.serde_interface import Serde
 from kiel.type_aliases import TP
 from kiel.web.stream import event_ids
-from kiel.web.stream.backfill import Backfill, SizedRecord
 from kiel.web.stream.buffer import Entry, RoutingKeys, StreamBuffer
 from kiel.web.stream.fanout import Fanout
+from kiel.web.stream.startup_backfill import SizedRecord, StartupBackfill
 from kiel.web.stream.subscriber import CALLBACK_ERRORS, DISCONNECT, SKIP, BrowserConnection, RecordFilter, Subscriber
 
 log = escaping.logger(__name__)
@@ -151,7 +151,7 @@ class TopicStream:
         """Connect and backfill the buffer."""
         consumer = self._consumer
         await consumer.connect()
-        backfill = Backfill(consumer, self.topic, self._kept, self._kept_bytes, _sized)
+        backfill = StartupBackfill(consumer, self.topic, self._kept, self._kept_bytes, _sized)
         await backfill.read(self._latest)
         # A cancelled connect() may have partly filled the previous buffer.
         self.window = StreamBuffer(self._kept, self._kept_bytes)
@@ -203,7 +203,7 @@ class TopicStream:
         try:
             text = self._render(record)
             if text is not None and not isinstance(text, str):
-                callbacks.refuse_awaitable("render", text)
+                awaitable_results.refuse_awaitable("render", text)
                 raise TypeError("render must return a string or None, not a %s" % type(text).__name__)
             return text
         except CALLBACK_ERRORS:
@@ -217,7 +217,7 @@ class TopicStream:
             keys = self._route(record)
             if isinstance(keys, (str, bytes, int)):
                 return (keys,)
-            callbacks.refuse_generator("route", callbacks.refuse_awaitable("route", keys))
+            awaitable_results.refuse_generator("route", awaitable_results.refuse_awaitable("route", keys))
             return tuple(set(keys if isinstance(keys, (list, set, frozenset)) else [keys]) - {None})
         except CALLBACK_ERRORS:
             self._fanout.log_once("route()", "%s has no routing key" % _describe(record))
@@ -375,11 +375,11 @@ def _sizing(deserialize: Callable[[bytes], Any]) -> Callable[[bytes], Any]:
 def _with_size(deserialize: Callable[[bytes], Any], raw: bytes) -> Any:
     """Return (size, value), or a coroutine for that pair if the deserializer is asynchronous."""
     value = deserialize(raw)
-    return _await_with_size(len(raw), value) if callbacks.is_awaitable(value) else (len(raw), value)
+    return _await_with_size(len(raw), value) if awaitable_results.is_awaitable(value) else (len(raw), value)
 
 
 async def _await_with_size(size: int, value: Any) -> Tuple[int, Any]:
-    return size, await callbacks.as_future(value)
+    return size, await awaitable_results.as_future(value)
 
 
 def _sized(record: Record[Any, Any]) -> SizedRecord:

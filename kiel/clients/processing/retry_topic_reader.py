@@ -13,7 +13,7 @@ from kiel.type_aliases import TP
 PREFETCH_BYTES = 4 * 1024 * 1024
 
 
-class AssignedConsumer(BaseConsumer):
+class RetryTopicReader(BaseConsumer):
     """Reads raw values from the partitions that its owner assigns."""
 
     def __init__(self, **client_settings: Any) -> None:

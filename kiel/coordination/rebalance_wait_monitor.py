@@ -15,7 +15,7 @@ log = escaping.logger(__name__)
 GRACE_SECONDS = 1.0
 
 
-class IdleApplicationCheck(object):
+class RebalanceWaitMonitor(object):
     """Examines the application every GRACE_SECONDS while a rebalance waits for its next call."""
 
     def __init__(self, group):

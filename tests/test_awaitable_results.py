@@ -5,7 +5,7 @@ from concurrent.futures import Future as ExecutorFuture
 import pytest
 from tornado.concurrent import Future
 
-from kiel import callbacks
+from kiel import awaitable_results
 from kiel.exc import ConfigurationError
 from tests.support.loop import on_loop
 
@@ -15,8 +15,8 @@ from tests.support.loop import on_loop
 def test_future_result_is_awaitable_but_rejected_from_sync_callbacks(kind):
     result = kind()
     with pytest.raises(ConfigurationError, match="partitioner"):
-        callbacks.refuse_awaitable("partitioner", result)
-    awaited = callbacks.as_future(result)
+        awaitable_results.refuse_awaitable("partitioner", result)
+    awaited = awaitable_results.as_future(result)
     assert isinstance(awaited, Future) and not awaited.done()
     result.set_result(7)
     assert (yield awaited) == 7
@@ -24,9 +24,9 @@ def test_future_result_is_awaitable_but_rejected_from_sync_callbacks(kind):
 
 @pytest.mark.parametrize("value", [None, [1], {"a": 1}, Future])
 def test_non_awaitable_callback_result_is_returned_unchanged(value):
-    assert callbacks.refuse_generator("f", callbacks.refuse_awaitable("f", value)) is value
+    assert awaitable_results.refuse_generator("f", awaitable_results.refuse_awaitable("f", value)) is value
 
 
 def test_generator_callback_result_raises_configuration_error():
     with pytest.raises(ConfigurationError, match="handler.*gen.coroutine"):
-        callbacks.refuse_generator("handler", (each for each in [1]))
+        awaitable_results.refuse_generator("handler", (each for each in [1]))

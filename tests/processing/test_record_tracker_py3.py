@@ -1,20 +1,20 @@
-"""Which records OffsetTracker starts and which offsets it commits, across failures, lost commits and rebalances."""
+"""Which records RecordTracker starts and which offsets it commits, across failures, lost commits and rebalances."""
 
 import collections
 import random
 
 import pytest
 
-from kiel.processing.offset_tracker import OffsetTracker
+from kiel.processing.backoff_scheduler import BackoffScheduler
 from kiel.processing.partition_state import EXHAUSTED, MAX_STARTS, Commit, PartitionState
-from kiel.processing.record_scheduler import RecordScheduler
+from kiel.processing.record_tracker import RecordTracker
 
 TP = ("orders", 0)
 
 
 def new_tracker(offset=0, text="", end=1000, concurrency=10, max_attempts=3):
-    """Return an OffsetTracker with one partition whose initial commit is confirmed."""
-    tracker = OffsetTracker(concurrency, max_attempts, RecordScheduler(lambda attempts: float(attempts)))
+    """Return a RecordTracker with one partition whose initial commit is confirmed."""
+    tracker = RecordTracker(concurrency, max_attempts, BackoffScheduler(lambda attempts: float(attempts)))
     tracker.begin(TP, offset, text, end)
     confirm_commits(tracker)
     return tracker
@@ -163,7 +163,7 @@ def test_record_finished_during_a_commit_is_in_the_next_commit():
 
 
 def test_no_record_starts_before_first_commit():
-    tracker = OffsetTracker(10, 3, RecordScheduler(float))
+    tracker = RecordTracker(10, 3, BackoffScheduler(float))
     tracker.begin(TP, 0, "", 10)
     tracker.add(TP, 0, None, b"")
     assert tracker.take(0) == []
@@ -200,7 +200,7 @@ def test_poison_pill_is_isolated_after_repeated_crashes():
     text = ""
     started = []
     for owner in range(20):
-        tracker = OffsetTracker(10, 3, RecordScheduler(float))
+        tracker = RecordTracker(10, 3, BackoffScheduler(float))
         tracker.begin(TP, offset, text, 10)
         for number in range(offset, 4):
             tracker.add(TP, number, None, b"")
@@ -241,7 +241,7 @@ def check_owner_changes(seed):
     order = collections.defaultdict(list)
     for owner in range(10000):
         max_steps = rng.randint(1, 200) if owner < 8 else 10**6
-        tracker = OffsetTracker(rng.randint(1, 12), 10**6, RecordScheduler(lambda _: 0.1), rng.choice([40, 200, 4096]))
+        tracker = RecordTracker(rng.randint(1, 12), 10**6, BackoffScheduler(lambda _: 0.1), rng.choice([40, 200, 4096]))
         tracker.begin(TP, stored.offset, stored.text, count)
         for offset, key in log:
             if offset >= stored.offset:
@@ -303,7 +303,7 @@ def test_exact_commit_metadata_never_exceeds_the_size_limit(limit, gap):
     stored = Commit(0, "")
     now = 0.0
     for member in range(4):
-        tracker = OffsetTracker(700, 10**6, RecordScheduler(lambda attempts: 1.0), max_characters=limit, is_exact=True)
+        tracker = RecordTracker(700, 10**6, BackoffScheduler(lambda attempts: 1.0), max_characters=limit, is_exact=True)
         tracker.begin(TP, stored.offset, stored.text, log[-1] + 1)
         tracker.confirm(TP, tracker.commits()[TP])
         unread = [each for each in log if each >= stored.offset]
@@ -335,7 +335,7 @@ def test_exact_commit_metadata_never_exceeds_the_size_limit(limit, gap):
 
 
 def test_lowered_metadata_limit_blocks_records_that_would_grow_metadata():
-    tracker = OffsetTracker(1000, 5, RecordScheduler(lambda attempts: 1.0), is_exact=True)
+    tracker = RecordTracker(1000, 5, BackoffScheduler(lambda attempts: 1.0), is_exact=True)
     tracker.begin(TP, 0, "", 0)
     confirm_commits(tracker)
     for offset in range(900):
@@ -362,7 +362,7 @@ def test_metadata_budget_is_rarely_recomputed_at_high_concurrency(monkeypatch):
     plan_budget = PartitionState.plan_budget
     rng = random.Random(1)
     monkeypatch.setattr(PartitionState, "plan_budget", lambda self, room: calls.append(room) or plan_budget(self, room))
-    tracker = OffsetTracker(10**6, 5, RecordScheduler(lambda attempts: 1.0), is_exact=True)
+    tracker = RecordTracker(10**6, 5, BackoffScheduler(lambda attempts: 1.0), is_exact=True)
     tracker.begin(TP, 0, "", 0)
     confirm_commits(tracker)
     for offset in range(8000):
@@ -391,7 +391,7 @@ def test_transaction_markers_need_no_metadata():
 
 
 def test_failed_batch_frees_metadata_budget():
-    tracker = OffsetTracker(10**6, 5, RecordScheduler(lambda attempts: 1.0), max_characters=300, is_exact=True)
+    tracker = RecordTracker(10**6, 5, BackoffScheduler(lambda attempts: 1.0), max_characters=300, is_exact=True)
     tracker.begin(TP, 0, "", 0)
     confirm_commits(tracker)
     for offset in range(1000):

@@ -15,11 +15,11 @@ import itertools
 from typing import Dict, Hashable, Iterable, Iterator, Tuple
 
 
-class DeferredRecords:
+class KeyBacklogOverflow:
     """One partition's deferred records. Its length is the number of offset ranges.
 
     ``keys`` is {key: offset from which all its records are deferred}. ``cursor`` is the next offset that the consumer
-    delivers; during a reread, it is behind the partition's position. ``weight`` is its charge in the RecordBuffer.
+    delivers; during a reread, it is behind the partition's position. ``weight`` is its charge in the BufferUsage.
     """
 
     def __init__(self, cursor: int) -> None:

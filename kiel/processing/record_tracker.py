@@ -6,7 +6,7 @@ This is a deterministic state machine without I/O or a clock: callers pass `now`
 - Records with the same key and partition run one at a time, in order. A record keeps its key during retry backoff.
 - An outcome that arrives after its partition was dropped is ignored, even if the same offset is read again.
 - A new owner commits a start count before its first handler runs. This detects poison pills that crash the process.
-- The backlog of a failing key does not keep other keys from being read; see RecordBuffer.
+- The backlog of a failing key does not keep other keys from being read; see BufferUsage.
 """
 
 from __future__ import annotations
@@ -15,6 +15,8 @@ import collections
 from typing import Callable, Dict, List, Optional
 
 from kiel.processing import commit_metadata
+from kiel.processing.backoff_scheduler import BackoffScheduler
+from kiel.processing.buffer_usage import BufferUsage
 from kiel.processing.partition_state import (
     BLOCKED,
     DONE,
@@ -27,12 +29,10 @@ from kiel.processing.partition_state import (
     PartitionState,
     Task,
 )
-from kiel.processing.record_buffer import RecordBuffer
-from kiel.processing.record_scheduler import RecordScheduler
 from kiel.processing.tracked_partitions import TrackedPartitions, refund_attempts
 
 
-class OffsetTracker(TrackedPartitions):
+class RecordTracker(TrackedPartitions):
     """Schedules the records of all owned partitions.
 
     :param concurrency: maximum number of running records
@@ -48,12 +48,12 @@ class OffsetTracker(TrackedPartitions):
         self,
         concurrency: int,
         max_attempts: int,
-        schedule: RecordScheduler,
+        schedule: BackoffScheduler,
         max_characters: int = commit_metadata.MAX_CHARACTERS,
         is_exact: bool = False,
-        buffer: Optional[RecordBuffer] = None,
+        buffer: Optional[BufferUsage] = None,
     ) -> None:
-        super().__init__(concurrency, schedule, max_characters, is_exact, buffer or RecordBuffer())
+        super().__init__(concurrency, schedule, max_characters, is_exact, buffer or BufferUsage())
         self._max_attempts = max_attempts
 
     def take(self, now: float) -> List[Task]:

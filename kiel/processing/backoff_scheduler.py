@@ -1,6 +1,6 @@
 """Decides when records may start: after their retry backoff, past the circuit breaker, and within the rate limit.
 
-Like the OffsetTracker, it has no clock of its own: callers pass `now` in seconds.
+Like the RecordTracker, it has no clock of its own: callers pass `now` in seconds.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class RateLimit:
         self.next_start = max(self.next_start, now - BURST_SECONDS) + count / self._rate
 
 
-class RecordScheduler:
+class BackoffScheduler:
     """Holds the records in retry backoff; its length is their number. No record may start before ``next_start``.
 
     :param backoff: number of failed attempts (from 1) -> seconds until the next one

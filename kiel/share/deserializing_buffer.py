@@ -7,7 +7,7 @@ import math
 import time
 from typing import TYPE_CHECKING, Any, Awaitable, Callable, Deque, Dict, List, Optional
 
-from kiel import callbacks, clock, constants, escaping
+from kiel import awaitable_results, clock, constants, escaping
 from kiel.consuming.deserializer_holds import (
     BAD_RECORD,
     UNUSABLE_SCHEMA,
@@ -56,7 +56,7 @@ class RawSlice:
         return math.inf if self.running is not None and not self.running.future.done() else self.retry_at
 
 
-class ShareBuffer:
+class DeserializingBuffer:
     """Holds the acquired records that have not been delivered. ``ready`` has the deserialized ones.
 
     :param wake: called when an awaitable has finished
@@ -168,10 +168,10 @@ class ShareBuffer:
             self._client.skipped[record.topic] += 1
             return self._discard(raw, None)
         try:
-            result = callbacks.refuse_generator("on_error", on_error(record, raw.error))
+            result = awaitable_results.refuse_generator("on_error", on_error(record, raw.error))
         except Exception as failure:  # the callback may raise anything
             return self._discard(raw, failure)
-        if callbacks.is_awaitable(result):
+        if awaitable_results.is_awaitable(result):
             self._run(raw, result)
         else:
             self._discard(raw, None)

@@ -1,18 +1,18 @@
 """A consume call waits for `max_wait_time`. The first call also waits until the fetch positions are known."""
 
-from kiel.consuming import poll_timeout
-from kiel.consuming.poll_timeout import FETCHES, MAX_READERS_PER_CHECK, POSITIONS, FirstPollProgress, PollTimeout
+from kiel.consuming import consume_timeout
+from kiel.consuming.consume_timeout import FETCHES, MAX_READERS_PER_CHECK, POSITIONS, ConsumeTimeout, FirstPollProgress
 
 
 class Clock(object):
     def __init__(self, monkeypatch):
         self.time = 100.0
-        monkeypatch.setattr(poll_timeout.clock, "now", lambda: self.time)
+        monkeypatch.setattr(consume_timeout.clock, "now", lambda: self.time)
 
 
 def test_calls_after_the_first_time_out_after_max_wait_time(monkeypatch):
     clock = Clock(monkeypatch)
-    call = PollTimeout(200)
+    call = ConsumeTimeout(200)
     assert abs(call.remaining() - 0.2) < 1e-6
     clock.time += 0.3
     assert call.remaining() == 0
@@ -21,7 +21,7 @@ def test_calls_after_the_first_time_out_after_max_wait_time(monkeypatch):
 def test_first_call_timeout_starts_when_positions_are_known(monkeypatch):
     clock = Clock(monkeypatch)
     awaited = [POSITIONS]
-    call = PollTimeout(2000, lambda: awaited[0])
+    call = ConsumeTimeout(2000, lambda: awaited[0])
     clock.time += 3
     assert 0 < call.remaining() < 0.1
     awaited[0] = None
@@ -33,7 +33,7 @@ def test_first_call_timeout_starts_when_positions_are_known(monkeypatch):
 def test_offset_lookup_restarts_the_timeout_only_before_the_first_fetch(monkeypatch):
     clock = Clock(monkeypatch)
     awaited = [FETCHES]
-    call = PollTimeout(2000, lambda: awaited[0])
+    call = ConsumeTimeout(2000, lambda: awaited[0])
     clock.time += 1.5
     call.looked_up()
     assert abs(call.remaining() - 2) < 1e-6
@@ -45,7 +45,7 @@ def test_offset_lookup_restarts_the_timeout_only_before_the_first_fetch(monkeypa
 
 def test_wait_for_unknown_positions_is_bounded(monkeypatch):
     clock = Clock(monkeypatch)
-    call = PollTimeout(50, lambda: POSITIONS)
+    call = ConsumeTimeout(50, lambda: POSITIONS)
     waited = 0
     while call.remaining() > 0:
         clock.time += 0.05
@@ -56,13 +56,13 @@ def test_wait_for_unknown_positions_is_bounded(monkeypatch):
 def test_short_timeout_is_extended_for_the_first_fetch(monkeypatch):
     clock = Clock(monkeypatch)
     awaited = [FETCHES]
-    call = PollTimeout(50, lambda: awaited[0])
+    call = ConsumeTimeout(50, lambda: awaited[0])
     clock.time += 0.9
     assert call.remaining() > 0
     clock.time += 0.2
     assert call.remaining() == 0
     # A call whose timeout is already long gets no extension.
-    call = PollTimeout(1000, lambda: awaited[0])
+    call = ConsumeTimeout(1000, lambda: awaited[0])
     clock.time += 1.1
     assert call.remaining() == 0
 

@@ -26,7 +26,7 @@ FETCHES = "fetches"
 MAX_READERS_PER_CHECK = 1000
 
 
-class PollTimeout(object):
+class ConsumeTimeout(object):
     """A call's deadline. For a first call, `max_wait_ms` starts once the starting offsets are known.
 
     :param awaits: for a first call, a function that returns what is pending: POSITIONS, FETCHES or None

@@ -32,7 +32,7 @@ OLDER_RECORDS_SECONDS = 5.0
 MAX_WAIT_MS = 20
 
 
-class Backfill:
+class StartupBackfill:
     """Reads backwards until either limit is reached, and discards surplus records as it goes.
 
     :param max_records: the record limit

@@ -15,9 +15,9 @@ from __future__ import annotations
 from typing import Callable, Dict, List, Optional, Set, Tuple
 
 from kiel.processing.base_runner import new_schedule
-from kiel.processing.offset_tracker import OffsetTracker
 from kiel.processing.options import DEAD_LETTER, Options
 from kiel.processing.partition_state import DONE, EXHAUSTED, RUNNING, WAITING, PartitionHold, Task
+from kiel.processing.record_tracker import RecordTracker
 from kiel.share.fetcher import ShareFetcher
 from kiel.share.lock_tracker import ACCEPT, REJECT, Acquisition
 from kiel.share.record_decoder import RecordSlice
@@ -27,7 +27,7 @@ from kiel.type_aliases import TP
 ISOLATED_DELIVERIES = 2
 
 
-class ShareOffsetTracker(OffsetTracker):
+class ShareRecordTracker(RecordTracker):
     """Its length is the number of unfinished records, and ``size`` the bytes in their values.
 
     ``stuck`` are the Tasks whose handlers ignore cancellation. Nothing waits for them.

@@ -9,7 +9,7 @@ if False:  # Python 2.7 has no typing module.
 SESSION_TIMEOUT = "negotiated session timeout"
 
 
-class KazooLog(logging.LoggerAdapter):  # type: ignore[type-arg]  # generic at run time from Python 3.11
+class KazooLogParser(logging.LoggerAdapter):  # type: ignore[type-arg]  # generic at run time from Python 3.11
     """The logger of one KazooClient. It runs on kazoo's threads, so an unexpected message must not raise.
 
     ``session_seconds`` is the session timeout that ZooKeeper negotiated, or None if no message has reported it.

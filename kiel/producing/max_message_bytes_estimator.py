@@ -11,7 +11,7 @@ RETRY_SECONDS = 60.0
 _TOLERANCE = 1.125
 
 
-class BatchSizeEstimator(object):
+class MaxMessageBytesEstimator(object):
     """One topic's estimated limit, created when a batch is rejected.
 
     :param configured: the configured maximum batch size before compression

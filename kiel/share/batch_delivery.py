@@ -7,12 +7,12 @@ import math
 from typing import TYPE_CHECKING, Any, Dict, List, Optional, Set, Tuple
 
 from kiel import clock, escaping
+from kiel.consuming.consume_timeout import FETCHES, POSITIONS, ConsumeTimeout
 from kiel.consuming.delivery import AWAIT_SECONDS
 from kiel.consuming.deserializer_holds import DeserializerHolds
 from kiel.consuming.handover import Handover
-from kiel.consuming.poll_timeout import FETCHES, POSITIONS, PollTimeout
 from kiel.exc import UsageError
-from kiel.share.buffer import ShareBuffer
+from kiel.share.deserializing_buffer import DeserializingBuffer
 from kiel.share.fetcher import ShareFetcher
 from kiel.share.lock_tracker import ACCEPT, RELEASE
 from kiel.share.record_decoder import RecordSlice, ShareRecord
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 log = escaping.logger(__name__)
 
 
-class ShareDelivery:
+class ShareBatchDelivery:
     """The Receiver for ``consume()``. ``call`` is the pending call's Future, and ``batch`` the delivered records.
 
     ``returned_at`` is when the last call ended. While ``is_paused``, calls acquire and deliver nothing.
@@ -35,7 +35,7 @@ class ShareDelivery:
     def __init__(self, fetcher: ShareFetcher, holds: DeserializerHolds) -> None:
         self._fetcher = fetcher
         self._client = fetcher.client
-        self.buffer = ShareBuffer(fetcher.client, holds, self._poll)
+        self.buffer = DeserializingBuffer(fetcher.client, holds, self._poll)
         self.call: Optional[Handover] = None
         self.batch: List[RecordSlice] = []
         self.is_paused = False
@@ -58,7 +58,7 @@ class ShareDelivery:
         self._return_by = math.inf
         # The request goes first, so that the remaining work overlaps with the broker's.
         self._fetcher.dispatch()
-        self._wait = PollTimeout(self._client.max_wait_time, self._awaited if self.returned_at == math.inf else None)
+        self._wait = ConsumeTimeout(self._client.max_wait_time, self._awaited if self.returned_at == math.inf else None)
         # Always yielding to the event loop keeps acknowledgements and renewals flowing.
         self._client.loop.asyncio_loop.call_soon(self._poll)
         if not self._continue_poll():

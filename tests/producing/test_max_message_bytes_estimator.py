@@ -7,7 +7,7 @@ from tornado import gen
 
 from kiel import exc
 from kiel.clients.producer import Producer
-from kiel.producing.batch_size_estimator import RETRY_SECONDS, BatchSizeEstimator
+from kiel.producing.max_message_bytes_estimator import RETRY_SECONDS, MaxMessageBytesEstimator
 from tests.support.logs import values_in
 from tests.support.loop import on_loop
 from tests.support.scripted import Error, ScriptedCluster
@@ -113,7 +113,7 @@ def count_rejections(limit, broker_limit, now, batches=50, ratio=1.0):
 
 @pytest.mark.parametrize("ratio", [1.0, 0.2])
 def test_estimate_grows_after_broker_limit_is_raised(ratio):
-    limit = BatchSizeEstimator(512000)
+    limit = MaxMessageBytesEstimator(512000)
     limit.refuse(512000, int(512000 * ratio), 0)
     assert count_rejections(limit, 30000, 1, ratio=ratio) <= 4
     assert 14000 < limit.most_bytes * ratio <= 30000
@@ -126,7 +126,7 @@ def test_estimate_grows_after_broker_limit_is_raised(ratio):
 
 
 def test_estimate_shrinks_after_broker_limit_is_lowered():
-    limit = BatchSizeEstimator(512000)
+    limit = MaxMessageBytesEstimator(512000)
     limit.refuse(512000, 512000, 0)
     count_rejections(limit, 300000, 1)
     assert count_rejections(limit, 40000, 2) <= 4
@@ -134,7 +134,7 @@ def test_estimate_shrinks_after_broker_limit_is_lowered():
 
 
 def test_small_accepted_batch_does_not_shrink_estimate():
-    limit = BatchSizeEstimator(512000)
+    limit = MaxMessageBytesEstimator(512000)
     limit.refuse(512000, 512000, 0)
     limit.accept(100, 100, 1)
     limit.refuse(256000, 256000, 2)
@@ -142,7 +142,7 @@ def test_small_accepted_batch_does_not_shrink_estimate():
 
 
 def test_batch_is_split_into_enough_parts_to_fit_estimate():
-    limit = BatchSizeEstimator(512000)
+    limit = MaxMessageBytesEstimator(512000)
     assert limit.parts(10**6) > 1
     limit.refuse(100000, 100000, 0)
     assert [limit.parts(size) for size in (100, 50000, 55000, 99000, 500000)] == [1, 1, 1, 2, 10]

@@ -25,7 +25,7 @@ if False:  # Python 2.7 has no typing module.
 log = escaping.logger(__name__)
 
 
-class LeaderConnections(object):
+class VerifiedConnections(object):
     """:param client: the producer
     :param on_ready: called when waiting batches should be considered again
     :param on_failure: called with a broker id and the error when a connection attempt fails

@@ -19,7 +19,7 @@ if False:  # Python 2.7 has no typing module.
     from kiel.exc import KielError  # noqa: F401
 
 
-class CoordinatorLookup(object):
+class CoordinatorOverride(object):
     """A lookup first calls the override, and uses the broker id that it assigns or returns.
 
     kiel's own lookup proceeds when the override calls the inherited method, ends without an id, or exceeds the lookup's

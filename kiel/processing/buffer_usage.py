@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from typing import Hashable, Optional
 
-from kiel.processing.deferred_records import DeferredRecords
+from kiel.processing.key_backlog_overflow import KeyBacklogOverflow
 from kiel.processing.partition_state import NONE, PartitionState, Task
 
 # A key with fewer waiting records is deferred only when memory is short, because rereading is expensive.
@@ -18,11 +18,11 @@ MIN_SKIP = 1000
 RANGES_PER_RECORD = 32
 
 
-class RecordBuffer:
+class BufferUsage:
     """``load`` is the total weight of the records that can make progress.
 
     A failed record and those that wait for it are parked. They have a separate budget, so that they do not keep other
-    keys from being read. As that fills, further records of their keys are deferred to the partition's DeferredRecords.
+    keys from being read. As that fills, further records of their keys are deferred to a KeyBacklogOverflow.
 
     :param max_parked: the budget for parked records, as a weight
     :param parked_weight: replaces the 1 that each record adds to its weight, once the record is parked
@@ -89,7 +89,7 @@ class RecordBuffer:
             if self.parked < self._max_parked * (0.5 if partition.queues.count(head) >= HOT_KEY_RECORDS else 0.75):
                 return False
         if partition.overflow is None:
-            partition.overflow = DeferredRecords(partition.position)
+            partition.overflow = KeyBacklogOverflow(partition.position)
         partition.overflow.defer(key, offset)
         return True
 
