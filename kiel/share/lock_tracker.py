@@ -132,7 +132,7 @@ class LockTracker:
             for run in _UNSETTLED_RUNS.finditer(bytes(older.states)) if older.last >= ranges[0][0] else ():
                 index = bisect.bisect_left(lasts, older.first + run.start())
                 if index < len(ranges) and ranges[index][0] < older.first + run.end():
-                    self.lose([older], "the lock expired")
+                    self.lose([older], "the lock expired, or a leader change released it")
                     break
         added = [Acquisition(self, tp, *each, now) for each in ranges]
         self.held.setdefault(tp, set()).update(added)
