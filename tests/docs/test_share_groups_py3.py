@@ -65,7 +65,7 @@ def test_dead_letters_are_copied_instead_of_replayed(kiel_cluster):
     origin = [("__dlq.errors." + name, b"0") for name in ("topic", "partition", "offset")]
     for topic in "mails", "dlq.mailers.mails":
         kiel_cluster.create_topic(topic)
-    kiel_cluster.produce("dlq.mailers.mails", 7, headers=origin + [("kiel.share.batch_delivery.count", b"1")])
+    kiel_cluster.produce("dlq.mailers.mails", 7, headers=origin + [("kiel.share.delivery.count", b"1")])
     assert "kiel copy" in command(kiel_cluster, "replay", "dlq.mailers.mails").stderr
     command(kiel_cluster, "copy", "dlq.mailers.mails", "mails").check_returncode()
     assert kiel_cluster.values("mails") == [7]

@@ -54,7 +54,7 @@ async def test_failed_record_is_dead_lettered_then_accepted(queue, logbook):
     async with kiel.SingleConsumer(queue.brokers) as reader:
         dead_letter = await reader.records("dlq.%s.%s" % (queue.group, queue.topic), reader.BEGINNING).__anext__()
     headers = dict(dead_letter.headers)
-    assert (dead_letter.value, headers["__dlq.errors.delivery.count"], headers["kiel.share.batch_delivery.count"]) == (
+    assert (dead_letter.value, headers["__dlq.errors.delivery.count"], headers["kiel.share.delivery.count"]) == (
         7,
         b"2",
         b"1",
