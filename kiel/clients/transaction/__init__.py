@@ -37,12 +37,12 @@ class Transaction(object):
     ``async with`` begins the transaction and commits it when the block ends. An exception or a cancellation aborts it.
     """
 
-    def __init__(self, slot, consumer, topics=None):
+    def __init__(self, lock, consumer, topics=None):
         # type: (TransactionLock, Optional[GroupConsumer], Optional[Iterable[str]]) -> None
-        self._lock = slot
-        self._manager = slot.manager
+        self._lock = lock
+        self._manager = lock.manager
         self._consumer = consumer
-        self._consumers = TransactionConsumers(slot.manager, consumer, topics)
+        self._consumers = TransactionConsumers(lock.manager, consumer, topics)
         self._block = None  # type: Optional[Block]
         # Futures of the produce_many() calls that are still reading their iterables
         self._reading = set()  # type: Set[Future[Any]]

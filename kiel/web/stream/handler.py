@@ -42,7 +42,7 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         self._stream = stream
         self._stream_subscriber: Optional[Subscriber] = None
         self._ended = asyncio.Event()  # set when the browser disconnects or the stream ends
-        self._event_id: Optional[str] = ""  # the event id to resume after; None if the browser must reconnect
+        self._stream_event_id: Optional[str] = ""  # the event id to resume after; None if the browser must reconnect
         self._last = ""  # the last event id sent over the WebSocket
         self._stream_keys: Optional[RoutingKeys] = None
         self._is_upgraded = False
@@ -93,7 +93,7 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         origin = self._allowed_origin()
         self._stream_keys = await self._resolve_routing_keys()
         last = self.request.headers.get("Last-Event-ID") or self.get_query_argument("last", "")
-        self._event_id = await self._stream.catch_up(last)
+        self._stream_event_id = await self._stream.catch_up(last)
         if self._finished or self._is_disconnected:
             # Tornado reports a disconnection only once, and would still open a WebSocket.
             return
@@ -194,7 +194,7 @@ class TopicStreamHandler(websocket.WebSocketHandler):
             super().close(*self._close_frame)
         else:
             record_filter = RecordFilter(self._has_record_filter, self._passes_record_filter)
-            self._stream_subscriber = self._stream.add(self, record_filter, self._stream_keys, self._event_id)
+            self._stream_subscriber = self._stream.add(self, record_filter, self._stream_keys, self._stream_event_id)
 
     def detach(self) -> iostream.IOStream:
         # The WebSocket handshake has replaced finish() with a function that raises.
