@@ -26,13 +26,10 @@ def kiel_cluster(request):
     """
     from kiel.testing import EmbeddedCluster
     from kiel.testing.external_cluster import ExternalCluster
-    from kiel.testing.state import broker_configs
 
     marker = request.node.get_closest_marker("kiel_cluster")
     args, options = (marker.args, marker.kwargs) if marker else ((), {})
-    configs = broker_configs.parse_assignments(request.config.getini("kiel_broker_configs"), "kiel_broker_configs")
-    own = options.get("configs")
-    options = dict(options, configs=dict(configs, **own) if isinstance(own, dict) else own or configs)
+    options = dict(options, configs=_broker_configs(request))
     addresses = request.config.getoption("kiel_brokers")
     if addresses is None:
         with EmbeddedCluster(*args, **options) as cluster:
@@ -43,6 +40,21 @@ def kiel_cluster(request):
         if needed > len(cluster.brokers):
             pytest.skip("the test needs %d brokers, but the cluster has %d" % (needed, len(cluster.brokers)))
         yield cluster
+
+
+def _broker_configs(request):
+    """Merge the configs of the ini file and of the test's markers. The closest marker takes precedence."""
+    from kiel.testing.state import broker_configs
+
+    configs = broker_configs.parse_assignments(request.config.getini("kiel_broker_configs"), "kiel_broker_configs")
+    for marker in reversed(list(request.node.iter_markers("kiel_cluster"))):
+        own = marker.kwargs.get("configs") or {}
+        if not isinstance(own, dict):
+            return own  # The cluster rejects it.
+        if "group_rebalance_delay_ms" in marker.kwargs:
+            configs.pop("group.initial.rebalance.delay.ms", None)
+        configs.update(own)
+    return configs
 
 
 @pytest.fixture

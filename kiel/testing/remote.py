@@ -2,6 +2,7 @@
 import argparse
 import contextlib
 import json
+import os
 import signal
 import subprocess
 import sys
@@ -86,11 +87,13 @@ def main(arguments=None):
                 _serve_until_stopped(addresses)
             else:
                 _say(addresses)
-                for line in iter(sys.stdin.readline, ""):
+                for line in iter(sys.stdin.readline, "") if sys.stdin else ():
                     _say(answer(cluster, line))
+                if not sys.stdin or os.path.samestat(os.fstat(sys.stdin.fileno()), os.stat(os.devnull)):
+                    parser.exit(0, "%s: stdin is empty, so the cluster stops; use --no-stdin\n" % parser.prog)
     except KeyboardInterrupt:
         return 130
-    except (KielError, ValueError) as error:
+    except (KielError, ValueError, EnvironmentError) as error:
         parser.exit(1, "%s: %s\n" % (parser.prog, error))
 
 
@@ -104,6 +107,9 @@ def _serve_until_stopped(addresses):
     # A signal that reaches the brokers' thread does not interrupt a wait in this one.
     while not received:
         time.sleep(0.1)
+    for number in STOP_SIGNALS:
+        # The interpreter removes handlers while it exits, and a repeated signal would then kill the process.
+        signal.signal(number, signal.SIG_IGN)
 
 
 @contextlib.contextmanager
@@ -125,5 +131,6 @@ def spawn(topics):
 
 
 def _say(what):
-    sys.stdout.write(json.dumps(what, sort_keys=True) + "\n")
-    sys.stdout.flush()
+    if sys.stdout is not None:
+        sys.stdout.write(json.dumps(what, sort_keys=True) + "\n")
+        sys.stdout.flush()

@@ -21,12 +21,15 @@ pytestmark = pytest.mark.embedded
     "configs, message",
     [
         (["num.partitions"], "must be a dict"),
-        ({1: 2}, "must be a dict"),
-        ({"num.partition": 2}, r"Did you mean num\.partitions\?"),
-        ({"cleanup.policy": "compact"}, r"Did you mean log\.cleanup\.policy\?"),
-        ({"log.retention.ms": 1}, r"does not support broker config log\.retention\.ms\. Remove it"),
+        ({1: 2}, "does not support these broker configs: 1"),
+        ({"num.partition": 2}, r"did you mean num\.partitions\?"),
+        ({"KAFKA_NUM_PARTITIONS": 2}, r"did you mean num\.partitions\?"),
+        ({"cleanup.policy": "compact"}, r"did you mean log\.cleanup\.policy\?"),
+        ({"log.retention.ms": 1, "log.dirs": "/"}, r"configs: log\.dirs, log\.retention\.ms\. Remove them"),
         ({"num.partitions": 0}, "integer of at least 1"),
-        ({"num.partitions": 1.5}, "integer of at least 1"),
+        ({"num.partitions": 1.5}, 'integer of at least 1, not "1.5"'),
+        ({"group.consumer.session.timeout.ms": 200}, r"heartbeat\.interval\.ms \(200\) must be less than"),
+        ({"group.share.session.timeout.ms": 1000}, r"heartbeat\.interval\.ms \(5000\) must be less than"),
         ({"num.partitions": 10001}, "at most 10000"),
         ({"num.partitions": None}, "needs a value"),
         ({"delete.topic.enable": "no"}, r"true\|false"),
@@ -38,6 +41,12 @@ pytestmark = pytest.mark.embedded
 def test_invalid_config_is_refused(configs, message):
     with pytest.raises(ConfigurationError, match=message):
         EmbeddedCluster(configs=configs)
+
+
+def test_list_config_accepts_a_list():
+    name = "log.cleanup.policy"
+    with EmbeddedCluster(configs={name: ["compact", "delete"]}) as cluster, Wire(cluster.brokers[0]) as wire:
+        assert describe_configs(wire, BROKER, "1")[name].value == "compact,delete"
 
 
 def test_rebalance_delay_has_one_source():
@@ -122,6 +131,23 @@ def suite(testdir, pytestconfig, monkeypatch):
 
 def test_marker_configs_extend_the_ini_option(suite):
     suite.runpytest_subprocess().assert_outcomes(passed=3)
+
+
+def test_method_marker_extends_the_configs_of_the_class_marker(suite):
+    path = suite.makepyfile(
+        test_stacked="""
+        import pytest
+
+        @pytest.mark.kiel_cluster(configs={"num.partitions": 3, "group.initial.rebalance.delay.ms": 5})
+        class TestStacked:
+            @pytest.mark.kiel_cluster(brokers=2, group_rebalance_delay_ms=7)
+            def test_partitions(self, kiel_cluster):
+                kiel_cluster.produce_many("table", range(50), key=str)
+                assert len({record.partition for record in kiel_cluster.records("table")}) == 3
+                assert len(kiel_cluster.brokers) == 2
+        """
+    )
+    suite.runpytest_subprocess(path).assert_outcomes(passed=1)
 
 
 @pytest.mark.skipif(six.PY2, reason="--kiel-brokers needs Admin")

@@ -5,6 +5,7 @@ import os
 import signal
 import subprocess
 import sys
+import time
 
 import pytest
 
@@ -51,6 +52,25 @@ def test_serves_without_stdin_until_a_signal(number):
         process.send_signal(number)
         output = process.communicate()
     assert (process.returncode, output) == (0, (b"", b""))
+
+
+@pytest.mark.parametrize("redirection", ["</dev/null", "<&-", "</dev/null >&-"])
+def test_exit_for_lack_of_stdin_names_the_flag(redirection):
+    command = ["sh", "-c", '"$0" -m kiel.testing ' + redirection, sys.executable]
+    if sys.version_info < (3,) and "&-" in redirection:
+        pytest.skip("Python 2.7 does not detect a closed standard stream")
+    output = subprocess.check_output(command, stderr=subprocess.STDOUT, cwd=ROOT)
+    assert output.endswith(b"use --no-stdin\n") and b"Traceback" not in output
+
+
+def test_repeated_signals_still_exit_with_status_0():
+    process = subprocess.Popen([sys.executable, "-m", "kiel.testing", "--no-stdin"], stdout=subprocess.PIPE, cwd=ROOT)
+    process.stdout.readline()
+    while process.poll() is None:
+        process.send_signal(signal.SIGTERM)
+        time.sleep(0.001)
+    process.stdout.close()
+    assert process.returncode == 0
 
 
 def test_busy_port_is_named_and_the_others_are_released(capsys):

@@ -256,8 +256,10 @@ def _updated(resource, wanted):
             overrides[name] = _value(name, change.value)
         else:
             entry = resource.changeable().get(name)
-            if operation not in (APPEND, SUBTRACT) or entry is None or entry.config_type != configs.LIST:
-                raise ApiError(codes.INVALID_CONFIG, "Operation %d does not apply to %s." % (operation, name))
+            if operation not in (APPEND, SUBTRACT):
+                raise ApiError(codes.INVALID_CONFIG, "Operation %d for %s is unknown." % (operation, name))
+            if entry is None or entry.config_type != configs.LIST:
+                raise ApiError(codes.INVALID_CONFIG, "APPEND and SUBTRACT require a list config; %s is not one." % name)
             old = configs.items(entry.synonyms[0].value)
             given = configs.items(_value(name, change.value))
             if operation == APPEND:

@@ -5,6 +5,7 @@ A config is listed here only if the brokers act on it. Any other is refused, so 
 
 import collections
 import difflib
+import re
 
 import six
 
@@ -96,17 +97,30 @@ def parse_static(given):
     """Return the normalized form of a test's `configs` argument, or raise ConfigurationError."""
     if given is None:
         return {}
-    if not isinstance(given, dict) or not all(isinstance(name, six.string_types) for name in given):
+    if not isinstance(given, dict):
         raise ConfigurationError("configs must be a dict of broker configs by name, not %s" % settings.describe(given))
     try:
-        static = _validate({name: None if value is None else six.text_type(value) for name, value in given.items()})
+        static = _validate(
+            {_as_text(name): None if value is None else _as_text(value) for name, value in given.items()}
+        )
     except ApiError as error:
         six.raise_from(ConfigurationError(error.args[0]), None)
-    for names in _ORDERED:
-        lower, higher = (int(static.get(name, BROKER[name].default)) for name in names)
-        if lower > higher:
-            raise ConfigurationError("%s (%d) must not exceed %s (%d)." % (names[0], lower, names[1], higher))
+    value = BrokerConfigs(static).integer
+    for lower, higher in _ORDERED:
+        if value(lower) > value(higher):
+            raise ConfigurationError("%s (%d) must not exceed %s (%d)." % (lower, value(lower), higher, value(higher)))
+    for protocol in "consumer", "share":
+        heartbeat = "group.%s.heartbeat.interval.ms" % protocol
+        session = "group.%s.session.timeout.ms" % protocol
+        if value(heartbeat) >= value(session):
+            text = "%s (%d) must be less than %s (%d)."
+            raise ConfigurationError(text % (heartbeat, value(heartbeat), session, value(session)))
     return static
+
+
+def _as_text(value):
+    # type: (object) -> str
+    return ",".join(map(six.text_type, value)) if isinstance(value, (list, tuple)) else six.text_type(value)
 
 
 def parse_assignments(lines, option):
@@ -134,12 +148,20 @@ def validate_dynamic(overrides):
 
 def _validate(overrides):
     # type: (Mapping[str, Optional[str]]) -> Dict[str, str]
-    for name in sorted(set(overrides) - set(BROKER)):
-        synonym = TOPIC_SYNONYMS.get(name) or GROUP_SYNONYMS.get(name)
-        similar = [synonym] if synonym else difflib.get_close_matches(name, list(BROKER), 1, 0.85)
-        advice = "Did you mean %s?" % similar[0] if similar else "Remove it, or use: %s." % ", ".join(sorted(BROKER))
-        raise ApiError(codes.INVALID_CONFIG, "EmbeddedCluster does not support broker config %s. %s" % (name, advice))
+    unsupported = [_with_suggestion(name) for name in sorted(set(overrides) - set(BROKER))]
+    if unsupported:
+        text = "EmbeddedCluster does not support these broker configs: %s. Remove them; docs/testing.rst lists the "
+        raise ApiError(codes.INVALID_CONFIG, text % ", ".join(unsupported) + "supported ones.")
     return configs.validate(overrides, BROKER, "broker")
+
+
+def _with_suggestion(name):
+    # type: (str) -> str
+    """Add the supported config that `name` may stand for, for example as a Docker environment variable."""
+    dotted = re.sub(r"^kafka\.(cfg\.)?", "", name.lower().replace("_", "."))
+    synonym = TOPIC_SYNONYMS.get(dotted) or GROUP_SYNONYMS.get(dotted)
+    similar = [synonym] if synonym else difflib.get_close_matches(dotted, list(BROKER), 1, 0.85)
+    return "%s (did you mean %s?)" % (name, similar[0]) if similar else name
 
 
 class BrokerConfigs(object):

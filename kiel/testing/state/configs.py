@@ -34,7 +34,7 @@ class ConfigDefinition(object):
         value = value.lower() if self.config_type == BOOLEAN else value
         parts = items(value) if self.config_type == LIST else [value]
         if not all(re.match(r"(%s)\Z" % self._pattern, part) for part in parts):
-            raise ApiError(codes.INVALID_CONFIG, "%s must match %s." % (name, self._pattern))
+            raise ApiError(codes.INVALID_CONFIG, '%s must match %s, not "%s".' % (name, self._pattern, value))
         return value
 
 
@@ -48,7 +48,8 @@ class IntegerDefinition(ConfigDefinition):
     def parse(self, name, value):
         # type: (str, str) -> str
         if not re.match(self._pattern, value) or int(value) < self._minimum:
-            raise ApiError(codes.INVALID_CONFIG, "%s must be an integer of at least %d." % (name, self._minimum))
+            text = '%s must be an integer of at least %d, not "%s".'
+            raise ApiError(codes.INVALID_CONFIG, text % (name, self._minimum, value))
         if int(value) > self._maximum:
             raise ApiError(codes.INVALID_CONFIG, "%s must be at most %d." % (name, self._maximum))
         return str(int(value))
