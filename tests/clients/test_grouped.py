@@ -183,6 +183,8 @@ def test_without_topics_all_are_shared_also_those_that_come_later(zookeeper, gro
         cluster.topics["t"][2] = 1
         append(cluster, 2, 8)
         yield until(lambda: sorted(app.values) == [1, 2, 3, 4, 5, 8, 9])
+        # Deleting the topic before this commit would make the commit fail, with a warning.
+        yield until(lambda: cluster.group(group).offsets.get(("later", 0), (0, ""))[0] == 1)
         cluster.delete("later")
         yield until(lambda: "later:0" not in app.consumer.allocator.partitions)
         yield until(lambda: "later" not in app.consumer.allocation)

@@ -119,5 +119,8 @@ def test_zookeeper_member_retains_no_state_for_deleted_topics(zookeeper, logbook
     with ScriptedCluster(brokers=1) as cluster:
         cluster.topics = {"kept": {0: 1}}
         consumer = yield grouped_member_of(cluster, zookeeper, next(test_grouped.groups), None, deserializer=int)
-        assert (yield leaked_state(cluster, [consumer], False)) == {}
+        leaked = yield leaked_state(cluster, [consumer], False)
+        # This holds the times of recent ZooKeeper responses, so its size depends on timing and not on topics.
+        leaked.pop("Session._heard", None)
+        assert leaked == {}
         logbook.allow("does not exist")
