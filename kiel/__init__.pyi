@@ -440,7 +440,7 @@ class Producer(_Client):
 class Transaction:
     def __init__(
         self,
-        turn: Any,
+        lock: Any,
         consumer: ManagedConsumer[Any, Any] | GroupedConsumer[Any, Any] | None,
         topics: Iterable[str] | None = None,
     ) -> None: ...
