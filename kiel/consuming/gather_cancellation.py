@@ -21,7 +21,10 @@ def has_known_internals(tasks):
     # type: (Any) -> bool
     """Whether the module `tasks` implements ``gather`` in Python, with the class and callback named above."""
     outer_future = getattr(tasks, GATHER_CLASS, object)
-    constants = getattr(getattr(tasks.gather, "__code__", None), "co_consts", ())
+    code = getattr(tasks.gather, "__code__", None)
+    if code is not None and "_gather" in code.co_names:  # Python 3.9 wraps the implementation.
+        code = getattr(vars(tasks).get("_gather"), "__code__", None)
+    constants = getattr(code, "co_consts", ())
     has_callback = any(getattr(each, "co_name", None) == GATHER_CALLBACK for each in constants)
     return has_callback and hasattr(vars(outer_future).get("cancel"), "__code__")
 
