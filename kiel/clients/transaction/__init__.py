@@ -283,7 +283,7 @@ class Transaction(object):
             # An earlier successful response may have been lost.
             self._outcome_error = error
             self._leave_inputs()
-            self._lock.transaction = None
+            self._lock.release()
             self._state = "fenced"
             raise
         except Exception as error:
@@ -343,7 +343,7 @@ class Transaction(object):
 
     def _finish(self, is_committed):
         # type: (bool) -> None
-        self._lock.transaction = None
+        self._lock.release()
         self._state = "committed" if is_committed else "aborted"
         if self._block is not None:
             self._block.is_committed = is_committed

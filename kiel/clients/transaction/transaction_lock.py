@@ -23,6 +23,11 @@ log = escaping.logger(__name__)
 _WAS_IN_DOUBT = "transactional id %s: the commit with an unknown outcome failed: %s"
 
 
+def _no_step():
+    # type: () -> None
+    return None
+
+
 class TransactionLock(object):
     """Holds a producer's unfinished ``transaction``, or None.
 
@@ -35,11 +40,18 @@ class TransactionLock(object):
         self.manager = manager
         self.tasks = tasks
         self.scope = TransactionScope(producer.transactional_id)
+        self.release()
+
+    def release(self):
+        # type: () -> None
+        """Drop the current transaction, and with it the references to its consumers."""
         self.transaction = None  # type: Optional[Transaction]
+        self._retry_commit = _no_step  # type: OptionalStep
+        self._pending_end = _no_step  # type: OptionalStep
 
     def acquire(self, transaction, retry_commit, pending_end):
         # type: (Transaction, OptionalStep, OptionalStep) -> None
-        """Make `transaction` the current one. It releases the lock by resetting ``transaction``.
+        """Make `transaction` the current one.
 
         :param retry_commit: if the outcome of its commit is unknown, commits again and returns that Future
         :param pending_end: if it is already ending, returns a Future of its end
@@ -55,7 +67,7 @@ class TransactionLock(object):
 
         Raises gen.TimeoutError if the abort takes longer than `seconds`.
         """
-        committing = None if self.transaction is None else self._retry_commit()
+        committing = self._retry_commit()
         if committing is None:
             yield futures.within(seconds, self.manager.close())
             return
