@@ -94,17 +94,34 @@ def assert_stored_once(cluster):
     assert sorted(cluster.values("orders"), key=str) == sorted(["parent", *range(COUNT)], key=str)
 
 
-def test_celery_prefork_with_documented_hook_writes_each_record_once(cluster):
+def running_celery(cluster, *options):
+    """Run a prefork worker for the documented example, with COUNT tasks in its queue."""
     pytest.importorskip("celery")
     (example,) = [each for each in blocks.python("docs/blocking.rst") if "Celery(" in each]
     source = (
         example.replace('["localhost:9092"]', LINGERING_ARGUMENTS % cluster.brokers) + "COUNT = %d" % COUNT + CELERY
     )
-    options = "--pool=prefork", "--concurrency=2", "--max-tasks-per-child=15"
-    with running_server(source, "celery", "-A", "shop", "worker", *options) as server:
-        directory = pathlib.Path(server.directory)
-        wait_for(server, lambda: len(list(directory.glob("done-*"))) == COUNT)
-        assert len({each.name.split("-")[2] for each in directory.glob("done-*")}) >= 3
+    return running_server(source, "celery", "-A", "shop", "worker", "--pool=prefork", *options)
+
+
+def wait_for_tasks(server):
+    """Wait until all tasks have run, and return the ids of the processes that ran them."""
+    directory = pathlib.Path(server.directory)
+    wait_for(server, lambda: len(list(directory.glob("done-*"))) == COUNT)
+    return {each.name.split("-")[2] for each in directory.glob("done-*")}
+
+
+def test_documented_celery_hook_flushes_at_worker_shutdown(cluster):
+    with running_celery(cluster, "--concurrency=2") as server:
+        assert str(server.pid) not in wait_for_tasks(server)
+    assert_stored_once(cluster)
+
+
+def test_documented_celery_hook_flushes_when_a_child_is_replaced(cluster):
+    with running_celery(cluster, "--concurrency=1", "--max-tasks-per-child=%d" % (COUNT // 2)) as server:
+        assert len(wait_for_tasks(server)) == 2
+        # With this transport, a shutdown kills replacement children; see docs/blocking.rst.
+        wait_for(server, lambda: set(range(COUNT)) <= set(cluster.values("orders")))
     assert_stored_once(cluster)
 
 
