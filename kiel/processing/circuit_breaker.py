@@ -42,7 +42,7 @@ class CircuitBreaker:
     """Callers pass `now` in seconds.
 
     ``sequence`` grows with each failure and closing. A Task's ``began`` is its value when the handler was called, which
-    orders calls and failures exactly. ``successes`` counts the successful records.
+    orders calls and failures exactly.
 
     :param backoff: number of failed attempts (from 1) -> seconds until the next one
     :param threshold: it opens after this many distinct records fail in a row; None disables it
@@ -60,7 +60,7 @@ class CircuitBreaker:
         self.opened_at = 0.0
         self.suspended: Deque[Task] = collections.deque()
         self.sequence = 0
-        self.successes = 0
+        self._has_succeeded = False
         self._opened = 0
         self._closed = 0
         self._proven = 0  # the latest beginning of a successful call
@@ -100,7 +100,8 @@ class CircuitBreaker:
         """Whether a failure indicates an outage. It does not if a call has begun and succeeded since an earlier one."""
         if task.has_failed:
             return task.failed_at > self._proven or 0 < task.open_period <= self._last_outage
-        return not task.before or task.partition.earlier_successes == self.successes
+        # The record may have used attempts before a rebalance or in another topic.
+        return task.all_attempts <= task.is_counted or not self._has_succeeded
 
     def open_if_due(self, now: float, is_idle: bool) -> List[Task]:
         """Open if enough records have failed, and return those that get attempts back.
@@ -134,7 +135,7 @@ class CircuitBreaker:
 
     def succeeded(self, task: Task) -> None:
         """Record a success."""
-        self.successes += 1
+        self._has_succeeded = True
         if self.is_open or self.is_expired:
             if task.began < self._opened:
                 return

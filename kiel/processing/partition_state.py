@@ -234,7 +234,6 @@ class PartitionState:
         self._attempts = dict(earlier.attempts)
         self.not_before = dict(earlier.not_before)
         self.backoffs = dict(earlier.backoffs)
-        self.earlier_successes = 0  # the circuit breaker's count when the ownership began
 
     @property
     def confirmed_offset(self) -> int:

@@ -59,7 +59,6 @@ class TrackedPartitions:
             earlier = earlier._replace(begun=0)
         queues = self._queues.setdefault(source or tp, KeyQueues())
         partition = PartitionState(tp, earlier, self._concurrency, queues, source or tp, delay)
-        partition.earlier_successes = self.breaker.successes
         if self._is_exact:
             partition.reset_budget()
         queues.partitions[delay] = partition

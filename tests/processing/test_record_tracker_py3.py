@@ -5,6 +5,7 @@ import random
 
 import pytest
 
+from kiel.processing import commit_metadata
 from kiel.processing.backoff_scheduler import BackoffScheduler
 from kiel.processing.partition_state import EXHAUSTED, MAX_STARTS, Commit, PartitionState
 from kiel.processing.record_tracker import RecordTracker
@@ -171,27 +172,32 @@ def test_no_record_starts_before_first_commit():
     assert offsets(tracker.take(0)) == [0]
 
 
-@pytest.mark.parametrize("has_succeeded", [False, True])
-def test_retry_topic_failures_open_breaker_only_before_any_success(has_succeeded):
+@pytest.mark.parametrize("is_from_retry_topic", [False, True])
+@pytest.mark.parametrize("success", [None, "before the rebalance", "after the rebalance"])
+def test_inherited_failures_open_breaker_only_before_any_success(success, is_from_retry_topic):
     """After a success, the failures are probably bad records. Without one, the member may have started in an outage."""
-    tracker = new_tracker(max_attempts=1)
-    retry = ("retry.orders.60s", 0)
-    tracker.begin(retry, 0, "", 100, TP, 60000)
-    confirm_commits(tracker)
-    if has_succeeded:
+    tracker = new_tracker(max_attempts=2)
+    if success == "before the rebalance":
         tracker.add(TP, 0, None, b"")
         tracker.done(*tracker.take(0))
-    for offset in range(100):
-        tracker.add(retry, offset, None, b"", before=1)
+    tracker.drop([TP])
+    attempts = {} if is_from_retry_topic else dict.fromkeys(range(2, 102), 1)
+    tracker.begin(TP, 1, commit_metadata.write(commit_metadata.CommitMetadata(1, 0, [], attempts)), 102)
+    retry = ("retry.orders.60s", 0)
+    tracker.begin(retry, 0, "", 102, TP, 60000)
+    confirm_commits(tracker)
+    if success == "after the rebalance":
+        tracker.add(TP, 1, None, b"")
+        tracker.done(*tracker.take(0))
+    for offset in range(2, 102):
+        tracker.add(retry if is_from_retry_topic else TP, offset, None, b"", before=2 * is_from_retry_topic)
     exhausted = 0
-    tasks = tracker.take(0)
-    while tasks:
-        for task in tasks:
-            if task.state == EXHAUSTED or tracker.failed(task, now=0):
+    for now in range(100):
+        for task in tracker.take(now):
+            if task.state == EXHAUSTED or tracker.failed(task, now):
                 exhausted += 1
                 tracker.done(task)
-        tasks = tracker.take(0)
-    assert (exhausted, tracker.breaker.is_open) == ((100, False) if has_succeeded else (0, True))
+    assert (exhausted, tracker.breaker.is_open) == ((100, False) if success else (0, True))
 
 
 def test_poison_pill_is_isolated_after_repeated_crashes():

@@ -9,6 +9,7 @@ import pytest
 import kiel
 from kiel.processing import retry_topics
 from kiel.processing.failure_topic_names import FailureTopicNames
+from tests.support.clients import GROUP_OPTIONS
 from tests.support.processing_helpers import (
     SHORT_BACKOFF,
     dead_letters,
@@ -211,3 +212,26 @@ def test_new_owner_keeps_key_order_with_retry_topics_of_removed_delays(brokers):
             assert [value for value in done if value % 6 == key] == list(range(key, 120, 6))
 
     asyncio.run(scenario())
+
+
+def test_bad_records_in_retry_topic_are_dead_lettered_after_a_rebalance(brokers, kiel_cluster):
+    bad = range(0, 300, 10)
+    kiel_cluster.create_topic("invoices")
+
+    def handle(record):
+        if record.value in bad:
+            raise ValueError("bad record")
+
+    async def scenario():
+        await produce_orders(brokers, 300, keys=300)
+        async with member(brokers) as consumer:
+            options = dict(max_attempts=1, retry_later_ms=2500, **SHORT_BACKOFF)
+            processing = consumer.process(handle, **options)
+            await until(lambda: len(kiel_cluster.values("retry.billing.orders.2500ms")) == len(bad))
+            # Another subscription causes a rebalance, in which the first member keeps its partitions.
+            async with kiel.ManagedConsumer(brokers, "billing", ["invoices"], **GROUP_OPTIONS):
+                await until(lambda: len(kiel_cluster.values("dlq.billing.orders")) == len(bad))
+        await processing
+
+    asyncio.run(scenario())
+    assert sorted(kiel_cluster.values("dlq.billing.orders")) == list(bad)

@@ -90,7 +90,10 @@ class Job:
 
 @dataclasses.dataclass
 class HandlerCall:
-    """`options` are the arguments of process(). `assignment` counts the process's rebalances."""
+    """`options` are the arguments of process(). `assignment` counts the process's rebalances.
+
+    `is_breaker_open` is the circuit breaker's state when the call began.
+    """
 
     process: str
     options: dict
@@ -100,6 +103,7 @@ class HandlerCall:
     began_at: float
     ended_at: float = math.inf
     outcome: str = PENDING
+    is_breaker_open: bool = False
 
 
 @dataclasses.dataclass

@@ -48,6 +48,12 @@ def test_counting_attempts_while_circuit_breaker_is_open_is_a_violation(attempt,
     assert violations(calls) == found
 
 
+@pytest.mark.parametrize("attempt, found", [(2, {"breaker opened without an outage"}), (1, set())])
+def test_opening_circuit_breaker_for_inherited_failures_after_a_success_is_a_violation(attempt, found):
+    probe = dataclasses.replace(call(0, 4), is_breaker_open=True)
+    assert violations([call(0, 1), call(0, 2, FAILED, attempt), call(1, 3, FAILED), probe, call(1, 5)]) == found
+
+
 def test_dead_lettering_a_record_that_never_failed_is_a_violation():
     assert violations([call(0, 1)], dead=[(1, 2)]) == {"healthy record dead-lettered"}
 

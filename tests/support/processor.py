@@ -19,6 +19,9 @@ CONCURRENCY = 50
 SESSION_MS = 6000
 DELAYS_MS = [1000, 2000]
 
+# A replacement member may receive only bad records, which look like an outage.
+MAX_OPEN_MS = 2000
+
 
 def is_bad(value):
     return value % 100 == 7
@@ -49,8 +52,14 @@ async def main(brokers, group, topic, path, transactional_id=None):
         brokers, group, [topic], auto_offset_reset="earliest", session_timeout_ms=SESSION_MS, heartbeat_interval_ms=1000
     )
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, lambda: asyncio.ensure_future(consumer.close()))
-    options = dict(concurrency=CONCURRENCY, max_attempts=1, retry_later_ms=DELAYS_MS)
-    await consumer.process(handle, transactional_id=transactional_id, **options)
+    await consumer.process(
+        handle,
+        concurrency=CONCURRENCY,
+        max_attempts=1,
+        retry_later_ms=DELAYS_MS,
+        circuit_breaker_max_open_ms=MAX_OPEN_MS,
+        transactional_id=transactional_id,
+    )
 
 
 if __name__ == "__main__":

@@ -25,6 +25,7 @@ class ProcessorPool:
     def __init__(self, directory, *arguments, ids=()):
         self._directory = str(directory)
         self._path = os.path.join(str(directory), "handled.txt")
+        self._log_path = os.path.join(str(directory), "members.log")
         self._command = [sys.executable, "-m", "tests.support.processor", *arguments, self._path]
         self.running = []
         self._free_ids = list(ids)
@@ -33,7 +34,7 @@ class ProcessorPool:
 
     def start_member(self):
         id_argument = [self._free_ids.pop(0)] if self._free_ids else []
-        with open(os.path.join(self._directory, "members.log"), "ab") as log:
+        with open(self._log_path, "ab") as log:
             self.running.append(
                 subprocess.Popen(
                     self._command + id_argument, stdout=log, stderr=log, env=commands.environment(self._directory)
@@ -58,6 +59,13 @@ class ProcessorPool:
         """Return all handled values, in the order in which they were handled."""
         with open(self._path) as lines:
             return [int(line) for line in lines]
+
+    def describe(self):
+        """Return the workers' progress, exit statuses and latest output, for a failure message."""
+        with open(self._log_path) as log:
+            output = log.read()[-4000:]
+        statuses = [each.poll() for each in self.running]
+        return "%d distinct records handled; exit statuses %s\n%s" % (len(set(self.handled())), statuses, output)
 
 
 async def produce_keyed_records(brokers, topic, count=RECORDS):
@@ -85,10 +93,7 @@ def kill_until_done(members, brokers, name, seed, count=RECORDS, kills=3):
 
     def wait_for(condition):
         while not condition():
-            assert time.monotonic() < started_at + 300, "%d of %d records were handled" % (
-                len(members.handled()),
-                count,
-            )
+            assert time.monotonic() < started_at + 300, members.describe()
             time.sleep(0.2)
 
     try:

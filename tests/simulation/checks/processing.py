@@ -1,6 +1,7 @@
 """process() keeps key order, obeys its limits, and uses up no attempts during an outage: docs/processing.rst."""
 
 import collections
+import itertools
 import math
 
 from tests.simulation.history import FAILED, OUTAGE, SUCCEEDED, Violation
@@ -93,6 +94,26 @@ def outage_uses_no_attempts(history):
                 yield Violation("outage used an attempt", f"r{call.record_ids[0]} is at attempt {call.attempt}")
 
 
+def only_new_failures_open_the_breaker(history):
+    """Once a member has handled a record, records that failed before it received them do not open its breaker.
+
+    This checks the first opening. Records that were suspended in an outage may cause later ones.
+    """
+    for process, calls in _calls_by_process(history).items():
+        earlier = list(itertools.takewhile(lambda call: not call.is_breaker_open, calls))
+        # The breaker opened after the last of these calls began.
+        proven = [call for call in earlier if call.outcome == SUCCEEDED and call.ended_at < earlier[-1].began_at]
+        if not proven or len(earlier) == len(calls):
+            continue
+        first_success_at = min(call.ended_at for call in proven)
+        last_proven_at = max(call.began_at for call in proven)
+        failed = [call for call in earlier if call.outcome == FAILED and len(call.record_ids) == 1]
+        new = {call.record_ids[0] for call in failed if call.attempt == 1 or call.ended_at <= first_success_at}
+        suspected = new.intersection(call.record_ids[0] for call in failed if call.ended_at >= last_proven_at)
+        if len(suspected) < calls[0].options["circuit_breaker_threshold"]:
+            yield Violation("breaker opened without an outage", f"{process} after {len(suspected)} new failures")
+
+
 def dead_letters_have_failed(history):
     """Only a crash or a lost partition can use attempts without a failed call."""
     if history.settings.faults or any(job.kind == "crashing" for job in history.jobs.values()):
@@ -126,6 +147,7 @@ CHECKS = (
     keys_keep_their_order,
     outage_exhausts_no_record,
     outage_uses_no_attempts,
+    only_new_failures_open_the_breaker,
     dead_letters_have_failed,
     busy_key_recovers,
     rate_limit_holds,

@@ -209,7 +209,7 @@ class Service:
             max_bytes=2**11,
         )
         consumer.post_rebalance_callback = lambda *_: assignments.append(None)
-        handler = functools.partial(self._handle, process, options, assignments)
+        handler = functools.partial(self._handle, process, consumer, options, assignments)
         running = consumer.process(handler, on_event=functools.partial(self._record_event, process), **options)
         while not (running.done() or self._finished.is_set() or process.stopping.done()):
             await asyncio.wait([running, process.stopping], timeout=1, return_when=asyncio.FIRST_COMPLETED)
@@ -248,10 +248,11 @@ class Service:
             jobs = [job for job in self._history.jobs.values() if job.partition == event.partition]
             self._history.routings.append(Routing(self._world.now(), process.name, jobs[event.offset].id, event.kind))
 
-    async def _handle(self, process, options, assignments, argument):
+    async def _handle(self, process, consumer, options, assignments, argument):
         ids = [record.value for record in (argument if options["batch_size"] else [argument])]
         attempt = kiel.current_attempt().number
         call = HandlerCall(process.name, options, len(assignments), ids, attempt, self._world.now())
+        call.is_breaker_open = consumer.health()["processing"]["is_outage"]
         if not process.has_crashed:
             self._history.calls.append(call)
         try:
