@@ -19,7 +19,7 @@ CONCURRENCY = 50
 SESSION_MS = 6000
 DELAYS_MS = [1000, 2000]
 
-# A replacement member may receive only bad records, which look like an outage.
+# A replacement member may start with bad records, which look like an outage until a newer call succeeds.
 MAX_OPEN_MS = 2000
 
 
