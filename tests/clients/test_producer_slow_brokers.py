@@ -143,7 +143,8 @@ def test_healthy_brokers_receive_similar_byte_counts():
         for broker, delay in zip(cluster.brokers, (0.001, 0.02, 0.001)):
             broker.on("produce", Late(delay))
         sent = []
-        for number in range(3000):
+        # Partitions are drawn at random, so a smaller sample can exceed the bound by chance.
+        for number in range(12000):
             sent.append(producer.produce("t", b"x" * (5000 if number % 3 else 10)))
             if number % 10 == 0:
                 yield gen.sleep(0.001)
