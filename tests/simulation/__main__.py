@@ -11,6 +11,7 @@ import sys
 import time
 
 from tests.simulation import report
+from tests.simulation.checks import CHECKS
 from tests.simulation.runner import simulate
 from tests.simulation.settings import choose
 from tests.simulation.workloads import WORKLOADS
@@ -18,7 +19,7 @@ from tests.simulation.workloads import WORKLOADS
 HASH_SEED = "0"
 LISTED_SEEDS = 8
 
-Result = collections.namedtuple("Result", "seed kinds report digest cpu_seconds")
+Result = collections.namedtuple("Result", "seed workload kinds applied_checks report digest cpu_seconds")
 
 
 def seed_range(text):
@@ -36,6 +37,9 @@ def parse_arguments():
     parser.add_argument("-v", "--verbose", action="store_true", help="show routine requests, or each failing seed")
     parser.add_argument("--workload", choices=list(WORKLOADS), help="skip the seeds of other workloads")
     parser.add_argument("--first-history", action="store_true", help="print the history of the first failing seed")
+    parser.add_argument("-x", "--exit-first", action="store_true", help="stop at the first failing seed")
+    parser.add_argument("--coverage", action="store_true", help="count seeds per workload and per check that applied")
+    parser.add_argument("--require-all-checks", action="store_true", help="fail if a check applies to no seed")
     parser.add_argument("--digests", action="store_true", help="print a fingerprint of each history")
     return parser.parse_args()
 
@@ -49,7 +53,8 @@ def run_seed(arguments, seed):
     kinds = sorted({violation.kind for violation in history.violations})
     text = report.format_run(seed, history, arguments.verbose) if kinds or len(arguments.seeds) == 1 else None
     digest = report.digest(history) if arguments.digests else None
-    return Result(seed, kinds, text, digest, time.process_time() - started)
+    seconds = time.process_time() - started
+    return Result(seed, history.settings.workload, kinds, history.applied_checks, text, digest, seconds)
 
 
 def run_seeds(arguments):
@@ -75,6 +80,21 @@ def summarize(results):
     )
 
 
+def print_coverage(results):
+    for workload in WORKLOADS:
+        seconds = [result.cpu_seconds for result in results if result.workload == workload]
+        print(f"{len(seconds):5} seeds of {workload}, in {sum(seconds):.1f} s")
+    for check in CHECKS:
+        print(
+            f"{sum(check.__name__ in result.applied_checks for result in results):5} seeds judged by {check.__name__}"
+        )
+
+
+def unapplied_checks(results):
+    applied = set().union(*(result.applied_checks for result in results))
+    return [check.__name__ for check in CHECKS if check.__name__ not in applied]
+
+
 def main():
     arguments = parse_arguments()
     if os.environ.get("PYTHONHASHSEED") != HASH_SEED:
@@ -86,13 +106,20 @@ def main():
         results.append(result)
         if result.kinds and arguments.verbose and len(arguments.seeds) > 1:
             print(report.format_line(result.seed, choose(result.seed), result.kinds), flush=True)
+        if result.kinds and arguments.exit_first:
+            break
     reports = [result.report for result in results if result.report]
     if reports and (arguments.first_history or len(arguments.seeds) == 1):
         print(reports[0], end="\n\n")
     for result in results if arguments.digests else ():
         print(f"seed {result.seed} digest {result.digest}")
+    if arguments.coverage:
+        print_coverage(results)
+    unapplied = unapplied_checks(results) if arguments.require_all_checks else []
+    for name in unapplied:
+        print(f"{name} applied to no seed")
     summarize(results)
-    return int(any(result.kinds for result in results))
+    return int(bool(unapplied) or any(result.kinds for result in results))
 
 
 if __name__ == "__main__":

@@ -38,6 +38,8 @@ Delivery = collections.namedtuple("Delivery", "process topic partition offset re
 # A record was sent to a retry or dead-letter topic. `kind` is that of the ProcessingEvent.
 Routing = collections.namedtuple("Routing", "time process record_id kind")
 Violation = collections.namedtuple("Violation", "kind text")
+# A check yields this for a case that it has judged.
+APPLIED = "applied"
 
 
 @dataclasses.dataclass
@@ -147,6 +149,7 @@ class History:
         self.conditions = []
         self.logs = []
         self.violations = []
+        self.applied_checks = set()
         self.has_stopped_early = False
 
     def log(self, actor, text, is_routine=False):

@@ -4,7 +4,7 @@ import dataclasses
 
 import pytest
 
-from tests.simulation.checks import processing
+from tests.simulation.checks import check, processing
 from tests.simulation.history import FAILED, OUTAGE, SUCCEEDED, Condition, HandlerCall, History, Job, Routing
 from tests.simulation.settings import choose
 
@@ -23,7 +23,7 @@ def violations(calls, keys=(b"a", b"b"), dead=(), is_prompt=False):
     history.routings = [Routing(at, "member", job_id, "dead_lettered") for job_id, at in dead]
     history.dead_letters = {job_id for job_id, _ in dead}
     history.conditions = [Condition(OUTAGE, "dependency", 10, 20)]
-    return {violation.kind for check in processing.CHECKS for violation in check(history)}
+    return {violation.kind for violation in check(history, processing.CHECKS)}
 
 
 def test_record_neither_handled_nor_dead_lettered_is_a_violation():

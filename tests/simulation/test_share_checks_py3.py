@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.simulation.checks import check
 from tests.simulation.checks import share_groups as share_checks
 from tests.simulation.checks.share_groups import CRASHING, HEALTHY, Job, JobDelivery, Setup
 from tests.simulation.history import FAULT, Condition, History
@@ -29,7 +30,7 @@ def violations(conditions):
     history = History(None)
     for kind, subject, *times in [(share_checks.SETUP, Setup(5, True, True)), *conditions]:
         history.conditions.append(Condition(kind, subject, *(times or (0, 0))))
-    return [violation.kind for check in share_checks.CHECKS for violation in check(history)]
+    return [violation.kind for violation in check(history, share_checks.CHECKS)]
 
 
 @pytest.mark.parametrize(

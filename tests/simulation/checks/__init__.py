@@ -1,10 +1,28 @@
-"""The documented guarantees, as functions that take a History and yield Violations. None uses client internals."""
+"""The documented guarantees, as generator functions that take a History. None uses client internals.
+
+A check yields a Violation for each breach. It yields APPLIED when it judges a case that no exemption covers, whatever
+the verdict. A set of seeds in which a check never does so proves nothing about its guarantee.
+"""
 
 from tests.simulation.checks import failures, groups, processing, records, share_groups, transactions
+from tests.simulation.history import APPLIED
 
-CHECKS = records.CHECKS + failures.CHECKS + transactions.CHECKS + groups.CHECKS
-CHECKS += processing.CHECKS + share_groups.CHECKS
+CHECKS = (
+    *records.CHECKS,
+    *failures.CHECKS,
+    *transactions.CHECKS,
+    *groups.CHECKS,
+    *processing.CHECKS,
+    *share_groups.CHECKS,
+)
 
 
-def check(history):
-    return [violation for each in CHECKS for violation in each(history)]
+def check(history, checks=CHECKS):
+    """Return the violations, and add the names of the checks that applied to ``history.applied_checks``."""
+    violations = []
+    for each in checks:
+        for result in each(history):
+            history.applied_checks.add(each.__name__)
+            if result is not APPLIED:
+                violations.append(result)
+    return violations

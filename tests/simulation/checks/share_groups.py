@@ -4,6 +4,7 @@ See docs/share_groups.rst. The workload describes its run as the History's condi
 """
 
 import collections
+import functools
 import re
 
 from tests.simulation.history import FAULT, Violation
@@ -95,6 +96,7 @@ def _is_fault_free(history, setup):
 def _for_share_groups(check):
     """Call `check` with the History and its Setup, if it has one."""
 
+    @functools.wraps(check)
     def checked(history):
         return [violation for setup in _subjects(history, SETUP) for violation in check(history, setup)]
 
