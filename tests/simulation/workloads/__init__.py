@@ -3,7 +3,7 @@
 import dataclasses
 from typing import Callable
 
-from tests.simulation.workloads import groups, processing, producers, share_groups, transactions
+from tests.simulation.workloads import groups, processing, producers, share_groups, transactions, transform
 
 
 @dataclasses.dataclass
@@ -25,7 +25,7 @@ WORKLOADS = {
     "transactions": Workload(transactions.run, 6, producers.TOPICS),
     "group": Workload(groups.run_group, 2, producers.TOPICS, excluded_faults=_LOG_REPLACEMENTS),
     # Kafka cannot fence the group members of a transaction before 2.5.
-    "transform": Workload(groups.run_transform, 3, (groups.INPUT, groups.OUTPUT), ("4", "3.9"), _LOG_REPLACEMENTS),
+    "transform": Workload(transform.run, 3, transform.TOPICS, ("4", "3.9"), _LOG_REPLACEMENTS),
     # process() ends with an error if a dead letter exceeds a size limit.
     "process": Workload(processing.run, 2, (groups.INPUT,), excluded_faults=(*_LOG_REPLACEMENTS, "message_size_limit")),
     "share": Workload(share_groups.run, 2, share_groups.TOPICS, ("4",), share_groups.EXCLUDED_FAULTS),

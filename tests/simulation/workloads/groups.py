@@ -1,4 +1,4 @@
-"""Consumer groups that handle records, or transform them exactly once, until they have caught up after the faults."""
+"""Consumer groups that handle records until they have caught up after the faults."""
 
 import asyncio
 import functools
@@ -35,19 +35,10 @@ async def run_group(world):
 
     is_transactional = world.random("input").random() < 0.25
     writing = transactions.run(world) if is_transactional else feed(world, producers.TOPICS)
-    await _run_members(world, writing, consume, has_caught_up)
+    await run_members(world, writing, consume, has_caught_up)
 
 
-async def run_transform(world):
-    def has_caught_up():
-        state = world.cluster.state
-        offsets = state.group(GROUP, create=False).offsets
-        return all(offsets.get((INPUT, each), (0,))[0] == state.log(INPUT, each).end for each in state.topics[INPUT])
-
-    await _run_members(world, feed(world, [INPUT]), transform, has_caught_up)
-
-
-async def _run_members(world, writing, main, has_caught_up):
+async def run_members(world, writing, main, has_caught_up):
     """Run ``main(name, finished, process)`` for each member. The Event `finished` tells the members to exit."""
     random = world.random("members")
     finished = asyncio.Event()
@@ -98,7 +89,7 @@ async def connect_consumer(process, topics, kind=kiel.ManagedConsumer, **setting
     return await process.connect(kind, GROUP, list(topics), **settings)
 
 
-async def _work(process):
+async def work(process):
     """Simulate processing time, which occasionally exceeds the time that a rebalance waits."""
     if process.random.random() < 0.3:
         await process.world.sleep(process.random.expovariate(5))
@@ -122,7 +113,7 @@ async def consume(name, finished, process):
             await asyncio.sleep(RETRY_SECONDS)
             continue
         for record in records:
-            await _work(process)
+            await work(process)
             if process.has_crashed:
                 return
             delivery = Delivery(process.name, record.topic, record.partition, record.offset, record_id(record.value))
@@ -138,23 +129,3 @@ async def _next_record(iterator):
         return []
     except StopAsyncIteration:
         raise kiel.ClosedError("the iterator has ended") from None
-
-
-async def transform(name, finished, process):
-    producer = await producers.connect_producer(process, transactional_id=name)
-    consumer = await connect_consumer(process, [INPUT], autocommit=False)
-    max_records = process.random.choice([None, None, 2])
-
-    async def copy(writer):
-        records = await consumer.consume_records(INPUT, max_records=max_records)
-        if records:
-            process.log(f"transforms {format_ids(record_id(record.value) for record in records)}")
-        for record in records:
-            writer.produce(OUTPUT, is_small=True, source=record_id(record.value))
-            await _work(process)
-        if records and not process.world.have_faults_ended and process.random.random() < 0.15:
-            raise transactions.Rollback()
-
-    while not finished.is_set():
-        if not await transactions.transact(process, producer, copy, consumer):
-            await asyncio.sleep(RETRY_SECONDS)
