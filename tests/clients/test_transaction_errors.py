@@ -347,11 +347,13 @@ def test_abort_survives_end_txn_error_and_producer_stays_usable_unless_fenced(na
         transaction = yield begin_transaction(producer)
         yield producer.produce("t", b"first")
         yield transaction.abort()
-        if outcome == FENCED:
+        is_repeated = name == "UNKNOWN_SERVER_ERROR"
+        # The scripted error leaves the transaction open. Without KIP-890, the epoch bump then fences the producer.
+        if outcome == FENCED or (outcome == ABORTED and protocol == 1 and not is_repeated):
             assert isinstance((yield failure(begin_transaction(producer))), exc.FencedError)
         else:
             yield commit_values(producer, b"second")
             assert completed_transactions(cluster) == [("aborted", [b"first"]), ("committed", [b"second"])]
         if outcome == ABORTED:
-            assert name in logbook.expect("abort failed")[0]
+            assert name in logbook.expect("abort not confirmed" if is_repeated else "abort failed")[0]
         yield producer.close()

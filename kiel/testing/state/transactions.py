@@ -51,7 +51,7 @@ class TransactionalId(object):
         if not 0 < timeout_ms <= self.cluster.broker_configs.integer("transaction.max.timeout.ms"):
             return codes.INVALID_TRANSACTION_TIMEOUT
         if self.state == ONGOING and (producer in (NO_PRODUCER, self._previous) or producer[0] == self.producer_id):
-            self.complete(ABORTED, bumps_epoch=True)
+            self._fence()
             return codes.CONCURRENT_TRANSACTIONS
         if producer == NO_PRODUCER or self.epoch < 0:
             self._bump_epoch()
@@ -70,7 +70,7 @@ class TransactionalId(object):
         if self.state != ONGOING:
             self.state = ONGOING
             self.start_time_ms = self.cluster.timers.timestamp()
-            self.cluster.timers.start(self, self.timeout_ms, lambda: self.complete(ABORTED, bumps_epoch=True))
+            self.cluster.timers.start(self, self.timeout_ms, self._fence)
         self.partitions.update(partitions)
         self.groups.update(groups)
 
@@ -106,6 +106,13 @@ class TransactionalId(object):
         self.groups = set()
         if bumps_epoch:
             self._bump_epoch()
+
+    def _fence(self):
+        # type: () -> None
+        """Abort the transaction without its producer. Only with KIP-890 can that producer recover its epoch."""
+        self.complete(ABORTED, bumps_epoch=True)
+        if self.cluster.features.get("transaction.version", 0) < 2:
+            self._previous = NO_PRODUCER
 
     def _bump_epoch(self):
         # type: () -> None

@@ -8,6 +8,7 @@ import pytest
 
 from kiel.protocol import records, txn_offset_commit
 from kiel.protocol.add_offsets_to_txn import AddOffsetsToTxnRequest
+from kiel.protocol.coordinator import TRANSACTION, GroupCoordinatorRequest
 from kiel.protocol.describe_transactions import DescribeTransactionsRequest
 from kiel.protocol.end_txn import EndTxnRequest
 from kiel.protocol.init_producer_id import InitProducerIdRequest
@@ -16,6 +17,7 @@ from kiel.testing.external_cluster import ExternalCluster
 from kiel.testing.server import MAX_REQUEST_BYTES
 from tests.support import needs
 from tests.support.kafka import KafkaServers
+from tests.support.old_kafka import OldKafka
 from tests.testing.scenarios.raw_requests import error_of, initialize, repeat, sequenced, stable_offset
 from tests.testing.wire import Wire
 
@@ -157,6 +159,33 @@ def test_delayed_epoch_bump_aborts_the_open_transaction(wire, group, later_bumps
     assert (error_of(delayed), state_of(wire, group)) == ("CONCURRENT_TRANSACTIONS", "CompleteAbort")
     assert commit(wire, current) == bump_epoch(wire, old) == "PRODUCER_FENCED"
     assert bump_epoch(wire, current)["producer_epoch"] == current["producer_epoch"] + 1
+
+
+def check_bump_during_a_transaction_fences_its_producer(address):
+    def ask(request, version):
+        return repeat(lambda: wire.ask(request, version))
+
+    with Wire(address) as wire:
+        ask(GroupCoordinatorRequest(coordinator_key="writer", key_type=TRANSACTION), 2)
+        first = ask(InitProducerIdRequest(transactional_id="writer", transaction_timeout_ms=120000), 4)
+        producer = dict(transactional_id="writer", producer_id=first.producer_id, producer_epoch=first.producer_epoch)
+        assert begin(wire, "readers", producer) == "NONE"
+        assert error_of(ask(InitProducerIdRequest(transaction_timeout_ms=120000, **producer), 4)) == "PRODUCER_FENCED"
+
+
+@pytest.mark.embedded
+def test_embedded_broker_without_kip_890_fences_a_bump_during_a_transaction():
+    with EmbeddedCluster() as cluster:
+        cluster.set_api_versions("end_txn", 0, BEFORE_KIP_890)
+        check_bump_during_a_transaction_fences_its_producer(cluster.brokers[0])
+
+
+@pytest.mark.kafka
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_kafka_without_kip_890_fences_a_bump_during_a_transaction(zookeeper):
+    with OldKafka("2.8.2", zookeeper.address) as kafka:
+        check_bump_during_a_transaction_fences_its_producer(kafka.bootstrap[0])
 
 
 def test_producer_is_fenced_only_when_its_successor_has_an_epoch(wire, group):
