@@ -17,9 +17,9 @@ from kiel.consuming.consume_call import ConsumeCall
 from kiel.consuming.delivery import Delivery, as_records, as_values
 from kiel.consuming.handover import Handover
 from kiel.consuming.iterator import RecordCall, RecordIterator
-from kiel.consuming.partition import APPLICATION
 from kiel.consuming.record_deserializer import RecordDeserializer
 from kiel.consuming.standalone_assignment import MIN_METADATA_WAIT_MS, StandaloneAssignment
+from kiel.coordination import arguments
 from kiel.exc import DeadlineError, UsageError
 from kiel.protocol.list_offsets import LATEST
 from kiel.protocol.records.batch import MAX_DECOMPRESSED_BYTES
@@ -374,31 +374,48 @@ class BaseConsumer(OffsetLookup):
         return early[partition] if partition in early else self._reader(topic, partition).position
 
     def pause(self, topic, partitions=None):
-        """Stop delivering from these partitions, by default all of the topic's, until ``resume``.
+        """Stop delivering from these partitions, by default the whole topic, until ``resume``.
 
-        :raises UsageError: a partition is not assigned to this consumer. ``determine_offsets`` waits for the
-            assignment.
+        The partitions need not be assigned. A pause lasts through rebalances, and that of a whole topic also covers
+        partitions that are assigned or created later. A pending call still returns the records that it has already
+        taken.
+
+        :raises UsageError: this consumer does not consume the topic, or the topic has no such partition
         """
-        self._set_paused(topic, partitions, True)
+        partitions = self._check_pausable(topic, partitions)
+        self._fetcher.paused.pause(topic, partitions)
+        self._fetcher.apply_pauses(topic, partitions)
 
     def resume(self, topic, partitions=None):
-        """Resume paused partitions, by default all of the topic's, at their current positions."""
-        self._set_paused(topic, partitions, False)
+        """Resume these partitions, by default the whole topic, whether or not they are assigned. See ``pause``."""
+        partitions = self._check_pausable(topic, partitions)
+        self._fetcher.paused.resume(topic, partitions, self._source.possible_partitions(topic))
+        self._fetcher.apply_pauses(topic, partitions)
+        if self._assignment.processor is not None:
+            self._assignment.processor.partitions_resumed()
 
-    def _set_paused(self, topic, partitions, paused):
-        numbers = partitions if partitions is not None else list(self._fetcher.readers.get(topic, ()))
-        if not numbers:
-            assigned = self._assignment.partitions()
-            raise UsageError("no partition of %s is in this consumer's assignment, %r" % (topic, assigned))
-        for reader in [self._reader(topic, number) for number in numbers]:
-            reader.set_paused(APPLICATION, paused)
-        self._fetcher.wake()
-        self._fetcher.bells.ring(topic)
+    def _check_pausable(self, topic, partitions):
+        """Return `partitions` as a set, or None for the whole topic."""
+        self.check_usable()
+        settings.check_topic(topic)
+        readers = self._fetcher.readers.get(topic, ())
+        if not readers:
+            self._source.check_subscribed(topic)
+        if partitions is None:
+            return None
+        partitions = arguments.partitions(topic, partitions)
+        unassigned = {each for each in partitions if each not in readers}
+        if unassigned and topic in self.cluster.topics:
+            unknown = sorted(unassigned.difference(self._source.possible_partitions(topic)))
+            if unknown:
+                text = "partitions %r of topic %s cannot be in this consumer's assignment; choose from %r"
+                raise UsageError(text % (unknown, topic, sorted(self._source.possible_partitions(topic))))
+        return partitions
 
     def paused(self, topic):
-        """Return the topic's paused partitions as a sorted list."""
-        readers = self._fetcher.readers.get(topic, {})
-        return [number for number, reader in readers.items() if APPLICATION in reader.paused_by]
+        """Return the topic's paused partitions as a sorted list, including those that are not assigned."""
+        known = set(self._source.possible_partitions(topic)).union(self._fetcher.readers.get(topic, ()))
+        return sorted(each for each in known if (topic, each) in self._fetcher.paused)
 
     def lag(self, topic):
         """Return the consumer lag as {partition: end offset minus position, or None if unknown}.

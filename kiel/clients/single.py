@@ -152,6 +152,11 @@ class _SingleSource(StandaloneAssignment):
         listed = self._consumer.partitions
         return sorted(partitions if listed is None else set(partitions).intersection(listed.get(topic, ())))
 
+    def possible_partitions(self, topic):
+        existing = super(_SingleSource, self).possible_partitions(topic)
+        is_all = self._consumer.partitions is None or self._is_allocation_overridden
+        return existing if is_all else self.choose(topic, existing)
+
     def first_timestamp(self, start):
         return _timestamp(start)
 

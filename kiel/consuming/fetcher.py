@@ -14,7 +14,8 @@ from kiel.consuming import delivery
 from kiel.consuming.broker_loop import BrokerLoop
 from kiel.consuming.deserializer_holds import DeserializerHolds
 from kiel.consuming.end_offsets import EndOffsets
-from kiel.consuming.partition import Gate, PartitionReader
+from kiel.consuming.partition import APPLICATION, Gate, PartitionReader
+from kiel.consuming.paused_partitions import PausedPartitions
 from kiel.consuming.rate_limited_warnings import RateLimitedWarnings
 from kiel.consuming.ready_partitions import OpenBatches, ReadyPartitions
 from kiel.consuming.topic_wakeups import TopicWakeups
@@ -55,6 +56,7 @@ class Fetcher(object):
         self.assignment = assignment
         self.readers = {}
         self.gone = set()
+        self.paused = PausedPartitions()
         self.loops = {}
         self.changes = 0  # of any reader
         self.room = futures.Bell()
@@ -107,6 +109,8 @@ class Fetcher(object):
                 reader.seek(offset)
             if topic in self._untils:
                 reader.set_limit(self._untils[topic].limit(partition))
+            if (topic, partition) in self.paused:
+                reader.set_paused(APPLICATION, True)
             reader.watcher = self.changed
         if not is_in_order:
             self.readers[topic] = collections.OrderedDict(sorted(held.items()))
@@ -137,6 +141,15 @@ class Fetcher(object):
         until = self._untils.get(topic)
         for partition, reader in self.readers.get(topic, {}).items():
             reader.set_limit(None if until is None else until.limit(partition))
+        self.wake()
+        self.bells.ring(topic)
+
+    def apply_pauses(self, topic, partitions):
+        """Apply a change in ``paused`` to the readers of these partitions, or of the whole topic if that is None."""
+        readers = self.readers.get(topic, {})
+        for partition in readers if partitions is None else partitions:
+            if partition in readers:
+                readers[partition].set_paused(APPLICATION, (topic, partition) in self.paused)
         self.wake()
         self.bells.ring(topic)
 

@@ -1,7 +1,7 @@
 """The interface through which a consume call reaches the consumer group, or whatever else assigns the partitions."""
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Dict, List, Optional  # noqa: F401
+    from typing import Collection, Dict, List, Optional  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401
 
@@ -35,6 +35,15 @@ class PartitionSource(object):
         # type: () -> Dict[str, List[int]]
         """Return the default value of the consumer's ``allocation``."""
         return self.assignment.partitions()
+
+    def check_subscribed(self, topic):
+        # type: (str) -> None
+        """Raise UsageError unless partitions of this topic, which has none assigned, may be assigned later."""
+
+    def possible_partitions(self, topic):
+        # type: (str) -> Collection[int]
+        """Return the topic's known partitions that could be assigned to this consumer."""
+        return self.assignment.fetcher.readers.get(topic, ())
 
     def check_call(self, topic, start):
         # type: (Optional[str], Start) -> None

@@ -25,6 +25,11 @@ class Processor(object):
         """Adopt the assignment `new`, then call the application's callback and return its result."""
         raise NotImplementedError
 
+    def partitions_resumed(self):
+        # type: () -> None
+        """The application has called ``resume()``, which may release records from retry topics."""
+        raise NotImplementedError
+
     def retry_topics(self, names):
         # type: (Set[str]) -> Set[str]
         """Return those of `names` that it reads as retry topics."""

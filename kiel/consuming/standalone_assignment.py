@@ -7,7 +7,7 @@ from kiel import clock, escaping, futures, settings
 from kiel.consuming import new_partition_offsets
 from kiel.consuming.offsets import RESETS
 from kiel.consuming.partition_source import PartitionSource
-from kiel.exc import DeadlineError, NoBrokersError, NoOffsetsError, UnknownTopicError
+from kiel.exc import DeadlineError, NoBrokersError, NoOffsetsError, UnknownTopicError, UsageError
 from kiel.protocol.list_offsets import EARLIEST, LATEST
 
 if False:  # Python 2.7 has no typing module.
@@ -81,6 +81,16 @@ class StandaloneAssignment(PartitionSource):
             if topic in cluster.topics:
                 found[topic] = self.choose(topic, set(cluster.topics[topic]).union(found.get(topic, ())))
         return found
+
+    def check_subscribed(self, topic):
+        # type: (str) -> None
+        if topic not in self._starts and topic not in self._requested and topic not in self.since:
+            text = "topic %s is not in this consumer's assignment yet; consume it or await determine_offsets() first"
+            raise UsageError(text % topic)
+
+    def possible_partitions(self, topic):
+        # type: (str) -> Collection[int]
+        return self._consumer.cluster.topics.get(topic, ())
 
     def wanted(self, topic):
         # type: (str) -> List[int]

@@ -16,7 +16,7 @@ from kiel.exc import DeadlineError, UnknownTopicError, UsageError
 from kiel.log_once import LogOnce
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, Optional, Union  # noqa: F401
+    from typing import Any, Callable, Collection, Dict, Optional, Union  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401
 
@@ -194,6 +194,14 @@ class GroupContext(PartitionSource):
                 "the consumer group assigns the partitions, so overriding allocation does not change which are read; "
                 "use pause(), allocator_fn or membership_protocol"
             )
+
+    def check_subscribed(self, topic):
+        # type: (str) -> None
+        self.subscription.check(topic)
+
+    def possible_partitions(self, topic):
+        # type: (str) -> Collection[int]
+        return self.client.cluster.topics.get(topic, ())
 
     def check_call(self, topic, start):
         # type: (Optional[str], Start) -> None

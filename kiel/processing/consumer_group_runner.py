@@ -231,6 +231,10 @@ class ConsumerGroupRunner(BaseRunner):
 
     # -- retry topics
 
+    def partitions_resumed(self) -> None:
+        """Deliver the records from retry topics that became due while their source partition was paused."""
+        self._start_soon()
+
     def _note_retry(self, task: Task, delay: int, offset: int) -> None:
         super()._note_retry(task, delay, offset)
         if not task.partition.is_over:

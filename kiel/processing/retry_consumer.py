@@ -367,7 +367,7 @@ class RetryConsumer:
             self._start()
 
     def resume_ready(self) -> None:
-        """Deliver due records that were waiting for buffer space."""
+        """Deliver due records that were waiting for buffer space or for ``resume()``."""
         if self._due.are_held:
             self.deliver_due()
 
@@ -375,10 +375,12 @@ class RetryConsumer:
         """Deliver the due records that have buffer space, and schedule the next delivery."""
         now = clock.now()
         unscanned = self._unscanned()
+        paused = self._group.assignment.fetcher.paused
 
         def has_space(tp: TP) -> bool:
+            source = self._sources[tp].tp
             # An unscanned retry partition may hold older records of the same key.
-            return self._sources[tp].tp not in unscanned and not self._tracker.is_full(tp, self._capacity)
+            return source not in unscanned and source not in paused and not self._tracker.is_full(tp, self._capacity)
 
         for tp in self._due.take(now, has_space, self._deliver):
             if tp in self._sources:

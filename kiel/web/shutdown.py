@@ -267,7 +267,7 @@ def _pause_delivery(consumer: Union[BaseConsumer, ShareConsumer]) -> List[str]:
         return sorted({each.acquisition.tp.topic for each in delivery.batch})
     assignment = internal_api.assignment(consumer)
     for topic, partitions in assignment.partitions().items():
-        if len(consumer.paused(topic)) < len(partitions):
+        if not set(partitions).issubset(consumer.paused(topic)):
             consumer.pause(topic)
     return [each for each in assignment.unacked if assignment.has_unacked(each)]
 

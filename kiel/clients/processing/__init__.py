@@ -239,6 +239,10 @@ class Processing(Processor):
             self._consumer.give_back()
             await self._runner.rebalancer.own(self._group.ownership.tps)
 
+    def partitions_resumed(self) -> None:
+        if self._runner is not None:
+            self._runner.partitions_resumed()
+
     def retry_topics(self, names: Set[str]) -> Set[str]:
         return set().union(*self._options.names.retry_topics(self._consumer.subscribed, names).values())
 

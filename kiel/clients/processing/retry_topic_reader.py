@@ -52,9 +52,10 @@ class RetryTopicReader(BaseConsumer):
         return end
 
     def assign(self, tp: TP, offset: int) -> None:
-        """Start reading a partition at `offset`."""
+        """Start reading a partition at `offset`, even if it was paused when it was last assigned."""
         self._assignment.add(tp[0], [tp[1]])
         self._assignment.start_at(tp, offset)
+        self.resume(tp[0], [tp[1]])
 
     def vanished(self, topic: str) -> bool:
         """Whether the topic has been missing from the metadata long enough to count as deleted."""
