@@ -34,7 +34,7 @@ class Client(object):
 
     :param brokers: bootstrap servers: "host:port,host:port" or a list of "host:port" (IPv6 as "[::1]:9092")
     :param client_id: the name that brokers use in logs and quotas
-    :param request_timeout_ms: how long to wait for a response before closing the connection
+    :param request_timeout_ms: close a connection that is silent for this long while a request is in flight
     :param connect_timeout_ms: timeout for opening a connection, including the handshake
     :param api_timeout_ms: total timeout, including retries, of calls that need several requests (offsets, metadata)
     :param reconnect_backoff_ms: backoff after a failed connection attempt; doubles up to `reconnect_backoff_max_ms`

@@ -85,7 +85,7 @@ class Connection(object):
         self._stream = None
         self._awaited = None
         self._conversation = Conversation(settings.client_id)
-        self._requests = PendingRequests(self._loop, self._overdue, self._held_up)
+        self._requests = PendingRequests(self._loop, lambda: self._stream.active_at, self._overdue, self._held_up)
         self._reauthentication = Reauthentication(self._loop, self._renew)
         self._idleness = IdleTimeout(self._loop, settings.max_idle, self._is_idle, self._end_idle)
         self._is_served = False
@@ -107,6 +107,11 @@ class Connection(object):
     def round_trip(self):
         """The seconds that a ready connection's version handshake took, as an estimate of its network latency."""
         return self.since["authenticating"] - self.since["handshaking"]
+
+    @property
+    def silent_since(self):
+        """Since when (clock.now) the broker has owed a response without any activity; None if nothing is in flight."""
+        return self._requests.silent_since(self.settings.request_timeout)
 
     @property
     def socket(self):
@@ -252,12 +257,13 @@ class Connection(object):
             future.set_exception(error)
             return future
         now = clock.now()
-        deadline = now + (self.settings.request_timeout if timeout_ms is None else timeout_ms / 1000.0)
+        timeout = self.settings.request_timeout if timeout_ms is None else timeout_ms / 1000.0
+        waiting = PendingRequest(future, now + timeout, timeout, request, version)
         if self.settings.sasl is not None and self._reauthentication.is_over_at(max(now, self._requests.unread_until)):
             self._renew()
         if self._requests.held or now < self._requests.held_until or self.state == "renewing":
-            return self._send_later(PendingRequest(future, deadline, request, version))
-        return self.transmit(request, version, deadline, future)
+            return self._send_later(waiting)
+        return self._transmit(waiting)
 
     def _deadline(self):
         return clock.now() + self.settings.request_timeout
@@ -275,8 +281,7 @@ class Connection(object):
             clock.call_at(self._loop, self._requests.held_until, self._send_held)
             return
         while self._requests.held and self.state == "ready":
-            waiting = self._requests.held.popleft()
-            self.transmit(waiting.request, waiting.version, waiting.deadline, waiting.future)
+            self._transmit(self._requests.held.popleft())
 
     # -- authentication
 
@@ -314,15 +319,20 @@ class Connection(object):
 
     # -- the wire
 
-    def transmit(self, request, version, deadline=None, future=None):
+    def transmit(self, request, version, deadline=None):
         """Write `request` at `version` now, whatever the state of the handshake; `deadline` is the loop's time."""
-        future = future or Future()
+        return self._transmit(self._pending_request(request, version, deadline))
+
+    def _pending_request(self, request, version, deadline=None):
+        return PendingRequest(Future(), deadline or self._deadline(), self.settings.request_timeout, request, version)
+
+    def _transmit(self, waiting):
+        request = waiting.request
         try:
-            correlation_id, data = self._conversation.send(request, version, answered=request.answered)
+            correlation_id, data = self._conversation.send(request, waiting.version, answered=request.answered)
         except ProtocolError as error:
-            future.set_exception(error)
-            return future
-        waiting = PendingRequest(future, deadline or self._deadline(), request, version)
+            futures.reject(waiting.future, error)
+            return waiting.future
         return self._write(correlation_id, data, waiting)
 
     def transmit_token(self, token):
@@ -330,7 +340,7 @@ class Connection(object):
         request = SaslAuthenticateRequest(auth_bytes=token)
         request.answered = not isinstance(token, LastToken)
         correlation_id, data = self._conversation.send_token(token, request.answered)
-        return self._write(correlation_id, data, PendingRequest(Future(), self._deadline(), request, 0))
+        return self._write(correlation_id, data, self._pending_request(request, 0))
 
     def _write(self, correlation_id, data, waiting):
         self._requests.add(correlation_id, waiting)
@@ -451,6 +461,10 @@ class Connection(object):
     def close(self):
         """End the connection; whatever still waits fails with BrokerConnectionError."""
         self._fail(BrokerConnectionError(self.address, "closed", "the client closed the connection"))
+
+    def time_out(self, reason):
+        """End a silent connection before its requests time out; they fail with RequestTimeoutError."""
+        self._fail(RequestTimeoutError(self.address, "read", reason))
 
     def _fail(self, cause):
         if self.state == "broken":

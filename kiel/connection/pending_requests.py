@@ -12,19 +12,25 @@ if False:  # Python 2.7 has no typing module.
 
     from kiel.protocol.schema import Request, Response  # noqa: F401
 
+    OnTimeout = Callable[["PendingRequest"], None]
+
 # Caps the broker's throttle time, in seconds, so that no request waits indefinitely.
 MAX_THROTTLE_SECONDS = 300.0
 
 
 class PendingRequest(object):
-    """A request, and the Future of its response."""
+    """A request, and the Future of its response.
 
-    __slots__ = ("future", "deadline", "request", "version")
+    In flight, it outlives its ``deadline`` until the connection has been silent for ``timeout`` seconds.
+    """
 
-    def __init__(self, future, deadline, request, version):
-        # type: (Future[Optional[Response]], float, Request, int) -> None
+    __slots__ = ("future", "deadline", "timeout", "request", "version")
+
+    def __init__(self, future, deadline, timeout, request, version):
+        # type: (Future[Optional[Response]], float, float, Request, int) -> None
         self.future = future
         self.deadline = deadline
+        self.timeout = timeout
         self.request = request
         self.version = version
 
@@ -35,17 +41,19 @@ class PendingRequests(object):
     Nothing is sent before ``held_until``. The broker may not read a new request until ``unread_until``. While
     ``is_reading``, a large response is being decoded, and nothing times out: its response may already have arrived.
 
+    :param active_at: returns when the broker last sent bytes, or freed space for a blocked write
     :param on_request_timeout: called with an in-flight request that timed out
     :param on_queue_timeout: called with a request that timed out in the queue, after removing it
     """
 
-    def __init__(self, loop, on_request_timeout, on_queue_timeout):
-        # type: (IOLoop, Callable[[PendingRequest], None], Callable[[PendingRequest], None]) -> None
+    def __init__(self, loop, active_at, on_request_timeout, on_queue_timeout):
+        # type: (IOLoop, Callable[[], float], OnTimeout, OnTimeout) -> None
         self.sent = collections.OrderedDict()  # type: Dict[int, PendingRequest]
         self.held = collections.deque()  # type: Deque[PendingRequest]
         self.held_until = 0.0
         self.unread_until = 0.0
         self.is_reading = False
+        self._active_at = active_at
         self._on_request_timeout = on_request_timeout
         self._on_queue_timeout = on_queue_timeout
         self._alarm = clock.Alarm(loop, self._check_deadlines)
@@ -74,8 +82,25 @@ class PendingRequests(object):
         now = clock.now()
         self.held_until = max(self.held_until, now + seconds)
         self.unread_until = max(self.unread_until, now) + seconds
+        self._extend_deadlines()
         for each in self.sent.values():
             each.deadline += seconds
+
+    def silent_since(self, usual_timeout):
+        # type: (float) -> Optional[float]
+        """Return since when the broker has owed a response and been silent, or None if nothing is in flight.
+
+        Throttle time does not count, nor does the time that the oldest request may take beyond `usual_timeout`.
+        """
+        self._extend_deadlines()
+        oldest = next(iter(self.sent.values()), None)
+        return None if oldest is None else oldest.deadline - min(oldest.timeout, usual_timeout)
+
+    def _extend_deadlines(self):
+        # type: () -> None
+        """Restart every in-flight request's timeout at the last activity, because responses arrive in order."""
+        for each in self.sent.values():
+            each.deadline = max(each.deadline, self._active_at() + each.timeout)
 
     def take_all(self):
         # type: () -> List[PendingRequest]
@@ -95,6 +120,7 @@ class PendingRequests(object):
         overdue = [each for each in self.held if each.deadline <= now]
         for each in overdue:
             self.held.remove(each)
+        self._extend_deadlines()
         late = [each for each in self.sent.values() if each.deadline <= now]
         if late:
             self._on_request_timeout(min(late, key=lambda each: each.deadline))

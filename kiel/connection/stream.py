@@ -9,8 +9,11 @@ another iteration, so IOStream receives only the bytes that the socket does not 
 import copy
 import errno
 import ssl
+import sys
 
 from tornado import ioloop, iostream
+
+from kiel import clock
 
 if False:  # Python 2.7 has no typing module.
     import socket  # noqa: F401
@@ -24,15 +27,26 @@ _TLS_WOULD_BLOCK = (ssl.SSL_ERROR_WANT_READ, ssl.SSL_ERROR_WANT_WRITE)
 # A shorter TLS record usually ends a response, so another read would find nothing.
 _BULK_BYTES = 4096
 
+# On Windows, IOStream passes at most this much to each write, because a larger one can fail.
+_WINDOWS_WRITE_BYTES = 128 * 1024
+
 
 class BrokerStream(iostream.IOStream):
-    """A plaintext stream. It reads nothing before `start_reading`."""
+    """A plaintext stream. It reads nothing before `start_reading`.
+
+    ``active_at`` is when the peer last sent bytes, or freed space for a blocked write. Other writes prove nothing:
+    the kernel accepts them even if the peer is gone.
+    """
+
+    _max_write_bytes = _WINDOWS_WRITE_BYTES if sys.platform == "win32" else sys.maxsize
 
     def __init__(self, sock, **options):
         # type: (socket.socket, **Any) -> None
         # IOStream allocates a chunk for every read, but ReadBuffer supplies the buffers here.
         super(BrokerStream, self).__init__(sock, read_chunk_size=1, **options)
+        self.active_at = 0.0
         self._is_paused = True
+        self._is_write_blocked = False
         self._on_close = None  # type: Optional[Callable[[Exception], None]]
         self._write_error = None  # type: Optional[Exception]
 
@@ -60,9 +74,16 @@ class BrokerStream(iostream.IOStream):
     def send(self, data):
         # type: (bytes) -> None
         """Like ``write``, but without a Future if the socket accepts all of `data` immediately."""
-        sent = 0 if self.writing() or self.closed() else self.write_to_fd(memoryview(data))
-        if sent < len(data):
-            self.write(memoryview(data)[sent:])
+        unsent = memoryview(data)
+        if not (self.writing() or self.closed()):
+            sent = self.write_to_fd(unsent)
+            while sent == self._max_write_bytes < len(unsent):
+                unsent = unsent[sent:]
+                sent = self.write_to_fd(unsent)
+            if sent == len(unsent):
+                return
+            unsent = unsent[sent:]
+        self.write(unsent)
 
     def read_from_fd(self, buf):
         # type: (Union[bytearray, memoryview]) -> None
@@ -72,15 +93,20 @@ class BrokerStream(iostream.IOStream):
     def write_to_fd(self, data):
         # type: (memoryview) -> int
         """Defer a write error until the remaining input is read: a response or TLS alert may explain it."""
+        sent = 0
         if self._write_error is None:
             try:
-                return super(BrokerStream, self).write_to_fd(data)
+                limit = self._max_write_bytes
+                sent = super(BrokerStream, self).write_to_fd(data[:limit] if len(data) > limit else data)
             except EnvironmentError as error:
                 if not _would_block(error):
                     # The original's traceback references `data`, which would lock IOStream's write buffer.
                     self._write_error = copy.copy(error)
                     self._schedule_receive()
-        return 0
+        if sent and self._is_write_blocked:
+            self.active_at = clock.now()
+        self._is_write_blocked = not sent
+        return sent
 
     def _receive(self):
         # type: () -> None
@@ -95,6 +121,7 @@ class BrokerStream(iostream.IOStream):
                 return
             count = None
         if count:
+            self.active_at = clock.now()
             data = self._receive_buffer.buffer_updated(count)
             if data is not None:
                 self._on_data(data)
@@ -132,6 +159,8 @@ class BrokerStream(iostream.IOStream):
 class TLSBrokerStream(BrokerStream, iostream.SSLIOStream):
     """A TLS stream. Call `start_reading` after ``wait_for_handshake``."""
 
+    # OpenSSL fails if the retry of a blocked write is shorter, and reports no progress until a write is complete.
+    _max_write_bytes = _WINDOWS_WRITE_BYTES
     _is_at_end = False
     _read_error = None  # type: Optional[Exception]
 

@@ -77,9 +77,9 @@ def test_throttled_request_times_out_without_closing_connection():
 
 @on_loop()
 def test_excessive_throttle_time_is_capped():
-    requests = pending_requests.PendingRequests(IOLoop.current(), None, None)
+    requests = pending_requests.PendingRequests(IOLoop.current(), lambda: 0.0, None, None)
     now = clock.now()
-    requests.add(1, pending_requests.PendingRequest(Future(), now + 1, metadata_request(), 9))
+    requests.add(1, pending_requests.PendingRequest(Future(), now + 1, 1, metadata_request(), 9))
     requests.throttle(2.0**31)
     limit = now + pending_requests.MAX_THROTTLE_SECONDS
     assert limit <= requests.held_until < limit + 5

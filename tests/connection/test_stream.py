@@ -146,6 +146,30 @@ def test_send_buffers_only_when_socket_is_full_and_keeps_order(use_tls, authorit
         pair.stream.send(b"closed")
 
 
+@on_loop()
+def test_blocked_tls_write_survives_tornados_write_limit_on_windows(authority, monkeypatch):
+    monkeypatch.setattr(iostream, "_WINDOWS", True)
+    with Pair() as pair:
+        yield pair.start(authority)
+        pair.stream.send(LARGE)
+        assert pair.stream.writing()
+        assert (yield pair.peer.read_bytes(len(LARGE))) == LARGE
+
+
+@pytest.mark.parametrize("size", [999, 1000, 1001, 3000])
+@on_loop()
+def test_send_writes_directly_in_parts_within_the_write_limit(size, monkeypatch):
+    sizes = []
+    write = iostream.IOStream.write_to_fd
+    monkeypatch.setattr(iostream.IOStream, "write_to_fd", lambda *args: sizes.append(len(args[1])) or write(*args))
+    with Pair() as pair:
+        yield pair.start()
+        pair.stream._max_write_bytes = 1000
+        pair.stream.send(LARGE[:size])
+        assert max(sizes) <= 1000 and sum(sizes) == size
+        assert (yield pair.peer.read_bytes(size)) == LARGE[:size]
+
+
 @both_transports
 @on_loop()
 def test_paused_stream_writes_but_does_not_read(use_tls, authority):
