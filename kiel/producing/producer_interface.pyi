@@ -8,6 +8,7 @@ from kiel.producing.outcomes import Tally
 
 class Producer(Client, Protocol):
     buffer_bytes: int
+    delivery_timeout_ms: float
 
 class RecordMetadata(Protocol):
     @property

@@ -16,6 +16,7 @@ from kiel.producing import batch_completion, batching, written_batch_search
 from kiel.producing.acks_zero_leader_checks import AcksZeroLeaderChecks
 from kiel.producing.batch import Identity, UnsupportedRecords, split_indexes
 from kiel.producing.pipelining import PipelineWindow
+from kiel.producing.stalled_connections import StalledConnections
 from kiel.producing.verified_connections import VerifiedConnections
 from kiel.protocol import errors
 from kiel.protocol.init_producer_id import InitProducerIdRequest
@@ -55,11 +56,12 @@ class Sender(object):
         self._connections = VerifiedConnections(
             client, tasks, accumulator, self._availability, self.schedule, self._connection_failed
         )
+        self._stalled = StalledConnections(client)
         self._counts = counts
         self._acks, self._ack_timeout_ms = acks, ack_timeout_ms
         self._is_idempotence_wanted = is_idempotence_wanted
         self.is_over, self.transactions, self.dropping, self.oldest_magic = False, None, None, None
-        # {id of the request: (broker_id, [Batch], when it was sent or None)}
+        # {id of the request: (broker_id, [Batch], when it was sent, on which Connection)}; both None until then
         self._requests = {}
         # {broker_id: the connection that its PipelineWindow measures}
         self._measured = {}
@@ -106,6 +108,9 @@ class Sender(object):
         expired = self._accumulator.expire(now)
         if expired:
             self._settle(expired)
+            self._stalled.records_expired(now)
+        if now >= self._stalled.check_at:
+            self._close_stalled_connections(now)
         wake_at = self._tend(now)
         if self.dropping is not None:
             self._settle(self._accumulator.fail_waiting(self.dropping))
@@ -127,7 +132,16 @@ class Sender(object):
                 wake_at = min(wake_at, self._ask_identity_at)
         if self._accumulator.unconnected or self._availability.has_unresponsive:
             self._connections.open_needed()
-        self._wake(min(wake_at, self._accumulator.wake_at(), self._turns.end_expired_turns(now)))
+        turn_ends_at = self._turns.end_expired_turns(now)
+        self._wake(min(wake_at, self._accumulator.wake_at(), turn_ends_at, self._stalled.check_at))
+
+    def _close_stalled_connections(self, now):
+        in_flight = [batch for _, batches, _, _ in self._requests.values() for batch in batches]
+        for connection in self._stalled.find(now, in_flight):
+            connection.time_out("no response within delivery_timeout_ms")
+            # send() reports this only after a metadata refresh, which may wait for other dead connections.
+            for key in [key for key, each in self._requests.items() if each[3] is connection]:
+                self._end_without_response(key, connection.cause)
 
     def _wake(self, when):
         """See to it that the pump runs at `when`, if it isn't to run earlier."""
@@ -150,7 +164,7 @@ class Sender(object):
         request = ProduceRequest(transactional_id=None, acks=self._acks, timeout_ms=self._ack_timeout_ms, topic_data=[])
         if self.transactions is not None:
             self.transactions.mark(request)
-        self._requests[id(request)] = broker_id, batches, None
+        self._requests[id(request)] = broker_id, batches, None, None
         connection = self._connections.get(broker_id)
         try:
             steps = self._load(request, batches, self._magic_of(connection))
@@ -171,22 +185,22 @@ class Sender(object):
                 self._transmit(request, connection)
             else:
                 # A new connection might lead to another cluster, so the batches return to their queues.
-                self._end_without_response(request, connection.cause or _NO_ANSWER)
+                self._end_without_response(id(request), connection.cause or _NO_ANSWER)
         except Exception as error:
             self._send_failed(request, error)
         if self._accumulator.are_waiting:
             self.schedule()
 
     def _transmit(self, request, connection):
-        broker_id, batches, _ = self._requests[id(request)]
+        broker_id, batches, _, _ = self._requests[id(request)]
         if not batches or self.is_over:
-            self._end_without_response(request, connection.cause or _NO_ANSWER)
+            self._end_without_response(id(request), connection.cause or _NO_ANSWER)
             return
         if self._acks == 0:
             tps = [(batch.topic, batch.partition) for batch in batches]
             request.acks = self._checks.acks(broker_id, connection, tps)
         now = clock.now()
-        self._requests[id(request)] = broker_id, batches, now
+        self._requests[id(request)] = broker_id, batches, now, connection
         self._counts.sent(batches, now)
         self._accumulator.sent(batches)
         sending = self._client.send({broker_id: request})
@@ -199,7 +213,7 @@ class Sender(object):
         if not isinstance(error, KielError):
             self._tasks.log_error(error)
             error = _NO_ANSWER
-        self._end_without_response(request, error)
+        self._end_without_response(id(request), error)
 
     def _sent(self, request, sending):
         """See to the batches if there was no response (with acks=0 there is none)."""
@@ -212,13 +226,13 @@ class Sender(object):
             # It is no answer that anybody could use, but shows in the log.
             self._tasks.spawn(sending)
             failure = _NO_ANSWER
-        self._end_without_response(request, failure)
+        self._end_without_response(id(request), failure)
 
-    def _end_without_response(self, request, failure):
-        """There will be no response for this request: `failure` says why, or is None where Kafka sends none."""
-        if id(request) not in self._requests:
+    def _end_without_response(self, key, failure):
+        """No response will come for the request with this id: `failure` says why, or is None where Kafka sends none."""
+        if key not in self._requests:
             return
-        broker_id, batches, sent_at = self._requests.pop(id(request))
+        broker_id, batches, sent_at, _ = self._requests.pop(key)
         self._accumulator.request_ended(broker_id)
         now = clock.now()
         if failure is None:
@@ -313,7 +327,7 @@ class Sender(object):
 
     def take_produce_response(self, response):
         """Give each batch its answer: it is acknowledged, has failed, or is to be sent again."""
-        broker_id, batches, sent_at = self._requests.pop(id(response.request), (None, (), None))
+        broker_id, batches, sent_at, _ = self._requests.pop(id(response.request), (None, (), None, None))
         if broker_id is None:
             return
         self._accumulator.request_ended(broker_id)

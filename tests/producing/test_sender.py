@@ -195,7 +195,7 @@ def test_a_batch_is_given_up_after_the_delivery_time_out_and_the_sequence_starts
 def test_a_batch_in_flight_is_given_up_in_time_too(logbook):
     with one_topic() as cluster:
         producer = yield connected(cluster, delivery_timeout_ms=500)
-        cluster.brokers[0].on("produce", [Late(0.7)])
+        cluster.brokers[0].on("produce", [Late(0.3, HangUp()), Late(0.35)])
         error = yield failure(producer.produce("t", b"0"))
         assert isinstance(error.cause, exc.DeadlineError)
         assert (yield producer.produce("t", b"1", timestamp=5)).offset == 1
