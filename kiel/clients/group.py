@@ -201,16 +201,18 @@ class GroupConsumer(BaseConsumer):
         if isinstance(offsets, six.string_types) and metadata is None:
             offsets, metadata = None, offsets
         text = self._group.offsets.default_metadata if metadata is None else arguments.metadata(metadata)
-        if offsets is None and self._group.offsets.step.is_running:
+        step = self._group.offsets.step
+        is_automatic = step.is_running if offsets is None else step.is_caller
+        if offsets is None and is_automatic:
             self._assignment.report_cursors()
-            tps = self._group.offsets.step.offsets()
+            tps = step.offsets()
         else:
             tps = arguments.tps(self.acknowledged if offsets is None else offsets)
         for topic, partition in tps:
             if not self._group.offsets.commits.holds((topic, partition)):
                 self._reader(topic, partition)
         if tps:
-            yield self._group.offsets.commit(tps, text, self.api_timeout_ms / 1000.0)
+            yield self._group.offsets.commit(tps, text, self.api_timeout_ms / 1000.0, is_automatic=is_automatic)
 
     def _transaction_input(self):
         """Return the TransactionInput through which a transaction commits this consumer's offsets."""

@@ -122,6 +122,21 @@ class GroupContext(PartitionSource):
         """Whether a rebalance callback or an override of ``commit_offsets`` is running."""
         return self.member is not None and bool(self.ownership.is_calling_back or self.offsets.step.is_running)
 
+    def unfinished_work(self):
+        # type: () -> Optional[str]
+        """Describe what the application should finish before partitions are revoked, or return None."""
+        if not self.polling.is_free:
+            return "an unacknowledged batch"
+        if self.assignment.taken is not None:
+            return "an open transaction"
+        return "uncommitted offsets" if self.assignment.uncommitted.first else None
+
+    @property
+    def is_ready_to_revoke(self):
+        # type: () -> bool
+        """Whether the application has finished its work. One that requests the next batch will commit no more of it."""
+        return bool(self.polling.is_here and self.polling.is_free) or self.unfinished_work() is None
+
     def begin_processing(self):
         # type: () -> None
         self.assignment.end_cursors()

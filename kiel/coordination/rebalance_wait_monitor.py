@@ -5,8 +5,6 @@ import logging
 from kiel import clock, escaping
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Optional  # noqa: F401
-
     from kiel.coordination.group_context import GroupContext  # noqa: F401
 
 log = escaping.logger(__name__)
@@ -38,7 +36,7 @@ class RebalanceWaitMonitor(object):
     def _check(self):
         # type: () -> None
         group = self._group
-        work = self._unfinished()
+        work = group.unfinished_work()
         self._alarm.set_in(GRACE_SECONDS)
         if work is None:
             group.member.application_idle()
@@ -49,12 +47,3 @@ class RebalanceWaitMonitor(object):
             self._level = level
             text = "group %s: a rebalance has waited %d s for the application's next call, because it has %s"
             log.log(level, text, group.name, waited, work)
-
-    def _unfinished(self):
-        # type: () -> Optional[str]
-        assignment = self._group.assignment
-        if not self._group.polling.is_free:
-            return "an unacknowledged batch"
-        if assignment.taken is not None:
-            return "an open transaction"
-        return "uncommitted offsets" if assignment.uncommitted.first else None

@@ -59,10 +59,10 @@ class Client(object):
     It plays all of its Group, too.
     """
 
-    name, closing, is_free = u"g", False, True
+    name, closing, is_ready_to_revoke = u"g", False, True
 
     def __init__(self):
-        self.client = self.tasks = self.cluster = self.ownership = self.polling = self
+        self.client = self.tasks = self.cluster = self.ownership = self
         self.loop, self.tracked = ioloop.IOLoop.current(), set()
         self.has, self.then, self.spawned, self.lost = set(), [], [], []
         self.wants, self.track = None, self.tracked.add
