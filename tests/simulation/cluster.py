@@ -10,11 +10,24 @@ from kiel.testing.state import batch_format
 from kiel.testing.state.cluster import ClusterState
 from kiel.testing.state.fetch_sessions import FetchSessionCache
 from tests.simulation.broker import PORT, Broker
-from tests.simulation.history import ABORTED, COMMITTED, OPEN, STATE_LOST, Entry, Log, record_id
+from tests.simulation.history import (
+    ABORTED,
+    ACKNOWLEDGED,
+    COMMITTED,
+    OPEN,
+    STATE_LOST,
+    Entry,
+    Log,
+    Truncation,
+    format_ids,
+    record_id,
+    record_value,
+)
 
 # Clients bootstrap from this address, which routes to a running broker. All addresses exist only in the Network.
 BOOTSTRAP_HOST = "192.0.2.250"
 BOOTSTRAP = f"{BOOTSTRAP_HOST}:{PORT}"
+FEED_BYTES = 300
 
 # The highest API versions of older releases, where the embedded cluster has higher ones. None removes the API.
 _KAFKA_3_9 = dict(produce=11, end_txn=4, txn_offset_commit=4, metadata=12, offset=9, offset_commit=9, offset_fetch=9)
@@ -109,6 +122,16 @@ class Cluster:
         self.state.set_leader(topic, partition, broker_id)
         self.state.changed.notify_all()
 
+    def truncate(self, topic, partition, batch_count):
+        """Remove a log's last batches, which must have no producer state, as if its next leader lacked them."""
+        stored = self.state.log(topic, partition)
+        entries = _read_entries(stored)
+        stored.end = stored.batches[-batch_count].base_offset
+        del stored.batches[-batch_count:]
+        stored.epochs[1:] = [(epoch, first) for epoch, first in stored.epochs[1:] if first < stored.end]
+        lost = Log(topic, partition, [entry for entry in entries if entry.offset >= stored.end])
+        self.history.truncations.append(Truncation(self.history.now(), Log(topic, partition, entries), lost))
+
     def create_topic(self, topic):
         self.state.ensure_topic(topic, self._settings.topics[topic])
         for partition in self.state.topics[topic]:
@@ -130,6 +153,19 @@ class Cluster:
         for value in values:
             builder.append(self.state.timers.timestamp(), key, value, None)
         return self.state.write(topic, partition, builder.build(*producer))
+
+    def feed(self, topic, partition, count, codec=0, producer_id=-1):
+        """Add records to the history and write them without a client. A `producer_id` makes them transactional."""
+        history = self.history
+        builder = records.BatchBuilder(codec)
+        fields = dict(partition=partition, outcome=ACKNOWLEDGED, finished_at=history.now())
+        added = [history.add_record("feed", topic, **fields) for _ in range(count)]
+        for record in added:
+            builder.append(self.state.timers.timestamp(), None, record_value(record, bytes(FEED_BYTES)), None)
+        producer = self.state.log(topic, partition).producers.get(producer_id)
+        transaction = (producer_id, 0, producer.next_sequence if producer else 0, True) if producer_id >= 0 else ()
+        offset = self.state.write(topic, partition, builder.build(*transaction))
+        history.log("feed", f"{format_ids(each.id for each in added)} at {topic}[{partition}] offset {offset}")
 
     def read_topic(self, topic):
         """Return the entries of all partitions of a topic that a client may have created."""

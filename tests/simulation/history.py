@@ -27,6 +27,8 @@ BATCH_LIMIT = "max.message.bytes"  # the limit
 REQUEST_LIMIT = "socket.request.max.bytes"  # the limit
 STATE_LOST = "producer state lost"  # the topic, which was recreated alone or with its cluster
 LATE_END_TXN = "late EndTxn"  # the transactional id; the client had already closed the request's connection
+FROZEN = "frozen"  # the process
+DISTURBED = "disturbed"  # the process: it crashed, froze, stalled or had too little time to close
 OUTAGE = "outage"  # the handlers' dependency
 
 # Outcomes of a handler call, besides FAILED. It stays PENDING if it is cancelled, or its process crashes.
@@ -34,9 +36,10 @@ SUCCEEDED = "succeeded"
 
 Event = collections.namedtuple("Event", "time actor text is_routine")
 Entry = collections.namedtuple("Entry", "offset record_id state")
-Delivery = collections.namedtuple("Delivery", "process topic partition offset record_id")
 # A record was sent to a retry or dead-letter topic. `kind` is that of the ProcessingEvent.
 Routing = collections.namedtuple("Routing", "time process record_id kind")
+# An unclean election removed a partition's last records. `before` is its whole Log until then, and `lost` their Log.
+Truncation = collections.namedtuple("Truncation", "time before lost")
 Violation = collections.namedtuple("Violation", "kind text")
 # A check yields this for a case that it has judged.
 APPLIED = "applied"
@@ -141,13 +144,14 @@ class History:
         self.events = []
         self.records = []
         self.transactions = []
-        self.deliveries = []
+        self.consumer_events = []
         self.jobs = {}
         self.calls = []
         self.routings = []
         self.dead_letters = set()
         self.conditions = []
         self.logs = []
+        self.truncations = []
         self.violations = []
         self.applied_checks = set()
         self.has_stopped_early = False
@@ -194,7 +198,7 @@ class History:
     def copies(self):
         """Return {record id: [(Log, Entry)]}. A record that no log has maps to an empty list."""
         found = collections.defaultdict(list)
-        for log in self.logs:
+        for log in self.logs + [truncation.lost for truncation in self.truncations]:
             for entry in log.entries:
                 found[entry.record_id].append((log, entry))
         return found

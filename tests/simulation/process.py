@@ -6,11 +6,13 @@ import itertools
 
 import kiel
 from tests.simulation.cluster import BOOTSTRAP
-from tests.simulation.history import CLOSING
+from tests.simulation.history import CLOSING, DISTURBED, FROZEN
 from tests.simulation.virtual_loop import current_process
 
 # A close() may exceed its timeout by this much.
 CLOSE_GRACE_SECONDS = 2.0
+# With less time than this, close() may be unable to commit.
+GRACEFUL_CLOSE_MS = 2000
 
 
 class CallCancelled(Exception):
@@ -25,6 +27,8 @@ class Process:
         self.name = name
         self.random = world.random(name)
         self.has_crashed = False
+        self.is_frozen = False
+        self.postponed = []
         self.calls = []
         self.timers = []
         self.stopping = asyncio.get_running_loop().create_future()
@@ -75,7 +79,23 @@ class Process:
         if not self.stopping.done():
             self.log(f"close(timeout_ms={timeout_ms})")
             self.world.history.begin(CLOSING, self.name)
+            if timeout_ms < GRACEFUL_CLOSE_MS:
+                self.world.history.mark(DISTURBED, self.name)
             self.stopping.set_result(timeout_ms)
+
+    async def freeze(self, seconds):
+        """Run none of the process's code for a while, as in a long garbage collection or a suspended machine."""
+        history = self.world.history
+        self.log("freezes")
+        with history.during(FROZEN, self.name), history.during(DISTURBED, self.name):
+            self.is_frozen = True
+            await self.world.sleep(seconds)
+            self.is_frozen = False
+        self.log("thaws")
+        if self.random.random() < 0.5:
+            # The process reads its sockets before its timers run.
+            await asyncio.sleep(0)
+        asyncio.get_running_loop().run_postponed(self)
 
     def crash(self):
         """Disconnect the process permanently. Its clients are then closed, but the checks ignore their results."""
@@ -120,7 +140,8 @@ class Process:
         except kiel.KielError as error:
             self.log(f"close() raised {error!r}")
         elapsed = self.world.now() - started
-        if elapsed > timeout_ms / 1000 + CLOSE_GRACE_SECONDS:
+        was_frozen = self.name in self.world.history.subjects(FROZEN, started, self.world.now())
+        if elapsed > timeout_ms / 1000 + CLOSE_GRACE_SECONDS and not was_frozen:
             self.world.history.violate("slow close", f"{self.name}: close({timeout_ms}) took {elapsed:.1f} s")
 
     def check_error(self, error):

@@ -4,9 +4,12 @@ import dataclasses
 import random
 from typing import Optional
 
-from tests.simulation.faults import FAULTS
+from tests.simulation.faults import FAULTS, OPTIONAL_FAULTS
 from tests.simulation.workloads import WORKLOADS
 from tests.simulation.workloads.groups import GROUP
+
+# How many more chances a favoured fault gets than the others
+FAVOUR = 3
 
 
 @dataclasses.dataclass
@@ -37,12 +40,14 @@ def choose(seed):
     (name,) = source.choices(list(WORKLOADS), [each.weight for each in WORKLOADS.values()])
     workload = WORKLOADS[name]
     kafka = pick(workload.releases)
-    possible_faults = [each for each in FAULTS if each not in workload.excluded_faults]
-    faults = sorted(source.sample(possible_faults, pick([0, 1, 2, 2, 3, 3, 3, 4, 4, 5, 6, 8])))
+    possible_faults = [each for each in FAULTS if each not in (*workload.excluded_faults, *OPTIONAL_FAULTS)]
+    possible_faults += workload.favoured_faults * FAVOUR
+    faults = sorted(set(source.sample(possible_faults, pick([0, 1, 2, 2, 3, 3, 3, 4, 4, 5, 6, 8]))))
     # Only a run without faults shows that an oversized record fails alone.
     has_request_limit = source.random() < (0.08 if faults else 0.7)
     request_timeout_ms = pick([500, 1000, 2000])
-    session_timeout_ms = pick([3000, 6000])
+    # With KIP-848, it must exceed the default heartbeat_interval_ms.
+    session_timeout_ms = pick([3500, 6000])
     return Settings(
         workload=name,
         faults=faults,

@@ -23,7 +23,6 @@ from tests.simulation.history import (
     UNOBSERVED,
     WRITE_DENIED,
     Condition,
-    Delivery,
     Entry,
     History,
     Log,
@@ -219,21 +218,3 @@ def test_late_end_txn_does_not_exempt_an_earlier_transaction_from_atomicity():
 def test_each_input_record_must_have_exactly_one_committed_output(states, expected):
     records = [acknowledged(), acknowledged(source=0), acknowledged(source=0)]
     assert kinds(history_of(records, log_of(0, *zip((1, 2), states)), workload="transform")) == expected
-
-
-# Consumer groups
-
-
-@pytest.mark.parametrize(
-    "handled, expected",
-    [
-        ([0, 2, 0, 2, 3], []),
-        ([0, 3, 2, 3], ["record skipped"]),
-        ([0, 2], ["record not handled"]),
-        ([0, 1, 2, 3], ["uncommitted record delivered"]),
-    ],
-)
-def test_group_must_handle_every_committed_record_in_order(handled, expected):
-    history = history_of([acknowledged()] * 4, log_of(0, (1, ABORTED), 2, 3), workload="group")
-    history.deliveries = [Delivery("member", TOPIC, 0, each, each) for each in handled]
-    assert kinds(history) == expected

@@ -21,12 +21,13 @@ def digests(*arguments):
 
 
 def test_seed_has_same_history_regardless_of_process_and_earlier_seeds():
+    count = len(WORKLOADS) + 2
     start = next(
-        seed for seed in itertools.count(4) if {choose(seed + each).workload for each in range(6)} == set(WORKLOADS)
+        seed for seed in itertools.count(4) if {choose(seed + each).workload for each in range(count)} == set(WORKLOADS)
     )
-    first = digests(f"{start - 3}..{start + 5}")
-    second = digests(f"{start}..{start + 5}")
-    assert (len(set(first.values())), len(second)) == (9, 6)
+    first = digests(f"{start - 3}..{start + count - 1}")
+    second = digests(f"{start}..{start + count - 1}")
+    assert (len(set(first.values())), len(second)) == (count + 3, count)
     assert second.items() < first.items()
 
 
@@ -109,3 +110,15 @@ def test_report_has_settings_history_violations_and_replay_command(simulate_appl
     assert re.search(r"\n +0\.000 app\.1 +close\(timeout_ms=10000\)\n", text)
     assert "\nVIOLATION leaked timer: app.1 has <TimerHandle" in text
     assert text.endswith("\nReplay: python -m tests.simulation 7")
+
+
+def test_frozen_process_runs_no_callback_until_it_thaws(simulate_application):
+    woke_at = []
+
+    async def main(process):
+        process.world.network.call_at(0.5, lambda: woke_at.append(asyncio.ensure_future(process.freeze(2))))
+        await asyncio.sleep(1)
+        woke_at.append(process.world.now())
+
+    assert simulate_application(main).violations == []
+    assert woke_at[1] == pytest.approx(2.5, abs=0.01)

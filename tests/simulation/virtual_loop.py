@@ -4,8 +4,10 @@ Time advances by a fixed tick per iteration, and jumps to the next timer while t
 """
 
 import asyncio
+import collections
 import contextvars
 import selectors
+import types
 
 TICK_SECONDS = 1e-5
 # No run needs this many iterations unless a client spins.
@@ -45,10 +47,22 @@ class VirtualSelector(selectors.BaseSelector):
         ready = []
         for descriptor, sock in self.sockets.items():
             key = self._keys.get(descriptor)
-            if key is not None and key.events & sock.events:
+            if key is not None and key.events & sock.events and not sock.process.is_frozen:
                 ready.append((key, key.events & sock.events))
         self.now += TICK_SECONDS if ready else max(TICK_SECONDS, timeout)
         return ready
+
+
+class ReadyCallbacks(collections.deque):
+    """Replaces asyncio's queue of ready callbacks, to divert those of a frozen process to its ``postponed`` list."""
+
+    def popleft(self):
+        handle = super().popleft()
+        process = handle._context.get(current_process)
+        if process is None or not process.is_frozen:
+            return handle
+        process.postponed.append(handle)
+        return types.SimpleNamespace(_cancelled=True)
 
 
 class VirtualLoop(asyncio.SelectorEventLoop):
@@ -56,6 +70,11 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         self.selector = VirtualSelector()
         self.wall_clock_offset = 0.0
         super().__init__(self.selector)
+        self._ready = ReadyCallbacks()
+
+    def run_postponed(self, process):
+        self._ready.extend(process.postponed)
+        process.postponed.clear()
 
     def time(self):
         return self.selector.now

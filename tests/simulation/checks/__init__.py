@@ -4,14 +4,15 @@ A check yields a Violation for each breach. It yields APPLIED when it judges a c
 the verdict. A set of seeds in which a check never does so proves nothing about its guarantee.
 """
 
-from tests.simulation.checks import failures, groups, processing, records, share_groups, transactions
+from tests.simulation.checks import commits, deliveries, failures, processing, records, share_groups, transactions
 from tests.simulation.history import APPLIED
 
 CHECKS = (
     *records.CHECKS,
     *failures.CHECKS,
     *transactions.CHECKS,
-    *groups.CHECKS,
+    *deliveries.CHECKS,
+    *commits.CHECKS,
     *processing.CHECKS,
     *share_groups.CHECKS,
 )

@@ -12,6 +12,8 @@ from tests.simulation.history import FAULT
 from tests.simulation.world import log_uniform
 
 FAULTS = {fault.__name__: fault for module in (network, broker, application) for fault in module.FAULTS}
+# These apply only to the workloads that list them as favoured, because the others have no guarantee under them.
+OPTIONAL_FAULTS = ("unclean_election", "freeze")
 
 
 async def repeat(world, name):

@@ -3,7 +3,7 @@
 
 def _some_process(world, random):
     """Return a list of one running process, or of none."""
-    running = [process for process in world.processes if not process.stopping.done()]
+    running = [process for process in world.processes if not (process.stopping.done() or process.is_frozen)]
     return random.sample(running, min(1, len(running)))
 
 
@@ -24,4 +24,11 @@ async def crash(world, random):
         process.crash()
 
 
-FAULTS = (cancellation, close, crash)
+async def freeze(world, random):
+    """Freeze a process, mostly for longer than its session timeout."""
+    session_seconds = world.settings.consumer["session_timeout_ms"] / 1000
+    for process in _some_process(world, random):
+        await process.freeze(session_seconds * random.uniform(0.7, 1.8))
+
+
+FAULTS = (cancellation, close, crash, freeze)

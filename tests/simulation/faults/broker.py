@@ -1,7 +1,11 @@
 """Faults of the brokers, and changes that their operators make."""
 
+import types
+
 from kiel.protocol.coordinator import GROUP, TRANSACTION
-from kiel.testing.state.errors import InjectedError, codes
+from kiel.protocol.metadata import MetadataRequest
+from kiel.testing import apis
+from kiel.testing.state.errors import NO_ERROR, InjectedError, codes
 from tests.simulation.faults.scope import duration, fault_period, overridden, registered
 from tests.simulation.history import BATCH_LIMIT, READ_DENIED, REQUEST_LIMIT, WRITE_DENIED
 from tests.simulation.world import log_uniform
@@ -59,6 +63,40 @@ async def leader_move(world, random):
             leader = random.choice(live).node_id
             world.history.log("fault", f"broker {leader} leads {topic}[{partition}]")
             world.cluster.set_leader(topic, partition, leader)
+
+
+async def unclean_election(world, random):
+    """Elect a replica that lacks the partition's last batches. New records may take their offsets at once."""
+    cluster = world.cluster
+    topic, partition = random.choice(cluster.partitions())
+    log = cluster.state.log(topic, partition)
+    if log.batches and cluster.state.live_brokers():
+        cluster.truncate(topic, partition, random.randint(1, min(4, len(log.batches))))
+        leader = random.choice(cluster.state.live_brokers()).node_id
+        world.history.log("fault", f"broker {leader} leads {topic}[{partition}], truncated to offset {log.end}")
+        cluster.set_leader(topic, partition, leader)
+        for _ in range(random.choice([0, 1, 3])):
+            cluster.feed(topic, partition, random.randint(1, 8))
+
+
+async def stale_metadata(world, random):
+    """One of several brokers keeps answering with today's metadata, while leaders move."""
+    live = world.cluster.state.live_brokers()
+    if len(live) < 2:
+        return
+    broker = random.choice(live)
+    request = types.SimpleNamespace(body=MetadataRequest(topics=None, allow_auto_topic_creation=False), version=1)
+    snapshot = apis.HANDLERS["metadata"](broker, request, NO_ERROR)
+    known = {topic.name: topic for topic in snapshot.topics}
+
+    def on_response(channel, call, response):
+        if channel.broker is broker and call.api == "metadata":
+            response.brokers = snapshot.brokers
+            response.topics = [known.get(topic.name, topic) for topic in response.topics]
+
+    with registered(world.cluster.on_response, on_response):
+        await leader_move(world, random)
+        await fault_period(world, random, f"broker {broker.node_id} has stale metadata")
 
 
 async def coordinator_move(world, random):
@@ -124,10 +162,10 @@ async def request_size_limit(world, random):
         await fault_period(world, random, f"socket.request.max.bytes={limit}")
 
 
-async def _deny(world, random, condition, apis):
+async def _deny(world, random, condition, denied):
     topic = random.choice(list(world.settings.topics))
     error = InjectedError(codes.TOPIC_AUTHORIZATION_FAILED, {topic})
-    with registered(world.cluster.error_sources, lambda call: error if call.api in apis else None):
+    with registered(world.cluster.error_sources, lambda call: error if call.api in denied else None):
         with world.history.during(condition, topic):
             await fault_period(world, random, f"{condition} on {topic}")
 
@@ -170,6 +208,8 @@ async def replaced_cluster(world, random):
 FAULTS = (
     restart,
     leader_move,
+    unclean_election,
+    stale_metadata,
     coordinator_move,
     throttling,
     transient_errors,

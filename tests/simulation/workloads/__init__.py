@@ -3,7 +3,16 @@
 import dataclasses
 from typing import Callable
 
-from tests.simulation.workloads import groups, processing, producers, share_groups, transactions, transform
+from tests.simulation.workloads import (
+    group_members,
+    groups,
+    processing,
+    producers,
+    share_groups,
+    single_consumers,
+    transactions,
+    transform,
+)
 
 
 @dataclasses.dataclass
@@ -15,15 +24,30 @@ class Workload:
     topics: tuple
     releases: tuple = ("4", "4", "3.9", "3.9", "2.4")
     excluded_faults: tuple = ()
+    favoured_faults: tuple = ()
 
 
 # Consumers have no guarantee for a log that is replaced under their offsets.
 _LOG_REPLACEMENTS = ("recreated_topic", "replaced_cluster")
+_PRODUCER_FAULTS = ("message_size_limit", "request_size_limit", "write_denied", "slow_replication")
 
 WORKLOADS = {
     "produce": Workload(producers.run, 9, producers.TOPICS),
     "transactions": Workload(transactions.run, 6, producers.TOPICS),
-    "group": Workload(groups.run_group, 2, producers.TOPICS, excluded_faults=_LOG_REPLACEMENTS),
+    "group": Workload(
+        group_members.run,
+        5,
+        producers.TOPICS,
+        excluded_faults=_LOG_REPLACEMENTS + _PRODUCER_FAULTS,
+        favoured_faults=("unclean_election", "freeze", "crash"),
+    ),
+    "single": Workload(
+        single_consumers.run,
+        2,
+        producers.TOPICS,
+        excluded_faults=(*_LOG_REPLACEMENTS, *_PRODUCER_FAULTS, "coordinator_move"),
+        favoured_faults=("unclean_election", "leader_move"),
+    ),
     # Kafka cannot fence the group members of a transaction before 2.5.
     "transform": Workload(transform.run, 3, transform.TOPICS, ("4", "3.9"), _LOG_REPLACEMENTS),
     # process() ends with an error if a dead letter exceeds a size limit.

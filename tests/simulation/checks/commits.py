@@ -1,0 +1,139 @@
+"""A consumer group commits what its members acknowledged, no more and no less: docs/offsets.rst."""
+
+import collections
+import math
+
+from tests.simulation import consumer_events as events
+from tests.simulation.checks.partition_history import partitions
+from tests.simulation.history import APPLIED, DISTURBED, FAULT, Violation
+
+# These faults cannot prevent a commit, or they mark the only process that they affect as DISTURBED.
+HARMLESS_FAULTS = {"cancellation", "close", "crash", "freeze", "leader_move", "throttling", "unclean_election"}
+# A connection may stay broken, or a session in doubt, for this long after its fault.
+FAULT_EFFECT_SECONDS = 10
+# A batch that is held for almost rebalance_drain_ms may be revoked before it is acknowledged.
+DRAIN_MARGIN = 0.9
+
+
+def _describe(partition, event):
+    return f"{event.process} {event.kind} {partition.name} offset {event.offset} at {event.time:.3f}"
+
+
+def commits_cover_only_acknowledged_records(history):
+    """A seek acknowledges the records before it. No fault is exempt."""
+    for partition in partitions(history):
+        acknowledged = set()
+        for event in partition.events:
+            if event.kind == events.ACKNOWLEDGED:
+                acknowledged.add(event.record_id)
+            elif event.kind == events.SOUGHT:
+                acknowledged.update(*partition.records_before(event.offset))
+            elif event.kind in (events.STORED, events.STORED_LATE, events.SAVED):
+                yield APPLIED
+                versions = partition.records_before(event.offset)
+                if not any(acknowledged.issuperset(ids) for ids in versions):
+                    text = f"{_describe(partition, event)}, past r{min(set(versions[-1]) - acknowledged)}"
+                    yield Violation("commit passed an unhandled record", text)
+
+
+def commits_move_back_only_on_request(history):
+    """A member may commit a lower offset after its own seek, or after log truncation.
+
+    Kafka cannot reject a request that arrives after its retry, as long as the member's generation is unchanged.
+    """
+    for partition in partitions(history):
+        committed = 0
+        sought = {}
+        for event in partition.events:
+            if event.kind == events.STARTED:
+                sought.pop(event.process, None)
+            elif event.kind == events.SOUGHT:
+                sought[event.process] = min(event.offset, sought.get(event.process, math.inf))
+            elif event.kind in (events.STORED, events.STORED_LATE):
+                truncated = [each.lost.entries[0].offset for each in partition.truncations if each.time < event.time]
+                lowest = min(committed, sought.get(event.process, math.inf), *truncated)
+                if event.kind == events.STORED and lowest == committed:
+                    yield APPLIED
+                if event.kind == events.STORED and event.offset < lowest:
+                    yield Violation("commit moved the group back", f"{_describe(partition, event)}, from {committed}")
+                committed = event.offset
+
+
+def only_the_owner_commits(history):
+    """The coordinator accepts a current member's commit for any partition, so the member must check."""
+    for partition in partitions(history):
+        owner = None
+        for event in partition.events:
+            if event.kind == events.GRANTED:
+                owner = event.process
+            elif event.kind == events.STORED:
+                yield APPLIED
+                if event.process != owner:
+                    yield Violation("former owner committed", f"{_describe(partition, event)}, which {owner} owns")
+
+
+def manual_commits_are_stored(history):
+    """A commit that returns is stored, unless a later seek or log truncation has replaced its offset."""
+    for partition in partitions(history):
+        for index, event in enumerate(partition.events):
+            if event.kind != events.CONFIRMED or event.record_id not in partition.retained:
+                continue
+            during = [
+                each for each in partition.events[:index] if each.process == event.process and each.time >= event.since
+            ]
+            if not any(each.kind == events.SOUGHT for each in during):
+                yield APPLIED
+                if not any(each.kind == events.STORED and each.offset >= event.offset for each in during):
+                    yield Violation("commit not stored", _describe(partition, event))
+
+
+def _could_commit(history, delivery, acknowledgement, until):
+    """Whether a member had the time and the connection to commit a record before its partition moved."""
+    start = delivery.time - FAULT_EFFECT_SECONDS
+    drain_seconds = history.settings.consumer["rebalance_drain_ms"] / 1000
+    return (
+        acknowledgement.time - delivery.time < DRAIN_MARGIN * drain_seconds
+        and HARMLESS_FAULTS.issuperset(history.subjects(FAULT, start, until))
+        and delivery.process not in history.subjects(DISTURBED, start, until)
+    )
+
+
+def graceful_handover_repeats_nothing(history):
+    """A record that was acknowledged is not delivered again after a graceful rebalance or shutdown."""
+    for partition in partitions(history) if history.settings.workload == "group" else ():
+        # {process: {record id: its delivery}}, since the partition last started there
+        delivered = collections.defaultdict(dict)
+        # {record id: (delivery, acknowledgement)}
+        settled = {}
+        sought_at = {}
+        for event in partition.events:
+            held = delivered[event.process]
+            if event.kind == events.STARTED:
+                held.clear()
+                if any(_could_commit(history, *each, event.time) for each in list(settled.values())[-1:]):
+                    yield APPLIED
+            elif event.kind == events.SOUGHT:
+                held.clear()
+                sought_at[event.process] = event.time
+                settled = {key: each for key, each in settled.items() if each[0].offset < event.offset}
+            elif event.kind == events.ABANDONED:
+                settled = {key: each for key, each in settled.items() if each[0].process != event.process}
+            elif event.kind == events.ACKNOWLEDGED and event.record_id in held:
+                settled[event.record_id] = held.pop(event.record_id), event
+            elif event.kind == events.DELIVERED:
+                # A call that was pending at a seek may return records from before it, which nothing acknowledges.
+                if event.since > sought_at.get(event.process, -math.inf):
+                    held[event.record_id] = event
+                earlier = settled.pop(event.record_id, None)
+                if earlier and _could_commit(history, *earlier, event.time):
+                    text = f"{_describe(partition, event)}, which {earlier[0].process} had acknowledged"
+                    yield Violation("acknowledged record redelivered", text)
+
+
+CHECKS = (
+    commits_cover_only_acknowledged_records,
+    commits_move_back_only_on_request,
+    only_the_owner_commits,
+    manual_commits_are_stored,
+    graceful_handover_repeats_nothing,
+)

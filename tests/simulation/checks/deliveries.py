@@ -1,0 +1,176 @@
+"""A consumer delivers exactly the records at its position, and only while it may: docs/consuming.rst."""
+
+import collections
+import math
+
+from tests.simulation import consumer_events as events
+from tests.simulation.checks.partition_history import BEGINNING, partitions
+from tests.simulation.history import APPLIED, Violation
+
+_COMMITS = (events.STORED, events.STORED_LATE, events.SAVED)
+
+
+class _Reader:
+    """One process's model of a partition. ``positions`` has several while the events leave the position uncertain."""
+
+    def __init__(self, partition):
+        self.positions = set()
+        self.is_starting = False
+        self._partition = partition
+        # A call that was pending at the last seek may still return the records that it had taken.
+        self._sought_at = -math.inf
+        self._before_seek = set()
+        # {record id: whether it certainly moved the position}, since the last start or seek
+        self._delivered = {}
+
+    def expected(self, event):
+        """Return the positions that the event may follow."""
+        is_pending = event.kind == events.DELIVERED and event.since <= self._sought_at
+        return self.positions | self._before_seek if is_pending else self.positions
+
+    def start(self, committed):
+        self.positions = committed | (self.positions if self.is_starting else set())
+        self.is_starting = True
+        self._delivered = {}
+
+    def seek(self, event):
+        self._before_seek = self._before_seek | self.positions
+        self._sought_at = event.time
+        self.positions = self._partition.positions_at(event.offset)
+        self.is_starting = False
+        self._delivered = {}
+
+    def deliver(self, event):
+        record_id = event.record_id
+        is_next = self._partition.is_next
+        if event.since <= self._sought_at and any(is_next(record_id, each) for each in self._before_seek):
+            self._before_seek.add(record_id)
+            if any(is_next(record_id, each) for each in self.positions):
+                self.positions = self.positions | {record_id}
+                self._delivered[record_id] = False
+        else:
+            self.positions = {record_id}
+            self.is_starting = False
+            self._before_seek = set()
+            self._delivered[record_id] = True
+
+    def give_back(self, record_id):
+        if record_id in self._delivered:
+            kept = set() if self._delivered[record_id] else self.positions
+            self.positions = kept | {self._partition.previous[record_id]}
+
+
+def _follow_positions(partition):
+    """Yield each event with its process's possible positions just before it."""
+    readers = collections.defaultdict(lambda: _Reader(partition))
+    committed = {BEGINNING}
+    for event in partition.events:
+        reader = readers[event.process]
+        yield event, reader.expected(event)
+        if event.kind in _COMMITS:
+            committed = partition.positions_at(event.offset)
+            for each in readers.values():
+                if each.is_starting:
+                    each.start(committed)
+        elif event.kind == events.GRANTED:
+            # An offset that was loaded for one assignment never applies to a later one.
+            for process, each in readers.items():
+                each.is_starting &= process == event.process
+        elif event.kind == events.STARTED:
+            reader.start(committed)
+        elif event.kind == events.SOUGHT:
+            reader.seek(event)
+        elif event.kind == events.DELIVERED and event.record_id in partition.offsets:
+            reader.deliver(event)
+        elif event.kind == events.GIVEN_BACK:
+            reader.give_back(event.record_id)
+
+
+def _describe(partition, event):
+    return (
+        f"{event.process} received r{event.record_id} from {partition.name} offset {event.offset} at {event.time:.3f}"
+    )
+
+
+def deliveries_follow_the_position(history):
+    """A partition starts at a committed offset. Only a delivery, a seek or give_back() moves it. No fault is exempt."""
+    for partition in partitions(history):
+        for event, positions in _follow_positions(partition):
+            if event.kind != events.DELIVERED:
+                continue
+            yield APPLIED
+            if partition.offsets.get(event.record_id) != event.offset:
+                yield Violation("uncommitted record delivered", _describe(partition, event))
+            elif not any(partition.is_next(event.record_id, position) for position in positions):
+                is_repeated = any(partition.precedes(event.record_id, position) for position in positions)
+                text = f"{_describe(partition, event)}, with its position after {sorted(positions)}"
+                yield Violation("record repeated" if is_repeated else "record skipped", text)
+
+
+def every_record_is_acknowledged(history):
+    """The application may skip records with a seek."""
+    for partition in partitions(history):
+        acknowledged = {event.record_id for event in partition.events if event.kind == events.ACKNOWLEDGED}
+        sought = max([0] + [event.offset for event in partition.events if event.kind == events.SOUGHT])
+        for record_id in sorted(partition.retained):
+            if partition.offsets[record_id] >= sought:
+                yield APPLIED
+                if record_id not in acknowledged:
+                    yield Violation("record not handled", f"nobody acknowledged r{record_id} from {partition.name}")
+
+
+def paused_partitions_deliver_nothing(history):
+    """A call that began before the pause may already have taken records."""
+    for partition in partitions(history):
+        paused_at = {}
+        for event in partition.events:
+            if event.kind == events.PAUSED:
+                paused_at[event.process] = event.time
+                yield APPLIED
+            elif event.kind == events.RESUMED:
+                del paused_at[event.process]
+            elif event.kind == events.DELIVERED and event.since > paused_at.get(event.process, math.inf):
+                yield Violation("paused partition delivered", _describe(partition, event))
+
+
+def bounded_reads_end_at_their_offsets(history):
+    """A bounded loop delivers every record before its end, unless log truncation removes some meanwhile."""
+    for partition in partitions(history):
+        limits = {}
+        for event, positions in _follow_positions(partition):
+            if event.kind == events.BOUNDED:
+                limits[event.process] = event.offset
+            elif event.kind == events.DELIVERED and limits.get(event.process) is not None:
+                if event.offset >= limits[event.process]:
+                    yield Violation("bounded read passed its end", _describe(partition, event))
+            elif event.kind == events.REACHED and not partition.was_truncated(event.since, event.time):
+                yield APPLIED
+                version = sum(each.time < event.time for each in partition.truncations)
+                wanted = partition.records_before(event.offset)[version][-1:]
+                if wanted and not any(partition.precedes(wanted[0], position) for position in positions):
+                    text = f"{event.process} did not receive r{wanted[0]} from {partition.name} by {event.time:.3f}"
+                    yield Violation("bounded read ended early", text)
+
+
+def only_the_owner_delivers(history):
+    """No call that begins after the coordinator has reassigned a partition returns its records."""
+    for partition in partitions(history):
+        replaced_at = {}
+        for event in partition.events:
+            if event.kind == events.GRANTED:
+                replaced_at = {process: min(time, event.time) for process, time in replaced_at.items()}
+                replaced_at[event.process] = math.inf
+                if len(replaced_at) > 1:
+                    yield APPLIED
+            elif event.kind == events.DELIVERED and event.since > replaced_at.get(event.process, math.inf):
+                text = f"{_describe(partition, event)}, which was reassigned at {replaced_at[event.process]:.3f}"
+                yield Violation("former owner delivered", text)
+
+
+CHECKS = (
+    deliveries_follow_the_position,
+    every_record_is_acknowledged,
+    paused_partitions_deliver_nothing,
+    bounded_reads_end_at_their_offsets,
+    only_the_owner_delivers,
+)

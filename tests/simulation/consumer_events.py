@@ -1,0 +1,55 @@
+"""What consuming applications did and saw, and what their group's coordinator did, for ``History.consumer_events``."""
+
+import collections
+
+from kiel.protocol.consumer_protocol import ConsumerProtocolAssignment
+
+# Kinds of ConsumerEvent that an application notes
+STARTED = "starts"  # The partition was assigned, and has no position yet.
+DELIVERED = "receives"  # `since` is when the call began.
+ACKNOWLEDGED = "acknowledges"
+GIVEN_BACK = "gives back"  # The record is the partition's first unhandled one.
+SOUGHT = "seeks"
+PAUSED = "pauses"
+RESUMED = "resumes"
+SAVED = "saves"  # The offset is in the application's own store.
+CONFIRMED = "has committed"  # A manual commit that began at `since` has returned. The record is the last before it.
+ABANDONED = "abandons its commit of"  # A manual commit was cancelled, or prevented by close().
+BOUNDED = "reads until"  # A bounded loop will stop before the offset. None ends the loop.
+REACHED = "has read until"  # A bounded loop that began at `since` has completed.
+
+# Kinds that the coordinator notes
+GRANTED = "is assigned"
+STORED = "commits"
+STORED_LATE = "commits late"  # The client had already closed the request's connection.
+
+ConsumerEvent = collections.namedtuple(
+    "ConsumerEvent", "time process kind tp offset record_id since", defaults=(None, None, None)
+)
+
+
+def note(process, kind, tp, offset=None, record_id=None, since=None):
+    history = process.world.history
+    history.consumer_events.append(ConsumerEvent(history.now(), process.name, kind, tp, offset, record_id, since))
+    details = ("" if offset is None else f" offset {offset}") + ("" if record_id is None else f", r{record_id}")
+    history.log(process.name, f"{kind} {tp[0]}[{tp[1]}]{details}", is_routine=kind in (GRANTED, STORED))
+
+
+def observe_coordinator(channel, call, response):
+    """Note the assignments and commits in a response. This belongs in ``Cluster.on_response``."""
+    process = channel.connection.socket.process
+    names = channel.broker.cluster.names_by_id()
+    if call.api == "offset_commit":
+        for topic, results in zip(call.body.topics, response.topics):
+            for each, result in zip(topic.partitions, results.partitions):
+                if not result.error_code:
+                    kind = STORED if channel.connection.is_open else STORED_LATE
+                    note(process, kind, (results.name, each.partition_index), each.committed_offset)
+    elif call.api == "sync_group" and response.assignment:
+        for topic in ConsumerProtocolAssignment.from_bytes(response.assignment).assigned_partitions:
+            for partition in topic.partitions:
+                note(process, GRANTED, (topic.topic, partition))
+    elif call.api == "consumer_group_heartbeat" and response.assignment is not None:
+        for topic in response.assignment.topic_partitions:
+            for partition in topic.partitions:
+                note(process, GRANTED, (names[topic.topic_id], partition))

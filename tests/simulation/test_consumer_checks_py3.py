@@ -1,0 +1,167 @@
+"""The checks of deliveries and commits reject a history that breaks their guarantee, and exempt only what they must."""
+
+import dataclasses
+
+import pytest
+
+from tests.simulation import consumer_events as events
+from tests.simulation.checks import check, commits, deliveries
+from tests.simulation.history import (
+    ABORTED,
+    COMMITTED,
+    DISTURBED,
+    FAULT,
+    Condition,
+    Entry,
+    History,
+    Log,
+    Truncation,
+)
+from tests.simulation.settings import choose
+
+TP = ("orders", 0)
+KINDS = {name.lower(): value for name, value in vars(events).items() if name.isupper()}
+STEP_SECONDS = 0.1
+
+
+def log_of(*ids):
+    """Record 9 is aborted."""
+    return Log(*TP, [Entry(offset, each, ABORTED if each == 9 else COMMITTED) for offset, each in enumerate(ids)])
+
+
+def history_of(script, ids=(0, 1, 2, 3), conditions=()):
+    """`script` has steps like "a delivered 2". Record 12 replaces record 2. Each call begins just before its step."""
+    history = History(dataclasses.replace(choose(1), workload="group", consumer={"rebalance_drain_ms": 1000}))
+    history.logs = [log_of(*ids)]
+    history.conditions = list(conditions)
+    for number, step in enumerate(script.split(", "), 1):
+        process, kind, *numbers = step.split()
+        record_id = int(numbers[0]) if numbers else None
+        offset = record_id % 10 if numbers else None
+        time = number * STEP_SECONDS
+        since = time - (1.5 if kind == "confirmed" or "pending" in numbers else 0.5) * STEP_SECONDS
+        history.consumer_events.append(events.ConsumerEvent(time, process, KINDS[kind], TP, offset, record_id, since))
+    return history
+
+
+def kinds(function, history):
+    return [violation.kind for violation in check(history, [function])]
+
+
+@pytest.mark.parametrize(
+    "script, expected",
+    [
+        ("a started, a delivered 0, a delivered 1", []),
+        ("a started, a delivered 1", ["record skipped"]),
+        ("a started, a delivered 0, a delivered 0", ["record repeated"]),
+        ("a started, a delivered 0, a delivered 1, a given_back 1, a delivered 1", []),
+        ("a started, a delivered 0, a given_back 0, a delivered 1", ["record skipped"]),
+        ("a started, a delivered 0, a sought 3, a given_back 0, a delivered 3", []),
+        ("a started, a sought 3, a delivered 0", ["record repeated"]),
+        ("a started, a sought 3, a delivered 0 pending, a delivered 3", []),
+        ("a stored 2, b started, b delivered 2", []),
+        ("a stored 2, b started, b delivered 0", ["record repeated"]),
+        ("a started, b granted, b stored 2, a granted, a started, a delivered 0", ["record repeated"]),
+    ],
+)
+def test_deliveries_must_follow_the_position(script, expected):
+    assert kinds(deliveries.deliveries_follow_the_position, history_of(script)) == expected
+
+
+def test_aborted_record_must_be_skipped():
+    history = history_of("a started, a delivered 0, a delivered 2, a delivered 9", (0, 9, 2))
+    assert kinds(deliveries.deliveries_follow_the_position, history) == ["uncommitted record delivered"]
+
+
+@pytest.mark.parametrize("record_id, expected", [(11, []), (12, ["record skipped"]), (0, ["record repeated"])])
+def test_delivery_must_resume_where_the_log_was_truncated(record_id, expected):
+    history = history_of(f"a started, a delivered 0, a delivered 1, a delivered {record_id}", (0, 11, 12))
+    history.truncations = [Truncation(0.35, log_of(0, 1), Log(*TP, [Entry(1, 1, COMMITTED)]))]
+    assert kinds(deliveries.deliveries_follow_the_position, history) == expected
+
+
+@pytest.mark.parametrize(
+    "function, accepted, rejected, kind",
+    [
+        (
+            deliveries.every_record_is_acknowledged,
+            "a sought 3, a acknowledged 3",
+            "a sought 2, a acknowledged 3",
+            "record not handled",
+        ),
+        (
+            deliveries.paused_partitions_deliver_nothing,
+            "a paused, a delivered 0 pending, a resumed, a delivered 1",
+            "a paused, a started, a delivered 0",
+            "paused partition delivered",
+        ),
+        (
+            deliveries.bounded_reads_end_at_their_offsets,
+            "a started, a bounded 1, a delivered 0, a reached 1, a bounded, a delivered 1",
+            "a started, a bounded 1, a delivered 0, a delivered 1",
+            "bounded read passed its end",
+        ),
+        (
+            deliveries.bounded_reads_end_at_their_offsets,
+            "a started, a sought 3, a reached 2",
+            "a started, a delivered 0, a reached 2",
+            "bounded read ended early",
+        ),
+        (
+            deliveries.only_the_owner_delivers,
+            "a granted, b granted, a delivered 0 pending, a granted, a delivered 1",
+            "a granted, b granted, a delivered 0",
+            "former owner delivered",
+        ),
+        (
+            commits.commits_cover_only_acknowledged_records,
+            "a acknowledged 0, a stored 1, a sought 3, a stored 3",
+            "a acknowledged 0, a delivered 1, a stored 2",
+            "commit passed an unhandled record",
+        ),
+        (
+            commits.commits_move_back_only_on_request,
+            "a stored 3, a sought 2, a stored 2, a stored_late 1",
+            "a sought 2, a started, a stored 3, a stored 2",
+            "commit moved the group back",
+        ),
+        (
+            commits.only_the_owner_commits,
+            "a granted, a stored 1, b granted, b stored 2",
+            "a granted, b granted, a stored 1",
+            "former owner committed",
+        ),
+        (
+            commits.manual_commits_are_stored,
+            "a stored 2, a confirmed 2",
+            "a stored 1, a confirmed 2",
+            "commit not stored",
+        ),
+        (
+            commits.graceful_handover_repeats_nothing,
+            "a delivered 0, a acknowledged 0, a delivered 1, b started, b delivered 1",
+            "a delivered 0, a acknowledged 0, b started, b delivered 0",
+            "acknowledged record redelivered",
+        ),
+    ],
+)
+def test_check_applies_to_a_correct_history_and_rejects_a_wrong_one(function, accepted, rejected, kind):
+    history = history_of(accepted)
+    assert kinds(function, history) == []
+    assert history.applied_checks == {function.__name__}
+    assert kinds(function, history_of(rejected)) == [kind]
+
+
+@pytest.mark.parametrize(
+    "condition, is_exempt",
+    [
+        (Condition(DISTURBED, "a", 0.25, 0.25), True),
+        (Condition(DISTURBED, "b", 0.25, 0.25), False),
+        (Condition(FAULT, "network_partition", 0, 1), True),
+        (Condition(FAULT, "network_partition", 2, 3), False),
+        (Condition(FAULT, "leader_move", 0, 1), False),
+    ],
+)
+def test_only_a_fault_of_the_member_at_the_time_explains_a_redelivery(condition, is_exempt):
+    history = history_of("a delivered 0, a acknowledged 0, b started, b delivered 0", conditions=[condition])
+    assert bool(kinds(commits.graceful_handover_repeats_nothing, history)) != is_exempt

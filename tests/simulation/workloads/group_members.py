@@ -1,0 +1,181 @@
+"""The members of a consumer group poll through deploys, and commit in each of the ways that the manual describes."""
+
+import asyncio
+import functools
+
+import kiel
+from tests.simulation import consumer_events as events
+from tests.simulation.faults.scope import registered
+from tests.simulation.history import COMMITTED, DISTURBED
+from tests.simulation.workloads import groups
+from tests.simulation.workloads.log_feed import LogFeed
+from tests.simulation.workloads.poll_loops import Habits, PollLoops
+
+# Ways to commit
+AUTOMATIC = "automatic"
+ALSO_EXPLICIT = "automatic, and explicit offsets"
+MANUAL = "manual"
+INHERITED_STEPS = "overrides that call the inherited steps"
+OVERRIDE_STORE = "overrides with their own store"
+CALLBACK_STORE = "post_rebalance_callback with its own store"
+
+
+async def run(world):
+    random = world.random("group")
+    ways = [AUTOMATIC, AUTOMATIC, AUTOMATIC, ALSO_EXPLICIT, MANUAL, MANUAL, INHERITED_STEPS]
+    # An application's own store has no leader epochs, so it cannot detect log truncation.
+    ways += [] if "unclean_election" in world.settings.faults else [OVERRIDE_STORE, CALLBACK_STORE]
+    way = random.choice(ways)
+    habits = Habits.choose(world)
+    world.history.log("workload", f"commits: {way}; {habits}")
+    store = {}
+
+    async def main(name, finished, process):
+        if not finished.is_set():
+            await Member(process, habits, way, store).main(finished)
+
+    async def write():
+        await asyncio.gather(LogFeed(world).run(), _deploy(world, random))
+
+    with registered(world.cluster.on_response, events.observe_coordinator):
+        await groups.run_members(world, write(), main, functools.partial(has_caught_up, world))
+        await asyncio.gather(*(process.task for process in world.processes))
+
+
+def has_caught_up(world):
+    """Whether the last record of every partition is acknowledged."""
+    acknowledged = {each.record_id for each in world.history.consumer_events if each.kind == events.ACKNOWLEDGED}
+    logs = ([entry for entry in log.entries if entry.state == COMMITTED] for log in world.cluster.read_logs())
+    return world.have_faults_ended and all(entries[-1].record_id in acknowledged for entries in logs)
+
+
+async def _deploy(world, random):
+    """Restart members gracefully. This is no fault: every guarantee holds through it."""
+    mean_seconds = random.choice([1, 3, 100])
+    await world.sleep(random.expovariate(1 / mean_seconds))
+    while not world.have_faults_ended:
+        random.choice(world.processes[-3:]).close(10000)
+        await world.sleep(random.expovariate(1 / mean_seconds))
+
+
+class Member(PollLoops):
+    """`store` is {(topic, partition): offset}, which all members share."""
+
+    def __init__(self, process, habits, way, store):
+        super().__init__(process, habits)
+        self._way = way
+        self._store = store
+
+    async def main(self, finished):
+        random = self.random
+        settings = self.world.settings
+        topics = list(settings.topics)
+        self.consumer = await groups.connect_consumer(
+            self.process,
+            topics,
+            self._consumer_class(),
+            deserializer=self.deserialize,
+            autocommit=self._way not in (MANUAL, CALLBACK_STORE),
+            max_poll_interval_ms=4000 if self.habits.stalls else 10000,
+            prefetch_bytes=settings.consumer["max_bytes"] * random.choice([2, 100, 100]),
+            pre_rebalance_callback=random.choice([None, None, self._before_revocation]),
+            post_rebalance_callback=self._after_assignment,
+        )
+        await self.run(random.choice([[None], topics]), finished)
+
+    async def _inject_fault(self, step):
+        """The application's own steps are sometimes slow, and fail until the faults end."""
+        if self.is_unlucky(0.2):
+            await self.stall(self.random.expovariate(1))
+        if self.process.has_crashed or self.is_unlucky(0.15):
+            self.world.history.mark(DISTURBED, self.process.name)
+            raise kiel.KielError(f"{step} failed")
+
+    def _save(self, tp, offset):
+        if not self.process.has_crashed:
+            self._store[tp] = offset
+            self.note(events.SAVED, tp, offset)
+
+    # Rebalances
+
+    async def _before_revocation(self, consumer, revoked):
+        await asyncio.sleep(self.random.choice([0, 0.05]))
+
+    def _after_assignment(self, consumer, old, new):
+        for tp in sorted(consumer.starting_partitions):
+            self.note(events.STARTED, tp)
+        return self._load(consumer.starting_partitions) if self._way == CALLBACK_STORE else None
+
+    async def _load(self, tps):
+        loaded = {tp: self._store[tp] for tp in sorted(tps) if tp in self._store}
+        if self.is_unlucky(0.3):
+            await self.stall(self.random.expovariate(1))
+        return loaded
+
+    def _consumer_class(self):
+        member = self
+        has_store = self._way == OVERRIDE_STORE
+
+        class Subclass(kiel.ManagedConsumer):
+            async def determine_coordinator(self):
+                await member._inject_fault("determine_coordinator")
+                return await super().determine_coordinator()
+
+            async def determine_offsets(self, topic, start=None):
+                loaded = {each: member._store.get((topic, each)) for each in self.allocation[topic]}
+                await member._inject_fault("determine_offsets")
+                if has_store:
+                    self.offsets[topic] = loaded
+                else:
+                    await super().determine_offsets(topic, start)
+
+            async def commit_offsets(self):
+                await member._inject_fault("commit_offsets")
+                if not has_store:
+                    return await super().commit_offsets()
+                for topic, offsets in self.offsets.items():
+                    for partition, offset in offsets.items():
+                        member._save((topic, partition), offset)
+
+        return Subclass if has_store or self._way == INHERITED_STEPS else kiel.ManagedConsumer
+
+    # Commits
+
+    async def finish_batch(self, topic, handled):
+        last = list({record.partition: record for record in handled}.values())
+        if self._way == CALLBACK_STORE:
+            self.note_acknowledged(topic)
+            for record in last:
+                self._save((record.topic, record.partition), record.offset + 1)
+            self.consumer.acknowledge(handled[0].topic)
+        elif self._way == MANUAL:
+            self.note_acknowledged(topic)
+            self.consumer.acknowledge(handled[0].topic)
+            await self._commit(last, None)
+        elif self._way == ALSO_EXPLICIT and self.random.random() < 0.3:
+            last = [record for record in last if self.is_current(record)]
+            self.note_acknowledged(topic)
+            await self._commit(last, {handled[0].topic: {record.partition: record.offset + 1 for record in last}})
+        elif topic is None and self.is_unlucky(0.01):
+            self.note_acknowledged(topic)
+            await self.consumer.close(acknowledge=True)
+
+    def is_current(self, record):
+        """Whether the partition's position is still after this record, so that the member may commit it."""
+        is_assigned = record.partition in self.consumer.allocation[record.topic]
+        return is_assigned and self.consumer.position(record.topic, record.partition) == record.offset + 1
+
+    async def _commit(self, records, offsets):
+        since = self.world.now()
+        current = [record for record in records if self.is_current(record)]
+        try:
+            await self.consumer.commit_offsets(offsets)
+        except kiel.CommitFailedError as error:
+            self.process.log(f"continues after {error!r}")
+        except (asyncio.CancelledError, kiel.KielError):
+            for record in records:
+                self.note_record(events.ABANDONED, record)
+            raise
+        else:
+            for record in current:
+                self.note(events.CONFIRMED, (record.topic, record.partition), record.offset + 1, record.value, since)

@@ -1,0 +1,267 @@
+"""An application that uses a consumer's calls in a random mix, and notes what it does and sees."""
+
+import asyncio
+import collections
+import dataclasses
+
+import kiel
+from tests.simulation import consumer_events as events
+from tests.simulation.history import DISTURBED
+from tests.simulation.process import CallCancelled
+from tests.simulation.workloads.groups import RETRY_SECONDS
+
+# A handler that stalls for this long exceeds the shorter max_poll_interval_ms.
+STALL_SECONDS = 5
+
+
+@dataclasses.dataclass
+class Habits:
+    """What a run's applications do. Rare habits keep the checks strict in the other runs."""
+
+    iterates: float
+    fails: bool
+    cancels: bool
+    seeks: bool
+    pauses: bool
+    stalls: bool
+    has_slow_deserializer: bool
+
+    @classmethod
+    def choose(cls, world):
+        chance = world.random("habits").random
+        return cls(
+            iterates=(0, 0.5, 1)[int(3 * chance())],
+            fails=chance() < 0.5,
+            cancels=chance() < 0.5,
+            # kiel cannot detect log truncation behind an offset that the application supplies.
+            seeks=chance() < 0.35 and "unclean_election" not in world.settings.faults,
+            pauses=chance() < 0.35,
+            stalls=chance() < 0.15,
+            has_slow_deserializer=chance() < 0.3,
+        )
+
+
+class HandlerError(Exception):
+    """The application failed to handle a record."""
+
+
+class PollLoops:
+    """Subclasses create the ``consumer``. A loop's topic is None if it reads all topics."""
+
+    def __init__(self, process, habits):
+        self.process = process
+        self.world = process.world
+        self.random = process.random
+        self.habits = habits
+        self.consumer = None
+        # {topic: records that are handled, and that the loop's next call acknowledges}
+        self._handled = collections.defaultdict(list)
+        # {topic: the Future of its loop's call}
+        self._calls = {}
+
+    def note(self, kind, tp, *details, **fields):
+        if not self.process.has_crashed:
+            events.note(self.process, kind, tp, *details, **fields)
+
+    def note_record(self, kind, record, **fields):
+        self.note(kind, (record.topic, record.partition), record.offset, record.value, **fields)
+
+    def is_unlucky(self, probability):
+        return not self.world.have_faults_ended and self.random.random() < probability
+
+    async def stall(self, seconds):
+        """Sleep in a step that a rebalance waits for, so that the member may miss a commit or its session."""
+        with self.world.history.during(DISTURBED, self.process.name):
+            await self.world.sleep(seconds)
+
+    def deserialize(self, value):
+        async def later():
+            await asyncio.sleep(self.random.choice([0, 0.001, 0.08]))
+            return record_id
+
+        record_id = int(value.partition(b":")[0])
+        if self.habits.has_slow_deserializer and self.is_unlucky(0.3):
+            if self.random.random() < 0.2:
+                raise ConnectionError("the schema registry is unavailable")
+            return later()
+        return record_id
+
+    async def run(self, topics, finished):
+        """Return when the Event `finished` is set, or the process stops."""
+        tasks = [asyncio.ensure_future(self._loop(topic)) for topic in topics]
+        tasks += [asyncio.ensure_future(each) for each in (self._operate(), finished.wait())]
+        await asyncio.wait([*tasks, self.process.stopping], return_when=asyncio.FIRST_COMPLETED)
+        if finished.is_set():
+            await self.consumer.close()
+        elif not self.process.stopping.done():
+            self.process.close(10000)
+        for task in tasks[len(topics) :]:
+            task.cancel()
+        await asyncio.wait(tasks)
+        for task in tasks:
+            if not task.cancelled():
+                task.result()
+
+    # Consuming
+
+    async def _loop(self, topic):
+        while not self.consumer.closing:
+            try:
+                await self.process.call(self._poll_unless_closing(topic))
+            except CallCancelled:
+                pass
+            except kiel.KielError as error:
+                if not self.consumer.closing:
+                    self.process.log_or_raise(error)
+                    await asyncio.sleep(RETRY_SECONDS)
+
+    async def _poll_unless_closing(self, topic):
+        if not self.consumer.closing:
+            await self.poll(topic)
+
+    async def poll(self, topic):
+        if self.random.random() < self.habits.iterates:
+            await self.iterate(topic, self.records(topic))
+        else:
+            await self._take_batch(topic)
+
+    def records(self, topic):
+        return self.consumer.records(topic)
+
+    def consume(self, topic, max_records):
+        return self.consumer.consume_records(topic, max_records=max_records)
+
+    async def _take_batch(self, topic):
+        since = self._acknowledge_with_call(topic)
+        call = self._watch(topic, self.consume(topic, self.random.choice([None, None, 1, 4])))
+        try:
+            if self.habits.cancels and self.is_unlucky(0.2):
+                batch = await asyncio.wait_for(call, self.random.choice([0.00002, 0.001, 0.1]))
+            elif self.random.random() < 0.2:
+                (batch,) = await asyncio.gather(call)
+            else:
+                batch = await call
+        except asyncio.TimeoutError:
+            return
+        finally:
+            del self._calls[topic]
+        await self._handle(topic, batch, since)
+
+    async def iterate(self, topic, iterator):
+        """Return whether the iterator has ended. The loop may also break, as after a failure."""
+        since = self._acknowledge_with_call(topic)
+        try:
+            async for record in _Watched(iterator, lambda call: self._watch(topic, call)):
+                del self._calls[topic]
+                await self._handle(topic, [record], since)
+                if self.consumer.closing or self.random.random() < 0.05:
+                    return False
+                since = self._acknowledge_with_call(topic)
+        finally:
+            self._calls.pop(topic, None)
+        return not self.consumer.closing
+
+    def _watch(self, topic, call):
+        """Sometimes cancel the caller just before or after its call completes."""
+        self._calls[topic] = call
+        if self.habits.cancels and self.is_unlucky(0.1):
+            task = asyncio.current_task()
+            if self.random.random() < 0.5:
+                call.add_done_callback(lambda _: task.cancel())
+            else:
+                asyncio.get_running_loop().call_soon(task.cancel)
+        return call
+
+    async def _handle(self, topic, batch, since):
+        for record in batch:
+            self.note_record(events.DELIVERED, record, since=since)
+        handled = []
+        try:
+            for record in batch:
+                await self._work(len(batch))
+                handled.append(record)
+        except (HandlerError, asyncio.CancelledError) as error:
+            self._give_back(batch, handled)
+            if not isinstance(error, HandlerError):
+                raise
+        else:
+            self._handled[topic] = handled
+        if handled and not self.consumer.closing:
+            await self.finish_batch(topic, handled)
+
+    async def _work(self, batch_size):
+        if self.habits.stalls and self.is_unlucky(0.01):
+            await self.stall(STALL_SECONDS)
+        elif self.is_unlucky(0.15 / batch_size**0.5):
+            await self.world.sleep(self.random.expovariate(6))
+        if self.habits.fails and self.is_unlucky(0.05):
+            raise HandlerError()
+
+    async def finish_batch(self, topic, handled):
+        """Subclasses may commit here. Otherwise the next call acknowledges the records."""
+
+    # Acknowledging
+
+    def note_acknowledged(self, topic):
+        for record in self._handled.pop(topic, ()):
+            self.note_record(events.ACKNOWLEDGED, record)
+
+    def _acknowledge_with_call(self, topic):
+        self.note_acknowledged(topic)
+        return self.world.now()
+
+    def _give_back(self, batch, handled):
+        if not self.consumer.closing:
+            for record in handled:
+                self.note_record(events.ACKNOWLEDGED, record)
+            for record in {record.partition: record for record in reversed(batch[len(handled) :])}.values():
+                self.note_record(events.GIVEN_BACK, record)
+            self.consumer.give_back(batch[0].topic, len(handled))
+
+    # Calls from outside the loops, as from an operator's HTTP request
+
+    async def _operate(self):
+        actions = [self._seek] * self.habits.seeks + [self._pause] * self.habits.pauses
+        while actions and not self.world.have_faults_ended:
+            await self.world.sleep(self.random.expovariate(1.5))
+            topic = self.random.choice(list(self.world.settings.topics))
+            if self.consumer.allocation[topic] and not self.consumer.closing:
+                await self.random.choice(actions)(topic, self.random.choice(self.consumer.allocation[topic]))
+        await asyncio.Event().wait()
+
+    async def _seek(self, topic, partition):
+        # The records of a completed call precede the seek, but the loop would note them after it.
+        if any(call.done() for call in self._calls.values()) or (topic, partition) in self.consumer.starting_partitions:
+            return
+        position = self.consumer.position(topic, partition)
+        if position is not None:
+            end = self.world.cluster.state.log(topic, partition).last_stable_offset
+            offset = max(0, min(position + self.random.randint(-6, 3), end))
+            self.note(events.SOUGHT, (topic, partition), offset)
+            self.consumer.seek(topic, partition, offset)
+
+    async def _pause(self, topic, partition):
+        partitions = self.random.choice([None, [partition]])
+        tps = [(topic, each) for each in partitions or range(self.world.settings.topics[topic])]
+        self.consumer.pause(topic, partitions)
+        for tp in tps:
+            self.note(events.PAUSED, tp)
+        await self.world.sleep(self.random.expovariate(0.7))
+        if not self.consumer.closing:
+            for tp in tps:
+                self.note(events.RESUMED, tp)
+            self.consumer.resume(topic, partitions)
+
+
+class _Watched:
+    """Passes the Future of each step of an asynchronous iterator through `watch`."""
+
+    def __init__(self, iterator, watch):
+        self._iterator = iterator
+        self._watch = watch
+
+    def __aiter__(self):
+        return self
+
+    def __anext__(self):
+        return self._watch(self._iterator.__anext__())
