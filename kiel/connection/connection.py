@@ -79,6 +79,7 @@ class Connection(object):
         self.versions, self.features = {}, {}
         self.on_fail = []
         self.renewal = None
+        self.is_getting_token = False  # from the client's own SASL mechanism
         self.peer, self.others = None, []
         self._loop = ioloop.IOLoop.current()
         self._via = ""  # for error messages, if address_map redirects this connection
@@ -150,7 +151,7 @@ class Connection(object):
             self._move("authenticated")
             self._idleness.begin()
         except gen.TimeoutError:
-            late = "the handshake response" if self._requests.sent or self.state == "securing" else "a SASL token"
+            late = "a SASL token" if self.is_getting_token else "the handshake response"
             self._fail(RequestTimeoutError(self.address, self._stage, "timed out waiting for %s" % late))
             raise self.cause
         except iostream.StreamClosedError as error:

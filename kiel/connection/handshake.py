@@ -113,7 +113,9 @@ def _talk(connection, is_alone):
     """Carry the mechanism's tokens, alone or in requests, and the broker's answers; gives what authenticate does."""
     exchange, answer, seconds = _exchange(connection), None, 0
     while True:
+        connection.is_getting_token = True
         token = yield _next_token(connection, exchange, answer)
+        connection.is_getting_token = False
         if token is None:
             raise gen.Return(seconds)
         # Some tools log an error with all that the frames in its traceback hold: this one has no token any more then.
