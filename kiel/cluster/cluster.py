@@ -304,18 +304,25 @@ class Cluster(object):
             log.debug("metadata request for %s failed: %s", ", ".join(sorted(names)), error)
 
     @gen.coroutine
-    def refresh_from(self, broker_id, names):
-        """Refresh these topics from one broker, and return its Connection. Raises if it belongs to another cluster."""
+    def verify(self, broker_id, names):
+        """Return the broker's Connection after comparing its cluster id and its ids of these topics with the cache.
+
+        Raises if it belongs to another cluster. Only the topics that differ are refreshed. In a diskless cluster, each
+        broker may name different leaders, and following those would need yet another verified connection.
+        """
         answer, failure = yield self._ask(broker_id, sorted(names), False)
         if not isinstance(answer, _Answer):
             raise failure
         if answer.response.error_code == REBOOTSTRAP:
             raise BrokerConnectionError(answer.connection.address, "read", "it asked this client to bootstrap again")
-        yield futures.in_slices(read_partitions(answer.response, self._is_followed))
+        response = answer.response
+        response.topics = [topic for topic in response.topics if not self._topics.has_same_id(topic)]
+        yield futures.in_slices(read_partitions(response, self._is_followed))
         if answer.connection.cause is not None:
             raise answer.connection.cause
-        self._take(answer, False)
-        self._tell_change(names)
+        if response.topics or response.cluster_id != self.cluster_id:
+            self._take(answer, False)
+            self._tell_change({topic.name for topic in response.topics})
         raise gen.Return(answer.connection)
 
     @gen.coroutine

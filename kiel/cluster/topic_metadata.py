@@ -116,6 +116,11 @@ class TopicMetadataCache(object):
         self.known[name] = reported
         self._latest[name] = reported
 
+    def has_same_id(self, topic):
+        # type: (MetadataResponseTopic) -> bool
+        """Whether the topic exists both in a response and in the cache, with the same id or both without one."""
+        return not topic.error_code and topic.name in self.known and topic.topic_id == self.current_ids[topic.name]
+
     def take_recreated(self):
         # type: () -> Set[str]
         """Return the topics whose id has changed since the last call."""

@@ -1,5 +1,7 @@
 """Timeouts and close() while a producer waits for a leader or coordinator."""
 
+import functools
+
 import pytest
 
 from kiel import clock, exc
@@ -52,3 +54,34 @@ def test_close_fails_pending_transactional_connect_with_closed_error():
         yield until(lambda: len(cluster.seen("group_coordinator")) > 1)
         yield producer.close()
         assert isinstance((yield failure(connecting)), exc.ClosedError)
+
+
+@pytest.mark.parametrize("has_deleted_topic", [False, True])
+@on_loop()
+def test_verification_ignores_the_leaders_that_a_broker_names(has_deleted_topic):
+    """Any agent of a diskless cluster accepts any partition, and each may name a different leader."""
+
+    def name_next_broker(broker, call):
+        response = broker.usual(call)
+        for topic in response.topics:
+            for partition in topic.partitions:
+                partition.leader_id = broker.node_id % len(cluster.brokers) + 1
+        return response
+
+    with scripted_cluster(brokers=8) as cluster:
+        cluster.topics["deleted"] = {0: 1}
+        for broker in cluster.brokers:
+            broker.on("metadata", functools.partial(name_next_broker, broker))
+            broker.partition_error = lambda *args: 0
+        producer = yield connected_producer(cluster, transactional_id=None)
+        yield [producer.produce(topic, b"before") for topic in ("t", "deleted")]
+        if has_deleted_topic:
+            cluster.delete("deleted")
+        for broker in cluster.brokers:
+            broker.disconnect()
+            del broker.connections[:]
+        yield until(lambda: not any(producer.cluster.connected(each) for each in producer.cluster))
+        leader = producer.cluster.leader("t", 0)
+        yield producer.produce("t", b"after")
+        assert [broker.node_id for broker in cluster.brokers for _ in broker.connections] == [leader]
+        yield producer.close()
