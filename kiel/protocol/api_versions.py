@@ -46,25 +46,26 @@ class ApiVersionsResponse(Response):
     )
 
     @classmethod
-    def decode(cls, data, version, start=0):
+    def decode(cls, data, version, start=0, is_strict=True):
         """As for every message; but a broker that refuses the version answers in version 0, with error 35.
 
         Some (librdkafka's mock cluster) send nothing well formed after the error code: then `api_keys` is [].
+        A refusal is always decoded strictly, because only the bytes left over may reveal the wrong layout.
         """
-        try:
-            return super(ApiVersionsResponse, cls).decode(data, version, start)
-        except ProtocolError:
-            if version == 0 or data[start:start + 2] != _UNSUPPORTED_VERSION:
-                raise
-        try:
-            return super(ApiVersionsResponse, cls).decode(data, 0, start)
-        except ProtocolError:
-            return cls(error_code=errors.named("UNSUPPORTED_VERSION").code)
+        decode = super(ApiVersionsResponse, cls).decode
+        if version == 0 or data[start:start + 2] != _UNSUPPORTED_VERSION:
+            return decode(data, version, start, is_strict)
+        for layout in version, 0:
+            try:
+                return decode(data, layout, start)
+            except ProtocolError:
+                continue
+        return cls(error_code=errors.named("UNSUPPORTED_VERSION").code)
 
     @classmethod
-    def decode_in_steps(cls, data, version, start=0):
+    def decode_in_steps(cls, data, version, start=0, is_strict=True):
         """At once: it is as short as Kafka's list of APIs."""
-        yield cls.decode(data, version, start)
+        yield cls.decode(data, version, start, is_strict)
 
 
 class ApiVersionsRequest(Request):

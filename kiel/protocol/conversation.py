@@ -37,7 +37,12 @@ class Conversation(object):
     ``spoken`` is what seems to be spoken there instead of Kafka's protocol, TLS or HTTP, or None.
     After a ProtocolError from what a broker sent, nothing that it sends later can be trusted: whatever is
     called then raises the same error. Responses that were complete before it are still returned.
+
+    Bytes after a response's last field are ignored, because the frame's length delimits it. Tests against Apache Kafka
+    set ``is_strict``, since there such bytes reveal a missing field.
     """
+
+    is_strict = False
 
     def __init__(self, client_id, max_frame_bytes=constants.MAX_FRAME_BYTES, first_correlation_id=0):
         client_pieces = []
@@ -185,11 +190,11 @@ class Conversation(object):
         if self.awaits_token:
             return self._sent.popleft().correlation_id, frame
         sent, start = self._read_header(frame)
-        return self._end(sent, sent.request.response.decode(frame, sent.version, start))
+        return self._end(sent, sent.request.response.decode(frame, sent.version, start, self.is_strict))
 
     def _read_in_steps(self, frame):
         sent, start = self._read_header(frame)
-        for response in sent.request.response.decode_in_steps(frame, sent.version, start):
+        for response in sent.request.response.decode_in_steps(frame, sent.version, start, self.is_strict):
             if response is None:
                 yield None
         yield self._end(sent, response)

@@ -15,7 +15,7 @@
 
 Structs inside messages are classes too: ``Array(MetadataBroker)``. A value that the version can't carry
 raises ProtocolError, unless it is the default or the field is ignorable; so do bytes left over after
-decoding.
+strict decoding.
 """
 import six
 
@@ -70,32 +70,32 @@ class Message(Struct):
         return b"".join(self.pieces(version))
 
     @classmethod
-    def decode(cls, data, version, start=0):
+    def decode(cls, data, version, start=0, is_strict=True):
         """The message in `data` (bytes) from `start` to the end.
 
-        ProtocolError tells the position in `data`.
+        ProtocolError tells the position in `data`. Bytes after the last field are an error only if `is_strict`.
         """
         try:
-            return cls._whole(_plan(cls, version).read(data, start, len(data)), data, version)
+            return cls._whole(_plan(cls, version).read(data, start, len(data)), data, version, is_strict)
         except ProtocolError as error:
             six.raise_from(ProtocolError(error.reason, cls.api, version, error.position), None)
 
     @classmethod
-    def decode_in_steps(cls, data, version, start=0):
+    def decode_in_steps(cls, data, version, start=0, is_strict=True):
         """As `decode`, for a message that may be long: a generator of None after each step, and of the message last."""
         try:
             for read in _plan(cls, version, _plans_in_steps, compile_steps)(data, start, len(data)):
                 if read is None:
                     yield None
-            made = cls._whole(read, data, version)
+            made = cls._whole(read, data, version, is_strict)
         except ProtocolError as error:
             six.raise_from(ProtocolError(error.reason, cls.api, version, error.position), None)
         yield made
 
     @staticmethod
-    def _whole(read, data, version):
+    def _whole(read, data, version, is_strict):
         made, after = read
-        if after != len(data):
+        if is_strict and after != len(data):
             raise ProtocolError("%d bytes are left over" % (len(data) - after), position=after)
         made.decoded_version = version
         return made

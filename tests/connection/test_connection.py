@@ -395,7 +395,7 @@ WRONG = {
     "a frame of nothing": (Frame(frame(b"")), ""),
     "a correlation id that was never sent": (WrongId(by=7), "correlation"),
     "a body that is too short": (Body(b"\0\0"), "metadata"),
-    "bytes left over": (Body(b"\0" * 400), "metadata"),
+    "null where an array is required": (Body(b"\0" * 400), "metadata"),
     "an array too long": (Body(b"\0\0\0\0" + b"\xff\xff\xff\xff\x07" * 20), "metadata"),
 }
 

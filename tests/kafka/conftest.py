@@ -1,5 +1,6 @@
 import pytest
 
+from kiel.protocol.conversation import Conversation
 from tests.support import needs, secured
 from tests.support.certificates import Authority
 
@@ -12,6 +13,12 @@ def secured_kafka(request, running_zookeeper, tmpdir_factory):
     with secured.server(secured.Security(request.param, authority), running_zookeeper.address + "/secured") as server:
         server.let_in()
         yield server
+
+
+@pytest.fixture(autouse=True)
+def strict_decoding(monkeypatch):
+    """Apache Kafka sends nothing after a response's last field, so such bytes mean that kiel's definition is wrong."""
+    monkeypatch.setattr(Conversation, "is_strict", True)
 
 
 @pytest.fixture

@@ -253,3 +253,32 @@ def test_another_error_in_version_0_is_no_refusal():
     conversation.send(ApiVersionsRequest(), 3)
     error = broken(conversation, answer(0, ApiVersionsResponse(error_code=42, api_keys=RANGES).encode(0)))
     assert (error.api, error.version) == ("api_versions", 3)
+
+
+@pytest.mark.parametrize("count", [1, 20000], ids=["at once", "in steps"])
+@pytest.mark.parametrize("version", [1, 12])
+def test_bytes_after_the_last_field_are_ignored_unless_strict(version, count):
+    body = MetadataResponse(controller_id=7).encode(version) + b"\xff" * count
+    data = answer(0, body, b"\0" if version >= 9 else b"") + metadata_answer(1, controller_id=8)
+    assert [response.controller_id for _, response in asking(version, 1).receive(data)] == [7, 8]
+    strict = asking(version, 1)
+    strict.is_strict = True
+    with pytest.raises(ProtocolError, match="%d bytes are left over" % count):
+        strict.receive(data)
+
+
+@pytest.mark.parametrize("error_code, layout, trailing", [(0, 3, b"\0"), (35, 0, b""), (35, 3, b"")])
+def test_api_versions_response_is_read_in_its_own_layout(error_code, layout, trailing):
+    offered = [ApiVersion(api_key=18, min_version=0, max_version=2)]
+    conversation = Conversation(u"kiel")
+    conversation.send(ApiVersionsRequest(), 3)
+    body = ApiVersionsResponse(error_code=error_code, api_keys=offered).encode(layout) + trailing
+    ((_, response),) = conversation.receive(answer(0, body))
+    assert (response.api_keys, response.decoded_version) == (offered, layout)
+
+
+def test_malformed_api_versions_refusal_offers_no_versions():
+    conversation = Conversation(u"kiel")
+    conversation.send(ApiVersionsRequest(), 3)
+    ((_, response),) = conversation.receive(answer(0, b"\0\x23" + b"\0\0\0\1" + b"\0\x12\0\7\0\7" + b"junk"))
+    assert (response.error_code, response.api_keys) == (35, [])
