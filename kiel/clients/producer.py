@@ -255,6 +255,16 @@ class Producer(Client):
         self._take(future, topic, message, key, partition, timestamp, headers, self.key_maker, FUTURE_BYTES)
         return future
 
+    @six.wraps(Client.send, assigned=("__doc__",))
+    def send(self, *args, **kwargs):
+        # Other clients have send(topic, value). Their users may never await it, so this raises instead of rejecting.
+        if "topic" in kwargs or args and isinstance(args[0], (six.text_type, bytes)):
+            raise UsageError(
+                "to send a record, call produce(topic, value, key=...); "
+                "Producer.send() takes {broker_id: request} and sends protocol requests"
+            )
+        return super(Producer, self).send(*args, **kwargs)
+
     def try_produce(self, topic, message, key=None, partition=None, timestamp=None, headers=None):
         """Like ``produce``, but raise BufferFullError instead of waiting for buffer space.
 
