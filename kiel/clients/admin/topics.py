@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import itertools
 from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Union
 
-from kiel import clock, settings
+from kiel import clock, escaping, settings
 from kiel.clients.admin.argument_validation import (
     MAX_INT32,
     Selection,
@@ -18,8 +19,8 @@ from kiel.clients.admin.argument_validation import (
     texts,
 )
 from kiel.clients.admin.per_resource_results import Results, by_topic, checked, error_of, failures, is_error, successes
-from kiel.clients.admin.request_router import UNKNOWN_SECONDS, RequestRouter, preliminary
-from kiel.exc import BrokerError, ConfigurationError, UsageError
+from kiel.clients.admin.request_router import UNKNOWN_SECONDS, RequestRouter, is_unreachable, preliminary
+from kiel.exc import MOST_NAMED, BrokerError, ConfigurationError, DeadlineError, UsageError
 from kiel.protocol import errors
 from kiel.protocol.create_partitions import (
     CreatePartitionsAssignment,
@@ -45,6 +46,8 @@ from kiel.protocol.metadata import MetadataRequest, MetadataRequestTopic, Metada
 from kiel.protocol.primitives import NO_UUID
 from kiel.protocol.structs import Struct
 from kiel.type_aliases import TP
+
+log = escaping.logger(__name__)
 
 # Selects the cluster's default partition count or replication factor.
 DEFAULT = -1
@@ -76,6 +79,13 @@ class Topic(NamedTuple):
     partitions: Dict[int, TopicPartition]
 
 
+class _Expected(NamedTuple):
+    """What brokers must report after a change: at least this many partitions, and this topic id if it is known."""
+
+    partitions: int
+    id: Optional[str] = None
+
+
 class TopicAdmin(RequestRouter):
     """Creates, alters, deletes and describes topics."""
 
@@ -90,6 +100,8 @@ class TopicAdmin(RequestRouter):
         exist_ok: bool = False,
     ) -> None:
         """Create one topic, or several with the same settings.
+
+        Returns once every reachable broker knows the topics' leaders, or `api_timeout_ms` has passed.
 
         :param partitions: partition count; defaults to the broker setting on Kafka 2.4 and later
         :param replication: replication factor; defaults to the broker setting on Kafka 2.4 and later
@@ -116,22 +128,77 @@ class TopicAdmin(RequestRouter):
                 CreatableTopicConfig(name=name, value=config_text(value)) for name, value in (configs or {}).items()
             ],
         )
+        topic_ids: Dict[str, Optional[str]] = {}
 
         def request(these: List[str]) -> CreateTopicsRequest:
-            return CreateTopicsRequest(
+            creating = CreateTopicsRequest(
                 topics=[CreatableTopic(name=name, **topic_fields) for name in these],
                 timeout_ms=self._broker_ms,
                 validate_only=validate_only,
             )
+            creating.topic_ids = topic_ids
+            return creating
 
-        results = await self._request_each(names, self._at_controller, request, not validate_only)
-        if exist_ok:
-            results.update({name: None for name in names if is_error(results[name], "TOPIC_ALREADY_EXISTS")})
+        deadline = self._deadline()
+        results = await self._request_each(names, self._at_controller, request, not validate_only, deadline)
+        count = partitions or len(assignment or ()) or 1
+        expected = {name: _Expected(count, topic_ids.get(name)) for name in successes(results)}
+        for name in names if exist_ok else ():
+            if is_error(results[name], "TOPIC_ALREADY_EXISTS"):
+                results[name] = None
+                # Another client may have created it just now, with other settings.
+                expected[name] = _Expected(1)
+        if not validate_only:
+            await self._await_leaders(expected, deadline)
         checked(results)
 
     def handle_create_topics_response(self, response: CreateTopicsResponse) -> Dict[str, Optional[BrokerError]]:
         """Return {topic: None or BrokerError}."""
+        # The ids distinguish the new topics from deleted ones that a stale broker still reports.
+        getattr(response.request, "topic_ids", {}).update((each.name, _id(each.topic_id)) for each in response.topics)
         return _outcomes(response.topics)
+
+    async def _await_leaders(self, expected: Dict[str, _Expected], deadline: float) -> None:
+        """Wait until the brokers have applied a change. It has succeeded, so a timeout is only logged."""
+        brokers = list(self.cluster) if expected else []
+        pending = await asyncio.gather(*[self._await_leaders_at(each, expected, deadline) for each in brokers])
+        if any(pending) and not self.closing:
+            names = sorted({name for each in pending for name in each})
+            log.warning(
+                "brokers %s did not report the leaders of topics %s within %d ms (api_timeout_ms); the change was "
+                "applied, but clients may not see it yet",
+                ", ".join(str(broker_id) for broker_id, each in zip(brokers, pending) if each),
+                ", ".join(names[:MOST_NAMED]) + (" and more" if len(names) > MOST_NAMED else ""),
+                self.api_timeout_ms,
+            )
+
+    async def _await_leaders_at(self, broker_id: int, expected: Dict[str, _Expected], deadline: float) -> List[str]:
+        """Poll one broker, unless it is unavailable. Return the topics that it still lacks at the deadline."""
+        pending = list(expected)
+        for attempt in itertools.count():
+            end = min(deadline, clock.now() + self.connect_timeout_ms / 1000.0)
+            found = await self._ask_once(broker_id, pending, metadata_request(pending), False, end)
+            if clock.now() >= deadline:
+                break
+            if is_unreachable(found[pending[0]]) or isinstance(found[pending[0]], DeadlineError):
+                # If it has left the cluster, the next call need not wait for it.
+                self.cluster.heal()
+                return []
+            pending = [name for name in pending if self._is_stale(found[name], expected[name])]
+            if not (pending and await self._back_off(attempt, deadline)):
+                break
+        return pending
+
+    def _is_stale(self, found: object, expected: _Expected) -> bool:
+        """Whether waiting can complete a broker's Topic or error. It cannot grant Describe, or revive a replica."""
+        if not isinstance(found, Topic):
+            return isinstance(found, BrokerError) and found.retriable
+        if len(found.partitions) < expected.partitions or (found.id and expected.id and found.id != expected.id):
+            return True
+        return any(
+            each.leader is None and not each.offline and set(each.replicas).issubset(self.cluster.brokers)
+            for each in found.partitions.values()
+        )
 
     async def delete_topics(self, topics: Union[str, Iterable[str]]) -> None:
         """Delete one topic or several, including all their records."""
@@ -240,6 +307,8 @@ class TopicAdmin(RequestRouter):
 
         This changes which partition a key maps to. `assignment` optionally places the new replicas: {topic: [[broker
         ids] for each new partition]}. With `exist_ok`, a topic that already has at least that many is not an error.
+
+        Returns once every reachable broker knows the new partitions' leaders, or `api_timeout_ms` has passed.
         """
         check_mapping("totals", totals, "{topic: partition count}")
         for topic, total in totals.items():
@@ -267,6 +336,8 @@ class TopicAdmin(RequestRouter):
             rejected = {name: totals[name] for name in names if is_error(results[name], "INVALID_PARTITIONS")}
             described = successes(await self._await_partition_counts(rejected, deadline))
             results.update({name: None for name, topic in described.items() if len(topic.partitions) >= totals[name]})
+        if not validate_only:
+            await self._await_leaders({name: _Expected(totals[name]) for name in successes(results)}, deadline)
         checked(results)
 
     def handle_create_partitions_response(self, response: CreatePartitionsResponse) -> Dict[str, Optional[BrokerError]]:
@@ -326,10 +397,11 @@ def _topic(reported: MetadataResponseTopic) -> Topic:
         )
         for each in sorted(reported.partitions, key=lambda each: each.partition_index)
     }
-    topic_id = None
-    if reported.topic_id != NO_UUID:
-        topic_id = base64.urlsafe_b64encode(reported.topic_id).decode("ascii").rstrip("=")
-    return Topic(reported.name, topic_id, reported.is_internal, partitions)
+    return Topic(reported.name, _id(reported.topic_id), reported.is_internal, partitions)
+
+
+def _id(topic_id: bytes) -> Optional[str]:
+    return None if topic_id == NO_UUID else base64.urlsafe_b64encode(topic_id).decode("ascii").rstrip("=")
 
 
 def _outcomes(results: Iterable[Struct]) -> Dict[str, Optional[BrokerError]]:
