@@ -320,6 +320,7 @@ class Cluster(object):
         yield futures.in_slices(read_partitions(response, self._is_followed))
         if answer.connection.cause is not None:
             raise answer.connection.cause
+        self._mark_reachable()
         if response.topics or response.cluster_id != self.cluster_id:
             self._take(answer, False)
             self._tell_change({topic.name for topic in response.topics})
@@ -453,9 +454,7 @@ class Cluster(object):
         if starts_over:
             self._topics.reset_cache()
             self.brokers = {}
-        if self._unreachable:
-            self._unreachable, self._failure = False, None
-            log.info("brokers are reachable again")
+        self._mark_reachable()
         self._source, self.metadata_source = answer.connection.address, answer.connection
         self.controller_id, self.cluster_id = response.controller_id, response.cluster_id
         asked = response.request.topics
@@ -488,6 +487,11 @@ class Cluster(object):
         if is_foreign or recreated:
             for callback in list(self.on_replaced):
                 callback(None if is_foreign else recreated)
+
+    def _mark_reachable(self):
+        if self._unreachable:
+            self._unreachable, self._failure = False, None
+            log.info("brokers are reachable again")
 
     def _forget_missed(self):
         """Keep nothing for good of topics that were there once, and that nobody asked for by name."""

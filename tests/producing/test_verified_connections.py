@@ -85,3 +85,20 @@ def test_verification_ignores_the_leaders_that_a_broker_names(has_deleted_topic)
         yield producer.produce("t", b"after")
         assert [broker.node_id for broker in cluster.brokers for _ in broker.connections] == [leader]
         yield producer.close()
+
+
+@on_loop()
+def test_verified_connection_ends_an_outage(logbook):
+    with scripted_cluster() as cluster:
+        (broker,) = cluster.brokers
+        producer = yield connected_producer(cluster, transactional_id=None)
+        yield producer.produce("t", b"before")
+        broker.down()
+        yield until(lambda: not producer.cluster.connected(1))
+        yield producer.cluster.heal()
+        assert producer.cluster.is_out_of_reach
+        broker.up()
+        yield producer.produce("t", b"after")
+        assert not producer.cluster.is_out_of_reach
+        yield producer.close()
+        logbook.expect("no broker")
