@@ -89,6 +89,7 @@ class Connection(object):
         self._requests = PendingRequests(self._loop, lambda: self._stream.active_at, self._overdue, self._held_up)
         self._reauthentication = Reauthentication(self._loop, self._renew)
         self._idleness = IdleTimeout(self._loop, settings.max_idle, self._is_idle, self._end_idle)
+        self._throttle_end = clock.Alarm(self._loop, self._send_held)
         self._is_served = False
 
     def __repr__(self):
@@ -249,7 +250,10 @@ class Connection(object):
         `timeout_ms` stands in for the connection's own time-out. Requests leave in the order of the calls.
         `future` is given the response, or the error, instead of a new Future.
         """
-        future = future or Future()
+        future, now = future or Future(), clock.now()
+        if self.settings.sasl is not None and self._reauthentication.is_over_at(max(now, self._requests.unread_until)):
+            # This writes a request, which may break the connection.
+            self._renew()
         try:
             if self.state not in ("ready", "renewing"):
                 raise self.cause or BrokerConnectionError(self.address, "closed", "the connection is not open")
@@ -257,11 +261,8 @@ class Connection(object):
         except KielError as error:
             future.set_exception(error)
             return future
-        now = clock.now()
         timeout = self.settings.request_timeout if timeout_ms is None else timeout_ms / 1000.0
         waiting = PendingRequest(future, now + timeout, timeout, request, version)
-        if self.settings.sasl is not None and self._reauthentication.is_over_at(max(now, self._requests.unread_until)):
-            self._renew()
         if self._requests.held or now < self._requests.held_until or self.state == "renewing":
             return self._send_later(waiting)
         return self._transmit(waiting)
@@ -270,8 +271,7 @@ class Connection(object):
         return clock.now() + self.settings.request_timeout
 
     def _send_later(self, waiting):
-        if not self._requests.held:
-            clock.call_at(self._loop, self._requests.held_until, self._send_held)
+        self._throttle_end.set(self._requests.held_until)
         self._requests.hold(waiting)
         return waiting.future
 
@@ -279,7 +279,7 @@ class Connection(object):
         if self.state != "ready":
             return
         if clock.now() < self._requests.held_until:
-            clock.call_at(self._loop, self._requests.held_until, self._send_held)
+            self._throttle_end.set(self._requests.held_until)
             return
         while self._requests.held and self.state == "ready":
             self._transmit(self._requests.held.popleft())
@@ -344,6 +344,10 @@ class Connection(object):
         return self._write(correlation_id, data, self._pending_request(request, 0))
 
     def _write(self, correlation_id, data, waiting):
+        if self.state == "broken":
+            # A handshake coroutine can resume after the failure. Nothing would end its request or stop the timer.
+            futures.reject(waiting.future, self.cause)
+            return waiting.future
         self._requests.add(correlation_id, waiting)
         try:
             if waiting.request.answered:
@@ -474,6 +478,7 @@ class Connection(object):
         self.cause = cause
         self._reauthentication.end()
         self._idleness.end()
+        self._throttle_end.stop()
         if self._stream is not None:
             self._stream.close()
         if self._awaited is not None:
