@@ -190,6 +190,30 @@ async def test_running_handler_is_not_repeated_when_its_record_is_reacquired(que
 
 
 @scenario()
+async def test_first_jobs_of_a_recreated_topic_are_not_abandoned_with_the_old_ones(queue, logbook):
+    await queue.put([0, 1000])
+    consumer = await queue.consumer()
+    started = []
+
+    async def handle(record):
+        started.append((record.value, record.delivery_count))
+        await asyncio.sleep(record.value)
+
+    processing = consumer.process(handle, on_failure="skip")
+    await until(lambda: len(started) == 2)
+    await queue.admin.delete_topics(queue.topic)
+    await queue.admin.create_topics(queue.topic, 1, 1)
+    # The second new job has the offset of the old one that is still running.
+    for count, seconds in enumerate([5, 1], 3):
+        queue.cluster.produce(queue.topic, seconds)
+        await until(lambda: len(started) >= count)  # noqa: B023
+    await queue.until_lag()
+    await asyncio.gather(consumer.close(timeout_ms=1000), processing)
+    assert started[2:] == [(5, 1), (1, 1)]
+    logbook.allow("recreated")
+
+
+@scenario()
 async def test_close_drains_handlers_and_releases_records_that_time_out(queue):
     await queue.put([2, 1000, 3])
     consumer = await queue.consumer()
