@@ -210,7 +210,7 @@ def record_value(record, padding):
 
 def record_id(value):
     """Return the id in a record's value, or None if no simulated application produced it."""
-    prefix, separator, _ = value.partition(b":")
+    prefix, separator, _ = (value or b"").partition(b":")
     return int(prefix) if separator else None
 
 

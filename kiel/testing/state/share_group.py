@@ -137,7 +137,7 @@ class DeliveryWindow(object):
         self._tp = tp
         self._log = group.cluster.log(*tp)
         self.start = start
-        self._deliveries = {}  # type: Dict[int, int]
+        self.delivery_counts = {}  # type: Dict[int, int]
         self._locks = {}  # type: Dict[int, RecordLock]
         self._finished = set()  # type: Set[int]
         self._advance()
@@ -167,8 +167,8 @@ class DeliveryWindow(object):
             self._advance()
         ranges = []  # type: List[List[int]]
         for offset in offsets:
-            deliveries = self._deliveries.get(offset, 0) + 1
-            self._deliveries[offset] = deliveries
+            deliveries = self.delivery_counts.get(offset, 0) + 1
+            self.delivery_counts[offset] = deliveries
             if ranges and ranges[-1][1:] == [offset - 1, deliveries]:
                 ranges[-1][1] = offset
             else:
@@ -241,7 +241,7 @@ class DeliveryWindow(object):
             lock.offsets.remove(offset)
             if not lock.offsets:
                 self._group.cluster.timers.cancel(lock)
-            if offset >= self.start and kind != RENEW and (kind != RELEASE or self._deliveries[offset] >= limit):
+            if offset >= self.start and kind != RENEW and (kind != RELEASE or self.delivery_counts[offset] >= limit):
                 self._finished.add(offset)
         self._advance()
         self._group.cluster.changed.notify_all()
@@ -250,6 +250,6 @@ class DeliveryWindow(object):
         # type: () -> None
         while self.start in self._finished or self.start < self._log.start:
             self._finished.discard(self.start)
-            self._deliveries.pop(self.start, None)
+            self.delivery_counts.pop(self.start, None)
             self.start += 1
         self._group.offsets[self._tp] = self.start, ""

@@ -4,7 +4,18 @@ A check yields a Violation for each breach. It yields APPLIED when it judges a c
 the verdict. A set of seeds in which a check never does so proves nothing about its guarantee.
 """
 
-from tests.simulation.checks import commits, deliveries, failures, processing, records, share_groups, transactions
+from tests.simulation.checks import (
+    commits,
+    deliveries,
+    failures,
+    processing,
+    records,
+    share_groups,
+    share_locks,
+    share_sessions,
+    tables,
+    transactions,
+)
 from tests.simulation.history import APPLIED
 
 CHECKS = (
@@ -15,6 +26,9 @@ CHECKS = (
     *commits.CHECKS,
     *processing.CHECKS,
     *share_groups.CHECKS,
+    *share_locks.CHECKS,
+    *share_sessions.CHECKS,
+    *tables.CHECKS,
 )
 
 

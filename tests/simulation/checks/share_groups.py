@@ -1,204 +1,181 @@
 """A share group's job is finished, dead-lettered or still queued, and its workers keep making progress.
 
-See docs/share_groups.rst. The workload describes its run as the History's conditions, of the kinds below.
+See "The delivery limit" and "Processing records" in docs/share_groups.rst.
 """
 
-import collections
-import functools
-import re
+from tests.simulation.checks.share_locks import APPLICATION_FAULTS, RACE_SECONDS, has_cluster_fault, may_have_lost_lock
+from tests.simulation.history import APPLIED, FAULT, OUTAGE, Violation
+from tests.simulation.share_history import (
+    HEALTHY,
+    NEVER,
+    REJECT,
+    SHORT_CLOSE_MS,
+    SLOW,
+    UNDECODABLE,
+    Span,
+    share_check,
+)
 
-from tests.simulation.history import FAULT, Violation
-
-# What a job's handler does: return soon, outlast the lock, always raise, or crash its process
-HEALTHY = "healthy"
-SLOW = "slow"
-POISON = "poison"
-CRASHING = "crashing"
-
-Setup = collections.namedtuple("Setup", "limit has_dead_letters renews")
-Job = collections.namedtuple("Job", "id kind topic partition offset")
-JobDelivery = collections.namedtuple("JobDelivery", "process job count")
-
-# Kinds of Condition, and their subjects
-SETUP = "share group"  # the Setup
-ENQUEUED = "job enqueued"  # the Job
-DELETED = "job deleted with its topic"  # the Job
-ACQUIRED = "job acquired"  # the JobDelivery, when the broker increments the delivery count
-RECEIVED = "job received"  # the JobDelivery, when the member reads the response
-HANDLING = "job in its handler"  # the JobDelivery
-FINISHED = "job finished"  # the Job
-SKIPPED = "job skipped"  # the Job
-DEAD_LETTERED = "job dead-lettered"  # the Job
-DROP_LOGGED = "last delivery logged as an error"  # the log line
-LIMIT_READ = "delivery limit read"  # the process
-STOPPED = "process() ended"  # the process
-SHORT_CLOSE = "close() with a short timeout"  # the process
-CRASHED = "process crashed"  # the process
-OUTAGE = "downstream outage"  # None
-EMPTY_FETCH = "empty fetch"  # (process, broker id), when it is sent
-THROTTLED = "throttled fetch"  # (process, broker id), when the member reads the response
-
-# These faults do not affect the brokers or the network.
-APPLICATION_FAULTS = {"cancellation", "close", "crash"}
-DEFAULT_LIMIT = 5
-# A broken connection can delay a dead letter for this long after its fault.
-FAULT_EFFECT_SECONDS = 10
-# An enqueued job waits at most this long while no handler runs. That includes the start of the first worker.
-MAX_IDLE_SECONDS = 5
-MAX_EMPTY_FETCHES_PER_SECOND = 25
-QUOTA_WINDOW_SECONDS = 11
-
-_DROP = re.compile(r"of (\S+)\[(\d+)\] at offsets? (\d+)(?: to (\d+))? ended unfinished")
+# An enqueued job waits at most this long while nothing explains it.
+MAX_IDLE_SECONDS = 3
+# A worker has resumed this long after a fault.
+BACKOFF_SECONDS = 5
+# The longest pause between two fetches while the circuit breaker is open
+PROBE_SECONDS = 1.1
+# The pause after a throttled fetch: the quota window and the throttle time
+THROTTLE_PAUSE_SECONDS = 12
 
 
-def _all(history, kind):
-    return [each for each in history.conditions if each.kind == kind]
+def _is_healthy(job):
+    return job.kind in (HEALTHY, SLOW)
 
 
-def _subjects(history, kind):
-    return {each.subject for each in _all(history, kind)}
+def _is_lost(job):
+    is_finished = any(each.is_finished for each in job.deliveries)
+    return not is_finished and job.dead_lettered_at == NEVER and job.deleted_at == NEVER
 
 
-def _times(history, kind):
-    """Return {subject: start times}."""
-    found = collections.defaultdict(list)
-    for each in _all(history, kind):
-        found[each.subject].append(each.start)
-    return found
+def _last_deliveries(run, job):
+    return [each for each in job.deliveries if each.count >= run.limit]
 
 
-def _is_last(setup, delivery):
-    return delivery.count >= setup.limit
-
-
-def _knew_limit(history, setup, process, time):
-    return setup.limit == DEFAULT_LIMIT or process in history.subjects(LIMIT_READ, 0, time)
-
-
-def _logged_at(history, job):
-    """Return when an error named the job's offset, or None."""
-    for each in _all(history, DROP_LOGGED):
-        topic, partition, first, last = _DROP.search(each.subject).groups()
-        if (topic, int(partition)) == (job.topic, job.partition) and int(first) <= job.offset <= int(last or first):
-            return each.start
-    return None
-
-
-def _lost_jobs(history):
-    accounted = set().union(*(_subjects(history, kind) for kind in (FINISHED, SKIPPED, DEAD_LETTERED, DELETED)))
-    return sorted(_subjects(history, ENQUEUED) - accounted)
-
-
-def _is_fault_free(history, setup):
-    return setup.renews and not (_all(history, FAULT) or _all(history, OUTAGE))
-
-
-def _for_share_groups(check):
-    """Call `check` with the History and its Setup, if it has one."""
-
-    @functools.wraps(check)
-    def checked(history):
-        return [violation for setup in _subjects(history, SETUP) for violation in check(history, setup)]
-
-    return checked
-
-
-@_for_share_groups
-def jobs_are_accounted_for(history, setup):
-    """Only a last delivery that no member receives, or whose member crashes, may be dropped without an error log."""
-    for job in _lost_jobs(history):
-        if not any(each.job == job and _is_last(setup, each) for each in _subjects(history, ACQUIRED)):
+@share_check
+def jobs_are_accounted_for(history, run):
+    for job in run.jobs:
+        yield APPLIED
+        if _is_lost(job) and not _last_deliveries(run, job):
             yield Violation("job lost before its last delivery", f"{job} is neither finished nor dead-lettered")
-        for received in _all(history, RECEIVED):
-            delivery = received.subject
-            process = received.subject.process
-            if delivery.job != job or not _is_last(setup, delivery) or process in _subjects(history, CRASHED):
-                continue
-            if not _knew_limit(history, setup, process, received.start):
-                continue
-            logged_at = _logged_at(history, job)
-            if logged_at is None:
-                yield Violation("job dropped silently", f"{process} had the last delivery of {job}")
-            elif setup.has_dead_letters and process not in _subjects(history, SHORT_CLOSE):
-                faults = history.subjects(FAULT, received.start - FAULT_EFFECT_SECONDS, logged_at)
-                if APPLICATION_FAULTS.issuperset(faults):
-                    yield Violation("last delivery not dead-lettered", f"{process} released {job}")
 
 
-@_for_share_groups
-def healthy_jobs_are_not_failed(history, setup):
-    """A member dead-letters a healthy job only if it stops during a delivery that it assumes to be the last."""
-    stopped = _subjects(history, STOPPED) | _subjects(history, DELETED)
+@share_check
+def last_deliveries_are_kept_or_logged(history, run):
+    """Only a last delivery that no worker receives, or whose worker crashes, may be dropped without an error log.
 
-    def was_abandoned(received):
-        delivery = received.subject
-        limit = setup.limit if _knew_limit(history, setup, delivery.process, received.start) else 2
-        return delivery.count >= limit and (delivery.process in stopped or delivery.job in stopped)
+    process() drops one only when it ends, and only if it cannot write a dead letter.
+    """
+    for delivery in (each for job in run.jobs for each in _last_deliveries(run, job)):
+        job = delivery.job
+        worker = delivery.worker
+        if delivery.received_at == NEVER or not run.knows_limit(delivery):
+            continue
+        if worker.crashed_at < job.logged_at and delivery.confirmed_at == NEVER:
+            continue
+        yield APPLIED
+        if not _is_lost(job):
+            continue
+        if job.logged_at == NEVER:
+            yield Violation("job dropped silently", f"{worker} had the last {delivery}")
+        elif worker.runs_process and job.logged_at < worker.stopped_at:
+            yield Violation("last delivery abandoned", f"{worker} dropped {job} while process() was running")
+        elif worker.has_dead_letters and worker.close_timeout_ms >= SHORT_CLOSE_MS:
+            if not has_cluster_fault(history, worker.stopped_at, job.logged_at):
+                yield Violation("last delivery not dead-lettered", f"{worker} released {job}")
 
-    abandoned = {each.subject.job for each in _all(history, RECEIVED) if was_abandoned(each)}
-    for job in sorted(_subjects(history, DEAD_LETTERED) - abandoned | _subjects(history, SKIPPED)):
-        if job.kind != POISON:
+
+@share_check
+def healthy_jobs_are_not_failed(history, run):
+    """process() dead-letters a healthy job only if it ends, or the topic is deleted, during the job's last delivery."""
+    for job in filter(_is_healthy, run.jobs):
+        yield APPLIED
+        ends = [min(each.worker.stopped_at, job.deleted_at) for each in _last_deliveries(run, job)]
+        if job.dead_lettered_at < min(ends, default=NEVER) or any(each.verdict == REJECT for each in job.deliveries):
             yield Violation("healthy job failed", f"{job} was dead-lettered or skipped")
 
 
-@_for_share_groups
-def jobs_near_the_limit_run_alone(history, setup):
-    calls = _all(history, HANDLING)
-    for call in calls:
-        process, job, count = call.subject
-        received_at = min(each.start for each in _all(history, RECEIVED) if each.subject == call.subject)
-        if count < max(2, setup.limit - 1) or not _knew_limit(history, setup, process, received_at):
+@share_check
+def jobs_near_the_limit_run_alone(history, run):
+    """The handlers of a deleted topic's jobs are abandoned, so nothing waits for them."""
+    for worker in (each for each in run.workers if each.runs_process):
+        spans = [(each, span) for each in worker.deliveries for span in each.runs if span.end < each.job.deleted_at]
+        for delivery, span in spans:
+            if delivery.count < max(2, run.limit - 1) or not run.knows_limit(delivery):
+                continue
+            yield APPLIED
+            for other, each in spans:
+                if other is not delivery and each.start < span.end and span.start < each.end:
+                    yield Violation("job near its limit not alone", f"{worker} ran {delivery} with {other}")
+            if any(each.max_records and span.start < each.sent_at < span.end for each in worker.requests):
+                yield Violation("fetch during an isolated delivery", f"{worker} fetched while it ran {delivery}")
+
+
+def _pill_that_ended(history, run, delivery):
+    """Return the poison pill, if nothing else has ended the delivery, and the pill was at least as near the limit."""
+    worker = delivery.worker
+    if worker.pill is None or not worker.runs_process or worker.pill.count < delivery.count:
+        return None
+    period = delivery.received_at, worker.crashed_at - RACE_SECONDS
+    is_held = delivery.received_at <= worker.crashed_at <= min(worker.stopped_at, delivery.confirmed_at)
+    is_disturbed = history.subjects(OUTAGE, *period) or may_have_lost_lock(history, run, delivery, period[1])
+    return worker.pill.job if is_held and run.knows_limit(delivery) and not is_disturbed else None
+
+
+@share_check
+def one_poison_pill_drops_no_healthy_job(history, run):
+    """This needs two isolated deliveries, which a limit of 2 lacks."""
+    for job in filter(_is_healthy, run.jobs if run.limit > 2 else ()):
+        pills = [_pill_that_ended(history, run, each) for each in job.deliveries]
+        if any(pills):
+            yield APPLIED
+            if _is_lost(job) and len(pills) > 1 and pills[-1] is not None and pills[-1] is pills[-2]:
+                yield Violation("job dropped with a poison pill", f"{job} was dropped together with {pills[-1]}")
+
+
+def _explained_waits(history, run):
+    """Return the Spans in which any queued job may have to wait."""
+    faults = [each for each in history.conditions if each.kind in (FAULT, OUTAGE)]
+    spans = [Span(each.start, each.end + BACKOFF_SECONDS) for each in faults if each.subject not in APPLICATION_FAULTS]
+    for worker in run.workers:
+        spans += [Span(call.end, following.start) for call, following in zip(worker.calls, worker.calls[1:])]
+        throttled = [each.ended_at for each in worker.requests if each.is_throttled]
+        spans += [Span(time, time + THROTTLE_PAUSE_SECONDS) for time in throttled]
+    for each in run.deliveries():
+        spans += each.runs
+        if each.count > max(1, run.limit - 3):
+            spans.append(Span(each.acquired_at, each.acquired_at + PROBE_SECONDS))
+    return spans
+
+
+def _gaps(spans):
+    """Yield the Spans between these, including those before the first and after the last."""
+    until = 0.0
+    for span in sorted(spans):
+        if span.start > until:
+            yield Span(until, span.start)
+        until = max(until, span.end)
+    yield Span(until, NEVER)
+
+
+def _assigned_periods(run, partition):
+    for worker in run.workers:
+        ends = [each.time for each in worker.assignments[1:]] + [NEVER]
+        for assignment, end in zip(worker.assignments, ends):
+            if partition in assignment.partitions and assignment.time < worker.stopped_at:
+                yield Span(assignment.time, min(end, worker.stopped_at))
+
+
+@share_check
+def failing_jobs_do_not_delay_others(history, run):
+    explained = _explained_waits(history, run)
+    partitions = {job.partition for job in run.jobs}
+    idle_periods = {each: list(_gaps([*explained, *_gaps(_assigned_periods(run, each))])) for each in partitions}
+    for job in run.jobs:
+        starts = [span.start for each in job.deliveries for span in each.runs]
+        if not starts or job.kind == UNDECODABLE:
             continue
-        for other in calls:
-            overlaps = other is not call and other.start < call.end and call.start < other.end
-            if overlaps and other.subject.process == process and not _subjects(history, DELETED):
-                text = f"{process} ran delivery {count} of {job} together with {other.subject.job}"
-                yield Violation("job near its limit not alone", text)
-
-
-@_for_share_groups
-def one_poison_pill_drops_no_healthy_job(history, setup):
-    """This needs two isolated deliveries, which a limit of 2 lacks. A failing job may be in its backoff meanwhile."""
-    pills = [job for job in _subjects(history, ENQUEUED) if job.kind == CRASHING]
-    if len(pills) <= 1 and setup.limit > 2 and _is_fault_free(history, setup):
-        for job in (each for each in _lost_jobs(history) if each.kind in (HEALTHY, SLOW)):
-            yield Violation("job dropped with a poison pill", f"{job} is neither finished nor dead-lettered")
-
-
-@_for_share_groups
-def failing_jobs_do_not_delay_others(history, setup):
-    if _all(history, CRASHED) or not _is_fault_free(history, setup):
-        return
-    calls = _all(history, HANDLING)
-    for enqueued in _all(history, ENQUEUED):
-        idle = 0.0
-        busy_until = enqueued.start
-        for call in calls:
-            idle = idle + max(0, call.start - busy_until)
-            busy_until = max(busy_until, call.end)
-            if call.subject.job == enqueued.subject:
-                break
+        started_at = min(starts)
+        periods = idle_periods[job.partition]
+        idle = sum(max(0, min(each.end, started_at) - max(each.start, job.enqueued_at)) for each in periods)
+        if idle:
+            yield APPLIED
         if idle > MAX_IDLE_SECONDS:
-            yield Violation("job delayed", f"{enqueued.subject} waited {idle:.1f} s while no handler was running")
-
-
-@_for_share_groups
-def fetches_are_paced(history, setup):
-    most = MAX_EMPTY_FETCHES_PER_SECOND
-    fetches = _times(history, EMPTY_FETCH)
-    for (process, broker_id), times in fetches.items():
-        if any(later - earlier < 1 for earlier, later in zip(times, times[most:])):
-            yield Violation("request storm", f"{process} sent broker {broker_id} over {most} empty fetches in a second")
-    for (process, broker_id), times in _times(history, THROTTLED).items():
-        if any(0 < sent - time < QUOTA_WINDOW_SECONDS for time in times for sent in fetches[process, broker_id]):
-            yield Violation("fetch within the quota window", f"{process} did not pause for broker {broker_id}")
+            yield Violation("job delayed", f"{job} waited {idle:.1f} s while no handler was running")
 
 
 CHECKS = (
     jobs_are_accounted_for,
+    last_deliveries_are_kept_or_logged,
     healthy_jobs_are_not_failed,
     jobs_near_the_limit_run_alone,
     one_poison_pill_drops_no_healthy_job,
     failing_jobs_do_not_delay_others,
-    fetches_are_paced,
 )

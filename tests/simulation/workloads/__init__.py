@@ -10,6 +10,7 @@ from tests.simulation.workloads import (
     producers,
     share_groups,
     single_consumers,
+    tables,
     transactions,
     transform,
 )
@@ -53,4 +54,5 @@ WORKLOADS = {
     # process() ends with an error if a dead letter exceeds a size limit.
     "process": Workload(processing.run, 2, (groups.INPUT,), excluded_faults=(*_LOG_REPLACEMENTS, "message_size_limit")),
     "share": Workload(share_groups.run, 2, share_groups.TOPICS, ("4",), share_groups.EXCLUDED_FAULTS),
+    "table": Workload(tables.run, 2, tables.TOPICS, tables.RELEASES, tables.EXCLUDED_FAULTS),
 }

@@ -1,0 +1,183 @@
+"""A Table shows what its topic holds, and its waits and callbacks agree with that: docs/tables.rst."""
+
+from tests.simulation.history import APPLIED, FAULT, Violation
+from tests.simulation.table_history import CONNECT, INCARNATION, WAIT_FOR, Snapshot, table_check
+
+# Held requests, lost responses and backoff can outlast their fault by this long.
+FAULT_EFFECT_SECONDS = 8
+# A wait needs a few round trips, but no long poll.
+MAX_WAIT_SECONDS = 1.5
+
+
+def _offsets(run, reader, snapshot, key):
+    """Return the offsets of the writes that explain a key's value or absence. Offset -1 is the start of the log.
+
+    Compaction can remove a key's latest record below a load's end offsets, so that the key is absent for a while.
+    """
+    value = snapshot.contents.get(key)
+    writes = run.by_key.get((snapshot.contents[INCARNATION], key), ())
+    writes = [each for each in writes if reader.can_read(each, snapshot.time)]
+    found = [each.offset for each in writes if each.value == value]
+    if value is None:
+        found += [-1] + [each.offset for each in writes if each.removed_at <= snapshot.time]
+    return found
+
+
+def _missing(run, reader, snapshot, writes):
+    """Return the writes for which the snapshot has an older value, unless compaction has removed them."""
+    latest = {
+        each.key: each for each in writes if reader.can_read(each, snapshot.time) and each.removed_at > snapshot.time
+    }
+    return [
+        each for each in latest.values() if max(_offsets(run, reader, snapshot, each.key), default=-1) < each.offset
+    ]
+
+
+def _writes(run, incarnation, until):
+    return [each for each in run.writes if each.incarnation == incarnation and each.written_at <= until]
+
+
+def is_caught_up(run, reader, snapshot):
+    incarnation = run.incarnation_at(snapshot.time)
+    if snapshot.contents.get(INCARNATION) != incarnation:
+        return False
+    return not _missing(run, reader, snapshot, _writes(run, incarnation, snapshot.time))
+
+
+def _loaded(reader):
+    return [each for each in reader.snapshots if INCARNATION in each.contents]
+
+
+@table_check
+def tables_serve_one_complete_load(history, run, reader):
+    """The contents come from one incarnation of the topic, and have no aborted or uncommitted value."""
+    for snapshot in reader.snapshots:
+        yield APPLIED
+        text = f"{reader.name} had {snapshot.contents} at {snapshot.time:.3f}"
+        incarnation = snapshot.contents.get(INCARNATION)
+        if incarnation is None or _missing(
+            run, reader, snapshot, _writes(run, incarnation, run.created_at[incarnation])
+        ):
+            yield Violation("incomplete load served", text)
+        elif not all(_offsets(run, reader, snapshot, key) for key in snapshot.contents):
+            yield Violation("value that is not in the topic", text)
+
+
+@table_check
+def keys_never_go_back(history, run, reader):
+    positions = {}
+    for snapshot in _loaded(reader):
+        incarnation = snapshot.contents[INCARNATION]
+        for key in (key for each, key in run.by_key if each == incarnation):
+            previous = positions.get(key, (0, -1))
+            candidates = [(incarnation, offset) for offset in _offsets(run, reader, snapshot, key)]
+            later = [each for each in candidates if each >= previous]
+            if candidates and previous not in candidates:
+                yield APPLIED
+            if candidates and not later:
+                text = f"{reader.name} had {key}={snapshot.contents.get(key)} at {snapshot.time:.3f}"
+                yield Violation("key went back", text)
+            positions[key] = min(later or candidates or [previous])
+
+
+@table_check
+def waits_return_with_their_writes(history, run, reader):
+    """A later incarnation includes all that remains of a write. wait_for() needs a table that knows its incarnation."""
+    for wait in (each for each in reader.waits if INCARNATION in (each.contents or ())):
+        incarnation = run.incarnation_at(wait.start)
+        writes = _writes(run, incarnation, wait.start)
+        if wait.call == WAIT_FOR:
+            incarnation = wait.write.incarnation
+            writes = [wait.write]
+        elif run.incarnation_at(wait.end) > incarnation:
+            # The records no longer exist, and the call may have looked up the new topic's end offsets.
+            writes = []
+        if wait.contents[INCARNATION] > incarnation or (wait.call == WAIT_FOR and wait.known_incarnation < incarnation):
+            continue
+        yield APPLIED
+        text = f"{reader.name} had {wait.contents} at {wait.end:.3f}"
+        if wait.contents[INCARNATION] < incarnation:
+            yield Violation(f"{wait.call}() returned before a reload", text)
+        else:
+            for write in _missing(run, reader, Snapshot(wait.end, wait.contents), writes):
+                yield Violation(f"{wait.call}() returned early", f"{text}, without {write}")
+
+
+@table_check
+def waits_are_prompt(history, run, reader):
+    """Only faults, open transactions and on_change delay a wait after the load."""
+    for wait in (each for each in reader.waits if each.call != CONNECT):
+        if history.subjects(FAULT, wait.start - FAULT_EFFECT_SECONDS, wait.end):
+            continue
+        yield APPLIED
+        delays = [
+            each.decided_at for each in run.writes if each.written_at <= wait.end and each.written_at < each.decided_at
+        ]
+        delays += [each.end for each in reader.changes if each.start <= wait.end]
+        seconds = wait.end - max([wait.start, *delays])
+        if seconds > MAX_WAIT_SECONDS:
+            yield Violation("slow wait", f"{reader.name}: {wait.call}() took {seconds:.3f} s until {wait.end:.3f}")
+
+
+@table_check
+def caught_up_tables_equal_the_log(history, run, reader):
+    """A key may keep a value that compaction has removed in favour of an invalid record."""
+    if reader.final is not None:
+        yield APPLIED
+        if not is_caught_up(run, reader, reader.final):
+            yield Violation("table differs from the log", f"{reader.name} ended with {reader.final.contents}")
+
+
+@table_check
+def callbacks_match_the_changes(history, run, reader):
+    """Applying the callbacks to the first load gives the table's contents, one update at a time."""
+    loads = [each for each in reader.waits if each.call == CONNECT and each.contents is not None]
+    if not (reader.has_callback and loads):
+        return
+    early = {each.key: each.old for each in reversed(reader.changes) if each.start <= loads[0].end}
+    replayed = {**loads[0].contents, **early}
+    busy_until = 0.0
+    for change in reader.changes:
+        yield APPLIED
+        text = f"{reader.name}: on_change({change.key}, {change.old}, {change.new}) at {change.start:.3f}"
+        if change.start < busy_until:
+            yield Violation("callbacks overlap", text)
+        if change.old != replayed.get(change.key) or change.new != change.served or change.old == change.new:
+            yield Violation("wrong callback", text)
+        replayed[change.key] = change.new
+        busy_until = change.end
+    replayed = {key: value for key, value in replayed.items() if value is not None}
+    if reader.final is not None and replayed != reader.final.contents:
+        yield Violation("change not reported", f"{reader.name} has {reader.final.contents}, but reported {replayed}")
+
+
+@table_check
+def no_update_is_skipped(history, run, reader):
+    """Between the first load and a reload, on_change sees every value that compaction has not removed."""
+    loads = [each for each in reader.waits if each.call == CONNECT and each.contents is not None]
+    reported = {(each.key, each.new): each.start for each in reader.changes}
+    for load in loads:
+        incarnation = load.contents.get(INCARNATION)
+        ends = [*run.created_at[1:], float("inf")]
+        writes = [each for each in run.writes if each.incarnation == incarnation and each.written_at > load.end]
+        for write in writes:
+            time = reported.get((write.key, write.value))
+            if write.value is None or time is None or time > ends[incarnation]:
+                continue
+            yield APPLIED
+            for each in writes:
+                is_earlier = each.partition == write.partition and each.offset < write.offset and each.value is not None
+                if is_earlier and reader.can_read(each, time) and each.removed_at > time:
+                    if (each.key, each.value) not in reported:
+                        yield Violation("update skipped", f"{reader.name} reported {write}, but not {each}")
+
+
+CHECKS = (
+    tables_serve_one_complete_load,
+    keys_never_go_back,
+    waits_return_with_their_writes,
+    waits_are_prompt,
+    caught_up_tables_equal_the_log,
+    callbacks_match_the_changes,
+    no_update_is_skipped,
+)

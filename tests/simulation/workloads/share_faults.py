@@ -1,0 +1,138 @@
+"""Faults that only share groups have, and faults that are aimed at a worker that holds locks."""
+
+import asyncio
+
+from kiel.testing.state.errors import InjectedError, codes
+from tests.simulation.faults.scope import duration, fault_period, registered
+from tests.simulation.history import FAULT
+from tests.simulation.share_history import SHORT_CLOSE_MS
+from tests.simulation.workloads.share_observer import GROUP, TOPIC, acquired_offsets
+
+# Each restart or reconnection costs a dozen requests.
+MAX_INTERRUPTIONS = 6
+
+_SESSION_ERRORS = ("SHARE_SESSION_NOT_FOUND", "INVALID_SHARE_SESSION_EPOCH", "NOT_LEADER_OR_FOLLOWER")
+_TRANSIENT_ERRORS = {
+    "share_fetch": _SESSION_ERRORS + ("SHARE_SESSION_LIMIT_REACHED", "INVALID_SHARE_SESSION_EPOCH"),
+    "share_acknowledge": _SESSION_ERRORS + ("REQUEST_TIMED_OUT", "INVALID_SHARE_SESSION_EPOCH"),
+    "share_group_heartbeat": ("COORDINATOR_LOAD_IN_PROGRESS", "UNKNOWN_MEMBER_ID"),
+}
+
+
+async def repeat(world, fault):
+    random = world.random(fault.__name__)
+    await world.sleep(duration(random) / 4)
+    while not world.have_faults_ended:
+        await fault(world, random)
+        await world.sleep(duration(random))
+
+
+async def session_errors(world, random):
+    def inject(call):
+        if call.api in _TRANSIENT_ERRORS and random.random() < 0.3:
+            return InjectedError(getattr(codes, random.choice(_TRANSIENT_ERRORS[call.api])))
+        return None
+
+    with registered(world.cluster.error_sources, inject), world.history.during(FAULT, "session_errors"):
+        await fault_period(world, random, "share session errors")
+
+
+async def throttled_fetches(world, random):
+    """Like Kafka, omit the records that a fetch has acquired."""
+
+    def on_response(channel, call, response):
+        if call.api == "share_fetch" and random.random() < 0.3:
+            seconds = random.uniform(0.01, 1)
+            response.throttle_time_ms = int(seconds * 1000)
+            channel.muted_until = world.now() + seconds
+            for each in (each for topic in response.responses for each in topic.partitions):
+                each.records = b""
+                each.acquired_records = []
+
+    with registered(world.cluster.on_response, on_response), world.history.during(FAULT, "throttled_fetches"):
+        await fault_period(world, random, "fetches are throttled")
+
+
+class Interruptions:
+    """Disturbs workers soon after they acquire jobs, and most often when those are close to the delivery limit."""
+
+    def __init__(self, world, limit):
+        self._world = world
+        self._limit = limit
+        self._random = world.random("interruptions")
+        kinds = [self._close, self._cancel, self._reset, self._change_leader, self._recreate_topic, self._revoke]
+        self._kinds = self._random.sample(kinds, self._random.choice([1, 2, 3]))
+        self._tasks = []
+        # {member id: the partition that the coordinator withholds}
+        self._revoked = {}
+
+    async def run(self):
+        with registered(self._world.cluster.on_response, self._on_response):
+            await self._world.sleep(self._world.faults_end_at)
+            await asyncio.gather(*self._tasks)
+
+    def _on_response(self, channel, call, response):
+        if call.api == "share_group_heartbeat" and response.assignment is not None:
+            for topic in response.assignment.topic_partitions:
+                topic.partitions = [each for each in topic.partitions if each != self._revoked.get(call.body.member_id)]
+        acquired = acquired_offsets(response) if call.api == "share_fetch" else ()
+        if acquired and len(self._tasks) < MAX_INTERRUPTIONS and not self._world.have_faults_ended:
+            (_, partition), _, count = max(acquired, key=lambda each: each[2])
+            if self._random.random() < (0.6 if count >= self._limit else 0.2):
+                interruption = self._interrupt(channel.connection, call.body.member_id, partition)
+                self._tasks.append(asyncio.ensure_future(interruption))
+
+    async def _interrupt(self, connection, member_id, partition):
+        world = self._world
+        await world.sleep(self._random.uniform(0, self._random.choice([2 * world.network.latency, 0.05, 0.3])))
+        if (
+            not (world.have_faults_ended or connection.socket.process.stopping.done())
+            and TOPIC in world.cluster.state.topics
+        ):
+            await self._random.choice(self._kinds)(connection, member_id, partition)
+
+    def _mark(self, name, text):
+        self._world.history.mark(FAULT, name)
+        self._world.history.log("fault", text)
+
+    async def _close(self, connection, member_id, partition):
+        self._world.history.mark(FAULT, "close")
+        connection.socket.process.close(SHORT_CLOSE_MS)
+
+    async def _cancel(self, connection, member_id, partition):
+        process = connection.socket.process
+        self._world.history.mark(FAULT, "cancellation")
+        for call in list(process.calls):
+            process.cancel(call)
+
+    async def _reset(self, connection, member_id, partition):
+        self._mark("reset", f"{connection.name} is reset")
+        connection.reset()
+
+    async def _change_leader(self, connection, member_id, partition):
+        cluster = self._world.cluster
+        if cluster.state.live_brokers():
+            leader = self._random.choice(cluster.state.live_brokers()).node_id
+            self._mark("leader_move", f"broker {leader} leads {TOPIC}[{partition}]")
+            cluster.set_leader(TOPIC, partition, leader)
+
+    async def _recreate_topic(self, connection, member_id, partition):
+        self._mark("recreated_topic", f"{TOPIC} is recreated")
+        self._world.cluster.delete_topic(TOPIC)
+        self._world.cluster.create_topic(TOPIC)
+
+    async def _revoke(self, connection, member_id, partition):
+        """Take the partition out of the member's assignment for a while, as Kafka does when another member joins."""
+        if member_id not in self._revoked:
+            name = connection.socket.process.name
+            self._revoked[member_id] = partition
+            self._reassign(member_id)
+            await fault_period(self._world, self._random, f"{TOPIC}[{partition}] is revoked from {name}")
+            del self._revoked[member_id]
+            self._reassign(member_id)
+
+    def _reassign(self, member_id):
+        """Have the member's next heartbeat return its assignment under a new epoch."""
+        member = self._world.cluster.state.groups[GROUP].members.get(member_id)
+        if member is not None:
+            member.assignment = None

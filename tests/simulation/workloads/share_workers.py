@@ -1,0 +1,223 @@
+"""The applications of a share group: one runs process(), and the other calls consume() and acknowledges manually."""
+
+import asyncio
+import contextlib
+import functools
+
+import kiel
+from tests.simulation.checks.share_locks import RACE_SECONDS
+from tests.simulation.process import CallCancelled
+from tests.simulation.share_history import (
+    ACCEPT,
+    CRASHING,
+    LOCK_SECONDS,
+    NEVER,
+    POISON,
+    REJECT,
+    RELEASE,
+    SLOW,
+    Commit,
+    ConsumeCall,
+    Span,
+    Worker,
+)
+from tests.simulation.workloads.share_observer import GROUP, TOPIC, ObservedConsumer, job_id
+
+CLOSE_MS = 10000
+
+
+class PoisonJob(Exception):
+    """The job can never succeed."""
+
+
+class Application:
+    """One process of a worker. `queue` is the JobQueue."""
+
+    def __init__(self, queue, process):
+        self._queue = queue
+        self._observer = queue.observer
+        self._process = process
+        self._random = process.random
+        self._now = process.world.now
+        self.worker = Worker(process.name)
+        self.consumer = None
+
+    async def _connect(self, **settings):
+        self._observer.workers[self._process] = self.worker
+        self._observer.run.workers.append(self.worker)
+        create = functools.partial(ObservedConsumer, self._observer, self._process)
+        self.consumer = await self._process.connect(create, GROUP, [TOPIC], deserializer=self._deserialize, **settings)
+
+    def _deserialize(self, value):
+        if self._queue.is_outage and self._queue.fails_deserializer:
+            raise ConnectionError("the schema registry is unavailable")
+        return int(value)
+
+    def _deliveries(self, value):
+        """Return this worker's deliveries of the job with a raw or deserialized value."""
+        job = self._observer.run.jobs[value if isinstance(value, int) else job_id(value)]
+        return [each for each in job.deliveries if each.worker is self.worker and each.received_at < NEVER]
+
+    def _delivery(self, record):
+        (delivery,) = [each for each in self._deliveries(record.value) if each.count == record.delivery_count]
+        return delivery
+
+    def _decide(self, deliveries, verdict):
+        for each in () if self._process.has_crashed else deliveries:
+            self._observer.decide(each, verdict)
+
+    @contextlib.contextmanager
+    def _running(self, deliveries):
+        self._process.log(f"handles {', '.join(map(str, deliveries))}")
+        start = self._now()
+        try:
+            yield
+        finally:
+            for each in deliveries:
+                each.runs.append(Span(start, self._now()))
+
+    async def _run_job(self, delivery):
+        job = delivery.job
+        if job.kind == POISON:
+            raise PoisonJob()
+        random = self._random
+        seconds = random.uniform(0.6, 1.5) * LOCK_SECONDS if job.kind == SLOW else random.choice([0, 0, 0.01, 0.2])
+        if seconds:
+            await asyncio.sleep(seconds)
+        if job.kind == CRASHING and not self._process.has_crashed:
+            self.worker.pill = delivery
+            self.worker.crashed_at = self._now()
+            self._process.crash()
+        elif self._queue.is_outage:
+            raise ConnectionError("downstream outage")
+
+
+class ProcessApplication(Application):
+    async def run(self):
+        options = dict(self._queue.options)
+        self.worker.slots = options["concurrency"] * (options["batch_size"] or 1)
+        self.worker.has_dead_letters = options["on_failure"] == "dead-letter"
+        if not self.worker.has_dead_letters:
+            options["on_failure"] = lambda record, _: self._finish([record], REJECT)
+        await self._connect()
+        await self._process.call(self._process_records(options))
+
+    async def _process_records(self, options):
+        running = self.consumer.process(self._handle, **options)
+        try:
+            await asyncio.wait([running])
+        except asyncio.CancelledError:
+            self.worker.cancelled_at = self._now()
+            running.cancel()
+        await running
+
+    async def _handle(self, records):
+        records = records if isinstance(records, list) else [records]
+        if self._process.has_crashed:
+            return
+        deliveries = [self._delivery(record) for record in records]
+        with self._running(deliveries):
+            try:
+                for each in deliveries:
+                    await self._run_job(each)
+            except PoisonJob as error:
+                # With outages, attempts are unlimited.
+                raise kiel.Reject("poison job") if self._queue.has_outages else error from None
+        self._finish(records, ACCEPT)
+
+    def _finish(self, records, verdict):
+        """A job that was reacquired meanwhile has continued under its new lock."""
+        for record in records:
+            known = [each for each in self._deliveries(record.value) if each.received_at < self._now() - RACE_SECONDS]
+            self._decide([max([self._delivery(record), *known], key=lambda each: each.count)], verdict)
+
+
+class ConsumeApplication(Application):
+    async def run(self):
+        random = self._random
+        self.worker.max_poll_seconds = random.choice([1.5, 300, 300])
+        await self._connect(max_poll_interval_ms=int(1000 * self.worker.max_poll_seconds), on_error=self._on_error)
+        held = []
+        while True:
+            try:
+                batch = await self._next_batch(held)
+                held = [delivery for delivery, _ in batch]
+                await self._handle(batch)
+                await self._end_batch(held)
+            except PoisonJob:
+                self._process.log("continues after an undecodable job")
+            except (kiel.KielError, CallCancelled) as error:
+                self._process.log_or_raise(error)
+
+    def _on_error(self, record, error):
+        verdict = self._random.choice([REJECT, RELEASE])
+        self._decide([self._delivery(record)], verdict)
+        if verdict == RELEASE:
+            raise PoisonJob()
+
+    async def _next_batch(self, held):
+        """Accept `held` implicitly. Return [(Delivery, ShareRecord or None)]."""
+        max_records = self._random.choice([1, 3, 10])
+        # A value does not identify its delivery if a fault has made the worker acquire the job twice.
+        as_values = self._queue.is_fault_free and self._random.random() < 0.3
+        start = self._now()
+        self.consumer.check_usable()
+        self._decide(held, ACCEPT)
+        call = (self.consumer.consume if as_values else self.consumer.consume_records)(max_records=max_records)
+        try:
+            result = await self._process.call(call)
+        finally:
+            self.worker.calls.append(ConsumeCall(start, self._now(), max_records))
+        self.consumer.check_usable()
+        if len(result) > max_records:
+            self._process.world.history.violate("batch too large", f"{self.worker} got {len(result)} of {max_records}")
+        return [(self._deliveries(each)[-1], None) if as_values else (self._delivery(each), each) for each in result]
+
+    async def _handle(self, batch):
+        """Run the jobs, and release or reject those that fail."""
+        deliveries = [delivery for delivery, _ in batch]
+        for index, (delivery, record) in enumerate(batch):
+            self.consumer.check_usable()
+            try:
+                with self._running([delivery]):
+                    await self._run_job(delivery)
+            except (PoisonJob, ConnectionError) as error:
+                choices = [RELEASE, None] + [REJECT] * 2 * isinstance(error, PoisonJob)
+                verdict = record and self._random.choice(choices)
+                if verdict is None:
+                    self._give_back(deliveries, index)
+                    break
+                (self.consumer.release if verdict == RELEASE else self.consumer.reject)(record)
+                self._decide([delivery], verdict)
+
+    def _give_back(self, deliveries, handled):
+        self.consumer.give_back(handled)
+        self._decide(deliveries[:handled], ACCEPT)
+        self._decide(deliveries[handled:], RELEASE)
+
+    async def _end_batch(self, held):
+        """Acknowledge the batch in one of the explicit ways, or leave that to the next call."""
+        chance = self._random.random() if held else 1
+        self.consumer.check_usable()
+        if chance < 0.05 and not self._process.world.have_faults_ended:
+            self._process.close(CLOSE_MS)
+            self._decide(held, ACCEPT)
+            await self.consumer.close(acknowledge=True, timeout_ms=CLOSE_MS)
+        elif chance < 0.6:
+            self.consumer.acknowledge()
+            self._decide(held, ACCEPT)
+        if 0.2 < chance < 0.7:
+            await self._commit()
+        elif 0.05 < chance < 0.1:
+            # Only kiel's own timers send the acknowledgements meanwhile.
+            await asyncio.sleep(0.6 * LOCK_SECONDS)
+
+    async def _commit(self):
+        start = self._now()
+        try:
+            await self._process.call(self.consumer.commit())
+        except kiel.CommitFailedError:
+            self.worker.commits.append(Commit(start, self._now(), has_failed=True))
+            raise
+        if not self._process.has_crashed:
+            self.worker.commits.append(Commit(start, self._now(), has_failed=False))

@@ -1,0 +1,136 @@
+"""The compacted topic of the Table workload, and the things that happen to it.
+
+It writes to the brokers' state directly, so each write's position and time are exact, and cost no requests.
+"""
+
+import itertools
+
+from kiel.protocol import records
+from kiel.testing.state import batch_format
+from tests.simulation.history import ABORTED, COMMITTED, FAULT, OPEN
+from tests.simulation.table_history import INCARNATION, NEVER, Write
+
+TOPIC = "prices"
+KEYS = ("tea", "coffee", "milk", "sugar", "honey")
+
+
+class TableTopic:
+    """Each of ``events`` is (method, weight). To test another situation, add a method that records it in the TableRun.
+
+    Tombstones never expire, no record is deleted by retention, and each key stays in one partition.
+    """
+
+    def __init__(self, world, run):
+        self._world = world
+        self._state = world.cluster.state
+        self._run = run
+        self._random = world.random("table topic")
+        self._values = itertools.count(100)
+        self._transaction = []
+        self._producer_id = None
+        # {topic id: incarnation}
+        self.incarnations = {}
+        pick = self._random.choice
+        self.events = [
+            (self.write_burst, 10),
+            (self.write_invalid, pick([0, 1])),
+            (self.write_in_transaction, pick([0, 4])),
+            (self.end_transaction, 4),
+            (self.compact, pick([0, 2])),
+            (self.recreate, pick([0, 0, 1, 2])),
+        ]
+        self._fill({})
+
+    async def change(self):
+        (event,) = self._random.choices(*zip(*self.events))
+        await event()
+
+    def _fill(self, kept):
+        """Give a new topic its first records. `kept` are values that it shares with its predecessor."""
+        self.incarnations[self._state.topic_id(TOPIC)] = len(self._run.created_at)
+        self._run.created_at.append(self._world.now())
+        self._state.topic_configs[TOPIC] = {"cleanup.policy": "compact"}
+        self._append([(INCARNATION, len(self._run.created_at) - 1), *kept.items()])
+        for _ in range(self._random.choice([0, 1, 4])):
+            self._append(self._random_updates())
+
+    def _random_updates(self):
+        keys = self._random.choices(KEYS, k=self._random.choice([1, 2, 6]))
+        return [(key, None if self._random.random() < 0.25 else next(self._values)) for key in keys]
+
+    def _partition(self, key):
+        return (*KEYS, INCARNATION).index(key) % len(self._state.topics[TOPIC])
+
+    def _append(self, updates, is_valid=True, is_transactional=False):
+        """Write one batch per partition, and return the Writes."""
+        now = self._world.now()
+        incarnation = len(self._run.created_at) - 1
+        writes = [Write(key, value, incarnation, self._partition(key), 0, now, is_valid) for key, value in updates]
+        for partition in sorted({each.partition for each in writes}):
+            builder = records.BatchBuilder()
+            end = self._state.log(TOPIC, partition).end
+            for offset, write in enumerate((each for each in writes if each.partition == partition), end):
+                self._run.add(write)
+                write.offset = offset
+                write.decided_at = now
+                value = None if write.value is None else b"%d" % write.value
+                builder.append(self._state.timers.timestamp(), write.key.encode(), value if is_valid else b"{", None)
+            sequence = sum(each.partition == partition for each in self._transaction)
+            producer = (self._producer_id, 0, sequence, True) if is_transactional else ()
+            self._state.write(TOPIC, partition, builder.build(*producer))
+        if writes:
+            kind = "invalid " * (not is_valid) + "transactional " * is_transactional
+            self._world.history.log("topic", f"gets {kind}{', '.join(map(str, writes))}")
+        return writes
+
+    async def write_burst(self):
+        self._append(self._random_updates())
+
+    async def write_invalid(self):
+        self._append(self._random_updates()[:1], is_valid=False)
+
+    async def write_in_transaction(self):
+        if not self._transaction:
+            self._producer_id = self._state.new_producer_id()
+        for write in self._append(self._random_updates(), is_transactional=True):
+            write.state = OPEN
+            write.decided_at = NEVER
+            self._transaction.append(write)
+
+    async def end_transaction(self):
+        is_commit = self._random.random() < 0.5
+        marker = batch_format.marker(self._producer_id or 0, 0, is_commit, self._state.timers.timestamp())
+        for partition in sorted({each.partition for each in self._transaction}):
+            self._state.write(TOPIC, partition, marker)
+        self._decide(COMMITTED if is_commit else ABORTED)
+
+    def _decide(self, state):
+        if self._transaction:
+            self._world.history.log("topic", f"the transaction is {state}")
+        for write in self._transaction:
+            write.state = state
+            write.decided_at = self._world.now()
+        self._transaction = []
+
+    async def compact(self):
+        self._world.history.log("topic", "is compacted")
+        self._state.compact(TOPIC)
+        logs = {partition: self._state.log(TOPIC, partition) for partition in self._state.topics[TOPIC]}
+        remaining = {(partition, each) for partition, log in logs.items() for each in log.offsets(0, log.end)}
+        for write in self._run.writes:
+            if write.incarnation == len(self._run.created_at) - 1 and (write.partition, write.offset) not in remaining:
+                write.removed_at = min(write.removed_at, self._world.now())
+
+    async def recreate(self):
+        world = self._world
+        random = self._random
+        self._decide(ABORTED)
+        latest = {each.key: each.value for each in self._run.writes if each.key in KEYS}
+        with world.history.during(FAULT, "recreated_topic"):
+            world.history.log("fault", f"{TOPIC} is deleted")
+            world.cluster.delete_topic(TOPIC)
+            if random.random() < 0.3:
+                await world.sleep(random.uniform(0, 1))
+            world.history.log("fault", f"{TOPIC} is recreated")
+            world.cluster.create_topic(TOPIC)
+            self._fill({key: value for key, value in latest.items() if value and random.random() < 0.3})

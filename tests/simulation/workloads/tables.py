@@ -1,0 +1,175 @@
+"""Applications that keep a Table of a changing topic, wait for its writes, and restart."""
+
+import asyncio
+import functools
+import json
+
+import kiel
+from tests.simulation.checks.tables import is_caught_up
+from tests.simulation.process import CallCancelled, supervise
+from tests.simulation.table_history import (
+    CATCH_UP,
+    CONNECT,
+    INCARNATION,
+    TABLE_RUN,
+    WAIT_FOR,
+    Change,
+    Reader,
+    Snapshot,
+    TableRun,
+    Wait,
+)
+from tests.simulation.workloads.table_topic import TOPIC, TableTopic
+
+TOPICS = (TOPIC,)
+# A topic without ids, as before Kafka 2.8, can be recreated unnoticed.
+RELEASES = ("4", "3.9")
+# TableTopic recreates the topic itself, and no client produces.
+EXCLUDED_FAULTS = (
+    "recreated_topic",
+    "replaced_cluster",
+    "coordinator_move",
+    "message_size_limit",
+    "request_size_limit",
+    "slow_replication",
+    "write_denied",
+)
+
+EVENTS = 30
+WAITS = 15
+# A table has followed the last write this soon after the faults, without being asked to.
+FOLLOW_SECONDS = 20
+
+
+async def run(world):
+    random = world.random("tables")
+    # An idle table still costs CPU time, so most runs use only the end of the fault period.
+    await world.sleep(max(0, world.faults_end_at - random.choice([3, 5, 5, 15])))
+    table_run = TableRun()
+    world.history.mark(TABLE_RUN, table_run)
+    topic = TableTopic(world, table_run)
+    seconds = world.faults_end_at - world.now()
+
+    async def change_topic():
+        while not world.have_faults_ended:
+            await world.sleep(random.expovariate(EVENTS / seconds))
+            await topic.change()
+        await topic.end_transaction()
+
+    async def serve(process):
+        await Application(process, table_run, topic).run(seconds / WAITS, changing)
+
+    changing = asyncio.ensure_future(change_topic())
+    names = [f"table{number}" for number in range(random.choice([1, 1, 1, 2]))]
+    await asyncio.gather(changing, *(supervise(world, name, serve) for name in names))
+
+
+class Application:
+    """One process with a Table. It looks at the table in its callbacks, and before and after each wait."""
+
+    def __init__(self, process, table_run, topic):
+        self._process = process
+        self._world = process.world
+        self._random = process.random
+        self._run = table_run
+        self._topic = topic
+        self._reader = Reader(process.name, self._random.random() < 0.8, self._random.random() < 0.75)
+        self._callback_seconds = self._random.choice([0, 0, 0.02, 0.1])
+        self._running_callbacks = 0
+        self._table = None
+        table_run.readers.append(self._reader)
+
+    async def run(self, mean_pause, changing):
+        start = self._world.now()
+        await self._process.connect(self._create_table)
+        self._reader.waits.append(Wait(CONNECT, start, self._world.now(), self._look()))
+        while not (self._world.have_faults_ended or self._process.stopping.done()):
+            await self._world.sleep(self._random.expovariate(1 / mean_pause))
+            try:
+                await self._process.call(self._wait())
+            except (kiel.KielError, CallCancelled) as error:
+                self._process.log_or_raise(error)
+        await asyncio.shield(changing)
+        await self._follow_to_the_end()
+
+    def _create_table(self, brokers, **settings):
+        reader = self._reader
+        callback = self._on_slow_change if self._callback_seconds else self._on_change
+        self._table = kiel.Table(
+            brokers,
+            TOPIC,
+            deserializer=self._deserialize,
+            on_change=callback if reader.has_callback else None,
+            isolation_level="read_committed" if reader.reads_committed else "read_uncommitted",
+            max_wait_time=4000,
+            max_bytes=self._random.choice([100, 2**20]),
+            **settings,
+        )
+        return self._table
+
+    def _look(self):
+        """Record and return the table's contents."""
+        contents = dict(self._table)
+        snapshots = self._reader.snapshots
+        if not snapshots or snapshots[-1].contents != contents:
+            self._process.log(f"sees {contents}")
+            snapshots.append(Snapshot(self._world.now(), contents))
+        return contents
+
+    def _deserialize(self, value):
+        """This also runs during a reload."""
+        if self._table.health()["loaded"]:
+            self._look()
+        return json.loads(value)
+
+    def _on_change(self, key, old, new):
+        self._process.log(f"on_change({key}, {old}, {new})")
+        now = self._world.now()
+        served = self._look().get(key) if self._table.health()["loaded"] else "not loaded"
+        self._reader.changes.append(Change(now, now, key, old, new, served))
+
+    async def _on_slow_change(self, key, old, new):
+        changes = self._reader.changes
+        index = len(changes)
+        self._on_change(key, old, new)
+        self._running_callbacks += 1
+        try:
+            await asyncio.sleep(self._callback_seconds)
+        finally:
+            self._running_callbacks -= 1
+            changes[index] = changes[index]._replace(end=self._world.now())
+
+    async def _wait(self):
+        table = self._table
+        timeout_ms = self._random.choice([300, 2000, 2000])
+        # Metadata is the only sign that the table has noticed a recreated topic before it has reloaded.
+        noticed = self._topic.incarnations.get(table.client.cluster.topic_ids.get(TOPIC), 0)
+        known = max(noticed, self._look().get(INCARNATION, 0))
+        if self._random.random() < 0.35:
+            wait = Wait(CATCH_UP, self._world.now(), None, None)
+            call = table.catch_up
+        else:
+            write = self._random.choice(self._run.writes[-3:])
+            wait = Wait(WAIT_FOR, self._world.now(), None, None, write, known)
+            call = functools.partial(table.wait_for, kiel.RecordMetadata(TOPIC, write.partition, write.offset, 0))
+        self._process.log(f"calls {wait.call}({wait.write or ''})")
+        try:
+            await call(timeout_ms=timeout_ms)
+        except kiel.DeadlineError:
+            self._reader.waits.append(wait._replace(end=self._world.now()))
+            raise
+        self._process.log(f"{wait.call}() returns")
+        self._reader.waits.append(wait._replace(end=self._world.now(), contents=self._look()))
+
+    async def _follow_to_the_end(self):
+        """Wait without calling the table, which would make it refresh its metadata."""
+        deadline = self._world.now() + FOLLOW_SECONDS
+        previous = None
+        while self._world.now() < deadline and not self._process.stopping.done():
+            is_quiet = len(self._reader.changes) == previous and not self._running_callbacks
+            if is_quiet and is_caught_up(self._run, self._reader, Snapshot(self._world.now(), self._look())):
+                break
+            previous = len(self._reader.changes)
+            await asyncio.sleep(0.25)
+        if not self._process.stopping.done():
+            self._reader.final = Snapshot(self._world.now(), self._look())
