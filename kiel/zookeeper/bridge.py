@@ -83,7 +83,7 @@ class Bridge(object):
         """
         if options.get("watch") is not None:
             options["watch"] = _Watch(self._tell, options["watch"])
-        return self._result(getattr(self._client, method + "_async")(*arguments, **options))
+        return self._result(lambda: getattr(self._client, method + "_async")(*arguments, **options))
 
     def transact(self, operations):
         """Do all of [(one of TransactionRequest's methods, its arguments)], or none of them: a Future of None.
@@ -93,11 +93,16 @@ class Bridge(object):
         transaction = self._client.transaction()
         for method, arguments in operations:
             getattr(transaction, method)(*arguments)
-        return self._result(transaction.commit_async(), _first_error)
+        return self._result(transaction.commit_async, _first_error)
 
-    def _result(self, asked, error_in=None):
-        """A Future of what kazoo's `asked` ends with; `error_in` finds an exception in its value, or None."""
+    def _result(self, send, error_in=None):
+        """Return a Future of the request that `send` issues; `error_in` finds an exception in its value, or None."""
         future = futures.keep_quiet(Future())
+        if self._has_ended:
+            # A stopped kazoo may never complete it, and the pending requests may have been rejected already.
+            futures.reject(future, _closed_error())
+            return future
+        asked = send()
         self._asked.add(future)
         future.add_done_callback(self._asked.discard)
         asked.rawlink(lambda ended: self._tell(_settle, future, ended, error_in))
@@ -156,7 +161,7 @@ class Bridge(object):
     def leave_nobody_waiting(self):
         """What comes in while kazoo ends may be told to nobody."""
         for future in list(self._asked):
-            futures.reject(future, ConnectionClosedError("the ZooKeeper session was closed"))
+            futures.reject(future, _closed_error())
 
     def _tell(self, callback, *arguments):
         """Have it called on the loop, which is woken once for all that comes meanwhile."""
@@ -172,6 +177,10 @@ class Bridge(object):
         for _ in range(len(self._told)):
             callback, arguments = self._told.popleft()
             self._loop.add_callback(callback, *arguments)
+
+
+def _closed_error():
+    return ConnectionClosedError("the ZooKeeper session was closed")
 
 
 def _settle(future, ended, error_in):
