@@ -77,11 +77,11 @@ class FetchRequests(object):
         """Return the name of a topic that was requested by id, or an empty string."""
         return self._sessionless_names.get(topic_id) or self._names.get(topic_id, "")
 
-    def next(self, readers, is_complete, any_full, free):
+    def next(self, readers, is_complete, is_urgent, free):
         # type: (Collection[PartitionReader], bool, bool, int) -> FetchRequest
         """Build the FetchRequest for `readers`. In a session, it lists only the changes.
 
-        `is_complete`: these are all the fetchable readers. `any_full`: others are waiting for buffer space. `free`:
+        `is_complete`: these are all the fetchable readers. `is_urgent`: the broker must not wait for records. `free`:
         the total free buffer space in bytes.
         """
         client = self._client
@@ -103,7 +103,7 @@ class FetchRequests(object):
             names = self._sessionless_names
         limit = max(client.max_bytes, self._response_bytes())
         request = FetchRequest(
-            max_wait_ms=0 if any_full or not is_complete else self._wait_ms(len(readers)),
+            max_wait_ms=0 if is_urgent or not is_complete else self._wait_ms(len(readers)),
             # With 0, the broker would answer immediately, and prefetching would become a busy loop.
             min_bytes=max(1, client.min_bytes),
             max_bytes=min(free if free > 0 else client.max_bytes, client.max_bytes * len(readers), limit),

@@ -144,6 +144,11 @@ class Fetcher(object):
         self.wake()
         self.bells.ring(topic)
 
+    def wake_bounded_calls(self, readers):
+        """These positions were found or validated, which may end a call that has a StopCondition."""
+        for topic in {reader.topic for reader in readers if reader.limit is not None}:
+            self.bells.ring(topic)
+
     def apply_pauses(self, topic, partitions):
         """Apply a change in ``paused`` to the readers of these partitions, or of the whole topic if that is None."""
         readers = self.readers.get(topic, {})

@@ -55,6 +55,7 @@ class Positions(object):
         oldest, _ = (yield offsets.ask(self._client, dict.fromkeys(skipping, EARLIEST))) if skipping else ({}, None)
         yield futures.in_slices(self._place_all(readers, moves, found, oldest))
         self._fetcher.room.ring()
+        self._fetcher.wake_bounded_calls(readers)
         raise gen.Return(_failure(results))
 
     def _place_all(self, readers, moves, found, oldest):
@@ -98,6 +99,7 @@ class Positions(object):
             if reader.in_doubt and stood[reader] == _standing(reader):
                 self._judge(reader, results.get(client.cluster.leader(reader.topic, reader.partition), {}))
         self._fetcher.room.ring()
+        self._fetcher.wake_bounded_calls(readers)
         raise gen.Return(_failure(results))
 
     def _await_metadata(self, reader):

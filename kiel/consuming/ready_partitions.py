@@ -64,7 +64,8 @@ class ReadyPartitions(object):
         self.bytes_held += size - self._sizes.get(reader, 0)
         _keep(self._sizes, reader, size)
         _keep_by_topic(self._filled, reader, size and not (reader.paused or reader.held))
-        _keep_by_topic(self._failed, reader, reader.error is not None and not reader.paused)
+        has_error = reader.error is not None and (not reader.paused or reader.needs_validation)
+        _keep_by_topic(self._failed, reader, has_error)
 
     @property
     def topics(self):

@@ -1,6 +1,7 @@
 """Ends a call, and bounds what it delivers, by the positions of its topic's partitions."""
 
 from kiel import escaping, futures
+from kiel.consuming.partition import OMITTED
 from kiel.exc import UsageError
 
 if False:  # Python 2.7 has no typing module.
@@ -69,7 +70,7 @@ class StopAtOffsets(StopCondition):
 
     def limit(self, partition):
         # type: (int) -> int
-        return (self._ends or {}).get(partition, 0)
+        return (self._ends or {}).get(partition, OMITTED)
 
     def ends_call(self, delivery):
         # type: (Delivery) -> bool
@@ -106,7 +107,9 @@ class StopAtOffsets(StopCondition):
         reader = self._reader(partition)
         if reader is None or reader.position is None or reader.is_starting:
             return False
-        return bool(reader.position >= self.limit(partition))
+        # A call must have applied the limit, because that starts the validation.
+        limit = self.limit(partition)
+        return bool(reader.limit == limit and reader.position >= limit and not reader.needs_validation)
 
     def timed_out(self):
         # type: () -> None

@@ -6,7 +6,9 @@ import pytest
 
 import kiel
 from tests.clients.test_consumer_py3 import run
+from tests.clients.test_leader_epochs import lose, put
 from tests.support.batches import batch, empty
+from tests.support.scripted import ScriptedCluster
 from tests.support.transaction_helpers import scripted_cluster
 
 BEGINNING = kiel.SingleConsumer.BEGINNING
@@ -148,6 +150,80 @@ def test_recreated_topic_lowers_end_offset(cluster, logbook):
             assert [each.value async for each in records] == ["new"]
 
     run(main())
+
+
+@pytest.mark.parametrize(
+    "count, policy, until, expected",
+    [
+        (3, "earliest", END, [0, 1, 2]),
+        (3, "earliest", {0: 2}, [0, 1]),
+        (3, "latest", END, []),
+        (0, "earliest", END, []),
+    ],
+)
+def test_position_beyond_log_end_is_reset(cluster, logbook, count, policy, until, expected):
+    async def main():
+        cluster.produce_many("events", range(count))
+        async with kiel.SingleConsumer(cluster.brokers, policy, **LONG_WAIT) as consumer:
+            consumer.seek("events", 0, 500)
+            assert await read(consumer, until=until) == expected
+            assert consumer.position("events", 0) == (count if until == END else 2)
+
+    run(main())
+    logbook.expect("offset 500 is out of range")
+
+
+def test_position_beyond_log_end_raises_without_reset_policy(cluster):
+    async def main():
+        async with kiel.SingleConsumer(cluster.brokers, "none", **LONG_WAIT) as consumer:
+            consumer.seek("parts", 0, 500)
+            assert await read(consumer, "parts", {1: 0}) == []
+            with pytest.raises(kiel.NoOffsetsError, match="500"):
+                await read(consumer, "parts")
+
+    run(main())
+
+
+@pytest.mark.parametrize("position", [4, 5])
+def test_valid_position_beyond_until_is_kept(cluster, position):
+    async def main():
+        cluster.produce_many("events", range(5))
+        async with kiel.SingleConsumer(cluster.brokers, **LONG_WAIT) as consumer:
+            for end in 2, 3:
+                consumer.seek("events", 0, position)
+                assert await read(consumer, until={0: end}) == []
+                assert consumer.position("events", 0) == position
+            assert await read(consumer) == list(range(position, 5))
+
+    run(main())
+
+
+def test_valid_position_that_fetch_session_omits_ends_iteration(cluster):
+    async def main():
+        cluster.produce_many("events", range(5))
+        async with kiel.SingleConsumer(cluster.brokers, max_wait_time=50) as consumer:
+            assert await consumer.consume("events", BEGINNING) == list(range(5))
+            assert await consumer.consume("events") == []
+            assert await read(consumer, until={0: 2}) == []
+
+    run(main())
+
+
+@pytest.mark.parametrize("end, replacements", [(3, [13, 14]), (3, [13]), (5, [])])
+def test_position_at_end_offset_is_validated_by_new_leader(logbook, end, replacements):
+    async def main():
+        with ScriptedCluster(brokers=2) as cluster:
+            cluster.topics = {"t": {0: 1}}
+            put(cluster, *range(5))
+            async with kiel.SingleConsumer(cluster.addresses, max_wait_time=200) as consumer:
+                assert await read(consumer, "t") == list(range(5))
+                lose(cluster, end, *replacements)
+                assert await read(consumer, "t") == replacements
+                assert len(cluster.seen("offset_for_leader_epoch")) == 1
+
+    run(main())
+    if replacements:
+        logbook.expect("log truncation")
 
 
 def test_close_before_end_offset_raises_closed_error(cluster):
