@@ -214,6 +214,30 @@ async def test_first_jobs_of_a_recreated_topic_are_not_abandoned_with_the_old_on
 
 
 @scenario()
+async def test_job_of_a_recreated_topic_that_arrives_while_process_ends_is_released(queue, logbook):
+    await queue.put([1000])
+    proxy, consumer = await queue.proxied()
+    processing = consumer.process(lambda record: asyncio.sleep(record.value))
+    await until(lambda: locked_count(consumer))
+    old_id = consumer.cluster.topic_ids[queue.topic]
+
+    async def cancel_during_fetch(request, forward):
+        if any(each.topic_id != old_id for each in request.topics):
+            proxy.hooks.clear()
+            processing.cancel()
+            await asyncio.sleep(0.1)
+            queue.cluster.produce(queue.topic, 1)
+        return await forward()
+
+    proxy.hooks["share_fetch"] = cancel_during_fetch
+    await queue.admin.delete_topics(queue.topic)
+    await queue.admin.create_topics(queue.topic, 1, 1)
+    await asyncio.wait([processing])
+    assert await collect(consumer, 1) == [(1, 2)]
+    logbook.allow("recreated")
+
+
+@scenario()
 async def test_close_drains_handlers_and_releases_records_that_time_out(queue):
     await queue.put([2, 1000, 3])
     consumer = await queue.consumer()
