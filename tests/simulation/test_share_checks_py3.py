@@ -3,7 +3,7 @@
 import pytest
 
 from tests.simulation.checks import check, share_groups, share_locks, share_sessions
-from tests.simulation.history import FAULT, Condition, History
+from tests.simulation.history import FAULT, FROZEN, Condition, History
 from tests.simulation.share_history import (
     ACCEPT,
     CRASHING,
@@ -154,6 +154,14 @@ def test_only_a_fault_that_touched_the_lock_explains_a_second_run(scenario, faul
     scenario.send(1, broker_id=troubled_broker, is_troubled=True, ended_at=2)
     expected = [] if is_explained else ["finished job ran again"]
     assert scenario.violations(share_locks.finished_jobs_do_not_run_again) == expected
+
+
+@pytest.mark.parametrize("name, time, is_explained", [("worker", 1, True), ("other", 1, False), ("worker", 4, False)])
+def test_freeze_explains_only_the_loss_of_locks_that_its_worker_held(scenario, name, time, is_explained):
+    scenario.deliver()
+    scenario.finish(3, 2)
+    scenario.history.conditions.append(Condition(FROZEN, name, time, time + 2))
+    assert scenario.violations(share_locks.held_jobs_stay_locked) == ["lock lost without a fault"] * (not is_explained)
 
 
 def test_lock_may_expire_only_if_the_group_refuses_renewals(scenario):

@@ -3,8 +3,14 @@
 See "The delivery limit" and "Processing records" in docs/share_groups.rst.
 """
 
-from tests.simulation.checks.share_locks import APPLICATION_FAULTS, RACE_SECONDS, has_cluster_fault, may_have_lost_lock
-from tests.simulation.history import APPLIED, FAULT, OUTAGE, Violation
+from tests.simulation.checks.share_locks import (
+    APPLICATION_FAULTS,
+    RACE_SECONDS,
+    has_cluster_fault,
+    may_have_lost_lock,
+    was_frozen,
+)
+from tests.simulation.history import APPLIED, FAULT, FROZEN, OUTAGE, Violation
 from tests.simulation.share_history import (
     HEALTHY,
     NEVER,
@@ -68,7 +74,8 @@ def last_deliveries_are_kept_or_logged(history, run):
         elif worker.runs_process and job.logged_at < worker.stopped_at:
             yield Violation("last delivery abandoned", f"{worker} dropped {job} while process() was running")
         elif worker.has_dead_letters and worker.close_timeout_ms >= SHORT_CLOSE_MS:
-            if not has_cluster_fault(history, worker.stopped_at, job.logged_at):
+            closing = worker.stopped_at, job.logged_at
+            if not (has_cluster_fault(history, *closing) or was_frozen(history, worker, *closing)):
                 yield Violation("last delivery not dead-lettered", f"{worker} released {job}")
 
 
@@ -122,7 +129,7 @@ def one_poison_pill_drops_no_healthy_job(history, run):
 
 def _explained_waits(history, run):
     """Return the Spans in which any queued job may have to wait."""
-    faults = [each for each in history.conditions if each.kind in (FAULT, OUTAGE)]
+    faults = [each for each in history.conditions if each.kind in (FAULT, FROZEN, OUTAGE)]
     spans = [Span(each.start, each.end + BACKOFF_SECONDS) for each in faults if each.subject not in APPLICATION_FAULTS]
     for worker in run.workers:
         spans += [Span(call.end, following.start) for call, following in zip(worker.calls, worker.calls[1:])]

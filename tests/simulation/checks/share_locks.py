@@ -3,7 +3,7 @@
 See "Consuming batches" and "Locks and redelivery" in docs/share_groups.rst.
 """
 
-from tests.simulation.history import APPLIED, FAULT, Violation
+from tests.simulation.history import APPLIED, FAULT, FROZEN, Violation
 from tests.simulation.share_history import (
     ACCEPT,
     LOCK_SECONDS,
@@ -15,7 +15,7 @@ from tests.simulation.share_history import (
 )
 
 # These faults do not affect the brokers or the network.
-APPLICATION_FAULTS = {"cancellation", "close", "crash"}
+APPLICATION_FAULTS = {"cancellation", "close", "crash", "freeze"}
 # Held requests, lost responses and backoff can outlast their fault by this long.
 FAULT_EFFECT_SECONDS = 10
 # An acknowledgement waits for at most one fetch, and then takes one round trip.
@@ -27,6 +27,10 @@ RACE_SECONDS = 0.01
 def has_cluster_fault(history, start, end):
     """Whether a fault of the brokers or the network may have had an effect from `start` to `end`."""
     return not APPLICATION_FAULTS.issuperset(history.subjects(FAULT, start - FAULT_EFFECT_SECONDS, end))
+
+
+def was_frozen(history, worker, start, end):
+    return worker.name in history.subjects(FROZEN, start - RACE_SECONDS, end)
 
 
 def _was_absent(delivery, until):
@@ -43,6 +47,8 @@ def may_have_lost_lock(history, run, delivery, until):
     """Whether a fault has touched this lock by `until`. Faults elsewhere in the cluster or the run do not count."""
     start = delivery.acquired_at
     if min(delivery.worker.crashed_at, delivery.job.deleted_at) <= until or _was_absent(delivery, until):
+        return True
+    if was_frozen(history, delivery.worker, start, until):
         return True
     if not run.renews and until - start >= LOCK_SECONDS - RACE_SECONDS:
         return True

@@ -53,6 +53,6 @@ WORKLOADS = {
     "transform": Workload(transform.run, 3, transform.TOPICS, ("4", "3.9"), _LOG_REPLACEMENTS),
     # process() ends with an error if a dead letter exceeds a size limit.
     "process": Workload(processing.run, 2, (groups.INPUT,), excluded_faults=(*_LOG_REPLACEMENTS, "message_size_limit")),
-    "share": Workload(share_groups.run, 2, share_groups.TOPICS, ("4",), share_groups.EXCLUDED_FAULTS),
+    "share": Workload(share_groups.run, 2, share_groups.TOPICS, ("4",), share_groups.EXCLUDED_FAULTS, ("freeze",)),
     "table": Workload(tables.run, 2, tables.TOPICS, tables.RELEASES, tables.EXCLUDED_FAULTS),
 }
