@@ -30,6 +30,10 @@ LATE_END_TXN = "late EndTxn"  # the transactional id; the client had already clo
 FROZEN = "frozen"  # the process
 DISTURBED = "disturbed"  # the process: it crashed, froze, stalled or had too little time to close
 OUTAGE = "outage"  # the handlers' dependency
+STALLED = "stalled"  # the deserializer
+PAUSED = "paused"  # the process, which has paused its input
+FENCED = "fenced"  # the process, which has received FencedError
+STATE_EXPIRED = "producer state expired"  # the topic and partition
 
 # Outcomes of a handler call, besides FAILED. It stays PENDING if it is cancelled, or its process crashes.
 SUCCEEDED = "succeeded"
@@ -149,6 +153,9 @@ class History:
         self.calls = []
         self.routings = []
         self.dead_letters = set()
+        self.written = []
+        self.requests = []
+        self.group_commits = []
         self.conditions = []
         self.logs = []
         self.truncations = []

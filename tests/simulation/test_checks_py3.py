@@ -29,6 +29,7 @@ from tests.simulation.history import (
     Record,
     Transaction,
 )
+from tests.simulation.request_trace import Commit
 from tests.simulation.settings import choose
 
 TOPIC = "orders"
@@ -218,3 +219,10 @@ def test_late_end_txn_does_not_exempt_an_earlier_transaction_from_atomicity():
 def test_each_input_record_must_have_exactly_one_committed_output(states, expected):
     records = [acknowledged(), acknowledged(source=0), acknowledged(source=0)]
     assert kinds(history_of(records, log_of(0, *zip((1, 2), states)), workload="transform")) == expected
+
+
+@pytest.mark.parametrize("at, expected", [(3, []), (1, ["input committed without output"])])
+def test_offset_must_not_be_committed_before_its_output(at, expected):
+    history = history_of([acknowledged(), acknowledged(source=0, produced_at=2)], log_of(0, 1), workload="transform")
+    history.group_commits = [Commit(at, "app", TOPIC, 0, 1, "", False)]
+    assert kinds(history) == expected

@@ -4,26 +4,54 @@ import dataclasses
 
 import pytest
 
-from tests.simulation.checks import check, processing
-from tests.simulation.history import FAILED, OUTAGE, SUCCEEDED, Condition, HandlerCall, History, Job, Routing
+from kiel.processing import commit_metadata
+from tests.simulation.checks import check, processing, processing_commits
+from tests.simulation.history import (
+    ABORTED,
+    COMMITTED,
+    DISTURBED,
+    FAILED,
+    FAULT,
+    OUTAGE,
+    PAUSED,
+    SUCCEEDED,
+    Condition,
+    Entry,
+    HandlerCall,
+    History,
+    Job,
+    Log,
+    Routing,
+)
+from tests.simulation.request_trace import Batch, Commit, Request
 from tests.simulation.settings import choose
 
 OPTIONS = dict(ordering="key", circuit_breaker_threshold=2, max_records_per_second=None)
+OPTIONS.update(concurrency=10, has_small_buffer=False, transactional_id=None)
 
 
 def call(job_id, at, outcome=SUCCEEDED, attempt=1, **options):
     return HandlerCall("member", {**OPTIONS, **options}, 0, [job_id], attempt, at, at + 0.01, outcome)
 
 
-def violations(calls, keys=(b"a", b"b"), dead=(), is_prompt=False):
+def history_of(calls, keys=(b"a", b"b"), dead=(), is_prompt=False, conditions=()):
     """`dead` are (job id, time). An outage lasts from 10 to 20."""
     history = History(dataclasses.replace(choose(1), workload="process", faults=[]))
     history.jobs = {number: Job(number, 0, key, "healthy", 0, is_prompt) for number, key in enumerate(keys)}
     history.calls = calls
     history.routings = [Routing(at, "member", job_id, "dead_lettered") for job_id, at in dead]
     history.dead_letters = {job_id for job_id, _ in dead}
-    history.conditions = [Condition(OUTAGE, "dependency", 10, 20)]
-    return {violation.kind for violation in check(history, processing.CHECKS)}
+    history.conditions = [Condition(OUTAGE, "dependency", 10, 20), *conditions]
+    history.logs = [Log("input", 0, [Entry(each, each, COMMITTED) for each in history.jobs])]
+    return history
+
+
+def kinds(history, *checks):
+    return {violation.kind for violation in check(history, checks)}
+
+
+def violations(calls, **arguments):
+    return kinds(history_of(calls, **arguments), *processing.CHECKS)
 
 
 def test_record_neither_handled_nor_dead_lettered_is_a_violation():
@@ -66,3 +94,84 @@ def test_delayed_record_of_a_key_that_should_have_recovered_is_a_violation(at, f
 @pytest.mark.parametrize("gap, found", [(0.1, {"rate limit exceeded"}), (0.5, set())])
 def test_exceeding_max_records_per_second_is_a_violation(gap, found):
     assert violations([call(each, 1 + each * gap, max_records_per_second=2) for each in (0, 1)]) == found
+
+
+@pytest.mark.parametrize("at, found", [(14, {"first attempt delayed"}), (12.1, set())])
+def test_open_circuit_breaker_must_not_delay_a_new_key(at, found):
+    history = history_of([dataclasses.replace(call(0, 11, FAILED), is_breaker_open=True), call(1, at)])
+    history.jobs[1].produced_at = 12
+    assert kinds(history, processing.breaker_delays_no_first_attempt) == found
+
+
+@pytest.mark.parametrize("process, found", [("member", {"paused record handled"}), ("other", set())])
+def test_paused_member_must_not_handle_new_records(process, found):
+    assert violations([call(0, 1), call(1, 3)], conditions=[Condition(PAUSED, process, -1, 2)]) == found
+
+
+# Commits
+
+
+def commit(at, offset, finished=(), is_late=False):
+    metadata = commit_metadata.write(commit_metadata.CommitMetadata(offset, 0, list(finished), {}))
+    return Commit(at, "member", "input", 0, offset, metadata, is_late)
+
+
+def write(history, at, topic, job_id, state=COMMITTED):
+    """Write the job to offset 0 of a new partition."""
+    batch = Batch(topic, len(history.written), (7, 0), 0, (job_id,), 0)
+    history.written.append(Log(topic, batch.partition, [Entry(0, job_id, state)]))
+    history.requests.append(Request("member", "produce", at, handled_at=at, batches=(batch,)))
+
+
+@pytest.mark.parametrize(
+    "stored, is_valid",
+    [(commit(2, 1), True), (commit(2, 2), False), (commit(2, 0, [(1, 2)]), False), (commit(4, 2), True)],
+)
+def test_commit_and_its_metadata_must_not_pass_an_unfinished_job(stored, is_valid):
+    history = history_of([call(0, 1), call(1, 3)])
+    history.group_commits = [stored]
+    expected = set() if is_valid else {"unfinished job committed"}
+    assert kinds(history, processing_commits.commits_keep_unfinished_jobs) == expected
+
+
+@pytest.mark.parametrize("at, found", [(1.5, set()), (2.5, {"unfinished job committed"})])
+def test_commit_may_pass_a_job_once_it_is_in_a_retry_topic(at, found):
+    history = history_of([call(0, 1, FAILED), call(0, 3)])
+    write(history, at, "retry.readers.700", 0)
+    history.group_commits = [commit(2, 1)]
+    assert kinds(history, processing_commits.commits_keep_unfinished_jobs) == found
+
+
+@pytest.mark.parametrize("is_late, found", [(False, {"commit moved back"}), (True, set())])
+def test_only_a_late_commit_may_move_the_group_back(is_late, found):
+    history = history_of([])
+    history.group_commits = [commit(1, 2), commit(2, 1, is_late=is_late)]
+    assert kinds(history, processing_commits.commits_move_forward) == found
+
+
+@pytest.mark.parametrize(
+    "states, found",
+    [((ABORTED, COMMITTED), set()), ((ABORTED,), {"output lost"}), ((COMMITTED, COMMITTED), {"output duplicated"})],
+)
+def test_transactional_job_must_have_one_committed_output(states, found):
+    history = history_of([call(0, 1, transactional_id="member")], keys=[b"a"])
+    for state in states:
+        write(history, 2, "output", 0, state)
+    assert kinds(history, processing_commits.jobs_have_one_result) == found
+
+
+@pytest.mark.parametrize(
+    "condition, is_excused",
+    [
+        (Condition(DISTURBED, "member", 6, 6), True),
+        (Condition(DISTURBED, "other", 6, 6), False),
+        (Condition(FAULT, "restart", 6, 7), True),
+        (Condition(FAULT, "restart", 0, 1), False),
+        (Condition(FAULT, "restart", 9, 10), False),
+        (Condition(FAULT, "close", 6, 6), False),
+    ],
+)
+def test_finished_job_is_repeated_only_after_a_fault_that_touched_it(condition, is_excused):
+    history = history_of([call(0, 5), dataclasses.replace(call(0, 8), process="other")], conditions=[condition])
+    expected = set() if is_excused else {"finished job repeated"}
+    assert kinds(history, processing_commits.finished_jobs_are_not_repeated) == expected

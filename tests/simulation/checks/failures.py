@@ -1,11 +1,12 @@
 """Records fail only for a documented reason, and finish in time: docs/producing.rst."""
 
+from tests.simulation.checks.exemptions import AFTERMATH_SECONDS, faults_during, has_id_from_before
 from tests.simulation.history import (
     ACKNOWLEDGED,
+    APPLIED,
     BATCH_LIMIT,
     CLOSING,
     FAILED,
-    FAULT,
     PENDING,
     READ_DENIED,
     REQUEST_LIMIT,
@@ -67,14 +68,23 @@ def _is_pipelining_failure(history, record):
     return record.outcome == UNCERTAIN and (follows_failure or record.topic in _subjects(history, record, READ_DENIED))
 
 
+def _has_lost_state(history, record):
+    """A producer notices a recreated topic only with its next metadata, which may be long afterwards."""
+    return any(
+        (each.kind, each.subject) == (STATE_LOST, record.topic)
+        and each.start <= record.finished_at
+        and has_id_from_before(history, record, each.start)
+        for each in history.conditions
+    )
+
+
 def _cannot_be_retried(history, record):
     """Whether an uncertain record's batch may have been non-retriable for a documented reason."""
-    started_at = next(each.produced_at for each in history.records if each.producer == record.producer)
-    # A producer notices a recreated topic only with its next metadata, which may be long afterwards.
-    is_replaced = record.topic in history.subjects(STATE_LOST, started_at, record.finished_at)
     batch_bytes = sum(each.size + OVERHEAD_BYTES for each in _neighbours(history, record))
     is_rejected = any(batch_bytes > limit for limit in _subjects(history, record, BATCH_LIMIT))
-    return record.outcome == UNCERTAIN and (is_replaced or is_rejected or _is_large(history, record))
+    return record.outcome == UNCERTAIN and (
+        is_rejected or _is_large(history, record) or _has_lost_state(history, record)
+    )
 
 
 def _expired_with_older(history, record, timeout):
@@ -90,25 +100,43 @@ def retriable_errors_are_retried(history):
     timeout = history.settings.producer["delivery_timeout_ms"] / 1000
     for record in _failures(history):
         elapsed = record.finished_at - record.produced_at
-        if elapsed > timeout - TOLERANCE_SECONDS or record.topic in _subjects(history, record, WRITE_DENIED):
+        if elapsed > timeout - TOLERANCE_SECONDS:
+            yield APPLIED
+        elif record.topic in _subjects(history, record, WRITE_DENIED):
             continue
-        if not (_is_pipelining_failure(history, record) or _cannot_be_retried(history, record)):
+        elif not (_is_pipelining_failure(history, record) or _cannot_be_retried(history, record)):
             text = f"{record} failed after {elapsed:.3f} s, before its delivery timeout of {timeout} s"
             reason = "with an older record" if _expired_with_older(history, record, timeout) else f"({record.cause})"
             yield Violation(f"early failure {reason}", text)
 
 
+def _shares_time_with_oversized(history, record):
+    return any(
+        other.producer == record.producer
+        and other.produced_at <= record.finished_at
+        and (other.outcome == UNOBSERVED or other.finished_at >= record.produced_at - AFTERMATH_SECONDS)
+        and _is_oversized(history, other)
+        for other in history.records
+    )
+
+
 def only_faults_fail_records(history):
     """In particular, a small record does not fail with an oversized neighbour under a fixed request size limit.
 
-    Its retry must fit into the remaining delivery timeout, so the check skips timeouts of only a few retry backoffs.
+    Its retry must fit into the remaining delivery timeout, so that is not checked for timeouts of a few backoffs.
     """
-    timeout_ms = history.settings.producer["delivery_timeout_ms"]
-    if history.settings.socket_request_max_bytes and timeout_ms < MIN_TIMEOUT_FOR_OVERSIZED_MS:
-        return
-    for record in _failures(history):
-        if not history.subjects(FAULT, 0, record.finished_at) and not _is_large(history, record):
-            yield Violation("failure without a fault", f"{record} of {record.size} bytes failed with {record.cause}")
+    is_hasty = history.settings.producer["delivery_timeout_ms"] < MIN_TIMEOUT_FOR_OVERSIZED_MS
+    failures = {record.id for record in _failures(history)}
+    for record in history.records:
+        if record.is_transactional or record.producer == "feed" or _is_large(history, record):
+            continue
+        if faults_during(history, record.produced_at, record.finished_at):
+            continue
+        yield APPLIED
+        if record.id in failures and not (is_hasty and _shares_time_with_oversized(history, record)):
+            if not _has_lost_state(history, record):
+                text = f"{record} of {record.size} bytes failed with {record.cause}"
+                yield Violation("failure without a fault", text)
 
 
 def records_finish_in_time(history):
@@ -118,6 +146,7 @@ def records_finish_in_time(history):
     limit = timeout + min(1, timeout / 10) + 2 * history.settings.producer["linger_ms"] / 1000
     for record in history.records:
         elapsed = record.finished_at - record.produced_at
+        yield APPLIED
         if record.outcome == PENDING:
             yield Violation("unresolved Future", f"{record} has no outcome")
         elif record.partition is not None and elapsed > limit + TOLERANCE_SECONDS:
@@ -126,8 +155,10 @@ def records_finish_in_time(history):
 
 def fresh_records_are_acknowledged(history):
     for record in history.records:
-        if record.is_fresh and not record.is_transactional and record.outcome != ACKNOWLEDGED:
-            yield Violation("no recovery", f"{record} followed the faults, but is {record.outcome}: {record.cause}")
+        if record.is_fresh and not record.is_transactional:
+            yield APPLIED
+            if record.outcome != ACKNOWLEDGED:
+                yield Violation("no recovery", f"{record} followed the faults, but is {record.outcome}: {record.cause}")
 
 
 CHECKS = (

@@ -4,7 +4,9 @@ import collections
 import itertools
 import math
 
-from tests.simulation.history import FAILED, OUTAGE, SUCCEEDED, Violation
+from tests.simulation.checks.exemptions import faults_during, is_disturbed
+from tests.simulation.checks.processing_commits import committed_writes, is_retry_topic
+from tests.simulation.history import APPLIED, DISTURBED, FAILED, OUTAGE, PAUSED, STALLED, SUCCEEDED, Violation
 
 # The rate limiter allows a burst of this length, which includes a few iterations between admission and handler call.
 BURST_SECONDS = 0.02 + 0.03
@@ -21,14 +23,24 @@ def _calls_by_process(history):
 
 def every_job_is_finished(history):
     handled = {each for call in history.calls if call.outcome == SUCCEEDED for each in call.record_ids}
+    if history.jobs:
+        yield APPLIED
     for job_id in sorted(history.jobs.keys() - handled - history.dead_letters):
         yield Violation("record not handled", f"r{job_id} neither succeeded nor is in the dead-letter topic")
 
 
+def _unordered_periods(history, finished):
+    """Return {key: [(start, end)]}: until when records that an unordered member sent to a retry topic were pending."""
+    members = {call.process for call in history.calls if call.options["ordering"] == "unordered"}
+    periods = collections.defaultdict(list)
+    for job_id, request, copy in committed_writes(history):
+        if request.process in members and is_retry_topic(copy.topic):
+            periods[history.jobs[job_id].key].append((copy.time, finished[job_id]))
+    return periods
+
+
 def keys_keep_their_order(history):
     """A record may be redelivered, but never starts before the older records of its key have finished once."""
-    if any(call.options["ordering"] == "unordered" for call in history.calls):
-        return
     finished = collections.defaultdict(lambda: math.inf)
     ends = [(each, call.ended_at) for call in history.calls if call.outcome == SUCCEEDED for each in call.record_ids]
     ends += [(each.record_id, each.time) for each in history.routings if each.kind == "dead_lettered"]
@@ -40,10 +52,17 @@ def keys_keep_their_order(history):
         if job.key is not None:
             previous[job.id] = last.get(job.key)
             last[job.key] = job.id
+    unordered = _unordered_periods(history, finished)
     for call in history.calls:
-        for index, job_id in enumerate(call.record_ids):
+        for index, job_id in enumerate(call.record_ids) if call.options["ordering"] != "unordered" else ():
+            job = history.jobs[job_id]
             older = previous.get(job_id)
-            if older is not None and older not in call.record_ids[:index] and finished[older] > call.began_at:
+            if older is None or any(
+                start <= call.began_at and job.produced_at <= end for start, end in unordered[job.key]
+            ):
+                continue
+            yield APPLIED
+            if older not in call.record_ids[:index] and finished[older] > call.began_at:
                 yield Violation("key order broken", f"{call.process} started r{job_id} before r{older} had finished")
 
 
@@ -66,7 +85,10 @@ def outage_exhausts_no_record(history):
     """Once an outage has failed enough new records to open the circuit breaker, no record exhausts its attempts."""
     for outage, calls, first_attempts in _outage_calls(history):
         threshold = calls[0].options["circuit_breaker_threshold"]
-        for routing in history.routings if len(first_attempts) >= threshold else ():
+        if len(first_attempts) < threshold:
+            continue
+        yield APPLIED
+        for routing in history.routings:
             record_calls = [
                 call
                 for call in history.calls
@@ -90,8 +112,10 @@ def outage_uses_no_attempts(history):
             continue
         ids = {call.record_ids[0] for call in streak} - routed
         for call in calls:
-            if call.began_at > end and call.record_ids[0] in ids and call.attempt > 1:
-                yield Violation("outage used an attempt", f"r{call.record_ids[0]} is at attempt {call.attempt}")
+            if call.began_at > end and call.record_ids[0] in ids:
+                yield APPLIED
+                if call.attempt > 1:
+                    yield Violation("outage used an attempt", f"r{call.record_ids[0]} is at attempt {call.attempt}")
 
 
 def only_new_failures_open_the_breaker(history):
@@ -105,6 +129,7 @@ def only_new_failures_open_the_breaker(history):
         proven = [call for call in earlier if call.outcome == SUCCEEDED and call.ended_at < earlier[-1].began_at]
         if not proven or len(earlier) == len(calls):
             continue
+        yield APPLIED
         first_success_at = min(call.ended_at for call in proven)
         last_proven_at = max(call.began_at for call in proven)
         failed = [call for call in earlier if call.outcome == FAILED and len(call.record_ids) == 1]
@@ -116,18 +141,67 @@ def only_new_failures_open_the_breaker(history):
 
 def dead_letters_have_failed(history):
     """Only a crash or a lost partition can use attempts without a failed call."""
-    if history.settings.faults or any(job.kind == "crashing" for job in history.jobs.values()):
-        return
     failed = {each for call in history.calls if call.outcome == FAILED for each in call.record_ids}
-    for job_id in sorted(history.dead_letters - failed):
-        yield Violation("healthy record dead-lettered", f"r{job_id} never failed")
+    routed_at = {each.record_id: each.time for each in history.routings if each.kind == "dead_lettered"}
+    for job_id in sorted(history.dead_letters):
+        period = history.jobs[job_id].produced_at, routed_at.get(job_id, math.inf)
+        if not (faults_during(history, *period) or history.subjects(DISTURBED, *period)):
+            yield APPLIED
+            if job_id not in failed:
+                yield Violation("healthy record dead-lettered", f"r{job_id} never failed")
 
 
 def busy_key_recovers(history):
     for call in history.calls:
-        for job in (history.jobs[each] for each in call.record_ids):
-            if job.is_prompt and call.began_at - job.produced_at > PROMPT_SECONDS:
+        for job in (history.jobs[each] for each in call.record_ids if history.jobs[each].is_prompt):
+            yield APPLIED
+            if call.began_at - job.produced_at > PROMPT_SECONDS:
                 yield Violation("key did not recover", f"r{job.id} waited {call.began_at - job.produced_at:.1f} s")
+
+
+def _was_free(history, job, call, earlier):
+    """Whether the member of `call` could have started the job at once. `earlier` are its calls until then."""
+    options = call.options
+    period = job.produced_at, call.began_at
+    is_limited = options["max_records_per_second"] or options["ordering"] == "partition" or options["has_small_buffer"]
+    was_assigned = any(
+        each.assignment == call.assignment
+        and each.began_at < job.produced_at
+        and history.jobs[each.record_ids[0]].partition == job.partition
+        for each in earlier
+    )
+    is_busy = sum(each.ended_at > job.produced_at for each in earlier) >= options["concurrency"]
+    is_held = history.subjects(STALLED, *period) or call.process in history.subjects(PAUSED, *period)
+    return was_assigned and not (is_limited or is_busy or is_held or is_disturbed(history, call.process, *period))
+
+
+def breaker_delays_no_first_attempt(history):
+    """The first record of a new key starts promptly while the circuit breaker is open."""
+    new_keys = {job.key: job for job in reversed(list(history.jobs.values()))}
+    unstarted = {job.id: job for job in new_keys.values()}
+    for index, call in enumerate(history.calls):
+        for job in filter(None, (unstarted.pop(each, None) for each in call.record_ids)):
+            earlier = [each for each in history.calls[:index] if each.process == call.process]
+            if any(each.is_breaker_open for each in earlier[-1:]) and _was_free(history, job, call, earlier):
+                yield APPLIED
+                if call.began_at - job.produced_at > PROMPT_SECONDS:
+                    yield Violation(
+                        "first attempt delayed", f"r{job.id} waited {call.began_at - job.produced_at:.1f} s"
+                    )
+
+
+def pause_holds_back_new_records(history):
+    """process() never resumes what the application has paused."""
+    for pause in (each for each in history.conditions if each.kind == PAUSED):
+        new = {job.id for job in history.jobs.values() if pause.start < job.produced_at < pause.end}
+        if new:
+            yield APPLIED
+        for call in history.calls:
+            if call.began_at < pause.end and new.intersection(call.record_ids):
+                if call.process == pause.subject:
+                    yield Violation("paused record handled", f"{call.process} at {call.began_at:.3f}")
+                # Another member may send the record to a retry topic, which is not paused.
+                new.difference_update(call.record_ids)
 
 
 def rate_limit_holds(history):
@@ -136,6 +210,7 @@ def rate_limit_holds(history):
         rate = calls[0].options["max_records_per_second"]
         earliest = -math.inf
         for call in calls if rate is not None else ():
+            yield APPLIED
             if call.began_at < earliest - BURST_SECONDS:
                 yield Violation("rate limit exceeded", f"{process} at {call.began_at:.3f}")
                 break
@@ -150,5 +225,7 @@ CHECKS = (
     only_new_failures_open_the_breaker,
     dead_letters_have_failed,
     busy_key_recovers,
+    breaker_delays_no_first_attempt,
+    pause_holds_back_new_records,
     rate_limit_holds,
 )

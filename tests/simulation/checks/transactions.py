@@ -3,7 +3,7 @@
 import collections
 import math
 
-from tests.simulation.history import COMMITTED, LATE_END_TXN, OPEN, UNCERTAIN, Violation, format_ids
+from tests.simulation.history import APPLIED, COMMITTED, LATE_END_TXN, OPEN, UNCERTAIN, Violation, format_ids
 
 
 def _is_unprotected(history, transaction):
@@ -21,6 +21,9 @@ def _is_unprotected(history, transaction):
 def transactions_are_atomic(history):
     copies = history.copies()
     for transaction in history.transactions:
+        if not transaction.records or _is_unprotected(history, transaction):
+            continue
+        yield APPLIED
         visible = []
         missing = []
         for record in transaction.records:
@@ -35,7 +38,7 @@ def transactions_are_atomic(history):
             is_atomic = not (visible and missing)
         else:
             is_atomic = not visible
-        if not is_atomic and not _is_unprotected(history, transaction):
+        if not is_atomic:
             text = (
                 f"{transaction} shows {format_ids(visible) or 'nothing'} and lacks {format_ids(missing) or 'nothing'}"
             )
@@ -49,9 +52,26 @@ def input_is_transformed_once(history):
     records = [history.records[entry.record_id] for entry in entries]
     outputs = collections.Counter(record.source for record in records)
     for record in records:
+        yield APPLIED
         if record.source is None and outputs[record.id] != 1:
             kind = "input transformed twice" if outputs[record.id] else "input not transformed"
             yield Violation(kind, f"{record} has {outputs[record.id]} committed outputs")
 
 
-CHECKS = (transactions_are_atomic, input_is_transformed_once)
+def offsets_commit_with_their_output(history):
+    """When the group's offset passes an input record, its output is in a transaction that commits."""
+    if history.settings.workload != "transform":
+        return
+    committed = [entry for log in history.logs for entry in log.entries if entry.state == COMMITTED]
+    outputs = [history.records[entry.record_id] for entry in committed]
+    produced_at = {record.source: record.produced_at for record in reversed(outputs)}
+    entries = {(log.topic, log.partition): log.entries for log in history.logs}
+    for commit in history.group_commits:
+        yield APPLIED
+        for entry in entries[commit.topic, commit.partition]:
+            if entry.offset < commit.offset and produced_at.get(entry.record_id, math.inf) > commit.time:
+                text = f"{commit.process} passed r{entry.record_id} at {commit.time:.3f}"
+                yield Violation("input committed without output", text)
+
+
+CHECKS = (transactions_are_atomic, offsets_commit_with_their_output, input_is_transformed_once)

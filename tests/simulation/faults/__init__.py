@@ -6,14 +6,15 @@ before it returns. ``World.sleep`` ends every occurrence when the fault period e
 
 import asyncio
 
-from tests.simulation.faults import application, broker, network
+from tests.simulation.faults import application, broker, network, producing
 from tests.simulation.faults.scope import registered
 from tests.simulation.history import FAULT
 from tests.simulation.world import log_uniform
 
-FAULTS = {fault.__name__: fault for module in (network, broker, application) for fault in module.FAULTS}
+FAULTS = {fault.__name__: fault for module in (network, broker, application, producing) for fault in module.FAULTS}
 # These apply only to the workloads that list them as favoured, because the others have no guarantee under them.
 OPTIONAL_FAULTS = ("unclean_election", "freeze")
+OPTIONAL_FAULTS += tuple(fault.__name__ for fault in producing.FAULTS)
 
 
 async def repeat(world, name):

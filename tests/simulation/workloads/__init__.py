@@ -33,8 +33,8 @@ _LOG_REPLACEMENTS = ("recreated_topic", "replaced_cluster")
 _PRODUCER_FAULTS = ("message_size_limit", "request_size_limit", "write_denied", "slow_replication")
 
 WORKLOADS = {
-    "produce": Workload(producers.run, 9, producers.TOPICS),
-    "transactions": Workload(transactions.run, 6, producers.TOPICS),
+    "produce": Workload(producers.run, 9, producers.TOPICS, favoured_faults=producers.FAVOURED_FAULTS),
+    "transactions": Workload(transactions.run, 6, producers.TOPICS, favoured_faults=transactions.FAVOURED_FAULTS),
     "group": Workload(
         group_members.run,
         5,
@@ -50,9 +50,17 @@ WORKLOADS = {
         favoured_faults=("unclean_election", "leader_move"),
     ),
     # Kafka cannot fence the group members of a transaction before 2.5.
-    "transform": Workload(transform.run, 3, transform.TOPICS, ("4", "3.9"), _LOG_REPLACEMENTS),
+    "transform": Workload(
+        transform.run, 3, transform.TOPICS, ("4", "3.9"), _LOG_REPLACEMENTS, transform.FAVOURED_FAULTS
+    ),
     # process() ends with an error if a dead letter exceeds a size limit.
-    "process": Workload(processing.run, 2, (groups.INPUT,), excluded_faults=(*_LOG_REPLACEMENTS, "message_size_limit")),
+    "process": Workload(
+        processing.run,
+        2,
+        (groups.INPUT,),
+        excluded_faults=(*_LOG_REPLACEMENTS, "message_size_limit"),
+        favoured_faults=processing.TRANSACTION_FAULTS,
+    ),
     "share": Workload(share_groups.run, 2, share_groups.TOPICS, ("4",), share_groups.EXCLUDED_FAULTS, ("freeze",)),
     "table": Workload(tables.run, 2, tables.TOPICS, tables.RELEASES, tables.EXCLUDED_FAULTS),
 }

@@ -2,26 +2,35 @@
 
 import asyncio
 import collections
+import contextvars
 import functools
 import itertools
 
 import kiel
 from kiel.web import health
+from tests.simulation.checks.exemptions import faults_during
+from tests.simulation.cluster import _read_entries
 from tests.simulation.faults.scope import overridden
 from tests.simulation.history import (
     ACKNOWLEDGED,
     COMMITTED,
+    DISTURBED,
     FAILED,
     OUTAGE,
+    PAUSED,
+    STALLED,
     SUCCEEDED,
     HandlerCall,
     Job,
+    Log,
     Routing,
     record_id,
     record_value,
 )
 from tests.simulation.process import supervise
-from tests.simulation.workloads.groups import GROUP, INPUT, connect_consumer
+from tests.simulation.request_trace import RequestTrace
+from tests.simulation.workloads.groups import GROUP, INPUT, OUTPUT, connect_consumer
+from tests.simulation.workloads.transactions import record_fencing
 
 # Kinds of job. FLAKY fails until it reaches a retry topic, and THROTTLED until it has asked for a long backoff.
 HEALTHY = "healthy"
@@ -38,9 +47,17 @@ STUCK_SECONDS = 3
 THROTTLE_MS = 5000
 MAX_DELAY_MS = 2000
 BUSY_KEY = b"busy"
+DEAD_LETTERS = f"dlq.{GROUP}.{INPUT}"
+SMALL_BUFFER_BYTES = 2**12
+# A run with one of these is transactional if its cluster allows that.
+TRANSACTION_FAULTS = ("rejected_offsets", "eviction_in_commit")
+
+_is_in_handler = contextvars.ContextVar("is_in_handler", default=False)
 
 
 async def run(world):
+    RequestTrace(world, GROUP).start()
+    world.cluster.state.ensure_topic(OUTPUT, 2)
     await Service(world).run()
 
 
@@ -55,9 +72,11 @@ class Service:
         self._kinds = [HEALTHY] * 20 + random.choice([[], [SLOW] * 4, [SLOW, FLAKY, POISON], [FLAKY, THROTTLED]])
         self._keys = [b"%d" % each for each in range(random.choice([2, 8, 60]))] + random.choice([[], [None]])
         self._orderings = random.choice([["key"], ["key"], ["key", "partition"], ["key", "unordered"]])
-        self._is_transactional = world.settings.kafka != "2.4" and random.random() < 0.15
+        has_transaction_fault = any(each in world.settings.faults for each in TRANSACTION_FAULTS)
+        self._is_transactional = world.settings.kafka != "2.4" and (random.random() < 0.12 or has_transaction_fault)
         self._crashes = random.choice([0] * 6 + [1, 6])
         self._failures = collections.Counter()
+        self._should_pause = False
         self._is_down = False
         self._can_deserialize = asyncio.Event()
         self._can_deserialize.set()
@@ -66,7 +85,7 @@ class Service:
     async def run(self):
         world = self._world
         random = self._random
-        faults = [self._outage, self._outage, self._deploy, self._clock_step, self._deserializer_stall]
+        faults = [self._outage, self._outage, self._deploy, self._clock_step, self._deserializer_stall, self._pause]
         chosen = random.sample(faults, random.randint(1, len(faults)))
         delays = [0] + [random.uniform(0, world.faults_end_at) for _ in range(random.choice([0, 0, 1, 2]))]
         await asyncio.gather(
@@ -74,7 +93,12 @@ class Service:
             *(self._repeat(each) for each in dict.fromkeys(chosen)),
             *(self._run_member(f"member{number}", each) for number, each in enumerate(delays)),
         )
-        self._history.dead_letters = self._dead_letters()
+        self._history.dead_letters = self._committed_ids(DEAD_LETTERS)
+        self._history.written = [
+            Log(topic, partition, _read_entries(world.cluster.state.log(topic, partition)))
+            for topic, partition in world.cluster.partitions()
+            if topic != INPUT
+        ]
 
     # Faults
 
@@ -90,7 +114,10 @@ class Service:
     async def _outage(self, random):
         self._history.log("fault", "the dependency is down")
         with overridden(self, "_is_down", True), self._history.during(OUTAGE, "dependency"):
-            await self._world.sleep(random.uniform(0.2, 10))
+            seconds = random.uniform(0.2, 10)
+            for _ in range(3):
+                await self._world.sleep(seconds / 3)
+                self._append(b"during an outage %d" % len(self._history.jobs))
         self._history.log("fault", "over: the dependency is down")
 
     async def _deploy(self, random):
@@ -106,8 +133,14 @@ class Service:
     async def _deserializer_stall(self, random):
         self._history.log("fault", "the deserializer stalls")
         self._can_deserialize.clear()
-        await self._world.sleep(random.uniform(0.2, 2))
+        with self._history.during(STALLED, "deserializer"):
+            await self._world.sleep(random.uniform(0.2, 2))
         self._can_deserialize.set()
+
+    async def _pause(self, random):
+        """Make the members pause at their next poll."""
+        with overridden(self, "_should_pause", True):
+            await self._world.sleep(random.uniform(0.5, 3))
 
     # Input
 
@@ -151,9 +184,8 @@ class Service:
             if number % 3 == 0:
                 self._append(b"other %d" % number, FLAKY)
 
-    def _dead_letters(self):
-        entries = self._world.cluster.read_topic(f"dlq.{GROUP}.{INPUT}")
-        return {entry.record_id for entry in entries if entry.state == COMMITTED}
+    def _committed_ids(self, topic):
+        return {entry.record_id for entry in self._world.cluster.read_topic(topic) if entry.state == COMMITTED}
 
     async def _catch_up(self, seconds):
         """New records keep arriving, because only a successful call closes the circuit breaker."""
@@ -162,7 +194,8 @@ class Service:
         awaited = set(history.jobs)
         for number in itertools.count():
             handled = {each for call in history.calls if call.outcome == SUCCEEDED for each in call.record_ids}
-            finished = handled | self._dead_letters()
+            finished = self._committed_ids(OUTPUT) if self._is_transactional else handled
+            finished |= self._committed_ids(DEAD_LETTERS)
             if set(history.jobs) <= finished:
                 return True
             if self._world.now() > deadline:
@@ -193,27 +226,34 @@ class Service:
             batch_wait_ms=20,
             max_records_per_second=pick([None, None, 40]),
             transactional_id=name if self._is_transactional else None,
+            serializer=bytes if self._is_transactional else None,
         )
 
     async def _main(self, name, process):
         options = self._choose_options(name, process.random.choice)
         process.log(f"starts with {options}")
         assignments = []
+        has_small_buffer = process.random.random() < 1 / 3
         consumer = await connect_consumer(
             process,
             [INPUT],
             deserializer=self._deserialize,
             max_wait_time=500,
             auto_commit_interval_ms=100,
-            prefetch_bytes=process.random.choice([2**12, 2**24, 2**24]),
+            prefetch_bytes=SMALL_BUFFER_BYTES if has_small_buffer else 2**24,
             max_bytes=2**11,
         )
         consumer.post_rebalance_callback = lambda *_: assignments.append(None)
-        handler = functools.partial(self._handle, process, consumer, options, assignments)
+        handler = functools.partial(
+            self._handle, process, consumer, dict(options, has_small_buffer=has_small_buffer), assignments
+        )
         running = consumer.process(handler, on_event=functools.partial(self._record_event, process), **options)
+        pause = None
         while not (running.done() or self._finished.is_set() or process.stopping.done()):
             await asyncio.wait([running, process.stopping], timeout=1, return_when=asyncio.FIRST_COMPLETED)
             self._probe_liveness(process, consumer)
+            if not (process.stopping.done() or running.done()):
+                pause = self._follow_pause(process, consumer, pause)
             if self._world.have_faults_ended and POISON in self._kinds and options["ordering"] == "partition":
                 process.close(10000)
         if not (running.done() or process.stopping.done()):
@@ -221,16 +261,31 @@ class Service:
         try:
             await running
         except kiel.KielError as error:
+            record_fencing(process, error)
             if not (process.stopping.done() or isinstance(error, (kiel.AuthorizationError, kiel.FencedError))):
                 self._history.violate("process() ended", f"{process.name}: {error!r}")
             raise
+
+    def _follow_pause(self, process, consumer, pause):
+        """Pause or resume the input. Take and return the Condition of the member's pause, or None."""
+        if self._should_pause and pause is None:
+            process.log("pauses")
+            consumer.pause(INPUT)
+            return self._history.begin(PAUSED, process.name)
+        if pause is not None and not self._should_pause:
+            process.log("resumes")
+            consumer.resume(INPUT)
+            pause.end = self._world.now()
+            return None
+        return pause
 
     def _probe_liveness(self, process, consumer):
         """Without broker faults and handler calls, records wait only for a backoff or a retry delay."""
         problems = health.problems(consumer, STUCK_SECONDS * 1000)
         since = self._world.now() - STUCK_SECONDS
         calls = (call for call in self._history.calls if call.process == process.name)
-        if self._world.settings.faults or not self._can_deserialize.is_set() or any(c.ended_at > since for c in calls):
+        has_fault = faults_during(self._history, since, self._world.now())
+        if has_fault or not self._can_deserialize.is_set() or any(call.ended_at > since for call in calls):
             return
         for problem in problems:
             if problem.is_fatal:
@@ -250,6 +305,9 @@ class Service:
 
     async def _handle(self, process, consumer, options, assignments, argument):
         ids = [record.value for record in (argument if options["batch_size"] else [argument])]
+        if _is_in_handler.get():
+            self._history.violate("handler context shared", f"{process.name} at {ids}")
+        _is_in_handler.set(True)
         attempt = kiel.current_attempt().number
         call = HandlerCall(process.name, options, len(assignments), ids, attempt, self._world.now())
         call.is_breaker_open = consumer.health()["processing"]["is_outage"]
@@ -261,6 +319,7 @@ class Service:
             self._end(process, call, FAILED)
             raise
         self._end(process, call, SUCCEEDED)
+        return [kiel.Message(OUTPUT, b"%d:" % each) for each in ids] if self._is_transactional else None
 
     def _end(self, process, call, outcome):
         if not process.has_crashed:
@@ -283,6 +342,7 @@ class Service:
                 raise ValueError("poison")
             elif job.kind == CRASHING and self._crashes:
                 self._crashes -= 1
+                self._history.mark(DISTURBED, process.name)
                 process.crash()
             elif job.kind in (FLAKY, THROTTLED):
                 self._failures[job.id] += 1

@@ -4,13 +4,16 @@ import asyncio
 
 import kiel
 from tests.simulation.process import CallCancelled, supervise
+from tests.simulation.request_trace import RequestTrace
 from tests.simulation.workloads.record_writer import RecordWriter
 
 TOPICS = ("orders", "stock")
 BURSTS = 14
+FAVOURED_FAULTS = ("rejected_retry", "restart_in_pipeline", "expiry_in_pipeline", "replaced_cluster")
 
 
 async def run(world):
+    RequestTrace(world).start()
     count = world.random("producers").choice([1, 1, 1, 2])
     await asyncio.gather(*(supervise(world, f"producer{number}", produce) for number in range(count)))
 

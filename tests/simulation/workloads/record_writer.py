@@ -75,6 +75,16 @@ class RecordWriter:
             raise
         self._watch(future, functools.partial(self._produced, record))
 
+    def produce_invalid(self, topic):
+        """Produce a record that the serializer rejects."""
+        future = self._target.produce(topic, -1)
+        record, _ = self._create(topic, is_small=True)
+        self._process.log(f"produces {record} to {topic}, which cannot be serialized")
+        self._watch(future, functools.partial(self._produced_invalid, record))
+
+    def _produced_invalid(self, record, future):
+        self._finish([record], UNOBSERVED if future.cancelled() or future.exception() is None else FAILED)
+
     def produce_many(self, topic, count):
         messages = Messages(count, functools.partial(self._create, topic))
         self._process.log(f"calls produce_many() with {count} records for {topic}")

@@ -4,12 +4,14 @@ import asyncio
 import functools
 
 import kiel
-from tests.simulation.history import ABORTED, COMMITTED, OPEN, UNCERTAIN, Transaction
+from tests.simulation.history import ABORTED, COMMITTED, FENCED, OPEN, UNCERTAIN, Transaction
 from tests.simulation.process import CallCancelled, supervise
+from tests.simulation.request_trace import RequestTrace
 from tests.simulation.workloads import producers
 from tests.simulation.workloads.record_writer import RecordWriter
 
 TRANSACTIONS = 9
+FAVOURED_FAULTS = ("held_request", "held_request", "held_request", "rejected_retry", "restart_in_pipeline")
 # The first transaction after the faults may still abort, when it finds that its epoch or producer id is stale.
 FRESH_ATTEMPTS = 2
 
@@ -19,8 +21,14 @@ class Rollback(Exception):
 
 
 async def run(world):
+    RequestTrace(world).start()
     names = [f"writer{number}" for number in range(world.random("writers").choice([1, 1, 1, 2]))]
     await asyncio.gather(*(supervise(world, name, functools.partial(write, name)) for name in names))
+
+
+def record_fencing(process, error):
+    if isinstance(error, kiel.FencedError) and not process.has_crashed:
+        process.world.history.mark(FENCED, process.name)
 
 
 async def transact(process, producer, body, consumer=None):
@@ -48,6 +56,7 @@ async def transact(process, producer, body, consumer=None):
     except (kiel.KielError, CallCancelled) as error:
         if recorded.outcome == OPEN or isinstance(error, kiel.TransactionAbortedError):
             set_outcome(ABORTED)
+        record_fencing(process, error)
         process.log_or_raise(error)
     return recorded.outcome == COMMITTED
 
@@ -61,9 +70,14 @@ async def write(transactional_id, process):
     async def write_some(writer):
         for _ in range(random.randint(1, 2)):
             writer.produce_some(topics)
+            if random.random() < 0.04:
+                writer.produce_invalid(random.choice(topics))
             if random.random() < 0.5:
                 await writer.wait()
-            if random.random() < 0.6:
+            elif random.random() < 0.5:
+                # The transaction may then end while requests are in flight.
+                await world.sleep(random.uniform(0, 4 * world.network.latency))
+            if random.random() < 0.4:
                 await producers.pause(process, TRANSACTIONS)
         if random.random() < 0.25:
             raise Rollback()

@@ -3,6 +3,7 @@
 import asyncio
 
 from tests.simulation.history import format_ids, record_id
+from tests.simulation.request_trace import RequestTrace
 from tests.simulation.workloads import producers, transactions
 from tests.simulation.workloads.groups import (
     GROUP,
@@ -16,9 +17,12 @@ from tests.simulation.workloads.groups import (
 )
 
 TOPICS = (INPUT, OUTPUT)
+FAVOURED_FAULTS = ("eviction_in_commit",) * 3 + ("held_request", "rejected_offsets")
 
 
 async def run(world):
+    RequestTrace(world, GROUP).start()
+
     def has_caught_up():
         state = world.cluster.state
         offsets = state.group(GROUP, create=False).offsets

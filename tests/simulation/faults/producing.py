@@ -1,0 +1,195 @@
+"""Faults that wait for a moment at which a producer or a transaction has state, which random times rarely hit."""
+
+import asyncio
+import contextlib
+import weakref
+
+from kiel.testing.state.errors import InjectedError, codes
+from tests.simulation.faults.scope import overridden, registered
+from tests.simulation.history import STATE_EXPIRED, STATE_LOST, WRITE_DENIED
+from tests.simulation.request_trace import TRANSACTION_APIS
+
+# A fault ends if the moment that it waits for has not come by then.
+WAIT_SECONDS = 4
+
+# The connections that _next_request has returned
+_targets = weakref.WeakSet()
+
+
+async def _until(world, hooks, select):
+    """Return the first result of `select` that is not None, or None after a timeout. `hooks` call it."""
+    found = asyncio.get_running_loop().create_future()
+
+    def hook(*arguments):
+        result = None if found.done() else select(*arguments)
+        if result is not None:
+            found.set_result(result)
+
+    with registered(hooks, hook):
+        await asyncio.wait([found], timeout=max(0, min(WAIT_SECONDS, world.faults_end_at - world.now())))
+    return found.result() if found.done() else None
+
+
+async def _next_request(world, *apis):
+    """Return the connection of the next request of these APIs, which is still in flight."""
+
+    def select(connection, api):
+        # Two faults cannot hold one connection.
+        if api not in apis or connection in _targets:
+            return None
+        _targets.add(connection)
+        return connection
+
+    return await _until(world, world.network.on_request, select)
+
+
+async def _next_call(world, *apis, process=None):
+    """Return the next Call of these APIs that a broker handles, from any process or the given one."""
+
+    def select(channel, call, response):
+        return call if call.api in apis and process in (None, channel.connection.socket.process) else None
+
+    return await _until(world, world.cluster.on_response, select)
+
+
+async def _pipelined_request(world):
+    """Return the connection of the next produce request that follows another in flight."""
+    last_sent_at = {}
+
+    def select(connection, api):
+        if api == "produce":
+            if world.now() - last_sent_at.get(connection, -1) < world.network.latency / 2:
+                return connection
+            last_sent_at[connection] = world.now()
+        return None
+
+    return await _until(world, world.network.on_request, select)
+
+
+@contextlib.contextmanager
+def _held(world, connection):
+    """Keep a connection's requests from its broker, like a stalled proxy, and deliver them afterwards."""
+    frames = []
+    world.history.log("fault", f"{connection.name} is held back")
+    with overridden(connection.channel, "receive", frames.append):
+        yield
+    world.history.log("fault", f"{connection.name} is released")
+    for frame in frames:
+        connection.channel.receive(frame)
+
+
+async def held_request(world, random):
+    """Hold a transaction's request until that has ended. Release it in the next one, or while the producer is idle."""
+    apis = random.choice([TRANSACTION_APIS, ("end_txn",), ("produce",), TRANSACTION_APIS[:2] + ("produce",)])
+    connection = await _next_request(world, *apis)
+    if connection is None:
+        return
+    process = connection.socket.process
+    with _held(world, connection):
+        # Otherwise the request times out.
+        if random.random() < 0.8:
+            connection.reset(delivers_requests=True)
+        await _next_call(world, "end_txn", process=process)
+        if random.random() < 0.5:
+            await _next_call(world, "produce", "txn_offset_commit", process=process)
+        else:
+            await world.sleep(random.uniform(0, 0.4))
+
+
+async def rejected_retry(world, random):
+    """Reject the retry of a batch for good. Its first attempt is already stored, or arrives after a newer batch."""
+    connection = await _next_request(world, "produce")
+    if connection is None:
+        return
+    process = connection.socket.process
+    error = InjectedError(codes.TOPIC_AUTHORIZATION_FAILED)
+    with _held(world, connection) if random.random() < 0.6 else contextlib.nullcontext():
+        connection.reset(delivers_requests=True)
+        await world.sleep(2 * world.network.latency)
+        with contextlib.ExitStack() as denial:
+            world.history.log("fault", "writes are denied until the next produce request")
+            denial.enter_context(
+                registered(world.cluster.error_sources, lambda call: error if call.api == "produce" else None)
+            )
+            for topic in world.settings.topics:
+                denial.enter_context(world.history.during(WRITE_DENIED, topic))
+            await _next_call(world, "produce", process=process)
+        for _ in range(random.randint(0, 3)):
+            await _next_call(world, "produce", process=process)
+
+
+async def restart_in_pipeline(world, random):
+    """A broker stores pipelined batches, and restarts before it responds. It then recognizes only the last."""
+    connection = await _pipelined_request(world)
+    if connection is None:
+        return
+    cluster = world.cluster
+    broker = connection.channel.broker
+    connection.loses_responses = True
+    await world.sleep(random.uniform(1, 4) * world.network.latency)
+    connection.reset()
+    if broker.is_up:
+        world.history.log("fault", f"broker {broker.node_id} restarts")
+        cluster.stop_broker(broker)
+        cluster.start_broker(broker)
+        for topic, partition in cluster.partitions():
+            if cluster.state.topics[topic][partition] == broker.node_id:
+                cluster.state.log(topic, partition).reload_producers()
+
+
+async def expiry_in_pipeline(world, random):
+    """A broker rejects a pipelined batch and expires its producer state, so it accepts the next despite the gap."""
+    connection = await _pipelined_request(world)
+    if connection is None:
+        return
+    loses_responses = random.random() < 0.6
+
+    def reject(call):
+        if call.api != "produce" or call.connection != connection.socket.number or rejected:
+            return None
+        rejected.append(call)
+        connection.loses_responses |= loses_responses
+        for topic in call.body.topic_data:
+            for data in topic.partition_data:
+                if world.cluster.state.has_partition(topic.name, data.index):
+                    world.history.log("fault", f"the producer state of {topic.name}[{data.index}] expires")
+                    world.cluster.state.log(topic.name, data.index).producers.clear()
+                    world.history.mark(STATE_EXPIRED, (topic.name, data.index))
+                    world.history.mark(STATE_LOST, topic.name)
+        return InjectedError(codes.NOT_ENOUGH_REPLICAS)
+
+    rejected = []
+    with registered(world.cluster.error_sources, reject):
+        await world.sleep(4 * world.network.latency)
+    if loses_responses:
+        connection.reset()
+
+
+async def rejected_offsets(world, random):
+    """Reject a transaction's offsets once, which aborts it after all its records were acknowledged."""
+    if world.cluster.state.transactional_ids:
+        error = InjectedError(codes.TRANSACTION_ABORTABLE)
+        world.history.log("fault", "the next transactional offset commit is rejected")
+        with registered(world.cluster.error_sources, lambda call: error if call.api == "txn_offset_commit" else None):
+            await _next_call(world, "txn_offset_commit")
+
+
+async def eviction_in_commit(world, random):
+    """Remove a member whose offsets are pending, and stall its EndTxn until the next owner has asked for them."""
+    commit = await _next_call(world, "txn_offset_commit") if world.cluster.state.transactional_ids else None
+    if commit is None:
+        return
+    transactional_id = commit.body.transactional_id
+    error = InjectedError(codes.COORDINATOR_LOAD_IN_PROGRESS)
+
+    def stall(call):
+        return error if call.api == "end_txn" and call.body.transactional_id == transactional_id else None
+
+    world.history.log("fault", f"{transactional_id} is removed from its group, and its EndTxn stalls")
+    world.cluster.state.group(commit.body.group_id, create=False).remove(commit.body.member_id)
+    with registered(world.cluster.error_sources, stall):
+        await _next_call(world, "offset_fetch")
+        await world.sleep(random.uniform(0, 0.2))
+
+
+FAULTS = (held_request, rejected_retry, restart_in_pipeline, expiry_in_pipeline, rejected_offsets, eviction_in_commit)

@@ -1,0 +1,147 @@
+"""Records the requests of producers, and the commits that take effect, as an observer on the network would see them."""
+
+import collections
+import dataclasses
+import math
+from typing import Optional
+
+from kiel.protocol import errors
+from kiel.testing.state import batch_format
+from kiel.testing.state.transactions import ONGOING
+from tests.simulation.history import record_id
+
+# The coordinator requests that belong to a transaction
+TRANSACTION_APIS = ("add_partitions_to_txn", "add_offsets_to_txn", "txn_offset_commit", "end_txn")
+_TRACED_APIS = ("produce", "init_producer_id", *TRANSACTION_APIS)
+
+# `producer` is an id and an epoch. `offset` is None unless the broker stored the batch, now or earlier.
+Batch = collections.namedtuple("Batch", "topic partition producer sequence record_ids offset")
+# The group's committed offset or its metadata changed. A late commit arrived after its client had disconnected.
+Commit = collections.namedtuple("Commit", "time process topic partition offset metadata is_late")
+
+
+@dataclasses.dataclass(eq=False)
+class Request:
+    """The fields from `handled_at` on keep their defaults if no broker read the request.
+
+    `in_flight` are earlier requests whose responses the process was certainly still waiting for. A request `is_late` if
+    its client had disconnected before the broker read it. Unless it `is_answered`, the client got no response.
+    `leaves_open` is whether the coordinator had an open transaction for the transactional id afterwards.
+    """
+
+    process: str
+    api: str
+    sent_at: float
+    broker: int = 1
+    in_flight: tuple = ()
+    handled_at: float = math.inf
+    is_late: bool = False
+    is_answered: bool = False
+    error: Optional[str] = None
+    transactional_id: Optional[str] = None
+    transaction_timeout: Optional[float] = None
+    producer: Optional[tuple] = None
+    batches: tuple = ()
+    leaves_open: bool = False
+
+
+class RequestTrace:
+    """Fills ``history.requests`` in the order of sending, and ``history.group_commits`` for `group`."""
+
+    def __init__(self, world, group=None):
+        self._world = world
+        self._group = group
+        self._offsets = {}
+        # {Connection: a Request, or None for other APIs, for each request that the broker has yet to handle}
+        self._unhandled = collections.defaultdict(collections.deque)
+        # {Request: Connection} while the response has certainly not arrived
+        self._awaited = {}
+
+    def start(self):
+        self._world.network.on_request.append(self._sent)
+        self._world.cluster.on_response.append(self._handled)
+
+    def _sent(self, connection, api):
+        request = None
+        if api in _TRACED_APIS:
+            process = connection.socket.process.name
+            self._awaited = {each: its for each, its in self._awaited.items() if its.is_open}
+            in_flight = tuple(each for each in self._awaited if each.process == process)
+            request = Request(process, api, self._world.now(), connection.channel.broker.node_id, in_flight)
+            self._awaited[request] = connection
+            self._world.history.requests.append(request)
+        self._unhandled[connection].append(request)
+
+    def _handled(self, channel, call, response):
+        world = self._world
+        connection = channel.connection
+        request = self._unhandled[connection].popleft()
+        if self._group is not None and call.api in ("offset_commit", "end_txn"):
+            self._record_commits(connection)
+        if request is not None:
+            request.handled_at = world.now()
+            request.is_late = not connection.is_open
+            _read_contents(request, call.body, response)
+            coordinator = world.cluster.state.transactional_ids.get(request.transactional_id)
+            request.leaves_open = coordinator is not None and coordinator.state == ONGOING
+            if not connection.loses_responses:
+                # A fault may still reset the connection instead.
+                world.network.call_at(world.now() + world.network.latency / 2, self._responded, request, connection)
+
+    def _responded(self, request, connection):
+        if connection.is_open:
+            request.is_answered = True
+            del self._awaited[request]
+
+    def _record_commits(self, connection):
+        world = self._world
+        offsets = dict(world.cluster.state.group(self._group, create=False).offsets)
+        for tp, committed in offsets.items():
+            if self._offsets.get(tp) != committed:
+                commit = Commit(world.now(), connection.socket.process.name, *tp, *committed, not connection.is_open)
+                world.history.group_commits.append(commit)
+        self._offsets = offsets
+
+
+def _read_contents(request, body, response):
+    if request.api == "add_partitions_to_txn":
+        request.transactional_id = body.v3_and_below_transactional_id
+        request.producer = body.v3_and_below_producer_id, body.v3_and_below_producer_epoch
+        results = [each for topic in response.results_by_topic_v3_and_below for each in topic.results_by_partition]
+        codes = [each.partition_error_code for each in results]
+    elif request.api == "produce":
+        request.transactional_id = body.transactional_id
+        request.batches = tuple(_read_batches(body, response))
+        request.producer = request.batches[0].producer
+        codes = [each.error_code for topic in response.responses for each in topic.partition_responses]
+    else:
+        request.transactional_id = body.transactional_id
+        request.producer = body.producer_id, body.producer_epoch
+        is_per_partition = request.api == "txn_offset_commit"
+        results = [each for topic in response.topics for each in topic.partitions] if is_per_partition else [response]
+        codes = [each.error_code for each in results]
+    if request.api == "init_producer_id":
+        request.transaction_timeout = body.transaction_timeout_ms / 1000
+    request.error = next((errors.lookup(code).name for code in codes if code), None)
+
+
+def _read_batches(body, response):
+    for topic, results in zip(body.topic_data, response.responses):
+        for data, result in zip(topic.partition_data, results.partition_responses):
+            (batch,) = batch_format.parse(data.records.tobytes())
+            ids = tuple(record_id(row[3]) for row in batch_format.rows(batch))
+            offset = None if result.error_code else result.base_offset
+            producer = batch.producer_id, batch.producer_epoch
+            yield Batch(topic.name, data.index, producer, batch.base_sequence, ids, offset)
+
+
+def batches(history):
+    """Return a (Request, Batch) pair for each batch that a broker read, in the order of sending."""
+    return [(request, batch) for request in history.requests for batch in request.batches]
+
+
+def by_process(history):
+    found = collections.defaultdict(list)
+    for request in history.requests:
+        found[request.process].append(request)
+    return found

@@ -1,0 +1,93 @@
+"""Each check of a producer's requests rejects a trace that breaks its invariant, and accepts the nearest valid one."""
+
+import dataclasses
+
+import pytest
+
+from tests.simulation.checks import check, fencing, requests
+from tests.simulation.history import FAULT, FENCED, Condition, History
+from tests.simulation.request_trace import Batch, Request
+from tests.simulation.settings import choose
+
+TOPIC = "orders"
+
+
+def request(api, at, process="app", **fields):
+    defaults = dict(handled_at=at + 0.01, is_answered=True, producer=(7, 0), transactional_id="writer")
+    return Request(process, api, at, **{**defaults, **fields})
+
+
+def produce(at, record_id, *in_flight, producer=(7, 0), sequence=None, **fields):
+    batch = Batch(TOPIC, 0, producer, record_id if sequence is None else sequence, (record_id,), record_id)
+    return request("produce", at, in_flight=in_flight, producer=producer, batches=(batch,), **fields)
+
+
+def kinds(each_check, trace, conditions=(), kafka="3.9", records=()):
+    history = History(dataclasses.replace(choose(1), kafka=kafka))
+    history.requests = trace
+    history.conditions = list(conditions)
+    history.records = list(records)
+    return [violation.kind for violation in check(history, [each_check])]
+
+
+@pytest.mark.parametrize(
+    "fields, is_confirmed",
+    [({}, True), (dict(is_answered=False), False), (dict(broker=2), False), (dict(producer=(6, 0)), False)],
+)
+def test_pipelining_needs_an_acknowledgement_from_the_leader_for_the_epoch(fields, is_confirmed):
+    ahead = produce(2, 1)
+    trace = [produce(1, 0, **fields), ahead, produce(2.001, 2, ahead)]
+    expected = [] if is_confirmed else ["pipelined before an acknowledgement"]
+    assert kinds(requests.pipelining_follows_an_acknowledgement, trace) == expected
+
+
+@pytest.mark.parametrize("count, expected", [(4, []), (5, ["too many batches in flight"])])
+def test_at_most_five_batches_are_in_flight(count, expected):
+    ahead = [produce(2, 1 + each) for each in range(count)]
+    assert kinds(requests.pipelining_follows_an_acknowledgement, [produce(1, 0), produce(2, 9, *ahead)]) == expected
+
+
+def test_batch_must_not_follow_a_retry_in_flight():
+    retry = produce(2, 0)
+    assert kinds(requests.retries_are_sent_alone, [produce(1, 0), retry, produce(2, 1, retry)]) == ["retry pipelined"]
+    assert not kinds(requests.retries_are_sent_alone, [produce(1, 0), retry, produce(3, 1)])
+
+
+def test_end_txn_must_wait_for_requests_in_flight():
+    ahead = produce(1, 0)
+    trace = [ahead, request("end_txn", 1, in_flight=(ahead,)), request("end_txn", 2)]
+    assert kinds(requests.transaction_ends_after_its_requests, trace) == ["EndTxn too early"]
+
+
+@pytest.mark.parametrize("kafka, epoch, is_valid", [("3.9", 0, False), ("3.9", 1, True), ("2.4", 0, True)])
+def test_transaction_after_a_lost_request_needs_a_new_epoch(kafka, epoch, is_valid):
+    trace = [request("end_txn", 1, is_answered=False), request("end_txn", 2), produce(3, 0, producer=(7, epoch))]
+    expected = [] if is_valid else ["epoch reused after a lost request"]
+    assert kinds(requests.lost_request_ends_its_epoch, trace, kafka=kafka) == expected
+
+
+def is_fencing_explained(*trace, conditions=()):
+    """The producer commits a transaction at 2, and receives FencedError at 10."""
+    own = [request("init_producer_id", 1, transaction_timeout=4), request("end_txn", 2)]
+    conditions = [Condition(FENCED, "app", 10, 10), *conditions]
+    return not kinds(fencing.fenced_error_has_a_cause, [*own, *trace], conditions)
+
+
+@pytest.mark.parametrize(
+    "at, transactional_id, is_rival", [(5, "writer", True), (5, "other", False), (11, "writer", False)]
+)
+def test_fenced_error_needs_an_earlier_rival_with_the_same_id(at, transactional_id, is_rival):
+    other = request("init_producer_id", at, "other", transactional_id=transactional_id)
+    assert is_fencing_explained(other) == is_rival
+
+
+@pytest.mark.parametrize("start, is_explained", [(4, True), (9, False)])
+def test_transaction_timeout_explains_fenced_error_only_during_a_fault(start, is_explained):
+    fault = Condition(FAULT, "network_partition", start, start + 1)
+    assert is_fencing_explained(produce(3, 0, leaves_open=True), conditions=[fault]) == is_explained
+
+
+@pytest.mark.parametrize("arrival, is_explained", [(2.02, True), (4, False)])
+def test_late_request_explains_fenced_error_only_before_the_epoch_could_be_bumped(arrival, is_explained):
+    late = request("add_partitions_to_txn", 1.5, handled_at=arrival, is_late=True, leaves_open=True)
+    assert is_fencing_explained(late, request("init_producer_id", 5)) == is_explained
