@@ -282,10 +282,15 @@ class Client(object):
             return
         self.closing, self._close_ended = True, Future()
         self._exit_hooks.unregister()
+        shutting_down = None
         try:
             if self.cluster is not None:
-                yield futures.within(timeout_ms / 1000.0, self._shut_down())
-        except gen.TimeoutError:
+                shutting_down = gen.convert_yielded(self._shut_down())
+                yield futures.within(timeout_ms / 1000.0, shutting_down)
+        except gen.TimeoutError as error:
+            if shutting_down is None or (shutting_down.done() and shutting_down.exception() is error):
+                # An override of wind_down() raised it.
+                raise
             raise DeadlineError(
                 "%s could not shut down gracefully within %d ms; its connections were closed"
                 % (type(self).__name__, timeout_ms)

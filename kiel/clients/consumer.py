@@ -7,7 +7,7 @@ import time
 
 from tornado import gen
 
-from kiel import awaitable_results, constants, escaping, futures, settings
+from kiel import awaitable_results, callback_errors, constants, escaping, futures, settings
 from kiel.clients.attribute_snapshots import Allocation, OffsetsAttribute, ReportingSet
 from kiel.clients.json_values import from_json
 from kiel.clients.lookup import OffsetLookup
@@ -246,7 +246,7 @@ class BaseConsumer(OffsetLookup):
         Requesting a record acknowledges the previous one. After ``break``, ``consume`` or another iterator
         resumes at the next record. The deserializer may run a few records ahead of the loop.
         """
-        return RecordIterator(functools.partial(self._start_call, topic, start, 1, as_records))
+        return RecordIterator(self, functools.partial(self._start_call, topic, start, 1, as_records))
 
     def _consume_until(self, topic, until, max_records=None, form=as_records):
         """Like ``consume_records``, for a call that a StopCondition bounds or ends."""
@@ -264,7 +264,7 @@ class BaseConsumer(OffsetLookup):
         if topic in self._assignment.calls:
             call = "consume_records() without a topic" if topic is None else "consume() of %s" % topic
             raise UsageError("a %s is already in progress; await or cancel it first" % call)
-        check = None if topic is None else self.check_topic(topic)
+        check = None if topic is None else callback_errors.call("check_topic()", self.check_topic, topic)
         if check is not None:
             is_running = awaitable_results.is_awaitable(awaitable_results.refuse_generator("check_topic", check))
             check = futures.keep_quiet(self._overrides.result_of("check_topic", check)) if is_running else None

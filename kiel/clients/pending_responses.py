@@ -6,7 +6,7 @@ import sys
 from tornado import gen
 from tornado.concurrent import Future, future_set_exc_info
 
-from kiel import awaitable_results, clock, futures
+from kiel import awaitable_results, callback_errors, clock, futures
 from kiel.exc import BrokerConnectionError, ClosedError, KielError, ProtocolError, UsageError
 from kiel.metrics.latency_histograms import REQUEST
 
@@ -94,11 +94,7 @@ class PendingResponse(object):
         if response is not None:
             response.broker_id = self.broker_id
             try:
-                result = self._handler(response)
-            except StopIteration:
-                # A Future cannot hold a StopIteration.
-                error = RuntimeError("handle_%s_response raised StopIteration" % response.api)
-                self._dispatch.exc_info = futures.exc_info(error)
+                result = callback_errors.call("handle_%s_response" % response.api, self._handler, response)
             except Exception:  # application handlers may raise anything
                 self._dispatch.exc_info = sys.exc_info()
         if result is not None and awaitable_results.is_awaitable(result):

@@ -77,7 +77,7 @@ class SingleConsumer(BaseConsumer):
         if until is None:
             return super(SingleConsumer, self).records(topic, start)
         start_call = functools.partial(self._start_call, topic, start, 1, as_records)
-        return RecordIterator(start_call, StopAtOffsets(self, self._assignment, topic, _check_until(until)))
+        return RecordIterator(self, start_call, StopAtOffsets(self, self._assignment, topic, _check_until(until)))
 
     @subclass_overrides.default
     def determine_offsets(self, topic, start=None):

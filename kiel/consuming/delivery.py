@@ -1,5 +1,5 @@
 """One call of consume(): taking deserialized records from readers, without holding the loop for long."""
-from kiel import awaitable_results, constants, escaping
+from kiel import awaitable_results, callback_errors, constants, escaping
 from kiel.consuming import gc_pause
 from kiel.consuming.deserializer_holds import BAD_RECORD, UNUSABLE_SCHEMA, DeserializerHold, classify
 from kiel.consuming.partition import WORKING
@@ -254,7 +254,8 @@ class Delivery(object):
     def _call_on_error(self, reader, piece, error):
         """Pass the record to the application's callback, and skip it once that has succeeded."""
         try:
-            answer = awaitable_results.refuse_generator("on_error", self._on_error(error.record, error))
+            answer = callback_errors.call("on_error", self._on_error, error.record, error)
+            awaitable_results.refuse_generator("on_error", answer)
             if awaitable_results.is_awaitable(answer):
                 running = self._error_callback = RunningCallback(answer, self._fetcher.holds.tasks)
                 yield running.future

@@ -11,7 +11,7 @@ from tornado import gen
 from tornado.concurrent import Future
 from tornado.iostream import StreamClosedError
 
-from kiel import awaitable_results, futures
+from kiel import awaitable_results, callback_errors, futures
 from kiel.exc import Retry
 from kiel.protocol.records import convert, with_content
 from kiel.serde_interface import Serde
@@ -170,8 +170,12 @@ class ChainedResult(Future):  # type: ignore[type-arg]
             if error is not None:
                 raise error
             result = function(result)
+        except callback_errors.CANCELLED:
+            # As for an awaitable that was cancelled, the record is retried.
+            Future.cancel(self)
+            return
         except Exception as raised:  # the application's code may raise anything
-            self.set_exception(raised)
+            self.set_exception(callback_errors.as_failure("the deserializer", raised))
             return
         if awaitable_results.is_awaitable(result):
             self._wait(result, lambda final: final)

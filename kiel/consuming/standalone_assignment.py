@@ -3,7 +3,7 @@
 import six
 from tornado import gen
 
-from kiel import clock, escaping, futures, settings
+from kiel import callback_errors, clock, escaping, futures, settings
 from kiel.consuming import new_partition_offsets
 from kiel.consuming.offsets import RESETS
 from kiel.consuming.partition_source import PartitionSource
@@ -99,7 +99,7 @@ class StandaloneAssignment(PartitionSource):
         existing = set(self._consumer.cluster.topics.get(topic, ())).union(self._fetcher.readers.get(topic, ()))
         if not self._is_allocation_overridden:
             return self.choose(topic, existing)
-        allocation = self._consumer.allocation
+        allocation = callback_errors.call("allocation", getattr, self._consumer, "allocation")
         listed = set(allocation[topic] if topic in allocation else ())
         if existing and not listed <= existing:
             text = "allocation lists partitions %r, which topic %s does not have; they are read once they exist"
@@ -235,13 +235,12 @@ class StandaloneAssignment(PartitionSource):
             error = self._consumer.cluster.topic_errors.get(topic)
             if isinstance(error, UnknownTopicError) and not self._fetcher.readers.get(topic):
                 raise error
-        except UnknownTopicError:
-            if not self._fetcher.readers.get(topic):
+        except Exception as failure:  # the override may raise anything, even UnknownTopicError for another topic
+            if isinstance(failure, UnknownTopicError) and not self._fetcher.readers.get(topic):
                 # Later calls wait for the topic.
                 self.since.setdefault(topic, since)
-            raise
-        except Exception:  # the override may raise anything
-            self._backoff_until[topic] = clock.now() + REFUSED_SECONDS
+            else:
+                self._backoff_until[topic] = clock.now() + REFUSED_SECONDS
             raise
         self._backoff_until.pop(topic, None)
         if topic in self._consumer.cluster.topics and not self._consumer.closing:

@@ -4,7 +4,7 @@ import functools
 
 from tornado import gen
 
-from kiel import awaitable_results, clock, escaping, futures
+from kiel import awaitable_results, callback_errors, clock, escaping, futures
 from kiel.consuming.rate_limited_warnings import RateLimitedWarnings
 from kiel.consuming.record_deserializer import RunningCallback
 from kiel.exc import ClosedError
@@ -64,7 +64,8 @@ class SubclassOverrides(object):
     def call(self, name, *arguments):
         # type: (str, *Any) -> Any
         """Call a step, and return a Future of its result."""
-        raise gen.Return((yield self.result_of(name, getattr(self._consumer, name)(*arguments))))
+        result = callback_errors.call(name + "()", getattr(self._consumer, name), *arguments)
+        raise gen.Return((yield self.result_of(name, result)))
 
     @gen.coroutine
     def result_of(self, name, result):

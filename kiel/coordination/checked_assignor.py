@@ -4,7 +4,7 @@ import numbers
 
 import six
 
-from kiel import awaitable_results
+from kiel import awaitable_results, callback_errors
 from kiel.exc import AllocationError
 from kiel.groups import Subscription
 from kiel.groups.protocol import JavaProtocol
@@ -36,7 +36,7 @@ class CheckedAssignor(object):
                     yield None
             else:
                 given = awaitable_results.refuse_awaitable("assign()", self._protocol.assign(members, partitions))
-        except Exception as error:
+        except callback_errors.ANY as error:
             raise self._failed("assign", error)
         shares = collections.OrderedDict()
         try:
@@ -56,7 +56,7 @@ class CheckedAssignor(object):
     def _call(self, method, checked, *arguments):
         try:
             given = awaitable_results.refuse_awaitable(method + "()", getattr(self._protocol, method)(*arguments))
-        except Exception as error:
+        except callback_errors.ANY as error:
             raise self._failed(method, error)
         try:
             return checked(given)

@@ -285,7 +285,7 @@ class RetryConsumer:
 
         with needs_permission("Read", name):
             while True:
-                records = await next_records(self._group, read)
+                records = await next_records(self._group, read, lambda: self._reader.closing)
                 if records is None:
                     return
                 self._take(name, records)

@@ -13,7 +13,7 @@ from kazoo.exceptions import (
 )
 from tornado import gen
 
-from kiel import awaitable_results, clock, escaping, futures, settings
+from kiel import awaitable_results, callback_errors, clock, escaping, futures, settings
 from kiel.exc import ClosedError, KielError, UsageError, ZooKeeperError
 from kiel.zookeeper import shares
 from kiel.zookeeper.link import Link
@@ -273,7 +273,7 @@ class PartitionAllocator(object):
                     self._callbacks.add(running)
                     running.add_done_callback(self._callbacks.discard)
                     running.add_done_callback(finished)
-            except Exception:
+            except callback_errors.ANY:
                 report(sys.exc_info())
 
         return call

@@ -2,7 +2,7 @@
 import collections
 import itertools
 
-from kiel import awaitable_results
+from kiel import awaitable_results, callback_errors
 from kiel.exc import AllocationError
 
 # An error names no more partitions than this.
@@ -82,7 +82,7 @@ def _call(allocator_fn, members, partitions):
             for topic, numbers in topics.items()
             for number in numbers
         ]
-    except Exception as error:
+    except callback_errors.ANY as error:
         named = ", ".join(partitions[:MOST_NAMED])
         raise AllocationError(
             "allocator %s failed: %r (members %r, partitions %s)" % (_name(allocator_fn), error, members, named)
