@@ -1,4 +1,5 @@
 """SingleConsumer: all partitions of a topic, for a process that shares them with no other."""
+
 import datetime
 import functools
 
@@ -20,6 +21,13 @@ log = escaping.logger(__name__)
 
 # The positional arguments after `brokers` in kiel 0.9
 ORIGINAL_ARGUMENTS = "deserializer", "max_wait_time", "min_bytes", "max_bytes"
+
+
+class _Default(str):
+    """A default value that can be told from the same string passed explicitly."""
+
+
+_DEFAULT_RESET = _Default("earliest")
 
 
 def _accept_original_arguments(initialize):
@@ -54,7 +62,8 @@ class SingleConsumer(BaseConsumer):
     `max_bytes`.
 
     See BaseConsumer for the other arguments. `auto_offset_reset` defaults to "earliest", so a consumer that falls
-    behind retention misses only the deleted records.
+    behind retention misses only the deleted records. It applies only to an out-of-range offset, and does not replace
+    `start`.
     """
 
     BEGINNING = EARLIEST
@@ -62,10 +71,13 @@ class SingleConsumer(BaseConsumer):
 
     @_accept_original_arguments
     @settings.hints_required
-    def __init__(self, brokers, auto_offset_reset="earliest", partitions=None, **options):
-        super(SingleConsumer, self).__init__(brokers, auto_offset_reset=auto_offset_reset, **options)
+    def __init__(self, brokers, auto_offset_reset=_DEFAULT_RESET, partitions=None, **options):
+        is_default = auto_offset_reset is _DEFAULT_RESET
+        reset = "earliest" if is_default else auto_offset_reset
+        super(SingleConsumer, self).__init__(brokers, auto_offset_reset=reset, **options)
         self.partitions = None if partitions is None else _check_partitions(partitions)
         self._source = _SingleSource(self, self._tasks, self._assignment)
+        self._source.expects_beginning = reset == "earliest" and not is_default
 
     def records(self, topic, start=None, until=None):
         """Return an asynchronous iterator over the topic's Records (Python 3). See ``BaseConsumer.records``.
@@ -147,6 +159,7 @@ class _SingleSource(StandaloneAssignment):
     """Adds `start` and `partitions`."""
 
     _mentioned = frozenset()  # the topics whose ignored `start` has been logged
+    expects_beginning = False  # the application passed auto_offset_reset="earliest", which other clients start with
 
     def choose(self, topic, partitions):
         listed = self._consumer.partitions
@@ -162,12 +175,24 @@ class _SingleSource(StandaloneAssignment):
 
     def check_call(self, topic, start):
         _check_start(start)
+        known = len(self._starts)
         super(_SingleSource, self).check_call(topic, start)
+        if self.expects_beginning and start is None and len(self._starts) > known and not self._is_positioned(topic):
+            log.warning(
+                'topic %s starts at its end, because a SingleConsumer applies auto_offset_reset="earliest" only to '
+                "an out-of-range offset; pass start=SingleConsumer.BEGINNING to read the existing records, or "
+                "start=SingleConsumer.END to skip them without this warning", topic,
+            )  # fmt: skip
         first = self._starts[topic]
         if start is not None and start != first and topic not in self._mentioned:
             self._mentioned |= {topic}
             text = "start=%s is ignored because topic %s was first consumed with start=%s; use seek() instead"
             log.warning(text, _name_of(start), topic, _name_of(first))
+
+    def _is_positioned(self, topic):
+        """Whether the application chooses the topic's starting offsets in another way than `start`."""
+        is_overridden = self.assignment.overrides.has("determine_offsets")
+        return is_overridden or topic in self.since or topic in self.early_seeks
 
     @gen.coroutine
     def await_metadata(self, topic):
