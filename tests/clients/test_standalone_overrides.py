@@ -73,6 +73,17 @@ def test_direct_subclass_reads_its_allocation_and_resumes_from_its_store():
 
 
 @on_loop()
+def test_direct_subclass_with_empty_store_reads_trimmed_topic(cluster):
+    cluster.create_topic("t")
+    cluster.produce_many("t", range(5))
+    cluster.delete_records("t", 0, 3)
+    kind = blocks.namespace("docs/extending.rst")["ShardConsumer"]
+    consumer = yield connected(kind(cluster.brokers, Store(), 0, 1))
+    assert (yield gathered(consumer, "t", 2, start=None)) == [3, 4]
+    yield consumer.close()
+
+
+@on_loop()
 def test_failed_determine_offsets_is_retried_before_partitions_are_fetched():
     with scripted_group(1) as cluster:
         store = Store({("t", 0): 2, ("t", 1): 1}, [IOError("down")])

@@ -190,6 +190,10 @@ class RecipeTrial:
         monkeypatch.setattr(kiel, "ManagedConsumer", consumer)
         monkeypatch.setattr(kiel, "Producer", producer)
         cluster.create_topic(topic, partitions=PARTITIONS)
+        # Retention has trimmed the topic, so a recipe cannot rely on offset 0.
+        for partition in range(PARTITIONS):
+            cluster.produce(topic, None, partition=partition)
+            cluster.delete_records(topic, partition, 1)
         cluster.set_rtt(1, ms=5)
 
     async def run(self, points, is_complete, may_raise=()):

@@ -51,6 +51,8 @@ COVERED.update(("docs/hosted.rst", text) for text in ("service.cert", "tunnels")
 # The longest line that the manual shows without horizontal scrolling
 MAX_LINE_LENGTH = 88
 
+EXPIRED = 10
+
 pytestmark = pytest.mark.embedded
 
 
@@ -76,6 +78,14 @@ def application(kiel_cluster):
     for topic in "events", "orders":
         kiel_cluster.create_topic(topic)
     return Application(kiel_cluster.brokers)
+
+
+@pytest.fixture
+def trimmed_application(application, kiel_cluster):
+    """Retention has deleted the first ``EXPIRED`` records of "orders"."""
+    kiel_cluster.produce_many("orders", [None] * EXPIRED)
+    kiel_cluster.delete_records("orders", 0, EXPIRED)
+    return application
 
 
 @with_blocks("docs/consuming.rst", "while serving:\n    for")
@@ -225,13 +235,16 @@ def test_readme_active_standby_allocator_assigns_all_to_one_member(application, 
 
 
 @with_blocks("docs/offsets.rst", "commit_offsets()")
-def test_manual_commit_includes_last_batch(application, code):
+def test_manual_commit_includes_last_batch(trimmed_application, code):
+    application = trimmed_application
+
     async def scenario():
         async with application.producing("orders"):
             await application.run_block(code[0], handle=application.handled.append)
         async with kiel.Admin(application.brokers) as admin:
             committed = await admin.committed("billing", "orders")
-        assert committed == {"orders": {0: application.handled[-1]["number"] + 1}}
+        assert committed == {"orders": {0: EXPIRED + len(application.handled)}}
+        assert application.handled[0]["number"] == 0
 
     asyncio.run(scenario())
 
@@ -261,6 +274,8 @@ def test_fastapi_example_produces_processes_and_reports_health(application, kiel
 @with_blocks("docs/tables.rst", "kiel.Table(", "until=consumer.END")
 def test_table_and_read_to_end_examples_print_the_latest_value(application, kiel_cluster, code):
     kiel_cluster.create_topic("prices")
+    kiel_cluster.produce("prices", 1, key=b"expired")
+    kiel_cluster.delete_records("prices", 0, 1)
     for block, printed in zip(code, ["4 None 1\n", "b'tea' 4\n"]):
         program = block.replace("localhost:9092", application.brokers[0])
         done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
@@ -275,7 +290,9 @@ def test_blocking_producer_example_prints_partition_and_offset(application, code
 
 
 @with_blocks("docs/quickstart.rst", "gen.coroutine")
-def test_gen_coroutine_example_consumes_the_first_order(application, code):
+def test_gen_coroutine_example_consumes_the_first_order(trimmed_application, code):
+    application = trimmed_application
+
     async def scenario():
         async with kiel.Producer(application.brokers) as producer:
             await producer.produce("orders", {"number": 1})
@@ -298,7 +315,9 @@ def test_produce_and_produce_many_examples_send_their_records(application, code,
 
 
 @with_blocks("docs/offsets.rst", "class Totals")
-def test_external_offset_store_example_saves_total_and_next_offset(application, code):
+def test_external_offset_store_example_saves_total_and_next_offset(trimmed_application, code, logbook):
+    application = trimmed_application
+
     class Store(object):
         total = 0
 
@@ -308,7 +327,7 @@ def test_external_offset_store_example_saves_total_and_next_offset(application, 
         async def add(self, tp, amount, offset):
             self.total += amount
             self.saved = tp, self.total, offset + 1
-            if offset == 3:
+            if offset == EXPIRED + 3:
                 raise StopConsuming()
 
     async def scenario():
@@ -320,9 +339,10 @@ def test_external_offset_store_example_saves_total_and_next_offset(application, 
         with pytest.raises(StopConsuming):
             await asyncio.wait_for(totals.run(), 30)
         await totals.consumer.close()
-        assert store.saved == (("orders", 0), 6, 4)
+        assert store.saved == (("orders", 0), 6, EXPIRED + 4)
 
     asyncio.run(scenario())
+    logbook.expect("skips 0 retained records")
 
 
 @with_blocks("docs/zookeeper.rst", "while serving:", "def by_host", "make_digest_acl", "kiel.PartitionAllocator")

@@ -87,7 +87,9 @@ class SqliteStore:
         self._database.execute(self.UPDATE, {"topic": tp[0], "partition": tp[1], "amount": amount, "offset": offset})
 
 
-def test_external_offset_store_counts_each_record_exactly_once(trial):
+def test_external_offset_store_counts_each_record_exactly_once(trial, logbook):
+    logbook.addFilter(lambda record: "skips 0 retained records" not in record.getMessage())
+
     async def program(member):
         names = await member.run_block(recipe("docs/offsets.rst", "class Totals"))
         await until_stopped(member, names["Totals"](names["BROKERS"], SqliteStore(database, member)).run())
