@@ -135,13 +135,15 @@ class Process:
 
     async def _close_client(self, client, timeout_ms):
         started = self.world.now()
+        # A second close() waits for the first, which has its own timeout.
+        is_first = not getattr(client, "closing", False)
         try:
             await client.close(timeout_ms=timeout_ms)
         except kiel.KielError as error:
             self.log(f"close() raised {error!r}")
         elapsed = self.world.now() - started
         was_frozen = self.name in self.world.history.subjects(FROZEN, started, self.world.now())
-        if elapsed > timeout_ms / 1000 + CLOSE_GRACE_SECONDS and not was_frozen:
+        if elapsed > timeout_ms / 1000 + CLOSE_GRACE_SECONDS and is_first and not was_frozen:
             self.world.history.violate("slow close", f"{self.name}: close({timeout_ms}) took {elapsed:.1f} s")
 
     def check_error(self, error):

@@ -51,7 +51,7 @@ def choose(seed):
     return Settings(
         workload=name,
         faults=faults,
-        fault_seconds=pick([5, 10, 15]),
+        fault_seconds=pick(workload.fault_seconds),
         kafka=kafka,
         brokers=pick([1, 1, 2, 3]),
         topics={topic: pick([1, 1, 2, 3]) for topic in workload.topics},

@@ -31,7 +31,8 @@ def log_of(*ids):
 
 def history_of(script, ids=(0, 1, 2, 3), conditions=()):
     """`script` has steps like "a delivered 2". Record 12 replaces record 2. Each call begins just before its step."""
-    history = History(dataclasses.replace(choose(1), workload="group", consumer={"rebalance_drain_ms": 1000}))
+    consumer = dict(rebalance_drain_ms=1000, session_timeout_ms=3000)
+    history = History(dataclasses.replace(choose(1), workload="group", consumer=consumer))
     history.logs = [log_of(*ids)]
     history.conditions = list(conditions)
     for number, step in enumerate(script.split(", "), 1):
@@ -123,6 +124,12 @@ def test_delivery_must_resume_where_the_log_was_truncated(record_id, expected):
             commits.commits_move_back_only_on_request,
             "a stored 3, a sought 2, a stored 2, a stored_late 1",
             "a sought 2, a started, a stored 3, a stored 2",
+            "commit moved the group back",
+        ),
+        (
+            commits.commits_move_back_only_on_request,
+            "a stored 1, a requested 3, a stored 3, a stored 2",
+            "a requested 3, a stored 3, a confirmed 3, a stored 2",
             "commit moved the group back",
         ),
         (

@@ -8,7 +8,8 @@ from tests.simulation.checks.partition_history import partitions
 from tests.simulation.history import APPLIED, DISTURBED, FAULT, Violation
 
 # These faults cannot prevent a commit, or they mark the only process that they affect as DISTURBED.
-HARMLESS_FAULTS = {"cancellation", "close", "crash", "freeze", "leader_move", "throttling", "unclean_election"}
+HARMLESS_FAULTS = {"cancellation", "close", "crash", "freeze", "member_removal"}
+HARMLESS_FAULTS |= {"leader_move", "throttling", "unclean_election"}
 # A connection may stay broken, or a session in doubt, for this long after its fault.
 FAULT_EFFECT_SECONDS = 10
 # A batch that is held for almost rebalance_drain_ms may be revoked before it is acknowledged.
@@ -40,18 +41,29 @@ def commits_move_back_only_on_request(history):
     """A member may commit a lower offset after its own seek, or after log truncation.
 
     Kafka cannot reject a request that arrives after its retry, as long as the member's generation is unchanged.
+    A manual commit whose response is lost may be overwritten by the retry of an older one, until it is retried too.
     """
     for partition in partitions(history):
         committed = 0
+        # The offset that the group had, or that the member was told it has, before its unconfirmed commits
+        confirmed = 0
+        unconfirmed = collections.defaultdict(set)
         sought = {}
         for event in partition.events:
             if event.kind == events.STARTED:
                 sought.pop(event.process, None)
+                unconfirmed[event.process].clear()
+                confirmed = committed
+            elif event.kind == events.REQUESTED:
+                unconfirmed[event.process].add(event.offset)
+            elif event.kind == events.CONFIRMED:
+                unconfirmed[event.process].discard(event.offset)
+                confirmed = event.offset
             elif event.kind == events.SOUGHT:
                 sought[event.process] = min(event.offset, sought.get(event.process, math.inf))
             elif event.kind in (events.STORED, events.STORED_LATE):
-                truncated = [each.lost.entries[0].offset for each in partition.truncations if each.time < event.time]
-                lowest = min(committed, sought.get(event.process, math.inf), *truncated)
+                kept = confirmed if committed in unconfirmed[event.process] else committed
+                lowest = min(kept, sought.get(event.process, math.inf), *partition.truncation_offsets(event.time))
                 if event.kind == events.STORED and lowest == committed:
                     yield APPLIED
                 if event.kind == events.STORED and event.offset < lowest:
@@ -73,17 +85,18 @@ def only_the_owner_commits(history):
 
 
 def manual_commits_are_stored(history):
-    """A commit that returns is stored, unless a later seek or log truncation has replaced its offset."""
+    """A commit that returns is stored, unless a seek or log truncation has replaced its offset meanwhile."""
     for partition in partitions(history):
         for index, event in enumerate(partition.events):
-            if event.kind != events.CONFIRMED or event.record_id not in partition.retained:
+            if event.kind != events.CONFIRMED:
                 continue
             during = [
                 each for each in partition.events[:index] if each.process == event.process and each.time >= event.since
             ]
+            lowest = min([event.offset, *partition.truncation_offsets(event.time)])
             if not any(each.kind == events.SOUGHT for each in during):
                 yield APPLIED
-                if not any(each.kind == events.STORED and each.offset >= event.offset for each in during):
+                if not any(each.kind == events.STORED and each.offset >= lowest for each in during):
                     yield Violation("commit not stored", _describe(partition, event))
 
 

@@ -5,7 +5,7 @@ import math
 
 from tests.simulation import consumer_events as events
 from tests.simulation.checks.partition_history import BEGINNING, partitions
-from tests.simulation.history import APPLIED, Violation
+from tests.simulation.history import APPLIED, REMOVED, Violation
 
 _COMMITS = (events.STORED, events.STORED_LATE, events.SAVED)
 
@@ -153,7 +153,11 @@ def bounded_reads_end_at_their_offsets(history):
 
 
 def only_the_owner_delivers(history):
-    """No call that begins after the coordinator has reassigned a partition returns its records."""
+    """No call that begins after the coordinator has reassigned a partition returns its records.
+
+    A member that an operator removes may deliver until its session would have expired.
+    """
+    session_seconds = history.settings.consumer["session_timeout_ms"] / 1000
     for partition in partitions(history):
         replaced_at = {}
         for event in partition.events:
@@ -163,6 +167,8 @@ def only_the_owner_delivers(history):
                 if len(replaced_at) > 1:
                     yield APPLIED
             elif event.kind == events.DELIVERED and event.since > replaced_at.get(event.process, math.inf):
+                if event.process in history.subjects(REMOVED, event.since - session_seconds, event.time):
+                    continue
                 text = f"{_describe(partition, event)}, which was reassigned at {replaced_at[event.process]:.3f}"
                 yield Violation("former owner delivered", text)
 

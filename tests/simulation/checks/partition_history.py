@@ -48,6 +48,9 @@ class PartitionHistory:
         """After log truncation, the next record is the one that replaced the first lost record."""
         return self.precedes(self.previous[record_id], position) and not self.precedes(record_id, position)
 
+    def truncation_offsets(self, until):
+        return [each.lost.entries[0].offset for each in self.truncations if each.time < until]
+
     def was_truncated(self, start, end):
         return any(start <= each.time <= end for each in self.truncations)
 

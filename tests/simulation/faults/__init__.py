@@ -13,7 +13,7 @@ from tests.simulation.world import log_uniform
 
 FAULTS = {fault.__name__: fault for module in (network, broker, application, producing) for fault in module.FAULTS}
 # These apply only to the workloads that list them as favoured, because the others have no guarantee under them.
-OPTIONAL_FAULTS = ("unclean_election", "freeze")
+OPTIONAL_FAULTS = ("unclean_election", "freeze", "member_removal")
 OPTIONAL_FAULTS += tuple(fault.__name__ for fault in producing.FAULTS)
 
 

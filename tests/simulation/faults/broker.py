@@ -1,5 +1,6 @@
 """Faults of the brokers, and changes that their operators make."""
 
+import asyncio
 import types
 
 from kiel.protocol.coordinator import GROUP, TRANSACTION
@@ -7,7 +8,7 @@ from kiel.protocol.metadata import MetadataRequest
 from kiel.testing import apis
 from kiel.testing.state.errors import NO_ERROR, InjectedError, codes
 from tests.simulation.faults.scope import duration, fault_period, overridden, registered
-from tests.simulation.history import BATCH_LIMIT, READ_DENIED, REQUEST_LIMIT, WRITE_DENIED
+from tests.simulation.history import BATCH_LIMIT, DISTURBED, READ_DENIED, REMOVED, REQUEST_LIMIT, WRITE_DENIED
 from tests.simulation.world import log_uniform
 
 _LOADING = ("COORDINATOR_LOAD_IN_PROGRESS", "COORDINATOR_NOT_AVAILABLE")
@@ -104,6 +105,27 @@ async def coordinator_move(world, random):
     for key in _coordinator_keys(state) if state.live_brokers() else ():
         state.coordinators[key] = random.choice(state.live_brokers()).node_id
         world.history.log("fault", f"broker {state.coordinators[key]} coordinates {key[1]}")
+
+
+async def member_removal(world, random):
+    """Remove a member from a stable group, as an operator can. It notices with its next request."""
+    history = world.history
+    removed = asyncio.get_running_loop().create_future()
+
+    def on_response(channel, call, response):
+        if call.api not in ("heartbeat", "consumer_group_heartbeat") or removed.done():
+            return
+        group = world.cluster.state.group(call.body.group_id, create=False)
+        if group.state_name == "Stable" and len(group.members) > 1 and random.random() < 0.5:
+            process = channel.connection.socket.process
+            history.log("fault", f"{process.name} is removed from its group")
+            history.mark(DISTURBED, process.name)
+            history.mark(REMOVED, process.name)
+            group.remove(call.body.member_id)
+            removed.set_result(None)
+
+    with registered(world.cluster.on_response, on_response):
+        await asyncio.wait([removed], timeout=world.faults_end_at - world.now())
 
 
 async def throttling(world, random):
@@ -211,6 +233,7 @@ FAULTS = (
     unclean_election,
     stale_metadata,
     coordinator_move,
+    member_removal,
     throttling,
     transient_errors,
     slow_replication,

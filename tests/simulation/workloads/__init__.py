@@ -18,7 +18,10 @@ from tests.simulation.workloads import (
 
 @dataclasses.dataclass
 class Workload:
-    """``run(world)`` returns when its applications have finished. A seed picks one of ``releases``."""
+    """``run(world)`` returns when its applications have finished.
+
+    A seed picks one of ``releases`` and of ``fault_seconds``. It picks ``favoured_faults`` more often than others.
+    """
 
     run: Callable
     weight: int
@@ -26,6 +29,7 @@ class Workload:
     releases: tuple = ("4", "4", "3.9", "3.9", "2.4")
     excluded_faults: tuple = ()
     favoured_faults: tuple = ()
+    fault_seconds: tuple = (5, 10, 15)
 
 
 # Consumers have no guarantee for a log that is replaced under their offsets.
@@ -40,7 +44,9 @@ WORKLOADS = {
         5,
         producers.TOPICS,
         excluded_faults=_LOG_REPLACEMENTS + _PRODUCER_FAULTS,
-        favoured_faults=("unclean_election", "freeze", "crash"),
+        favoured_faults=("unclean_election", "freeze", "member_removal"),
+        # A group needs a few seconds to form, and again after each fault.
+        fault_seconds=(10, 15),
     ),
     "single": Workload(
         single_consumers.run,

@@ -22,7 +22,7 @@ CALLBACK_STORE = "post_rebalance_callback with its own store"
 
 async def run(world):
     random = world.random("group")
-    ways = [AUTOMATIC, AUTOMATIC, AUTOMATIC, ALSO_EXPLICIT, MANUAL, MANUAL, INHERITED_STEPS]
+    ways = [AUTOMATIC] * 5 + [ALSO_EXPLICIT, MANUAL] * 2 + [INHERITED_STEPS]
     # An application's own store has no leader epochs, so it cannot detect log truncation.
     ways += [] if "unclean_election" in world.settings.faults else [OVERRIDE_STORE, CALLBACK_STORE]
     way = random.choice(ways)
@@ -38,7 +38,7 @@ async def run(world):
         await asyncio.gather(LogFeed(world).run(), _deploy(world, random))
 
     with registered(world.cluster.on_response, events.observe_coordinator):
-        await groups.run_members(world, write(), main, functools.partial(has_caught_up, world))
+        await groups.run_members(world, write(), main, functools.partial(has_caught_up, world), counts=[2, 2, 3])
         await asyncio.gather(*(process.task for process in world.processes))
 
 
@@ -51,7 +51,7 @@ def has_caught_up(world):
 
 async def _deploy(world, random):
     """Restart members gracefully. This is no fault: every guarantee holds through it."""
-    mean_seconds = random.choice([1, 3, 100])
+    mean_seconds = random.choice([1, 3, 3, 100])
     await world.sleep(random.expovariate(1 / mean_seconds))
     while not world.have_faults_ended:
         random.choice(world.processes[-3:]).close(10000)
@@ -76,6 +76,8 @@ class Member(PollLoops):
             self._consumer_class(),
             deserializer=self.deserialize,
             autocommit=self._way not in (MANUAL, CALLBACK_STORE),
+            auto_commit_interval_ms=random.choice([100, 1000, 3000, 5000]),
+            rebalance_check_ms=random.choice([300, 1000]),
             max_poll_interval_ms=4000 if self.habits.stalls else 10000,
             prefetch_bytes=settings.consumer["max_bytes"] * random.choice([2, 100, 100]),
             pre_rebalance_callback=random.choice([None, None, self._before_revocation]),
@@ -153,21 +155,27 @@ class Member(PollLoops):
             self.consumer.acknowledge(handled[0].topic)
             await self._commit(last, None)
         elif self._way == ALSO_EXPLICIT and self.random.random() < 0.3:
-            last = [record for record in last if self.is_current(record)]
+            last = [record for record in last if self._is_current(record)]
             self.note_acknowledged(topic)
             await self._commit(last, {handled[0].topic: {record.partition: record.offset + 1 for record in last}})
         elif topic is None and self.is_unlucky(0.01):
             self.note_acknowledged(topic)
             await self.consumer.close(acknowledge=True)
 
-    def is_current(self, record):
+    def _is_current(self, record):
         """Whether the partition's position is still after this record, so that the member may commit it."""
         is_assigned = record.partition in self.consumer.allocation[record.topic]
         return is_assigned and self.consumer.position(record.topic, record.partition) == record.offset + 1
 
     async def _commit(self, records, offsets):
         since = self.world.now()
-        current = [record for record in records if self.is_current(record)]
+        requested = [
+            ((topic, partition), offset)
+            for topic, partitions in (offsets or self.consumer.acknowledged).items()
+            for partition, offset in partitions.items()
+        ]
+        for tp, offset in requested:
+            self.note(events.REQUESTED, tp, offset)
         try:
             await self.consumer.commit_offsets(offsets)
         except kiel.CommitFailedError as error:
@@ -177,5 +185,5 @@ class Member(PollLoops):
                 self.note_record(events.ABANDONED, record)
             raise
         else:
-            for record in current:
-                self.note(events.CONFIRMED, (record.topic, record.partition), record.offset + 1, record.value, since)
+            for tp, offset in requested:
+                self.note(events.CONFIRMED, tp, offset, since=since)

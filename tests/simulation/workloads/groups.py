@@ -21,8 +21,8 @@ _ASSIGNORS = {
 }
 
 
-async def run_members(world, writing, main, has_caught_up, most=3):
-    """Run ``main(name, finished, process)`` for each member. The Event `finished` tells the members to exit."""
+async def run_members(world, writing, main, has_caught_up, counts=(1, 2, 2, 3, 3)):
+    """Run ``main(name, finished, process)`` for one of `counts` members. The Event `finished` tells them to exit."""
     random = world.random("members")
     finished = asyncio.Event()
 
@@ -40,7 +40,7 @@ async def run_members(world, writing, main, has_caught_up, most=3):
         finished.set()
 
     delays = [0] + [
-        random.uniform(0, world.faults_end_at / 2) for _ in range(min(most - 1, random.choice([0, 1, 1, 2, 2])))
+        random.choice([0, random.uniform(0, world.faults_end_at)]) for _ in range(random.choice(counts) - 1)
     ]
     await asyncio.gather(finish(), *(run_member(f"member{number}", each) for number, each in enumerate(delays)))
 

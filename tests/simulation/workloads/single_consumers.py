@@ -19,7 +19,7 @@ async def run(world):
         if not finished.is_set():
             await Reader(process, habits, store).main(finished)
 
-    await groups.run_members(world, LogFeed(world).run(), main, functools.partial(has_caught_up, world), most=1)
+    await groups.run_members(world, LogFeed(world).run(), main, functools.partial(has_caught_up, world), counts=[1])
 
 
 class Reader(PollLoops):
