@@ -44,7 +44,7 @@ WORKLOADS = {
         5,
         producers.TOPICS,
         excluded_faults=_LOG_REPLACEMENTS + _PRODUCER_FAULTS,
-        favoured_faults=("unclean_election", "freeze", "member_removal"),
+        favoured_faults=("unclean_election", "freeze"),
         # A group needs a few seconds to form, and again after each fault.
         fault_seconds=(10, 15),
     ),

@@ -5,6 +5,7 @@ import functools
 
 import kiel
 from tests.simulation import consumer_events as events
+from tests.simulation.faults.broker import member_removal
 from tests.simulation.faults.scope import registered
 from tests.simulation.history import COMMITTED, DISTURBED
 from tests.simulation.workloads import groups
@@ -35,7 +36,7 @@ async def run(world):
             await Member(process, habits, way, store).main(finished)
 
     async def write():
-        await asyncio.gather(LogFeed(world).run(), _deploy(world, random))
+        await asyncio.gather(LogFeed(world).run(), _deploy(world, random), _remove_members(world))
 
     with registered(world.cluster.on_response, events.observe_coordinator):
         await groups.run_members(world, write(), main, functools.partial(has_caught_up, world), counts=[2, 2, 3])
@@ -56,6 +57,15 @@ async def _deploy(world, random):
     while not world.have_faults_ended:
         random.choice(world.processes[-3:]).close(10000)
         await world.sleep(random.expovariate(1 / mean_seconds))
+
+
+async def _remove_members(world):
+    """Other faults take a session timeout to cost a member its partitions, and so do that too rarely."""
+    random = world.random("removals")
+    is_enabled = random.random() < 0.6
+    while is_enabled and not world.have_faults_ended:
+        await member_removal(world, random)
+        await world.sleep(random.uniform(0.5, 3))
 
 
 class Member(PollLoops):
