@@ -119,9 +119,15 @@ def graceful_handover_repeats_nothing(history):
         # {record id: (delivery, acknowledgement)}
         settled = {}
         sought_at = {}
+        former_owners = set()
         for event in partition.events:
             held = delivered[event.process]
-            if event.kind == events.STARTED:
+            if event.kind == events.GRANTED:
+                former_owners = delivered.keys() - {event.process}
+            elif event.kind == events.SAVED and event.process in former_owners:
+                # Nothing fences an application's own store.
+                settled = {key: each for key, each in settled.items() if each[0].offset < event.offset}
+            elif event.kind == events.STARTED:
                 held.clear()
                 if any(_could_commit(history, *each, event.time) for each in list(settled.values())[-1:]):
                     yield APPLIED
@@ -133,7 +139,7 @@ def graceful_handover_repeats_nothing(history):
                 settled = {key: each for key, each in settled.items() if each[0].process != event.process}
             elif event.kind == events.ACKNOWLEDGED and event.record_id in held:
                 settled[event.record_id] = held.pop(event.record_id), event
-            elif event.kind == events.DELIVERED:
+            elif event.kind == events.DELIVERED and event.process not in former_owners:
                 # A call that was pending at a seek may return records from before it, which nothing acknowledges.
                 if event.since > sought_at.get(event.process, -math.inf):
                     held[event.record_id] = event

@@ -225,7 +225,7 @@ class PollLoops:
         while actions and not self.world.have_faults_ended:
             await self.world.sleep(self.random.expovariate(1.5))
             topic = self.random.choice(list(self.world.settings.topics))
-            if self.consumer.allocation[topic] and not self.consumer.closing:
+            if self.consumer.allocation[topic] and not (self.consumer.closing or self.world.have_faults_ended):
                 await self.random.choice(actions)(topic, self.random.choice(self.consumer.allocation[topic]))
         await asyncio.Event().wait()
 
