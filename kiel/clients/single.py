@@ -23,11 +23,16 @@ log = escaping.logger(__name__)
 ORIGINAL_ARGUMENTS = "deserializer", "max_wait_time", "min_bytes", "max_bytes"
 
 
-class _Default(str):
-    """A default value that can be told from the same string passed explicitly."""
+def _note_explicit_earliest(initialize):
+    """Record an explicit auto_offset_reset="earliest", which the constructor cannot tell from its default."""
 
+    @six.wraps(initialize)
+    def note(self, *arguments, **options):
+        initialize(self, *arguments, **options)
+        is_explicit = len(arguments) > 1 or "auto_offset_reset" in options
+        self._source.expects_beginning = is_explicit and self.auto_offset_reset == "earliest"
 
-_DEFAULT_RESET = _Default("earliest")
+    return note
 
 
 def _accept_original_arguments(initialize):
@@ -70,14 +75,12 @@ class SingleConsumer(BaseConsumer):
     END = LATEST
 
     @_accept_original_arguments
+    @_note_explicit_earliest
     @settings.hints_required
-    def __init__(self, brokers, auto_offset_reset=_DEFAULT_RESET, partitions=None, **options):
-        is_default = auto_offset_reset is _DEFAULT_RESET
-        reset = "earliest" if is_default else auto_offset_reset
-        super(SingleConsumer, self).__init__(brokers, auto_offset_reset=reset, **options)
+    def __init__(self, brokers, auto_offset_reset="earliest", partitions=None, **options):
+        super(SingleConsumer, self).__init__(brokers, auto_offset_reset=auto_offset_reset, **options)
         self.partitions = None if partitions is None else _check_partitions(partitions)
         self._source = _SingleSource(self, self._tasks, self._assignment)
-        self._source.expects_beginning = reset == "earliest" and not is_default
 
     def records(self, topic, start=None, until=None):
         """Return an asynchronous iterator over the topic's Records (Python 3). See ``BaseConsumer.records``.

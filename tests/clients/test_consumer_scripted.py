@@ -1069,7 +1069,7 @@ def test_chosen_partitions_alone_are_read():
 def test_a_chosen_partition_that_there_is_not():
     with ScriptedBroker() as broker:
         broker.topics = {"t": {0: 1}}
-        consumer = yield impatient(broker, partitions={"t": [0, 7], "later": [1]}, auto_offset_reset="earliest")
+        consumer = yield impatient(broker, partitions={"t": [0, 7], "later": [1]})
         error = yield failure(consumer.consume("t"))
         assert isinstance(error, UsageError) and "no partitions [7]; choose from [0]" in str(error)
         yield failure(consumer.consume("later", start=BEGINNING))

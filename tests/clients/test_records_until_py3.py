@@ -184,6 +184,18 @@ def test_position_beyond_log_end_raises_without_reset_policy(cluster):
     run(main())
 
 
+def test_denied_validation_of_position_raises(cluster):
+    async def main():
+        async with kiel.SingleConsumer(cluster.brokers, **LONG_WAIT) as consumer:
+            assert await read(consumer) == []
+            consumer.seek("events", 0, 500)
+            cluster.push_errors("fetch", ["TOPIC_AUTHORIZATION_FAILED"] * 2)
+            with pytest.raises(kiel.AuthorizationError):
+                await read(consumer)
+
+    run(main())
+
+
 @pytest.mark.parametrize("position", [4, 5])
 def test_valid_position_beyond_until_is_kept(cluster, position):
     async def main():

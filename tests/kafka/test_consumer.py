@@ -129,7 +129,7 @@ def test_records_were_deleted(kafka, logbook, reset):
     yield produce(kafka, topic, list(range(10)))
     kafka.delete_records(topic, 0, 6)
     consumer = yield consumer_of(kafka, auto_offset_reset=reset)
-    yield consumer.consume(topic)
+    yield consumer.consume(topic, start=consumer.END)
     consumer.seek(topic, 0, 2)
     if reset == "none":
         error = yield failure(gathered(consumer, topic, 1))
