@@ -4,7 +4,7 @@ import numbers
 
 import six
 
-from kiel import awaitable_results
+from kiel import awaitable_results, callback_errors
 from kiel.clients.json_values import to_json
 from kiel.producing.partitioner import encode_key
 from kiel.protocol.records import to_bytes
@@ -37,6 +37,8 @@ def serialized(message, serializer, topic="", is_key=False):
             raise
         text = "cannot serialize a %s as JSON (%s); pass a serializer= that returns a string or bytes"
         raise TypeError(text % (type(message).__name__, error))
+    except callback_errors.CANCELLED as error:
+        raise callback_errors.as_failure("the serializer", error)
     if type(value) is bytes:
         return value
     name = "key_serializer" if is_key else "serializer"

@@ -5,7 +5,7 @@ import re
 import six
 from tornado import gen
 
-from kiel import settings
+from kiel import callback_errors, settings
 from kiel.exc import AuthenticationError, ConfigurationError, text_of
 from kiel.sasl.mechanism import Mechanism
 
@@ -64,7 +64,7 @@ class OAuthBearer(Mechanism):
     @gen.coroutine
     def _token(self, host):
         try:
-            token = self._request_token(host)
+            token = callback_errors.call("token_provider", self._request_token, host)
             if not isinstance(token, six.string_types):
                 token = yield token
         except gen.BadYieldError:

@@ -7,7 +7,7 @@ import math
 import time
 from typing import TYPE_CHECKING, Any, Awaitable, Callable, Deque, Dict, List, Optional
 
-from kiel import awaitable_results, clock, constants, escaping
+from kiel import awaitable_results, callback_errors, clock, constants, escaping
 from kiel.consuming.deserializer_holds import (
     BAD_RECORD,
     UNUSABLE_SCHEMA,
@@ -168,7 +168,8 @@ class DeserializingBuffer:
             self._client.skipped[record.topic] += 1
             return self._discard(raw, None)
         try:
-            result = awaitable_results.refuse_generator("on_error", on_error(record, raw.error))
+            result = callback_errors.call("on_error", on_error, record, raw.error)
+            awaitable_results.refuse_generator("on_error", result)
         except Exception as failure:  # the callback may raise anything
             return self._discard(raw, failure)
         if awaitable_results.is_awaitable(result):
@@ -179,10 +180,8 @@ class DeserializingBuffer:
     def _discard(self, raw: RawSlice, error: Optional[Exception]) -> None:
         """Reject the first record, or release it and raise `error`."""
         raw.take(1).acknowledge(REJECT if error is None else RELEASE)
-        if isinstance(error, StopIteration):  # which a Future cannot hold
-            raise RuntimeError("on_error raised StopIteration") from error
         if error is not None:
-            raise error
+            raise callback_errors.as_failure("on_error", error)
 
     def health(self) -> Dict[str, Any]:
         return report(each.hold for each in reversed(self._raw) if each.hold is not None)

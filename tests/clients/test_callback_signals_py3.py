@@ -182,3 +182,17 @@ def test_timeout_in_wind_down_is_not_reported_as_close_timeout(cluster, client_c
                 pass
 
     run(main())
+
+
+@pytest.mark.parametrize("callback, result", [("serializer", b"1"), ("partitioner", 0)])
+def test_producer_callback_that_raises_cancelled_error_fails_only_its_record(cluster, logbook, callback, result):
+    fail_once = failing_once(asyncio.CancelledError())
+
+    async def main():
+        async with kiel.Producer(cluster.brokers, **{callback: lambda *_: fail_once() or result}) as producer:
+            with pytest.raises(kiel.ProduceError, match="%s raised CancelledError" % callback):
+                await producer.produce("events", 1, key="a")
+            assert (await producer.produce("events", 1, key="a")).offset == 0
+
+    run(main())
+    logbook.expect("cannot be sent")

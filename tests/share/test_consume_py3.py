@@ -185,6 +185,19 @@ async def test_undecodable_record_is_rejected(queue, on_error, logbook):
     logbook.allow("the record is rejected")
 
 
+@pytest.mark.parametrize("signal", [StopIteration, StopAsyncIteration, asyncio.CancelledError])
+@scenario()
+async def test_on_error_that_raises_a_control_signal_fails_the_call(queue, signal):
+    def on_error(record, error):
+        raise signal()
+
+    await queue.put(["bad"])
+    consumer = await queue.consumer(deserializer=int, on_error=on_error)
+    with pytest.raises(RuntimeError, match="on_error raised %s" % signal.__name__):
+        await next_batch(consumer)
+
+
+
 @scenario()
 async def test_on_error_raise_releases_only_the_undecodable_record(queue):
     await queue.put([0, "bad", 2])
