@@ -77,6 +77,7 @@ class Worker:
     name: str
     slots: Optional[int] = None
     has_dead_letters: bool = False
+    backoff_seconds: float = 1.0
     max_poll_seconds: float = NEVER
     limit_read_at: float = NEVER
     stopped_at: float = NEVER
@@ -105,7 +106,7 @@ class Delivery:
 
     `verdict` is the acknowledgement type that the application asked for, at `decided_at`. `confirmed_at` is when the
     worker read that the broker had stored its `outcome`. By `broken_at`, the lock's connection had closed or
-    its partition had a new leader epoch.
+    its partition had a new leader epoch. At `lost_at`, after a run, health() showed no lock on its partition.
     """
 
     job: Job
@@ -119,6 +120,7 @@ class Delivery:
     outcome: Optional[str] = None
     confirmed_at: float = NEVER
     broken_at: float = NEVER
+    lost_at: float = NEVER
     runs: list = _list()
 
     def __str__(self):

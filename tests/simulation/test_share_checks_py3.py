@@ -94,6 +94,13 @@ def test_unfinished_last_delivery_must_be_dead_lettered_or_logged(scenario, logg
     assert scenario.violations(share_groups.last_deliveries_are_kept_or_logged) == expected
 
 
+@pytest.mark.parametrize("logged_at, expected", [(0.2, []), (NEVER, ["lost lock not logged"])])
+def test_lost_lock_of_a_last_delivery_must_be_logged_even_if_the_job_finishes(scenario, logged_at, expected):
+    scenario.finish(count=5, lost_at=0.5)
+    scenario.job.logged_at = logged_at
+    assert scenario.violations(share_groups.last_deliveries_are_kept_or_logged) == expected
+
+
 @pytest.mark.parametrize("count, stopped_at, is_allowed", [(1, 1, False), (5, 3, False), (5, 1, True)])
 def test_healthy_job_is_dead_lettered_only_when_its_last_worker_stops(scenario, count, stopped_at, is_allowed):
     scenario.deliver(count=count)
@@ -110,6 +117,20 @@ def test_isolated_delivery_excludes_other_handlers_and_fetches(scenario):
     scenario.send(1.2, max_records=1)
     expected = ["job near its limit not alone", "fetch during an isolated delivery"]
     assert scenario.violations(share_groups.jobs_near_the_limit_run_alone) == expected
+
+
+@pytest.mark.parametrize("ended_at, expected", [(1, []), (1.2, ["fetch during an isolated delivery"])])
+def test_isolated_delivery_waits_for_the_fetch_in_flight(scenario, ended_at, expected):
+    scenario.send(0.5, max_records=1, ended_at=ended_at)
+    scenario.finish(1, 4)
+    assert scenario.violations(share_groups.jobs_near_the_limit_run_alone) == expected
+
+
+def test_worker_must_not_idle_during_the_retry_backoff_of_an_isolated_job(scenario):
+    scenario.deliver(count=4, runs=[Span(0, 0), Span(2, 2)])
+    assert scenario.violations(share_groups.isolated_retries_do_not_block_others) == ["retry backoff blocked a worker"]
+    scenario.send(1, max_records=1, ended_at=1.5)
+    assert scenario.violations(share_groups.isolated_retries_do_not_block_others) == []
 
 
 def test_poison_pill_must_not_end_both_isolated_deliveries_of_another_job(scenario):

@@ -10,6 +10,7 @@ from tests.simulation.checks.share_locks import (
     may_have_lost_lock,
     was_frozen,
 )
+from tests.simulation.checks.share_sessions import STALLED_SECONDS
 from tests.simulation.history import APPLIED, FAULT, FROZEN, OUTAGE, Violation
 from tests.simulation.share_history import (
     HEALTHY,
@@ -28,6 +29,10 @@ MAX_IDLE_SECONDS = 3
 BACKOFF_SECONDS = 5
 # The longest pause between two fetches while the circuit breaker is open
 PROBE_SECONDS = 1.1
+# A retry backoff of this length leaves time for a fetch.
+MIN_BACKOFF_SECONDS = 0.15
+# A worker notices this late that its next probe is due.
+PROBE_DELAY_SECONDS = 0.5
 # The pause after a throttled fetch: the quota window and the throttle time
 THROTTLE_PAUSE_SECONDS = 12
 
@@ -67,6 +72,8 @@ def last_deliveries_are_kept_or_logged(history, run):
         if worker.crashed_at < job.logged_at and delivery.confirmed_at == NEVER:
             continue
         yield APPLIED
+        if delivery.lost_at < job.logged_at:
+            yield Violation("lost lock not logged", f"{worker} lost the last {delivery}")
         if not _is_lost(job):
             continue
         if job.logged_at == NEVER:
@@ -89,20 +96,64 @@ def healthy_jobs_are_not_failed(history, run):
             yield Violation("healthy job failed", f"{job} was dead-lettered or skipped")
 
 
+def _is_isolated(run, delivery):
+    return delivery.count >= max(2, run.limit - 1) and run.knows_limit(delivery)
+
+
+def _fetches(worker):
+    """Return the Spans in which the worker waited for a fetch that could acquire records."""
+    fetches = [each for each in worker.requests if each.max_records]
+    return [Span(each.sent_at, min(each.ended_at, each.sent_at + STALLED_SECONDS)) for each in fetches]
+
+
 @share_check
 def jobs_near_the_limit_run_alone(history, run):
     """The handlers of a deleted topic's jobs are abandoned, so nothing waits for them."""
     for worker in (each for each in run.workers if each.runs_process):
         spans = [(each, span) for each in worker.deliveries for span in each.runs if span.end < each.job.deleted_at]
+        fetches = _fetches(worker)
         for delivery, span in spans:
-            if delivery.count < max(2, run.limit - 1) or not run.knows_limit(delivery):
+            if not _is_isolated(run, delivery):
                 continue
             yield APPLIED
             for other, each in spans:
                 if other is not delivery and each.start < span.end and span.start < each.end:
                     yield Violation("job near its limit not alone", f"{worker} ran {delivery} with {other}")
-            if any(each.max_records and span.start < each.sent_at < span.end for each in worker.requests):
+            if any(each.start < span.end and span.start < each.end for each in fetches):
                 yield Violation("fetch during an isolated delivery", f"{worker} fetched while it ran {delivery}")
+
+
+def _may_be_paused(history, run, delivery, end):
+    """Whether a fault, an outage or a revocation may have stopped the fetches of the delivery's partition by `end`."""
+    worker = delivery.worker
+    start = delivery.acquired_at - PROBE_SECONDS
+    is_assigned = any(
+        each.start <= delivery.acquired_at and end <= each.end
+        for each in _assigned_periods([worker], delivery.job.partition)
+    )
+    return (
+        not is_assigned
+        or may_have_lost_lock(history, run, delivery, end)
+        or not APPLICATION_FAULTS.issuperset(history.subjects(FAULT, start, end))
+        or history.subjects(OUTAGE, start - BACKOFF_SECONDS, end)
+    )
+
+
+@share_check
+def isolated_retries_do_not_block_others(history, run):
+    """During the retry backoff of an isolated job, its worker runs other jobs or fetches them."""
+    for delivery in (each for each in run.deliveries() if _is_isolated(run, each)):
+        worker = delivery.worker
+        for failed, retry in zip(delivery.runs, delivery.runs[1:]):
+            received_at = max(each.received_at for each in worker.deliveries if each.received_at <= retry.start)
+            # An open circuit breaker allows one fetch per backoff.
+            start = max(failed.end, received_at + worker.backoff_seconds + PROBE_DELAY_SECONDS)
+            if retry.start - start < MIN_BACKOFF_SECONDS or _may_be_paused(history, run, delivery, retry.start):
+                continue
+            yield APPLIED
+            work = _fetches(worker) + [span for each in worker.deliveries for span in each.runs]
+            if not any(each.start < retry.start and failed.end < each.end for each in work):
+                yield Violation("retry backoff blocked a worker", f"{worker} was idle between attempts of {delivery}")
 
 
 def _pill_that_ended(history, run, delivery):
@@ -119,11 +170,12 @@ def _pill_that_ended(history, run, delivery):
 @share_check
 def one_poison_pill_drops_no_healthy_job(history, run):
     """This needs two isolated deliveries, which a limit of 2 lacks."""
-    for job in filter(_is_healthy, run.jobs if run.limit > 2 else ()):
+    for job in run.jobs if run.limit > 2 else ():
         pills = [_pill_that_ended(history, run, each) for each in job.deliveries]
-        if any(pills):
+        if len(pills) > 1 and pills[-1] is not None and pills[-1] is pills[-2]:
+            # Usually the job is the pill itself, which has had its isolated deliveries alone.
             yield APPLIED
-            if _is_lost(job) and len(pills) > 1 and pills[-1] is not None and pills[-1] is pills[-2]:
+            if _is_healthy(job) and _is_lost(job):
                 yield Violation("job dropped with a poison pill", f"{job} was dropped together with {pills[-1]}")
 
 
@@ -152,8 +204,8 @@ def _gaps(spans):
     yield Span(until, NEVER)
 
 
-def _assigned_periods(run, partition):
-    for worker in run.workers:
+def _assigned_periods(workers, partition):
+    for worker in workers:
         ends = [each.time for each in worker.assignments[1:]] + [NEVER]
         for assignment, end in zip(worker.assignments, ends):
             if partition in assignment.partitions and assignment.time < worker.stopped_at:
@@ -164,7 +216,9 @@ def _assigned_periods(run, partition):
 def failing_jobs_do_not_delay_others(history, run):
     explained = _explained_waits(history, run)
     partitions = {job.partition for job in run.jobs}
-    idle_periods = {each: list(_gaps([*explained, *_gaps(_assigned_periods(run, each))])) for each in partitions}
+    idle_periods = {
+        each: list(_gaps([*explained, *_gaps(_assigned_periods(run.workers, each))])) for each in partitions
+    }
     for job in run.jobs:
         starts = [span.start for each in job.deliveries for span in each.runs]
         if not starts or job.kind == UNDECODABLE:
@@ -183,6 +237,7 @@ CHECKS = (
     last_deliveries_are_kept_or_logged,
     healthy_jobs_are_not_failed,
     jobs_near_the_limit_run_alone,
+    isolated_retries_do_not_block_others,
     one_poison_pill_drops_no_healthy_job,
     failing_jobs_do_not_delay_others,
 )

@@ -113,6 +113,7 @@ def fetches_are_paced(history, run):
             if any(later - earlier < 1 for earlier, later in zip(empty, empty[most:])):
                 yield Violation("request storm", f"{worker} sent broker {broker_id} over {most} empty fetches a second")
             for time in (each.ended_at for each in requests if each.is_throttled):
+                yield APPLIED
                 if any(each.max_records and 0 < each.sent_at - time < QUOTA_WINDOW_SECONDS for each in requests):
                     yield Violation("fetch within the quota window", f"{worker} did not pause for broker {broker_id}")
 

@@ -1,5 +1,6 @@
 """A Table shows what its topic holds, and its waits and callbacks agree with that: docs/tables.rst."""
 
+from tests.simulation.checks.share_locks import APPLICATION_FAULTS
 from tests.simulation.history import APPLIED, FAULT, Violation
 from tests.simulation.table_history import CONNECT, INCARNATION, WAIT_FOR, Snapshot, table_check
 
@@ -105,9 +106,9 @@ def waits_return_with_their_writes(history, run, reader):
 
 @table_check
 def waits_are_prompt(history, run, reader):
-    """Only faults, open transactions and on_change delay a wait after the load."""
+    """Only broker and network faults, open transactions and on_change delay a wait after the load."""
     for wait in (each for each in reader.waits if each.call != CONNECT):
-        if history.subjects(FAULT, wait.start - FAULT_EFFECT_SECONDS, wait.end):
+        if not APPLICATION_FAULTS.issuperset(history.subjects(FAULT, wait.start - FAULT_EFFECT_SECONDS, wait.end)):
             continue
         yield APPLIED
         delays = [

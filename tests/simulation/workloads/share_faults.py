@@ -9,7 +9,7 @@ from tests.simulation.share_history import SHORT_CLOSE_MS
 from tests.simulation.workloads.share_observer import GROUP, TOPIC, acquired_offsets
 
 # Each restart or reconnection costs a dozen requests.
-MAX_INTERRUPTIONS = 6
+MAX_INTERRUPTIONS = 8
 
 _SESSION_ERRORS = ("SHARE_SESSION_NOT_FOUND", "INVALID_SHARE_SESSION_EPOCH", "NOT_LEADER_OR_FOLLOWER")
 _TRANSIENT_ERRORS = {
@@ -17,6 +17,14 @@ _TRANSIENT_ERRORS = {
     "share_acknowledge": _SESSION_ERRORS + ("REQUEST_TIMED_OUT", "INVALID_SHARE_SESSION_EPOCH"),
     "share_group_heartbeat": ("COORDINATOR_LOAD_IN_PROGRESS", "UNKNOWN_MEMBER_ID"),
 }
+# (error, the topics whose partitions fail, or None if the whole request does)
+_ACKNOWLEDGEMENT_ERRORS = (
+    ("INVALID_SHARE_SESSION_EPOCH", None),
+    ("INVALID_SHARE_SESSION_EPOCH", None),
+    ("SHARE_SESSION_NOT_FOUND", None),
+    ("REQUEST_TIMED_OUT", {TOPIC}),
+    ("REQUEST_TIMED_OUT", {TOPIC}),
+)
 
 
 async def repeat(world, fault):
@@ -60,16 +68,30 @@ class Interruptions:
         self._world = world
         self._limit = limit
         self._random = world.random("interruptions")
-        kinds = [self._close, self._cancel, self._reset, self._change_leader, self._recreate_topic, self._revoke]
-        self._kinds = self._random.sample(kinds, self._random.choice([1, 2, 3]))
+        kinds = [self._close, self._cancel, self._change_leader, self._recreate_topic, self._revoke]
+        kinds += [self._reset, self._fail_acknowledgement] * 2
+        self._kinds = self._random.sample(kinds, self._random.choice([2, 3, 4]))
         self._tasks = []
         # {member id: the partition that the coordinator withholds}
         self._revoked = {}
+        # The member ids whose next acknowledgement fails
+        self._failing = set()
 
     async def run(self):
-        with registered(self._world.cluster.on_response, self._on_response):
+        cluster = self._world.cluster
+        with registered(cluster.on_response, self._on_response), registered(cluster.error_sources, self._inject):
             await self._world.sleep(self._world.faults_end_at)
             await asyncio.gather(*self._tasks)
+
+    def _inject(self, call):
+        if call.api not in ("share_fetch", "share_acknowledge") or call.body.member_id not in self._failing:
+            return None
+        if not any(each.acknowledgement_batches for topic in call.body.topics for each in topic.partitions):
+            return None
+        self._failing.remove(call.body.member_id)
+        name, topics = self._random.choice(_ACKNOWLEDGEMENT_ERRORS)
+        self._mark("session_errors", f"an acknowledgement fails with {name}")
+        return InjectedError(getattr(codes, name), topics)
 
     def _on_response(self, channel, call, response):
         if call.api == "share_group_heartbeat" and response.assignment is not None:
@@ -78,18 +100,20 @@ class Interruptions:
         acquired = acquired_offsets(response) if call.api == "share_fetch" else ()
         if acquired and len(self._tasks) < MAX_INTERRUPTIONS and not self._world.have_faults_ended:
             (_, partition), _, count = max(acquired, key=lambda each: each[2])
-            if self._random.random() < (0.6 if count >= self._limit else 0.2):
-                interruption = self._interrupt(channel.connection, call.body.member_id, partition)
+            is_last = count >= self._limit
+            if self._random.random() < (0.8 if is_last else 0.2):
+                kind = self._random.choice(self._kinds + [self._reset] * 3 * is_last)
+                interruption = self._interrupt(kind, channel.connection, call.body.member_id, partition)
                 self._tasks.append(asyncio.ensure_future(interruption))
 
-    async def _interrupt(self, connection, member_id, partition):
+    async def _interrupt(self, kind, connection, member_id, partition):
         world = self._world
         await world.sleep(self._random.uniform(0, self._random.choice([2 * world.network.latency, 0.05, 0.3])))
         if (
             not (world.have_faults_ended or connection.socket.process.stopping.done())
             and TOPIC in world.cluster.state.topics
         ):
-            await self._random.choice(self._kinds)(connection, member_id, partition)
+            await kind(connection, member_id, partition)
 
     def _mark(self, name, text):
         self._world.history.mark(FAULT, name)
@@ -108,6 +132,9 @@ class Interruptions:
     async def _reset(self, connection, member_id, partition):
         self._mark("reset", f"{connection.name} is reset")
         connection.reset()
+
+    async def _fail_acknowledgement(self, connection, member_id, partition):
+        self._failing.add(member_id)
 
     async def _change_leader(self, connection, member_id, partition):
         cluster = self._world.cluster

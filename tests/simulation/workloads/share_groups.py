@@ -57,8 +57,8 @@ class JobQueue:
             max_records_per_second=pick([None] * 5 + [50]),
             on_failure=pick(["dead-letter", "dead-letter", "skip"]),
             # Too few failures to open the circuit breaker would exhaust the attempts of healthy jobs.
-            max_attempts=10**6 if self.has_outages else pick([1, 3]),
-            backoff_ms=pick([100, 1000]),
+            max_attempts=10**6 if self.has_outages else pick([1, 3, 3, 4]),
+            backoff_ms=pick([100, 300, 1000]),
             backoff_max_ms=1000,
             circuit_breaker_threshold=pick([2, 5, 20]),
             # The last jobs may all be poison, which looks like an outage.
@@ -105,17 +105,21 @@ class JobQueue:
         world = self._world
         random = world.random("jobs")
         mean_pause = (world.faults_end_at - world.now()) / FEEDS
-        pills = random.choice([0, 0, 0, 1, 1, 2])
+        pills = random.choice([0, 0, 1, 1, 1, 2])
         has_bad_import = random.random() < 0.2
         while not world.have_faults_ended:
             kinds = random.choices([HEALTHY, SLOW, POISON, UNDECODABLE], [24, 1, 3, 1], k=random.choice([1, 2, 5, 10]))
             if pills and random.random() < 0.5:
-                kinds[random.randrange(len(kinds))] = CRASHING
+                self._enqueue(random, random.sample([CRASHING] + [HEALTHY] * 4, 5), max(0, self._run.limit - 3))
                 pills = pills - 1
             if has_bad_import and random.random() < 0.5:
                 self._enqueue(random, [POISON] * 15, 0)
                 has_bad_import = False
-            self._enqueue(random, kinds, random.choice([0, 0, 0, self._run.limit - 2, self._run.limit - 1]))
+            used_deliveries = random.choice([0, 0, 0, self._run.limit - 2] + [self._run.limit - 1] * 2)
+            if used_deliveries and random.random() < 0.7:
+                # A job that waits for its retry gives faults time to hit its last deliveries.
+                kinds.insert(0, POISON)
+            self._enqueue(random, kinds, used_deliveries)
             await world.sleep(random.expovariate(1 / mean_pause) * random.choice([0, 1, 1]))
         # Let the last fault recreate the topic.
         await asyncio.sleep(0.001)

@@ -97,6 +97,7 @@ class ProcessApplication(Application):
         options = dict(self._queue.options)
         self.worker.slots = options["concurrency"] * (options["batch_size"] or 1)
         self.worker.has_dead_letters = options["on_failure"] == "dead-letter"
+        self.worker.backoff_seconds = options["backoff_ms"] / 1000
         if not self.worker.has_dead_letters:
             options["on_failure"] = lambda record, _: self._finish([record], REJECT)
         await self._connect()
@@ -181,6 +182,7 @@ class ConsumeApplication(Application):
             try:
                 with self._running([delivery]):
                     await self._run_job(delivery)
+                self._note_lost_lock(delivery)
             except (PoisonJob, ConnectionError) as error:
                 choices = [RELEASE, None] + [REJECT] * 2 * isinstance(error, PoisonJob)
                 verdict = record and self._random.choice(choices)
@@ -189,6 +191,11 @@ class ConsumeApplication(Application):
                     break
                 (self.consumer.release if verdict == RELEASE else self.consumer.reject)(record)
                 self._decide([delivery], verdict)
+
+    def _note_lost_lock(self, delivery):
+        is_locked = delivery.job.partition[1] in self.consumer.health()["locks"].get(TOPIC, ())
+        if not (is_locked or self._process.has_crashed):
+            delivery.lost_at = self._now()
 
     def _give_back(self, deliveries, handled):
         self.consumer.give_back(handled)

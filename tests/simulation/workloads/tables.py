@@ -5,7 +5,7 @@ import functools
 import json
 
 import kiel
-from tests.simulation.checks.tables import is_caught_up
+from tests.simulation.checks.tables import FAULT_EFFECT_SECONDS, is_caught_up
 from tests.simulation.process import CallCancelled, supervise
 from tests.simulation.table_history import (
     CATCH_UP,
@@ -86,11 +86,16 @@ class Application:
         while not (self._world.have_faults_ended or self._process.stopping.done()):
             await self._world.sleep(self._random.expovariate(1 / mean_pause))
             try:
-                await self._process.call(self._wait())
+                await self._process.call(self._wait(CATCH_UP if self._random.random() < 0.35 else WAIT_FOR))
             except (kiel.KielError, CallCancelled) as error:
                 self._process.log_or_raise(error)
         await asyncio.shield(changing)
         await self._follow_to_the_end()
+        if self._random.random() < 0.25 and not self._process.stopping.done():
+            # On an idle topic, no write ends a long poll that a wait might be queued behind.
+            await asyncio.sleep(FAULT_EFFECT_SECONDS)
+            for _ in range(2):
+                await self._wait(CATCH_UP, timeout_ms=10000)
 
     def _create_table(self, brokers, **settings):
         reader = self._reader
@@ -139,13 +144,13 @@ class Application:
             self._running_callbacks -= 1
             changes[index] = changes[index]._replace(end=self._world.now())
 
-    async def _wait(self):
+    async def _wait(self, name, timeout_ms=None):
         table = self._table
-        timeout_ms = self._random.choice([300, 2000, 2000])
+        timeout_ms = timeout_ms or self._random.choice([300, 2000, 2000])
         # Metadata is the only sign that the table has noticed a recreated topic before it has reloaded.
         noticed = self._topic.incarnations.get(table.client.cluster.topic_ids.get(TOPIC), 0)
         known = max(noticed, self._look().get(INCARNATION, 0))
-        if self._random.random() < 0.35:
+        if name == CATCH_UP:
             wait = Wait(CATCH_UP, self._world.now(), None, None)
             call = table.catch_up
         else:
