@@ -162,8 +162,9 @@ class ShareSessionHandler:
                 results[SharePartition(name, each.partition_index, topic.topic_id)] = each
         is_fetch = response.api == "share_fetch"
         failures = self._failures
-        for tp, ranges in self._acks.items():
-            self._acknowledged(tp, ranges, results.get(tp), is_fetch, response)
+        # Confirmations go first, because a failure also expires the old locks of other partitions.
+        for tp in sorted(self._acks, key=lambda tp: tp not in results or _acknowledge_code(results[tp], is_fetch) != 0):
+            self._acknowledged(tp, self._acks[tp], results.get(tp), is_fetch, response)
         for tp, result in results.items() if is_fetch else ():
             if result.error_code:
                 self._partition_failed(tp, self._error(result.error_code, result.error_message, tp), result, response)
@@ -190,7 +191,7 @@ class ShareSessionHandler:
     ) -> None:
         if result is None:
             return self.locks.lose({each.acquisition for each in ranges}, "the response omitted the partition")
-        code = result.acknowledge_error_code if is_fetch else result.error_code
+        code = _acknowledge_code(result, is_fetch)
         if not code:
             return self.locks.confirm(ranges, self.sent_at)
         error = self._error(code, result.acknowledge_error_message if is_fetch else result.error_message, tp)
@@ -248,6 +249,11 @@ class ShareSessionHandler:
     def _error(self, code: int, message: Optional[str], tp: Optional[SharePartition] = None) -> BrokerError:
         about = "broker %d" % self._broker_id if tp is None else "%s[%d]" % tp[:2]
         return errors.exception(code, "share group %s, %s" % (self._client.group_name, about), message)
+
+
+def _acknowledge_code(result: PartitionData, is_fetch: bool) -> int:
+    code: int = result.acknowledge_error_code if is_fetch else result.error_code
+    return code
 
 
 def _is_leader_error(error: BrokerError) -> bool:

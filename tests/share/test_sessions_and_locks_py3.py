@@ -95,6 +95,29 @@ async def test_disconnect_fails_acknowledgements(queue, logbook):
     await check_failed_acknowledgement(queue, consumer, logbook)
 
 
+@scenario(partitions=2, record_lock_duration_ms=1000, renew_acknowledge_enable="false")
+async def test_confirmed_acknowledgement_does_not_fail_with_another_partitions_expired_lock(queue, logbook):
+    for partition in range(2):
+        await queue.put([partition], partition)
+    proxy, consumer = await queue.proxied()
+    assert len(await next_batch(consumer)) == 2
+    await asyncio.sleep(1.1)
+
+    async def confirm_last_partition(request, forward):
+        proxy.hooks.clear()
+        response = await forward()
+        response.responses[0].partitions[-1].error_code = 0
+        return response
+
+    proxy.hooks["share_acknowledge"] = confirm_last_partition
+    consumer.acknowledge()
+    with pytest.raises(kiel.CommitFailedError):
+        await consumer.commit()
+    assert outcomes(consumer) == {"accepted": 1, "failed": 1}
+    for text in "could not acknowledge 1 records", "share.renew.acknowledge.enable":
+        logbook.expect(text)
+
+
 @scenario(brokers=2)
 async def test_leader_error_without_new_leader_refreshes_metadata(queue, logbook):
     await queue.put([0])
