@@ -189,6 +189,9 @@ def _explained_waits(history, run):
         spans += [Span(time, time + THROTTLE_PAUSE_SECONDS) for time in throttled]
     for each in run.deliveries():
         spans += each.runs
+        if each.received_at < NEVER:
+            # A backlog costs a round trip per fetch.
+            spans.append(Span(2 * each.acquired_at - each.received_at, each.received_at))
         if each.count > max(1, run.limit - 3):
             spans.append(Span(each.acquired_at, each.acquired_at + PROBE_SECONDS))
     return spans
