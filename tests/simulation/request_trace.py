@@ -26,7 +26,9 @@ class Request:
 
     `in_flight` are earlier requests whose responses the process was certainly still waiting for. A request `is_late` if
     its client had disconnected before the broker read it. Unless it `is_answered`, the client got no response.
-    `leaves_open` is whether the coordinator had an open transaction for the transactional id afterwards.
+    `leaves_open` is whether the coordinator had an open transaction for the transactional id afterwards. It
+    `is_verified` if its connection had carried a metadata response. `has_issued_id` is whether the broker's cluster had
+    issued its batches' producer ids to the process.
     """
 
     process: str
@@ -43,6 +45,8 @@ class Request:
     producer: Optional[tuple] = None
     batches: tuple = ()
     leaves_open: bool = False
+    is_verified: bool = True
+    has_issued_id: bool = True
 
 
 class RequestTrace:
@@ -56,6 +60,9 @@ class RequestTrace:
         self._unhandled = collections.defaultdict(collections.deque)
         # {Request: Connection} while the response has certainly not arrived
         self._awaited = {}
+        self._verified = set()
+        # {(ClusterState, process): producer ids}
+        self._issued = collections.defaultdict(set)
 
     def start(self):
         self._world.network.on_request.append(self._sent)
@@ -68,6 +75,7 @@ class RequestTrace:
             self._awaited = {each: its for each, its in self._awaited.items() if its.is_open}
             in_flight = tuple(each for each in self._awaited if each.process == process)
             request = Request(process, api, self._world.now(), connection.channel.broker.node_id, in_flight)
+            request.is_verified = connection in self._verified
             self._awaited[request] = connection
             self._world.history.requests.append(request)
         self._unhandled[connection].append(request)
@@ -76,12 +84,18 @@ class RequestTrace:
         world = self._world
         connection = channel.connection
         request = self._unhandled[connection].popleft()
+        if call.api == "metadata":
+            self._verified.add(connection)
         if self._group is not None and call.api in ("offset_commit", "end_txn"):
             self._record_commits(connection)
         if request is not None:
             request.handled_at = world.now()
             request.is_late = not connection.is_open
             _read_contents(request, call.body, response)
+            issued = self._issued[channel.broker.cluster, request.process]
+            if call.api == "init_producer_id":
+                issued.add(response.producer_id)
+            request.has_issued_id = issued.issuperset(batch.producer[0] for batch in request.batches)
             coordinator = world.cluster.state.transactional_ids.get(request.transactional_id)
             request.leaves_open = coordinator is not None and coordinator.state == ONGOING
             if not connection.loses_responses:

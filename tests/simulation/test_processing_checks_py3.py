@@ -98,7 +98,7 @@ def test_exceeding_max_records_per_second_is_a_violation(gap, found):
 
 @pytest.mark.parametrize("at, found", [(14, {"first attempt delayed"}), (12.1, set())])
 def test_open_circuit_breaker_must_not_delay_a_new_key(at, found):
-    history = history_of([dataclasses.replace(call(0, 11, FAILED), is_breaker_open=True), call(1, at)])
+    history = history_of([call(0, 11, FAILED), dataclasses.replace(call(1, at), is_breaker_open=True)])
     history.jobs[1].produced_at = 12
     assert kinds(history, processing.breaker_delays_no_first_attempt) == found
 
@@ -140,6 +140,18 @@ def test_commit_may_pass_a_job_once_it_is_in_a_retry_topic(at, found):
     write(history, at, "retry.readers.700", 0)
     history.group_commits = [commit(2, 1)]
     assert kinds(history, processing_commits.commits_keep_unfinished_jobs) == found
+
+
+@pytest.mark.parametrize(
+    "commits, is_valid", [([commit(3, 1)], True), ([commit(3, 0)], False), ([commit(4, 1)], False)]
+)
+def test_output_must_commit_in_the_same_transaction_as_its_offset(commits, is_valid):
+    history = history_of([call(0, 1, transactional_id="member")])
+    write(history, 2, "output", 0)
+    history.requests.append(Request("member", "end_txn", 3, handled_at=3))
+    history.group_commits = commits
+    expected = set() if is_valid else {"result committed without its offset"}
+    assert kinds(history, processing_commits.results_commit_with_their_jobs) == expected
 
 
 @pytest.mark.parametrize("is_late, found", [(False, {"commit moved back"}), (True, set())])

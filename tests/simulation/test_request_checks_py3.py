@@ -5,7 +5,7 @@ import dataclasses
 import pytest
 
 from tests.simulation.checks import check, fencing, requests
-from tests.simulation.history import FAULT, FENCED, Condition, History
+from tests.simulation.history import ACKNOWLEDGED, FAILED, FAULT, FENCED, UNCERTAIN, Condition, History, Record
 from tests.simulation.request_trace import Batch, Request
 from tests.simulation.settings import choose
 
@@ -51,6 +51,59 @@ def test_batch_must_not_follow_a_retry_in_flight():
     retry = produce(2, 0)
     assert kinds(requests.retries_are_sent_alone, [produce(1, 0), retry, produce(2, 1, retry)]) == ["retry pipelined"]
     assert not kinds(requests.retries_are_sent_alone, [produce(1, 0), retry, produce(3, 1)])
+
+
+@pytest.mark.parametrize(
+    "fields, expected",
+    [
+        ({}, []),
+        (dict(is_verified=False), ["batch on an unverified connection"]),
+        (dict(has_issued_id=False), ["producer id of another cluster"]),
+    ],
+)
+def test_batch_needs_a_verified_connection_and_producer_id(fields, expected):
+    assert kinds(requests.batches_use_verified_ids, [produce(1, 0, **fields)]) == expected
+
+
+@pytest.mark.parametrize(
+    "retry, outcome, expected",
+    [
+        ({}, UNCERTAIN, []),
+        ({}, FAILED, ["batch in doubt failed definitely"]),
+        (dict(sequence=1), ACKNOWLEDGED, ["batch in doubt renumbered"]),
+        (dict(producer=(7, 1)), ACKNOWLEDGED, ["batch in doubt renumbered"]),
+    ],
+)
+def test_batch_in_doubt_keeps_its_sequence_or_fails_as_uncertain(retry, outcome, expected):
+    trace = [produce(1, 0, is_answered=False), produce(2, 0, **retry)]
+    records = [Record(0, "app", TOPIC, outcome=outcome)]
+    assert kinds(requests.batches_in_doubt_keep_their_sequence, trace, records=records) == expected
+
+
+@pytest.mark.parametrize("producer, is_valid", [((7, 1), True), ((7, 0), False), ((8, 0), False)])
+def test_batch_after_an_uncertain_failure_needs_a_higher_epoch_of_the_same_id(producer, is_valid):
+    trace = [
+        produce(1, 0, is_answered=False, transactional_id=None),
+        produce(3, 1, producer=producer, transactional_id=None),
+    ]
+    records = [Record(0, "app", TOPIC, outcome=UNCERTAIN, finished_at=2), Record(1, "app", TOPIC, produced_at=3)]
+    expected = [] if is_valid else ["uncertain batch not fenced"]
+    assert kinds(requests.uncertain_failure_bumps_the_epoch, trace, records=records) == expected
+
+
+@pytest.mark.parametrize("epochs, expected", [((0, 1), []), ((1, 0), ["batch of an older epoch"])])
+def test_old_epoch_must_resolve_before_the_new_one_starts(epochs, expected):
+    trace = [produce(at, at, producer=(7, epoch), transactional_id=None) for at, epoch in enumerate(epochs)]
+    assert kinds(requests.old_epoch_resolves_first, trace) == expected
+
+
+@pytest.mark.parametrize("at, expected", [(2, []), (1, ["results out of order"])])
+def test_records_of_a_partition_are_acknowledged_in_order(at, expected):
+    records = [
+        Record(number, "app", TOPIC, outcome=ACKNOWLEDGED, offset=number, finished_at=each)
+        for number, each in enumerate([2, at])
+    ]
+    assert kinds(requests.results_keep_batch_order, [], records=records) == expected
 
 
 def test_end_txn_must_wait_for_requests_in_flight():

@@ -21,6 +21,11 @@ def _calls_by_process(history):
     return found
 
 
+def _outcomes_are_timed(call):
+    """With transactions, a call succeeds only when its output is acknowledged, some time after its ``ended_at``."""
+    return call.options["transactional_id"] is None
+
+
 def every_job_is_finished(history):
     handled = {each for call in history.calls if call.outcome == SUCCEEDED for each in call.record_ids}
     if history.jobs:
@@ -108,6 +113,8 @@ def outage_uses_no_attempts(history):
         threshold = calls[0].options["circuit_breaker_threshold"]
         streak = sorted(first_attempts, key=lambda call: call.ended_at)[:threshold]
         start, end = (streak[0].ended_at, streak[-1].ended_at) if len(streak) == threshold else (0, math.inf)
+        if not _outcomes_are_timed(calls[0]):
+            continue
         if any(call.outcome == SUCCEEDED and start <= call.ended_at <= end for call in by_process[calls[0].process]):
             continue
         ids = {call.record_ids[0] for call in streak} - routed
@@ -127,7 +134,7 @@ def only_new_failures_open_the_breaker(history):
         earlier = list(itertools.takewhile(lambda call: not call.is_breaker_open, calls))
         # The breaker opened after the last of these calls began.
         proven = [call for call in earlier if call.outcome == SUCCEEDED and call.ended_at < earlier[-1].began_at]
-        if not proven or len(earlier) == len(calls):
+        if not proven or len(earlier) == len(calls) or not _outcomes_are_timed(calls[0]):
             continue
         yield APPLIED
         first_success_at = min(call.ended_at for call in proven)
@@ -182,7 +189,7 @@ def breaker_delays_no_first_attempt(history):
     for index, call in enumerate(history.calls):
         for job in filter(None, (unstarted.pop(each, None) for each in call.record_ids)):
             earlier = [each for each in history.calls[:index] if each.process == call.process]
-            if any(each.is_breaker_open for each in earlier[-1:]) and _was_free(history, job, call, earlier):
+            if call.is_breaker_open and _was_free(history, job, call, earlier):
                 yield APPLIED
                 if call.began_at - job.produced_at > PROMPT_SECONDS:
                     yield Violation(

@@ -9,7 +9,7 @@ import zlib
 from kiel.protocol.records import varints
 from tests.simulation import request_trace
 from tests.simulation.checks.exemptions import is_disturbed
-from tests.simulation.history import APPLIED, COMMITTED, SUCCEEDED, Violation
+from tests.simulation.history import APPLIED, COMMITTED, SUCCEEDED, Violation, format_ids
 
 METADATA_PREFIX = "kiel1:"
 
@@ -103,6 +103,26 @@ def commits_keep_unfinished_jobs(history):
                 yield Violation("unfinished job committed", f"{commit.process} passed r{job_id} at {commit.time:.3f}")
 
 
+def results_commit_with_their_jobs(history):
+    """If every member crashed right after a transaction, the group would read none of the jobs with a result in it."""
+    if not _is_transactional(history):
+        return
+    ends = [each for each in history.requests if each.api == "end_txn" and each.error is None]
+    results = collections.defaultdict(list)
+    for job_id, request, copy in committed_writes(history):
+        own = (each.handled_at for each in ends if each.process == request.process and each.handled_at >= copy.time)
+        if not is_retry_topic(copy.topic):
+            results[min(own, default=math.inf)].append(job_id)
+    copies = _copies(history)
+    for commit, is_passed in _group_states(history):
+        for job_id in results.pop(commit.time, ()):
+            yield APPLIED
+            if not all(map(is_passed, copies[job_id])):
+                yield Violation("result committed without its offset", f"r{job_id} at {commit.time:.3f}")
+    for time, job_ids in results.items():
+        yield Violation("result committed without its offset", f"{format_ids(job_ids)} at {time:.3f}")
+
+
 def commits_move_forward(history):
     """Only an OffsetCommit that timed out can arrive after a newer one."""
     offsets = {}
@@ -157,4 +177,10 @@ def _may_repeat(history, job_id, copies, first, success, repeat):
     return any(is_disturbed(history, each, start, repeat.began_at) for each in writers | {success.process})
 
 
-CHECKS = (commits_keep_unfinished_jobs, commits_move_forward, jobs_have_one_result, finished_jobs_are_not_repeated)
+CHECKS = (
+    commits_keep_unfinished_jobs,
+    results_commit_with_their_jobs,
+    commits_move_forward,
+    jobs_have_one_result,
+    finished_jobs_are_not_repeated,
+)

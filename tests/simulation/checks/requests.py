@@ -4,10 +4,11 @@ Most breaches of these lose a record only together with a rare fault, but every 
 """
 
 import collections
+import itertools
 import math
 
 from tests.simulation import request_trace
-from tests.simulation.history import APPLIED, Violation, format_ids
+from tests.simulation.history import ACKNOWLEDGED, APPLIED, FAILED, STATE_LOST, UNCERTAIN, Violation, format_ids
 from tests.simulation.request_trace import TRANSACTION_APIS
 
 # Brokers recognize duplicates of this many batches.
@@ -58,6 +59,90 @@ def retries_are_sent_alone(history):
             yield Violation("retry pipelined", _describe(request, batch))
 
 
+def batches_use_verified_ids(history):
+    """Every cluster issues the same producer ids, so a producer must notice a new cluster before it sends a batch."""
+    for request, batch in request_trace.batches(history):
+        if batch.producer[0] >= 0:
+            yield APPLIED
+            if not request.is_verified:
+                yield Violation("batch on an unverified connection", _describe(request, batch))
+            if not request.has_issued_id:
+                yield Violation("producer id of another cluster", _describe(request, batch))
+
+
+def _record_batches(history):
+    """Return the traced batches if each record id belongs to one produce() call. process() resends its output."""
+    return [] if history.jobs else request_trace.batches(history)
+
+
+def batches_in_doubt_keep_their_sequence(history):
+    """A batch that was stored or got no response is retried unchanged, and never fails definitely."""
+    in_doubt = {}
+    for request, batch in _record_batches(history):
+        earlier = {in_doubt[each] for each in batch.record_ids if each in in_doubt}
+        if earlier:
+            yield APPLIED
+            if earlier != {batch[:5]}:
+                yield Violation("batch in doubt renumbered", _describe(request, batch))
+        if batch.offset is not None or not request.is_answered:
+            in_doubt.update(dict.fromkeys(batch.record_ids, batch[:5]))
+    for record in (history.records[each] for each in in_doubt):
+        if record.outcome == FAILED and not record.is_transactional:
+            yield Violation("batch in doubt failed definitely", f"{record} failed with {record.cause}")
+
+
+def _by_partition(history):
+    """Return a list of (Request, Batch) for each non-transactional producer and partition."""
+    found = collections.defaultdict(list)
+    for request, batch in _record_batches(history):
+        if request.transactional_id is None:
+            found[request.process, batch.topic, batch.partition].append((request, batch))
+    return found.values()
+
+
+def uncertain_failure_bumps_the_epoch(history):
+    """New batches then have a higher epoch of the same producer id, which makes the broker reject a delayed request."""
+    for sent in _by_partition(history):
+        for index, (request, batch) in enumerate(sent):
+            record = history.records[batch.record_ids[-1]]
+            # A batch that has expired may have been rejected every time, or may still be acknowledged.
+            is_resolved = request.is_answered and (batch.offset is not None or record.cause == "DeadlineError")
+            if record.outcome != UNCERTAIN or is_resolved:
+                continue
+            if any(record.id in its.record_ids for _, its in sent[index + 1 :]):
+                continue
+            new = (each for each in sent if history.records[each[1].record_ids[0]].produced_at > record.finished_at)
+            for next_request, successor in itertools.islice(new, 1):
+                if not history.subjects(STATE_LOST, 0, next_request.sent_at):
+                    yield APPLIED
+                    if successor.producer[0] != batch.producer[0] or successor.producer <= batch.producer:
+                        yield Violation("uncertain batch not fenced", _describe(next_request, successor))
+
+
+def old_epoch_resolves_first(history):
+    """A batch of a new epoch would make the broker reject the retries of the old one."""
+    for sent in _by_partition(history):
+        for (_, previous), (request, batch) in zip(sent, sent[1:]):
+            if previous.producer[0] == batch.producer[0] and previous.producer != batch.producer:
+                if not history.subjects(STATE_LOST, 0, request.sent_at):
+                    yield APPLIED
+                    if batch.producer < previous.producer:
+                        yield Violation("batch of an older epoch", _describe(request, batch))
+
+
+def results_keep_batch_order(history):
+    newest = {}
+    for record in history.records:
+        if record.outcome == ACKNOWLEDGED and record.offset is not None:
+            key = record.producer, record.topic, record.partition
+            older = newest.get(key)
+            newest[key] = record
+            if older is not None:
+                yield APPLIED
+                if record.finished_at < older.finished_at:
+                    yield Violation("results out of order", f"{record} was acknowledged before {older}")
+
+
 def transaction_ends_after_its_requests(history):
     """A request that arrived after EndTxn would open another transaction, or hang."""
     for request in history.requests:
@@ -91,6 +176,11 @@ def lost_request_ends_its_epoch(history):
 CHECKS = (
     pipelining_follows_an_acknowledgement,
     retries_are_sent_alone,
+    batches_use_verified_ids,
+    batches_in_doubt_keep_their_sequence,
+    uncertain_failure_bumps_the_epoch,
+    old_epoch_resolves_first,
+    results_keep_batch_order,
     transaction_ends_after_its_requests,
     lost_request_ends_its_epoch,
 )

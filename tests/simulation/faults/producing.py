@@ -166,8 +166,8 @@ async def expiry_in_pipeline(world, random):
 
 
 async def rejected_offsets(world, random):
-    """Reject a transaction's offsets once, which aborts it after all its records were acknowledged."""
-    if world.cluster.state.transactional_ids:
+    """Reject the offsets of a transaction with records, which aborts it after they were all acknowledged."""
+    if await _next_call(world, "produce") and world.cluster.state.transactional_ids:
         error = InjectedError(codes.TRANSACTION_ABORTABLE)
         world.history.log("fault", "the next transactional offset commit is rejected")
         with registered(world.cluster.error_sources, lambda call: error if call.api == "txn_offset_commit" else None):

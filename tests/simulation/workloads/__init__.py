@@ -65,7 +65,7 @@ WORKLOADS = {
         2,
         (groups.INPUT,),
         excluded_faults=(*_LOG_REPLACEMENTS, "message_size_limit"),
-        favoured_faults=processing.TRANSACTION_FAULTS,
+        favoured_faults=processing.FAVOURED_FAULTS,
     ),
     "share": Workload(share_groups.run, 2, share_groups.TOPICS, ("4",), share_groups.EXCLUDED_FAULTS, ("freeze",)),
     "table": Workload(tables.run, 2, tables.TOPICS, tables.RELEASES, tables.EXCLUDED_FAULTS),

@@ -10,6 +10,7 @@ import kiel
 from kiel.web import health
 from tests.simulation.checks.exemptions import faults_during
 from tests.simulation.cluster import _read_entries
+from tests.simulation.faults.producing import rejected_offsets
 from tests.simulation.faults.scope import overridden
 from tests.simulation.history import (
     ACKNOWLEDGED,
@@ -49,8 +50,9 @@ MAX_DELAY_MS = 2000
 BUSY_KEY = b"busy"
 DEAD_LETTERS = f"dlq.{GROUP}.{INPUT}"
 SMALL_BUFFER_BYTES = 2**12
-# A run with one of these is transactional if its cluster allows that.
-TRANSACTION_FAULTS = ("rejected_offsets", "eviction_in_commit")
+FAVOURED_FAULTS = ("eviction_in_commit", "freeze")
+# process() must not change these.
+CONSUMER_SETTINGS = ("autocommit", "auto_commit_interval_ms", "max_bytes", "max_wait_time", "prefetch_bytes")
 
 _is_in_handler = contextvars.ContextVar("is_in_handler", default=False)
 
@@ -72,8 +74,8 @@ class Service:
         self._kinds = [HEALTHY] * 20 + random.choice([[], [SLOW] * 4, [SLOW, FLAKY, POISON], [FLAKY, THROTTLED]])
         self._keys = [b"%d" % each for each in range(random.choice([2, 8, 60]))] + random.choice([[], [None]])
         self._orderings = random.choice([["key"], ["key"], ["key", "partition"], ["key", "unordered"]])
-        has_transaction_fault = any(each in world.settings.faults for each in TRANSACTION_FAULTS)
-        self._is_transactional = world.settings.kafka != "2.4" and (random.random() < 0.12 or has_transaction_fault)
+        wants_transactions = random.random() < 0.3 or "eviction_in_commit" in world.settings.faults
+        self._is_transactional = wants_transactions and world.settings.kafka != "2.4"
         self._crashes = random.choice([0] * 6 + [1, 6])
         self._failures = collections.Counter()
         self._should_pause = False
@@ -86,7 +88,7 @@ class Service:
         world = self._world
         random = self._random
         faults = [self._outage, self._outage, self._deploy, self._clock_step, self._deserializer_stall, self._pause]
-        chosen = random.sample(faults, random.randint(1, len(faults)))
+        chosen = random.sample(faults, random.randint(1, len(faults))) + [self._abort] * self._is_transactional
         delays = [0] + [random.uniform(0, world.faults_end_at) for _ in range(random.choice([0, 0, 1, 2]))]
         await asyncio.gather(
             self._feed(),
@@ -119,6 +121,9 @@ class Service:
                 await self._world.sleep(seconds / 3)
                 self._append(b"during an outage %d" % len(self._history.jobs))
         self._history.log("fault", "over: the dependency is down")
+
+    async def _abort(self, random):
+        await rejected_offsets(self._world, random)
 
     async def _deploy(self, random):
         for process in self._world.processes:
@@ -247,12 +252,14 @@ class Service:
         handler = functools.partial(
             self._handle, process, consumer, dict(options, has_small_buffer=has_small_buffer), assignments
         )
+        settings = [getattr(consumer, each) for each in CONSUMER_SETTINGS]
         running = consumer.process(handler, on_event=functools.partial(self._record_event, process), **options)
         pause = None
         while not (running.done() or self._finished.is_set() or process.stopping.done()):
             await asyncio.wait([running, process.stopping], timeout=1, return_when=asyncio.FIRST_COMPLETED)
             self._probe_liveness(process, consumer)
             if not (process.stopping.done() or running.done()):
+                self._check_consumer(process, consumer, settings, pause is not None)
                 pause = self._follow_pause(process, consumer, pause)
             if self._world.have_faults_ended and POISON in self._kinds and options["ordering"] == "partition":
                 process.close(10000)
@@ -265,6 +272,13 @@ class Service:
             if not (process.stopping.done() or isinstance(error, (kiel.AuthorizationError, kiel.FencedError))):
                 self._history.violate("process() ended", f"{process.name}: {error!r}")
             raise
+
+    def _check_consumer(self, process, consumer, settings, is_paused):
+        if [getattr(consumer, each) for each in CONSUMER_SETTINGS] != settings:
+            self._history.violate("consumer settings changed", process.name)
+        paused = consumer.paused(INPUT)
+        if paused and not is_paused:
+            self._history.violate("pause changed", f"{process.name} has paused {paused}")
 
     def _follow_pause(self, process, consumer, pause):
         """Pause or resume the input. Take and return the Condition of the member's pause, or None."""

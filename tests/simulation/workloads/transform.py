@@ -17,7 +17,7 @@ from tests.simulation.workloads.groups import (
 )
 
 TOPICS = (INPUT, OUTPUT)
-FAVOURED_FAULTS = ("eviction_in_commit",) * 3 + ("held_request", "rejected_offsets")
+FAVOURED_FAULTS = ("eviction_in_commit",) * 3 + ("held_request", "rejected_offsets", "freeze")
 
 
 async def run(world):
