@@ -7,6 +7,7 @@ from tests.simulation.history import (
     BATCH_LIMIT,
     CLOSING,
     FAILED,
+    FROZEN,
     PENDING,
     READ_DENIED,
     REQUEST_LIMIT,
@@ -149,6 +150,8 @@ def records_finish_in_time(history):
         yield APPLIED
         if record.outcome == PENDING:
             yield Violation("unresolved Future", f"{record} has no outcome")
+        elif record.producer in history.subjects(FROZEN, record.finished_at - TOLERANCE_SECONDS, record.finished_at):
+            continue
         elif record.partition is not None and elapsed > limit + TOLERANCE_SECONDS:
             yield Violation("late outcome", f"{record} took {elapsed:.3f} s, with a delivery timeout of {timeout} s")
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import collections
+import contextlib
 import contextvars
 import functools
 import itertools
@@ -78,6 +79,8 @@ class Service:
         self._is_transactional = wants_transactions and world.settings.kafka != "2.4"
         self._crashes = random.choice([0] * 6 + [1, 6])
         self._failures = collections.Counter()
+        # {member: the arguments of its latest process() call}
+        self._options = {}
         self._should_pause = False
         self._is_down = False
         self._can_deserialize = asyncio.Event()
@@ -113,14 +116,19 @@ class Service:
                 return
             await fault(random)
 
-    async def _outage(self, random):
+    @contextlib.contextmanager
+    def _dependency_down(self):
         self._history.log("fault", "the dependency is down")
         with overridden(self, "_is_down", True), self._history.during(OUTAGE, "dependency"):
+            yield
+        self._history.log("fault", "over: the dependency is down")
+
+    async def _outage(self, random):
+        with self._dependency_down():
             seconds = random.uniform(0.2, 10)
             for _ in range(3):
                 await self._world.sleep(seconds / 3)
                 self._append(b"during an outage %d" % len(self._history.jobs))
-        self._history.log("fault", "over: the dependency is down")
 
     async def _abort(self, random):
         await rejected_offsets(self._world, random)
@@ -168,9 +176,13 @@ class Service:
             for _ in range(random.choice([1, 3, 25])):
                 self._append(random.choice(self._keys), random.choice(self._kinds))
             await world.sleep(random.expovariate(8 / world.faults_end_at))
-        if await self._catch_up(CATCH_UP_SECONDS) and FLAKY in self._kinds and self._is_group_stable():
-            await self._feed_busy_key()
-            await self._catch_up(20)
+        if await self._catch_up(CATCH_UP_SECONDS):
+            if FLAKY in self._kinds and self._is_group_stable():
+                await self._feed_busy_key()
+                await self._catch_up(20)
+            if all(each["ordering"] != "partition" for each in self._options.values()):
+                await self._feed_outage()
+                await self._catch_up(CATCH_UP_SECONDS)
         self._finished.set()
 
     def _is_group_stable(self):
@@ -188,6 +200,22 @@ class Service:
             self._append(BUSY_KEY, is_prompt=number >= 36)
             if number % 3 == 0:
                 self._append(b"other %d" % number, FLAKY)
+
+    async def _feed_outage(self):
+        """Open a circuit breaker after the faults, when the checks have no reason to exempt anything."""
+        keys = (b"outage %d" % number for number in itertools.count())
+        keys = (key for key in keys if sum(key) % self._world.settings.topics[INPUT] == 0)
+        self._append(next(keys))
+        self._append(next(keys), SLOW)
+        await asyncio.sleep(0.2)
+        with self._dependency_down():
+            for _ in range(max(each["circuit_breaker_threshold"] for each in self._options.values())):
+                self._append(next(keys))
+            for _ in range(3):
+                await asyncio.sleep(0.7)
+                self._append(next(keys))
+            await asyncio.sleep(0.7)
+        self._append(next(keys), POISON)
 
     def _committed_ids(self, topic):
         return {entry.record_id for entry in self._world.cluster.read_topic(topic) if entry.state == COMMITTED}
@@ -235,7 +263,7 @@ class Service:
         )
 
     async def _main(self, name, process):
-        options = self._choose_options(name, process.random.choice)
+        options = self._options[name] = self._choose_options(name, process.random.choice)
         process.log(f"starts with {options}")
         assignments = []
         has_small_buffer = process.random.random() < 1 / 3
