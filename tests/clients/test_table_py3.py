@@ -5,9 +5,12 @@ import asyncio
 import pytest
 
 import kiel
+from kiel.clients.table import BATCH_RECORDS
+from kiel.protocol.list_offsets import LATEST
 from kiel.web import health, metric_collector
 from tests.clients.test_consumer_py3 import run
 from tests.support.batches import batch_of
+from tests.support.intercepting_proxy import InterceptingProxy
 from tests.support.transaction_helpers import scripted_cluster
 from tests.support.waiting import until
 
@@ -128,6 +131,47 @@ def test_recreated_topic_replaces_contents_atomically(cluster, count):
             assert states == {("old", "same")}
             await until(lambda: len(changes) > count)
         assert set(changes) == {("old", 1, None), *((key, None, value) for key, value in new.items())}
+
+    run(main())
+
+
+def test_catch_up_notices_a_recreated_topic_although_its_metadata_refresh_fails(cluster, logbook):
+    async def main():
+        write(cluster, tea=1)
+        async with kiel.Table(cluster.brokers, "events") as table:
+            cluster.push_errors("metadata", [cluster.DISCONNECT] * 8)
+            cluster.delete_topic("events")
+            cluster.create_topic("events")
+            write(cluster, coffee=2)
+            await table.catch_up()
+            assert table == {"coffee": 2}
+
+    run(main())
+    logbook.allow("no broker could be reached")
+
+
+def test_load_does_not_end_at_the_end_offsets_of_a_recreated_topic(cluster):
+    proxy = InterceptingProxy(cluster.brokers[0], ["offset", "metadata"])
+
+    async def recreate_before_end_offsets(request, forward):
+        if request.topics[0].partitions[0].timestamp == LATEST:
+            # The table buffers the old records meanwhile, and is then slow to notice the new topic.
+            await asyncio.sleep(0.1)
+            proxy.hooks = {"metadata": delay}
+            cluster.delete_topic("events")
+            cluster.create_topic("events")
+            write(cluster, coffee=2)
+        return await forward()
+
+    async def delay(request, forward):
+        await asyncio.sleep(0.1)
+        return await forward()
+
+    async def main():
+        cluster.produce_many("events", range(BATCH_RECORDS + 1), key=str)
+        proxy.hooks["offset"] = recreate_before_end_offsets
+        async with proxy, kiel.Table(cluster.brokers, "events", address_map=proxy.address_map) as table:
+            assert table == {"coffee": 2}
 
     run(main())
 

@@ -197,7 +197,6 @@ async def test_on_error_that_raises_a_control_signal_fails_the_call(queue, signa
         await next_batch(consumer)
 
 
-
 @scenario()
 async def test_on_error_raise_releases_only_the_undecodable_record(queue):
     await queue.put([0, "bad", 2])
