@@ -105,8 +105,9 @@ class Delivery:
     """One lock on a job. `runs` are the Spans in which the application worked on it.
 
     `verdict` is the acknowledgement type that the application asked for, at `decided_at`. `confirmed_at` is when the
-    worker read that the broker had stored its `outcome`. By `broken_at`, the lock's connection had closed or
-    its partition had a new leader epoch. At `lost_at`, after a run, health() showed no lock on its partition.
+    worker read that the broker had stored its `outcome`. By `broken_at`, the lock's connection had closed, a
+    late request had disturbed its session, or its partition had a new leader epoch. At `lost_at`, after a run,
+    health() showed no lock on its partition.
     """
 
     job: Job

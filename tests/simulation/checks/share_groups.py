@@ -23,6 +23,8 @@ from tests.simulation.share_history import (
     share_check,
 )
 
+# These faults do not affect the producer of dead letters.
+SESSION_FAULTS = frozenset({"session_errors", "session_reset"})
 # An enqueued job waits at most this long while nothing explains it.
 MAX_IDLE_SECONDS = 3
 # A worker has resumed this long after a fault.
@@ -82,7 +84,7 @@ def last_deliveries_are_kept_or_logged(history, run):
             yield Violation("last delivery abandoned", f"{worker} dropped {job} while process() was running")
         elif worker.has_dead_letters and worker.close_timeout_ms >= SHORT_CLOSE_MS:
             closing = worker.stopped_at, job.logged_at
-            if not (has_cluster_fault(history, *closing) or was_frozen(history, worker, *closing)):
+            if not (has_cluster_fault(history, *closing, SESSION_FAULTS) or was_frozen(history, worker, *closing)):
                 yield Violation("last delivery not dead-lettered", f"{worker} released {job}")
 
 

@@ -24,9 +24,9 @@ ACKNOWLEDGEMENT_SECONDS = 1
 RACE_SECONDS = 0.01
 
 
-def has_cluster_fault(history, start, end):
+def has_cluster_fault(history, start, end, harmless=frozenset()):
     """Whether a fault of the brokers or the network may have had an effect from `start` to `end`."""
-    return not APPLICATION_FAULTS.issuperset(history.subjects(FAULT, start - FAULT_EFFECT_SECONDS, end))
+    return not (APPLICATION_FAULTS | harmless).issuperset(history.subjects(FAULT, start - FAULT_EFFECT_SECONDS, end))
 
 
 def was_frozen(history, worker, start, end):

@@ -130,7 +130,7 @@ class Interruptions:
             process.cancel(call)
 
     async def _reset(self, connection, member_id, partition):
-        self._mark("reset", f"{connection.name} is reset")
+        self._mark("session_reset", f"{connection.name} is reset")
         connection.reset()
 
     async def _fail_acknowledgement(self, connection, member_id, partition):

@@ -61,10 +61,18 @@ class Observer(logging.Handler):
                     job.logged_at = min(job.logged_at, self.world.now())
 
     def on_response(self, channel, call, response):
+        if call.api in ("share_fetch", "share_acknowledge") and not channel.connection.is_open:
+            self._note_late_request(channel)
         if call.api == "share_fetch":
             self._note_acquired(channel, response)
         elif call.api == "produce":
             self._note_dead_letters(call.body, response)
+
+    def _note_late_request(self, channel):
+        """A request from a closed connection can take over the session of a newer one, and end it."""
+        for each in self.workers[channel.connection.socket.process].deliveries:
+            if each.broker_id == channel.broker.node_id and each.confirmed_at == NEVER:
+                each.broken_at = min(each.broken_at, self.world.now())
 
     def _note_acquired(self, channel, response):
         worker = self.workers[channel.connection.socket.process]

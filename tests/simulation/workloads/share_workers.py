@@ -146,9 +146,18 @@ class ConsumeApplication(Application):
                 await self._handle(batch)
                 await self._end_batch(held)
             except PoisonJob:
-                self._process.log("continues after an undecodable job")
+                self._process.log("meets an undecodable job")
+                await self._pause_or_exit()
             except (kiel.KielError, CallCancelled) as error:
                 self._process.log_or_raise(error)
+                await self._pause_or_exit()
+
+    async def _pause_or_exit(self):
+        """After a failed call, the consumer may hold records that it has not delivered."""
+        if self._random.random() < 0.6 and not self._process.world.have_faults_ended:
+            await asyncio.sleep(0.1)
+            if self._random.random() < 0.8:
+                self._process.close(CLOSE_MS)
 
     def _on_error(self, record, error):
         verdict = self._random.choice([REJECT, RELEASE])
@@ -165,6 +174,9 @@ class ConsumeApplication(Application):
         self.consumer.check_usable()
         self._decide(held, ACCEPT)
         call = (self.consumer.consume if as_values else self.consumer.consume_records)(max_records=max_records)
+        if self._random.random() < 0.2 and not self._process.world.have_faults_ended:
+            # Like a short timeout, this leaves a fetch in flight.
+            call.cancel()
         try:
             result = await self._process.call(call)
         finally:
