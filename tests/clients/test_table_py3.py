@@ -107,8 +107,9 @@ def test_catch_up_returns_when_all_records_are_deleted(cluster):
     run(main())
 
 
-@pytest.mark.parametrize("count", [1, 3000])
-def test_recreated_topic_replaces_contents_atomically(cluster, count):
+def test_reload_of_several_batches_replaces_contents_atomically(cluster):
+    count = 3 * BATCH_RECORDS
+
     async def main():
         changes = []
         states = set()

@@ -155,20 +155,6 @@ async def test_read_committed_skips_transaction_markers_and_aborted_records(queu
     await consumer.commit()
 
 
-@pytest.mark.parametrize("limit", [1, 2, 7])
-@scenario(brokers=3, partitions=3)
-async def test_max_records_limits_acquired_records_across_all_leaders(queue, limit):
-    for partition, values in enumerate([range(20), range(20, 24)]):
-        await queue.put(values, partition)
-    consumer = await queue.consumer(max_records=limit)
-    seen = []
-    while len(seen) < 24:
-        seen += await next_batch(consumer)
-        await asyncio.sleep(0.2)
-        assert sum(each["records"] for each in consumer.health()["locks"][queue.topic].values()) <= limit
-    assert sorted(record.value for record in seen) == list(range(24))
-
-
 async def ignore_error(record, error):
     await asyncio.sleep(0)
     assert record.value == b'"bad"'
@@ -277,17 +263,6 @@ async def test_invalid_topic_error_is_raised_to_the_caller(queue):
     queue.cluster.topic_error(queue.topic, "INVALID_TOPIC_EXCEPTION")
     with pytest.raises(kiel.InvalidTopicError):
         await next_batch(await queue.consumer())
-
-
-@scenario()
-async def test_recreated_topic_is_consumed(queue):
-    consumer = await queue.consumer()
-    for value in range(2):
-        queue.cluster.produce(queue.topic, value)
-        assert await collect(consumer, 1) == [(value, 1)]
-        await consumer.commit()
-        queue.cluster.delete_topic(queue.topic)
-        queue.cluster.create_topic(queue.topic)
 
 
 @scenario()

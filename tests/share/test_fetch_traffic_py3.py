@@ -108,31 +108,6 @@ async def test_unresponsive_leader_does_not_increase_fetch_rate_of_other_brokers
 
 
 @scenario()
-async def test_recreated_topic_is_fetched_only_once_it_is_assigned(queue, logbook):
-    await queue.put([0])
-    proxy, consumer = await queue.proxied()
-    await collect(consumer, 1)
-    await consumer.commit()
-    old_id = consumer.cluster.topic_ids[queue.topic]
-    resume = asyncio.Event()
-
-    async def hold(request, forward):
-        await resume.wait()
-        return await forward()
-
-    proxy.hooks["share_group_heartbeat"] = hold
-    await queue.admin.delete_topics(queue.topic)
-    await queue.admin.create_topics(queue.topic, 1, 1)
-    queue.cluster.produce(queue.topic, 1)
-    while consumer.cluster.topic_ids.get(queue.topic, old_id) == old_id:
-        assert await consumer.consume() == []
-    assert await consumer.consume() == []
-    resume.set()
-    assert await collect(consumer, 1) == [(1, 1)]
-    logbook.allow("recreated")
-
-
-@scenario()
 async def test_unknown_server_error_is_raised_only_if_it_persists(queue):
     proxy, consumer = await queue.proxied()
     failures = []

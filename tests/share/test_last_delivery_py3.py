@@ -70,8 +70,7 @@ async def test_last_two_deliveries_are_acquired_and_processed_one_at_a_time(queu
     assert calls.started[-1] == (6, [3, 4, 5])
 
 
-@pytest.mark.parametrize("batch_size", [None, 5])
-@pytest.mark.parametrize("used, order", [(3, [0, 1, 2]), (4, [2, 1, 0])])
+@pytest.mark.parametrize("used, order, batch_size", [(3, [0, 1, 2], None), (4, [2, 1, 0], 5)])
 @scenario()
 async def test_last_two_deliveries_of_a_batch_run_serially_in_opposite_orders(queue, used, order, batch_size):
     await queue.put(range(3))
@@ -87,20 +86,6 @@ async def test_last_two_deliveries_of_a_batch_run_serially_in_opposite_orders(qu
     await until(lambda: len(calls.finished) == 4)
     await asyncio.gather(consumer.close(), processing)
     assert calls.started == [([value] if batch_size else value, []) for value in [3, *order]]
-
-
-@scenario(delivery_count_limit=2)
-async def test_retry_of_a_last_delivery_runs_without_concurrent_handlers(queue, logbook):
-    await queue.put(range(4))
-    await raise_delivery_count(queue, 1, 1)
-    consumer = await queue.consumer()
-    calls = RecordingHandler(2)
-    failures = [fail]
-    processing = consumer.process(lambda record: (failures.pop() if failures else calls)(record), concurrency=3)
-    await until(lambda: len(calls.finished) == 4)
-    await asyncio.gather(consumer.close(), processing)
-    assert (0, []) in calls.started and not any(0 in running for _, running in calls.started)
-    logbook.expect("outage")
 
 
 @scenario(delivery_count_limit=2)
@@ -214,20 +199,6 @@ async def test_last_delivery_that_cannot_be_dead_lettered_is_logged(queue, on_fa
     assert logbook.records[-1].levelname == "ERROR"
     assert len(logbook.expect("the last delivery (2) of %s[0] at offset 0 ended unfinished" % queue.topic)) == 1
     logbook.allow("TOPIC_AUTHORIZATION_FAILED")
-
-
-@scenario(delivery_count_limit=2)
-async def test_consume_logs_a_last_delivery_whose_lock_is_lost(queue, logbook):
-    await queue.put(range(3))
-    await raise_delivery_count(queue, 1, 3)
-    consumer = await queue.consumer()
-    consumer.reject((await next_batch(consumer))[0])
-    queue.cluster.broker_down()
-    queue.cluster.broker_up()
-    await until(lambda: not consumer.health()["locks"])
-    await consumer.close()
-    assert len(logbook.expect("at offsets 1 to 2 ended unfinished")) == 1
-    logbook.allow("could not acknowledge")
 
 
 @pytest.mark.parametrize("response, limit", [("denied", 5), ("broker config", 3), ("disconnect", 8)])

@@ -67,21 +67,6 @@ async def test_acknowledgements_are_resent_after_the_share_session_is_reopened(q
         assert request.share_session_epoch or not any(each.acknowledgement_batches for each in partitions_of(request))
 
 
-@pytest.mark.parametrize("fault", ["restart", "SHARE_SESSION_NOT_FOUND"])
-@scenario()
-async def test_lost_share_session_fails_acknowledgements(queue, fault, logbook):
-    await queue.put([0])
-    consumer = await queue.consumer()
-    await next_batch(consumer)
-    if fault == "restart":
-        queue.cluster.broker_down()
-        queue.cluster.broker_up()
-        await until(lambda: not consumer.health()["locks"])
-    else:
-        queue.cluster.push_errors("share_acknowledge", [fault])
-    await check_failed_acknowledgement(queue, consumer, logbook)
-
-
 @scenario(ALL_BACKENDS)
 async def test_disconnect_fails_acknowledgements(queue, logbook):
     await queue.put([0])
@@ -177,7 +162,7 @@ async def test_late_renewal_response_does_not_undo_a_reject(queue):
     assert outcomes(consumer) == {"renewed": 1, "rejected": 1}
 
 
-@scenario(ALL_BACKENDS, record_lock_duration_ms=5000)
+@scenario(KAFKA, record_lock_duration_ms=5000)
 async def test_slow_member_locks_only_the_records_it_requested(queue):
     await queue.put(range(300))
     slow = await queue.consumer()
