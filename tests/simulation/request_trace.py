@@ -36,6 +36,7 @@ class Request:
     sent_at: float
     broker: int = 1
     in_flight: tuple = ()
+    connection: int = 0
     handled_at: float = math.inf
     is_late: bool = False
     is_answered: bool = False
@@ -75,6 +76,7 @@ class RequestTrace:
             self._awaited = {each: its for each, its in self._awaited.items() if its.is_open}
             in_flight = tuple(each for each in self._awaited if each.process == process)
             request = Request(process, api, self._world.now(), connection.channel.broker.node_id, in_flight)
+            request.connection = connection.socket.number
             request.is_verified = connection in self._verified
             self._awaited[request] = connection
             self._world.history.requests.append(request)

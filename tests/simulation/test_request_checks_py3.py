@@ -119,6 +119,12 @@ def test_transaction_after_a_lost_request_needs_a_new_epoch(kafka, epoch, is_val
     assert kinds(requests.lost_request_ends_its_epoch, trace, kafka=kafka) == expected
 
 
+@pytest.mark.parametrize("at, expected", [(2.05, []), (3, ["epoch bumped late"])])
+def test_epoch_must_be_bumped_as_soon_as_the_transaction_ends(at, expected):
+    trace = [request("end_txn", 1, is_answered=False), request("end_txn", 2), request("init_producer_id", at)]
+    assert kinds(requests.lost_request_ends_its_epoch, trace) == expected
+
+
 def is_fencing_explained(*trace, conditions=()):
     """The producer commits a transaction at 2, and receives FencedError at 10."""
     own = [request("init_producer_id", 1, transaction_timeout=4), request("end_txn", 2)]

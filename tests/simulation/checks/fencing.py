@@ -4,10 +4,8 @@ import math
 
 from tests.simulation import request_trace
 from tests.simulation.checks.exemptions import faults_during
+from tests.simulation.checks.requests import BUMP_SECONDS
 from tests.simulation.history import APPLIED, FAULT, FENCED, STATE_LOST, Violation
-
-# A producer that bumps its epoch right after EndTxn needs at most this long.
-BUMP_SECONDS = 0.1
 
 
 def _precedes_bump(history, late, earlier):

@@ -8,11 +8,15 @@ import itertools
 import math
 
 from tests.simulation import request_trace
+from tests.simulation.checks.exemptions import faults_during
 from tests.simulation.history import ACKNOWLEDGED, APPLIED, FAILED, STATE_LOST, UNCERTAIN, Violation, format_ids
 from tests.simulation.request_trace import TRANSACTION_APIS
 
 # Brokers recognize duplicates of this many batches.
 MAX_IN_FLIGHT_BATCHES = 5
+# A producer that bumps its epoch right after EndTxn needs at most this long.
+BUMP_SECONDS = 0.1
+DELAYING_FAULTS = {"delay", "slow_link", "congested_link", "network_partition", "throttling", "freeze"}
 
 
 def _pipelined(history):
@@ -153,6 +157,14 @@ def transaction_ends_after_its_requests(history):
                 yield Violation("EndTxn too early", text)
 
 
+def _is_bump_late(history, end, bump):
+    """Whether a delayed request had time to open a transaction, in which the bump would fence its own producer."""
+    deadline = end.handled_at + BUMP_SECONDS
+    if bump.connection != end.connection or DELAYING_FAULTS & set(faults_during(history, end.handled_at, deadline)):
+        return False
+    return history.settings.kafka != "4" and bump.sent_at > deadline
+
+
 def lost_request_ends_its_epoch(history):
     """After a transaction with an unanswered coordinator request, the next uses a new epoch (KIP-360, Kafka 2.5)."""
     for requests in request_trace.by_process(history).values() if history.settings.kafka != "2.4" else ():
@@ -160,9 +172,11 @@ def lost_request_ends_its_epoch(history):
         ended = None
         for request in requests:
             if request.api == "init_producer_id":
+                if ended is not None and _is_bump_late(history, ended, request):
+                    yield Violation("epoch bumped late", f"{request.process} at {request.sent_at:.3f}")
                 has_lost_request = False
                 ended = None
-            elif request.api != "end_txn" and ended is not None and request.producer == ended:
+            elif request.api != "end_txn" and ended is not None and request.producer == ended.producer:
                 yield Violation("epoch reused after a lost request", f"{request.process} at {request.sent_at:.3f}")
                 break
             elif request.api in TRANSACTION_APIS and not request.is_answered:
@@ -170,7 +184,7 @@ def lost_request_ends_its_epoch(history):
             elif request.api == "end_txn" and request.error is None and has_lost_request:
                 yield APPLIED
                 has_lost_request = False
-                ended = request.producer
+                ended = request
 
 
 CHECKS = (

@@ -80,7 +80,7 @@ def _held(world, connection):
 
 async def held_request(world, random):
     """Hold a transaction's request until that has ended. Release it in the next one, or while the producer is idle."""
-    apis = random.choice([TRANSACTION_APIS, ("end_txn",), ("produce",), TRANSACTION_APIS[:2] + ("produce",)])
+    apis = random.choice([TRANSACTION_APIS, ("end_txn",), ("produce",), TRANSACTION_APIS[:2]])
     connection = await _next_request(world, *apis)
     if connection is None:
         return
@@ -154,6 +154,8 @@ async def expiry_in_pipeline(world, random):
                 if world.cluster.state.has_partition(topic.name, data.index):
                     world.history.log("fault", f"the producer state of {topic.name}[{data.index}] expires")
                     world.cluster.state.log(topic.name, data.index).producers.clear()
+                    # A producer that searches the log for its batch then finds another in its place.
+                    world.cluster.append(topic.name, data.index, [b"foreign"])
                     world.history.mark(STATE_EXPIRED, (topic.name, data.index))
                     world.history.mark(STATE_LOST, topic.name)
         return InjectedError(codes.NOT_ENOUGH_REPLICAS)

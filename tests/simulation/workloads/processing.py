@@ -51,6 +51,7 @@ MAX_DELAY_MS = 2000
 BUSY_KEY = b"busy"
 DEAD_LETTERS = f"dlq.{GROUP}.{INPUT}"
 SMALL_BUFFER_BYTES = 2**12
+BACKLOG_RECORDS = 50
 FAVOURED_FAULTS = ("eviction_in_commit", "freeze")
 # process() must not change these.
 CONSUMER_SETTINGS = ("autocommit", "auto_commit_interval_ms", "max_bytes", "max_wait_time", "prefetch_bytes")
@@ -211,6 +212,11 @@ class Service:
         with self._dependency_down():
             for _ in range(max(each["circuit_breaker_threshold"] for each in self._options.values())):
                 self._append(next(keys))
+            if any(each["has_small_buffer"] for each in self._options.values()) and not self._is_transactional:
+                # This backlog does not fit in memory, so the member has to reread it.
+                busy_keys = list(itertools.islice(keys, 3))
+                for _ in range(BACKLOG_RECORDS):
+                    self._append(self._random.choice(busy_keys))
             for _ in range(3):
                 await asyncio.sleep(0.7)
                 self._append(next(keys))
@@ -263,10 +269,11 @@ class Service:
         )
 
     async def _main(self, name, process):
-        options = self._options[name] = self._choose_options(name, process.random.choice)
+        options = self._choose_options(name, process.random.choice)
         process.log(f"starts with {options}")
         assignments = []
         has_small_buffer = process.random.random() < 1 / 3
+        self._options[name] = dict(options, has_small_buffer=has_small_buffer)
         consumer = await connect_consumer(
             process,
             [INPUT],
@@ -277,9 +284,7 @@ class Service:
             max_bytes=2**11,
         )
         consumer.post_rebalance_callback = lambda *_: assignments.append(None)
-        handler = functools.partial(
-            self._handle, process, consumer, dict(options, has_small_buffer=has_small_buffer), assignments
-        )
+        handler = functools.partial(self._handle, process, consumer, self._options[name], assignments)
         settings = [getattr(consumer, each) for each in CONSUMER_SETTINGS]
         running = consumer.process(handler, on_event=functools.partial(self._record_event, process), **options)
         pause = None

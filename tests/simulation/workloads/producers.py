@@ -9,13 +9,24 @@ from tests.simulation.workloads.record_writer import RecordWriter
 
 TOPICS = ("orders", "stock")
 BURSTS = 14
-FAVOURED_FAULTS = ("rejected_retry", "restart_in_pipeline", "expiry_in_pipeline", "replaced_cluster")
+PIPELINE_FAULTS = ("restart_in_pipeline", "expiry_in_pipeline")
+FAVOURED_FAULTS = ("rejected_retry", "replaced_cluster", *PIPELINE_FAULTS)
 
 
 async def run(world):
     RequestTrace(world).start()
-    count = world.random("producers").choice([1, 1, 1, 2])
+    random = world.random("producers")
+    count = random.choice([1, 1, 1, 2])
+    if _needs_pipelining(world):
+        # Full batches are pipelined on any link.
+        world.settings.producer.update(
+            batch_size=random.choice([1, 2]), max_in_flight_requests=random.choice([2, 5, 8])
+        )
     await asyncio.gather(*(supervise(world, f"producer{number}", produce) for number in range(count)))
+
+
+def _needs_pipelining(world):
+    return any(each in world.settings.faults for each in PIPELINE_FAULTS)
 
 
 async def connect_producer(process, **settings):
@@ -46,7 +57,11 @@ async def produce(process):
     topics = choose_topics(process)
     waits = process.random.choice([0, 0.2, 0.9])
     while not world.have_faults_ended:
-        writer.produce_some(topics)
+        if _needs_pipelining(world) and process.random.random() < 0.5:
+            for _ in range(process.random.randint(3, 8)):
+                writer.produce(topics[0], 0, is_small=True)
+        else:
+            writer.produce_some(topics)
         if process.random.random() < waits:
             await _flush(process, producer)
         await pause(process, BURSTS)
