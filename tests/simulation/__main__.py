@@ -64,7 +64,7 @@ def run_seeds(arguments):
         yield from map(run, seeds)
     else:
         with multiprocessing.Pool(arguments.jobs) as pool:
-            yield from pool.imap(run, seeds, chunksize=10)
+            yield from pool.imap(run, seeds, chunksize=3)
 
 
 def summarize(results):

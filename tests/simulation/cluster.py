@@ -125,7 +125,7 @@ class Cluster:
     def truncate(self, topic, partition, batch_count):
         """Remove a log's last batches, which must have no producer state, as if its next leader lacked them."""
         stored = self.state.log(topic, partition)
-        entries = _read_entries(stored)
+        entries = read_entries(stored)
         stored.end = stored.batches[-batch_count].base_offset
         del stored.batches[-batch_count:]
         stored.epochs[1:] = [(epoch, first) for epoch, first in stored.epochs[1:] if first < stored.end]
@@ -170,16 +170,16 @@ class Cluster:
     def read_topic(self, topic):
         """Return the entries of all partitions of a topic that a client may have created."""
         partitions = self.state.topics.get(topic, ())
-        return [entry for partition in partitions for entry in _read_entries(self.state.log(topic, partition))]
+        return [entry for partition in partitions for entry in read_entries(self.state.log(topic, partition))]
 
     def read_logs(self):
         """Return a Log of every incarnation of every partition."""
         for log, stored in self._incarnations:
-            log.entries = _read_entries(stored)
+            log.entries = read_entries(stored)
         return [log for log, _ in self._incarnations]
 
 
-def _read_entries(stored):
+def read_entries(stored):
     entries = []
     undecided = collections.defaultdict(list)
     for each in stored.batches:

@@ -20,6 +20,7 @@ def digests(*arguments):
     return dict(re.findall(r"^seed (\d+) digest (\w+)$", run_simulation("--digests", *arguments).stdout, re.MULTILINE))
 
 
+@pytest.mark.slow
 def test_seed_has_same_history_regardless_of_process_and_earlier_seeds():
     count = len(WORKLOADS) + 2
     start = next(
@@ -29,6 +30,14 @@ def test_seed_has_same_history_regardless_of_process_and_earlier_seeds():
     second = digests(f"{start}..{start + count - 1}")
     assert (len(set(first.values())), len(second)) == (count + 3, count)
     assert second.items() < first.items()
+
+
+def test_run_fails_if_a_required_check_applies_to_no_seed():
+    seed = next(seed for seed in itertools.count(1) if choose(seed).workload == "produce")
+    finished = run_simulation(seed, "--require-all-checks")
+    assert finished.returncode == 1
+    assert "\nonly_the_owner_commits applied to no seed\n" in finished.stdout
+    assert "\n0 of 1 seeds failed" in finished.stdout
 
 
 @pytest.mark.soak

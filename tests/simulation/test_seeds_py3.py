@@ -1,10 +1,12 @@
-"""Every guarantee holds for every seed."""
+"""Every guarantee holds for every seed, and every check applies to some seed."""
 
 import os
 
 import pytest
 
 from tests.simulation.command import run_simulation
+
+QUICK_SEEDS = "1..420"
 
 
 def seed_ranges(count, size):
@@ -14,18 +16,18 @@ def seed_ranges(count, size):
 
 
 def check_seeds(*arguments):
-    finished = run_simulation("--first-history", *arguments)
+    finished = run_simulation("--first-history", "--require-all-checks", *arguments)
     if finished.returncode:
         pytest.fail(finished.stdout, pytrace=False)
 
 
-@pytest.mark.parametrize("seeds", seed_ranges(4, 80))
-def test_delivery_guarantees_hold_under_random_faults(seeds):
-    check_seeds(seeds)
+@pytest.mark.timeout(900)
+def test_delivery_guarantees_hold_under_random_faults():
+    check_seeds(QUICK_SEEDS, "--jobs", 2)
 
 
 @pytest.mark.soak
-@pytest.mark.timeout(1200)
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("seeds", seed_ranges(10, 1000))
 def test_delivery_guarantees_hold_under_random_faults_for_10000_seeds(seeds):
     check_seeds(seeds, "--jobs", os.cpu_count())

@@ -37,11 +37,11 @@ _LOG_REPLACEMENTS = ("recreated_topic", "replaced_cluster")
 _PRODUCER_FAULTS = ("message_size_limit", "request_size_limit", "write_denied", "slow_replication")
 
 WORKLOADS = {
-    "produce": Workload(producers.run, 9, producers.TOPICS, favoured_faults=producers.FAVOURED_FAULTS),
-    "transactions": Workload(transactions.run, 6, producers.TOPICS, favoured_faults=transactions.FAVOURED_FAULTS),
+    "produce": Workload(producers.run, 13, producers.TOPICS, favoured_faults=producers.FAVOURED_FAULTS),
+    "transactions": Workload(transactions.run, 16, producers.TOPICS, favoured_faults=transactions.FAVOURED_FAULTS),
     "group": Workload(
         group_members.run,
-        5,
+        15,
         producers.TOPICS,
         excluded_faults=_LOG_REPLACEMENTS + _PRODUCER_FAULTS,
         favoured_faults=("unclean_election", "freeze"),
@@ -50,23 +50,23 @@ WORKLOADS = {
     ),
     "single": Workload(
         single_consumers.run,
-        2,
+        6,
         producers.TOPICS,
         excluded_faults=(*_LOG_REPLACEMENTS, *_PRODUCER_FAULTS, "coordinator_move"),
         favoured_faults=("unclean_election", "leader_move"),
     ),
     # Kafka cannot fence the group members of a transaction before 2.5.
     "transform": Workload(
-        transform.run, 3, transform.TOPICS, ("4", "3.9"), _LOG_REPLACEMENTS, transform.FAVOURED_FAULTS
+        transform.run, 8, transform.TOPICS, ("4", "3.9"), _LOG_REPLACEMENTS, transform.FAVOURED_FAULTS
     ),
     # process() ends with an error if a dead letter exceeds a size limit.
     "process": Workload(
         processing.run,
-        2,
+        7,
         (groups.INPUT,),
         excluded_faults=(*_LOG_REPLACEMENTS, "message_size_limit"),
         favoured_faults=processing.FAVOURED_FAULTS,
     ),
-    "share": Workload(share_groups.run, 2, share_groups.TOPICS, ("4",), share_groups.EXCLUDED_FAULTS, ("freeze",)),
-    "table": Workload(tables.run, 2, tables.TOPICS, tables.RELEASES, tables.EXCLUDED_FAULTS),
+    "share": Workload(share_groups.run, 12, share_groups.TOPICS, ("4",), share_groups.EXCLUDED_FAULTS, ("freeze",)),
+    "table": Workload(tables.run, 7, tables.TOPICS, tables.RELEASES, tables.EXCLUDED_FAULTS),
 }

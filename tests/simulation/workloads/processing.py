@@ -10,7 +10,7 @@ import itertools
 import kiel
 from kiel.web import health
 from tests.simulation.checks.exemptions import faults_during
-from tests.simulation.cluster import _read_entries
+from tests.simulation.cluster import read_entries
 from tests.simulation.faults.producing import rejected_offsets
 from tests.simulation.faults.scope import overridden
 from tests.simulation.history import (
@@ -101,7 +101,7 @@ class Service:
         )
         self._history.dead_letters = self._committed_ids(DEAD_LETTERS)
         self._history.written = [
-            Log(topic, partition, _read_entries(world.cluster.state.log(topic, partition)))
+            Log(topic, partition, read_entries(world.cluster.state.log(topic, partition)))
             for topic, partition in world.cluster.partitions()
             if topic != INPUT
         ]
