@@ -154,6 +154,7 @@ class History:
         self.calls = []
         self.routings = []
         self.dead_letters = set()
+        self.filtered = set()
         self.written = []
         self.requests = []
         self.group_commits = []

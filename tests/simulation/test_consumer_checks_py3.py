@@ -145,6 +145,12 @@ def test_delivery_must_resume_where_the_log_was_truncated(record_id, expected):
             "commit not stored",
         ),
         (
+            commits.rebalance_waits_for_the_batch,
+            "a delivered 0, a acknowledged 0, b started",
+            "a delivered 0, b started",
+            "unacknowledged batch revoked",
+        ),
+        (
             commits.graceful_handover_repeats_nothing,
             "a delivered 0, a acknowledged 0, a delivered 1, b started, b delivered 1",
             "a delivered 0, a acknowledged 0, b started, b delivered 0",

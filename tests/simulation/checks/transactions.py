@@ -53,7 +53,7 @@ def input_is_transformed_once(history):
     outputs = collections.Counter(record.source for record in records)
     for record in records:
         yield APPLIED
-        if record.source is None and outputs[record.id] != 1:
+        if record.source is None and record.id not in history.filtered and outputs[record.id] != 1:
             kind = "input transformed twice" if outputs[record.id] else "input not transformed"
             yield Violation(kind, f"{record} has {outputs[record.id]} committed outputs")
 
@@ -69,7 +69,8 @@ def offsets_commit_with_their_output(history):
     for commit in history.group_commits:
         yield APPLIED
         for entry in entries[commit.topic, commit.partition]:
-            if entry.offset < commit.offset and produced_at.get(entry.record_id, math.inf) > commit.time:
+            is_passed = entry.offset < commit.offset and entry.record_id not in history.filtered
+            if is_passed and produced_at.get(entry.record_id, math.inf) > commit.time:
                 text = f"{commit.process} passed r{entry.record_id} at {commit.time:.3f}"
                 yield Violation("input committed without output", text)
 

@@ -4,10 +4,11 @@ import asyncio
 import functools
 
 import kiel
+from kiel.testing.state.errors import InjectedError, codes
 from tests.simulation import consumer_events as events
 from tests.simulation.faults.broker import member_removal
 from tests.simulation.faults.scope import registered
-from tests.simulation.history import COMMITTED, DISTURBED
+from tests.simulation.history import COMMITTED, DISTURBED, FAULT
 from tests.simulation.workloads import groups
 from tests.simulation.workloads.log_feed import LogFeed
 from tests.simulation.workloads.poll_loops import Habits, PollLoops
@@ -36,7 +37,8 @@ async def run(world):
             await Member(process, habits, way, store).main(finished)
 
     async def write():
-        await asyncio.gather(LogFeed(world).run(), _deploy(world, random), _remove_members(world))
+        rejections = [_reject_commits(world)] if way in (MANUAL, ALSO_EXPLICIT) and random.random() < 0.5 else []
+        await asyncio.gather(LogFeed(world).run(), _deploy(world, random), _remove_members(world), *rejections)
 
     with registered(world.cluster.on_response, events.observe_coordinator):
         await groups.run_members(world, write(), main, functools.partial(has_caught_up, world), counts=[2, 2, 3])
@@ -68,6 +70,19 @@ async def _remove_members(world):
         await world.sleep(random.uniform(0.5, 3))
 
 
+async def _reject_commits(world):
+    """Make some commits wait for a retry, so that later ones overtake them."""
+    random = world.random("rejections")
+    error = InjectedError(codes.COORDINATOR_LOAD_IN_PROGRESS)
+
+    def inject(call):
+        return error if call.api == "offset_commit" and random.random() < 0.2 else None
+
+    await world.sleep(random.uniform(0, world.faults_end_at))
+    with registered(world.cluster.error_sources, inject), world.history.during(FAULT, "rejected commits"):
+        await world.sleep(world.faults_end_at)
+
+
 class Member(PollLoops):
     """`store` is {(topic, partition): offset}, which all members share."""
 
@@ -75,6 +90,7 @@ class Member(PollLoops):
         super().__init__(process, habits)
         self._way = way
         self._store = store
+        self._commits = []
 
     async def main(self, finished):
         random = self.random
@@ -94,6 +110,7 @@ class Member(PollLoops):
             post_rebalance_callback=self._after_assignment,
         )
         await self.run(random.choice([[None], topics]), finished)
+        await asyncio.gather(*self._commits)
 
     async def _inject_fault(self, step):
         """The application's own steps are sometimes slow, and fail until the faults end."""
@@ -186,14 +203,26 @@ class Member(PollLoops):
         ]
         for tp, offset in requested:
             self.note(events.REQUESTED, tp, offset)
+        committing = self.consumer.commit_offsets(offsets)
+        result = self._await_commit(committing, records, requested, since)
+        if self.random.random() < 0.3:
+            # The loop continues meanwhile, as with other clients' asynchronous commits.
+            self._commits.append(asyncio.ensure_future(result))
+        else:
+            await result
+
+    async def _await_commit(self, committing, records, requested, since):
         try:
-            await self.consumer.commit_offsets(offsets)
+            await committing
         except kiel.CommitFailedError as error:
             self.process.log(f"continues after {error!r}")
-        except (asyncio.CancelledError, kiel.KielError):
+        except (asyncio.CancelledError, kiel.KielError) as error:
             for record in records:
                 self.note_record(events.ABANDONED, record)
-            raise
+            if not isinstance(error, kiel.KielError):
+                raise
+            self.process.check_error(error)
+            self.process.log(f"continues after {error!r}")
         else:
             for tp, offset in requested:
                 self.note(events.CONFIRMED, tp, offset, since=since)

@@ -193,7 +193,7 @@ class PollLoops:
         if self.habits.stalls and self.is_unlucky(0.01):
             await self.stall(STALL_SECONDS)
         elif self.is_unlucky(0.15 / batch_size**0.5):
-            await self.world.sleep(self.random.expovariate(6))
+            await self.world.sleep(self.random.expovariate(self.random.choice([6, 6, 1.5])))
         if self.habits.fails and self.is_unlucky(0.05):
             raise HandlerError()
 

@@ -53,8 +53,10 @@ class Reader(PollLoops):
 
     async def poll(self, topic):
         if self.is_unlucky(0.5):
-            await self._read_until(topic)
+            # A backlog builds up, so that the bound falls inside the prefetched records.
             await self.world.sleep(self.random.expovariate(3))
+            if not self.consumer.closing:
+                await self._read_until(topic)
         else:
             await super().poll(topic)
 
@@ -63,9 +65,10 @@ class Reader(PollLoops):
         since = self.world.now()
         ends = {partition: state.log(topic, partition).last_stable_offset for partition in state.topics[topic]}
         # A loop waits for an offset that it was given, even if log truncation has removed it.
-        is_explicit = self.random.random() < 0.5 and "unclean_election" not in self.world.settings.faults
+        is_explicit = self.random.random() < 0.7 and "unclean_election" not in self.world.settings.faults
         if is_explicit:
-            ends = {partition: max(0, end - self.random.choice([0, 1, 4])) for partition, end in ends.items()}
+            positions = self.consumer.offsets[topic]
+            ends = {each: self.random.randint(min(positions.get(each, 0), end), end) for each, end in ends.items()}
         for partition, end in ends.items() if is_explicit else ():
             self.note(events.BOUNDED, (topic, partition), end)
         try:

@@ -18,6 +18,8 @@ from tests.simulation.workloads.groups import (
 
 TOPICS = (INPUT, OUTPUT)
 FAVOURED_FAULTS = ("eviction_in_commit",) * 3 + ("held_request", "rejected_offsets", "freeze")
+# A filter drops runs of this many records, so that some transactions commit offsets without output.
+FILTERED_RUN = 4
 
 
 async def run(world):
@@ -35,13 +37,18 @@ async def transform(name, finished, process):
     producer = await producers.connect_producer(process, transactional_id=name)
     consumer = await connect_consumer(process, [INPUT], autocommit=False)
     max_records = process.random.choice([None, None, 2])
+    has_filter = process.world.random("filter").random() < 0.5
 
     async def copy(writer):
         records = await consumer.consume_records(INPUT, max_records=max_records)
         if records:
             process.log(f"transforms {format_ids(record_id(record.value) for record in records)}")
         for record in records:
-            writer.produce(OUTPUT, is_small=True, source=record_id(record.value))
+            source = record_id(record.value)
+            if has_filter and source // FILTERED_RUN % 2:
+                process.world.history.filtered.add(source)
+            else:
+                writer.produce(OUTPUT, is_small=True, source=source)
             await work(process)
         if records and not process.world.have_faults_ended and process.random.random() < 0.15:
             raise transactions.Rollback()
