@@ -7,6 +7,8 @@ from kiel.protocol.consumer_protocol import ConsumerProtocolAssignment
 # Kinds of ConsumerEvent that an application notes
 STARTED = "starts"  # The partition was assigned, and has no position yet.
 DELIVERED = "receives"  # `since` is when the call began.
+# For these two, `since` is when the application last had no batch. A rebalance may have waited for it since then.
+REVOKED = "revokes"  # It is graceful. Only members with a pre_rebalance_callback note it.
 ACKNOWLEDGED = "acknowledges"
 GIVEN_BACK = "gives back"  # The record is the partition's first unhandled one.
 SOUGHT = "seeks"

@@ -146,8 +146,8 @@ def test_delivery_must_resume_where_the_log_was_truncated(record_id, expected):
         ),
         (
             commits.rebalance_waits_for_the_batch,
-            "a delivered 0, a acknowledged 0, b started",
-            "a delivered 0, b started",
+            "a delivered 0, a acknowledged 0, a revoked",
+            "a delivered 0, a revoked",
             "unacknowledged batch revoked",
         ),
         (

@@ -5,7 +5,7 @@ import math
 
 from tests.simulation import consumer_events as events
 from tests.simulation.checks.partition_history import partitions
-from tests.simulation.history import APPLIED, CLOSING, DISTURBED, FAULT, Violation
+from tests.simulation.history import APPLIED, DISTURBED, FAULT, Violation
 
 # These faults cannot prevent a commit, or they mark the only process that they affect as DISTURBED.
 HARMLESS_FAULTS = {"cancellation", "close", "crash", "freeze", "member_removal"}
@@ -14,8 +14,8 @@ HARMLESS_FAULTS |= {"leader_move", "throttling", "unclean_election"}
 FAULT_EFFECT_SECONDS = 10
 # A member notices that it has lost its partitions within this time, if its connections work.
 NOTICE_SECONDS = 2
-# A batch that is held for almost rebalance_drain_ms may be revoked before it is acknowledged.
-DRAIN_MARGIN = 0.9
+# A rebalance also waits for a slow deserializer, before the application has the batch.
+DRAIN_MARGIN_SECONDS = 0.1
 
 
 def _describe(partition, event):
@@ -102,38 +102,44 @@ def manual_commits_are_stored(history):
                     yield Violation("commit not stored", _describe(partition, event))
 
 
+def _is_within_drain(history, event):
+    drain_seconds = history.settings.consumer["rebalance_drain_ms"] / 1000
+    return event.time - event.since < drain_seconds - DRAIN_MARGIN_SECONDS
+
+
 def _could_commit(history, delivery, acknowledgement, until):
     """Whether a member had the time and the connection to commit a record before its partition moved."""
-    drain_seconds = history.settings.consumer["rebalance_drain_ms"] / 1000
     return (
-        acknowledgement.time - delivery.time < DRAIN_MARGIN * drain_seconds
+        _is_within_drain(history, acknowledgement)
         and HARMLESS_FAULTS.issuperset(history.subjects(FAULT, delivery.time - FAULT_EFFECT_SECONDS, until))
         and delivery.process not in history.subjects(DISTURBED, delivery.time - NOTICE_SECONDS, until)
     )
 
 
 def rebalance_waits_for_the_batch(history):
-    """A partition does not start again while its member has an unacknowledged batch, before rebalance_drain_ms."""
-    for partition in partitions(history) if history.settings.workload == "group" else ():
+    """A partition with an unacknowledged batch is not revoked gracefully before rebalance_drain_ms.
+
+    A member that stalls is exempt, because it may exceed max_poll_interval_ms and leave the group.
+    """
+    for partition in partitions(history):
         # {process: its last delivery, while that is unacknowledged}
         held = {}
         sought_at = {}
         for event in partition.events:
             if event.kind == events.DELIVERED and event.since > sought_at.get(event.process, -math.inf):
                 held[event.process] = event
-            elif event.kind == events.SOUGHT:
-                sought_at[event.process] = event.time
+            elif event.kind in (events.ACKNOWLEDGED, events.GIVEN_BACK, events.SOUGHT, events.STARTED):
                 held.pop(event.process, None)
-            elif event.kind in (events.ACKNOWLEDGED, events.GIVEN_BACK):
-                delivery = held.pop(event.process, None)
-                if delivery and _could_commit(history, delivery, event, event.time):
+                if event.kind == events.SOUGHT:
+                    sought_at[event.process] = event.time
+            elif event.kind == events.REVOKED and _is_within_drain(history, event):
+                if event.process not in history.subjects(DISTURBED, event.since, event.time):
                     yield APPLIED
-            elif event.kind == events.STARTED:
-                for process, delivery in held.items():
-                    is_closing = process in history.subjects(CLOSING, 0, event.time)
-                    if not is_closing and _could_commit(history, delivery, event, event.time):
-                        text = f"{event.process} started {partition.name} while {process} had r{delivery.record_id}"
-                        yield Violation("unacknowledged batch revoked", f"{text} at {event.time:.3f}")
+                    if event.process in held:
+                        text = f"{event.process} revoked {partition.name} at {event.time:.3f}"
+                        yield Violation(
+                            "unacknowledged batch revoked", f"{text}, with r{held[event.process].record_id}"
+                        )
 
 
 def graceful_handover_repeats_nothing(history):

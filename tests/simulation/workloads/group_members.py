@@ -128,6 +128,8 @@ class Member(PollLoops):
     # Rebalances
 
     async def _before_revocation(self, consumer, revoked):
+        for tp in sorted(revoked) if not consumer.closing else ():
+            self.note(events.REVOKED, tp, since=self.busy_since)
         await asyncio.sleep(self.random.choice([0, 0.05]))
 
     def _after_assignment(self, consumer, old, new):

@@ -58,6 +58,8 @@ class PollLoops:
         self._handled = collections.defaultdict(list)
         # {topic: the Future of its loop's call}
         self._calls = {}
+        self._busy_topics = set()
+        self.busy_since = 0.0
 
     def note(self, kind, tp, *details, **fields):
         if not self.process.has_crashed:
@@ -173,6 +175,9 @@ class PollLoops:
         return call
 
     async def _handle(self, topic, batch, since):
+        if batch:
+            self.busy_since = self.busy_since if self._busy_topics else self.world.now()
+            self._busy_topics.add(topic)
         for record in batch:
             self.note_record(events.DELIVERED, record, since=since)
         handled = []
@@ -204,16 +209,17 @@ class PollLoops:
 
     def note_acknowledged(self, topic):
         for record in self._handled.pop(topic, ()):
-            self.note_record(events.ACKNOWLEDGED, record)
+            self.note_record(events.ACKNOWLEDGED, record, since=self.busy_since)
 
     def _acknowledge_with_call(self, topic):
         self.note_acknowledged(topic)
+        self._busy_topics.discard(topic)
         return self.world.now()
 
     def _give_back(self, batch, handled):
         if not self.consumer.closing:
             for record in handled:
-                self.note_record(events.ACKNOWLEDGED, record)
+                self.note_record(events.ACKNOWLEDGED, record, since=self.busy_since)
             for record in {record.partition: record for record in reversed(batch[len(handled) :])}.values():
                 self.note_record(events.GIVEN_BACK, record)
             self.consumer.give_back(batch[0].topic, len(handled))
