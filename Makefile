@@ -27,7 +27,7 @@ COMPILED := tests/protocol tests/consuming/test_partition.py tests/consuming/tes
 # Many tests wait for sockets or servers, so there are more workers than cores.
 PYTEST := $(VENV)/bin/pytest -n 4 --dist loadgroup --no-loadscope-reorder
 test: $(VENV)/test.stamp
-	$(PYTEST) -m "not (slow or example or soak)"
+	$(PYTEST) -m "not (slow or example or lengthy or soak)"
 
 test-all:
 	$(MAKE) --jobs 2 lint docs
@@ -35,7 +35,7 @@ test-all:
 
 test-slow: $(VENV)/test.stamp
 	KIEL_PURE=1 $(VENV)/bin/pytest -n 2 -m "not slow and not soak and not kafka" $(COMPILED)
-	$(PYTEST) -m "(slow or example) and not soak"
+	$(PYTEST) -m "(slow or example or lengthy) and not soak"
 
 TOX_OPTIONS := --parallel-no-spinner $(if $(CI),--skip-missing-interpreters=false)
 test-pythons: $(TOOLS)/stamp

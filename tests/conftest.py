@@ -12,6 +12,7 @@ import six
 from tests.support import kafka as kafka_servers
 from tests.support import kerberos, needs, relayed_servers, scheduling, secrets, virtual_time
 from tests.support.clients import GROUP_OPTIONS
+from tests.support.lengthy import is_lengthy
 from tests.support.zookeeper import ZooKeeperServer
 
 # Files of what only Python 3 has: native coroutines, or confluent-kafka.
@@ -227,6 +228,8 @@ def pytest_collection_modifyitems(items):
             item.add_marker(pytest.mark.embedded)
         if item.nodeid.startswith(("tests/docs/", "tests/examples/")):
             item.add_marker(pytest.mark.example)
+        if is_lengthy(item.nodeid):
+            item.add_marker(pytest.mark.lengthy)
 
 
 def pytest_collection():
