@@ -32,12 +32,18 @@ FETCH_BYTES = 1024 * 1024
 def search(client, batch):
     # type: (Producer, Batch) -> Any
     """Read the offsets in ``batch.search_range`` from the batch's broker, and return this attempt's Result."""
+    cluster = client.cluster
+    ids = cluster.cluster_id, cluster.topic_ids.get(batch.topic)
     try:
         stored = yield _find(client, batch)
+        # The search has its own connection. In a cluster that has replaced this one, the producer id is another's.
+        yield cluster.verify(batch.broker_id, [batch.topic])
+        if ids != (cluster.cluster_id, cluster.topic_ids.get(batch.topic)):
+            raise KielError("%s: the topic or cluster was replaced during a search of its log" % batch.partition_name)
     except KielError as error:
         if not may_pass(error):
             raise gen.Return(Result(FAILED, UncertainError(error), None))
-        yield client.cluster.heal()
+        yield cluster.heal()
         raise gen.Return(Result(RETRIABLE, error, None))
     append_time = stored.max_timestamp if stored.timestamp_type == APPEND_TIME else NO_TIMESTAMP
     raise gen.Return(Result(ACKNOWLEDGED, None, (stored.base_offset, append_time)))

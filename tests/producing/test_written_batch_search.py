@@ -65,6 +65,26 @@ def test_batch_missing_from_log_fails_while_later_batches_succeed(logbook):
         yield producer.close()
 
 
+@pytest.mark.parametrize("cluster_id", ["other", "scripted"])
+@on_loop()
+def test_match_in_a_replaced_cluster_does_not_acknowledge_the_batch(cluster_id, logbook):
+    with one_topic() as cluster:
+        producer = yield connected(cluster, batch_size=1)
+
+        def replace(call):
+            """The log stays, as if a producer with the same id had written to the new cluster."""
+            cluster.cluster_id = cluster_id
+            del cluster.topic_ids["t"]
+
+        cluster.brokers[0].on("fetch", [replace])
+        futures = yield lose_responses(cluster, producer)
+        for future in futures[:2]:
+            assert isinstance((yield failure(future)).cause, UncertainError)
+        logbook.expect("not acknowledged")
+        logbook.expect("so earlier records may be gone")
+        yield producer.close()
+
+
 @pytest.mark.parametrize("code, cause", [(TOPIC_REFUSED, UncertainError), (NOT_LEADER, DeadlineError)])
 @on_loop()
 def test_unreadable_log_fails_batches_without_duplicating_them(code, cause, logbook):
