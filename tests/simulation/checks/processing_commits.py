@@ -8,8 +8,8 @@ import zlib
 
 from kiel.protocol.records import varints
 from tests.simulation import request_trace
-from tests.simulation.checks.exemptions import is_disturbed
-from tests.simulation.history import APPLIED, COMMITTED, SUCCEEDED, Violation, format_ids
+from tests.simulation.checks.exemptions import AFTERMATH_SECONDS, is_disturbed
+from tests.simulation.history import APPLIED, COMMITTED, FROZEN, SUCCEEDED, Violation, format_ids
 
 METADATA_PREFIX = "kiel1:"
 
@@ -170,6 +170,9 @@ def finished_jobs_are_not_repeated(history):
 
 
 def _may_repeat(history, job_id, copies, first, success, repeat):
+    # A member that thaws may start records that it had before it lost their partition.
+    if repeat.process in history.subjects(FROZEN, repeat.began_at - AFTERMATH_SECONDS, repeat.began_at):
+        return True
     if len(copies) == 1:
         return is_disturbed(history, success.process, success.ended_at, repeat.began_at)
     writers = {request.process for each, request, _ in committed_writes(history) if each == job_id}

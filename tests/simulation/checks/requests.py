@@ -123,14 +123,23 @@ def uncertain_failure_bumps_the_epoch(history):
                         yield Violation("uncertain batch not fenced", _describe(next_request, successor))
 
 
+def _was_sent_before(sent, first, second):
+    """Whether the records of `first` preceded `second` under the epoch of `second`."""
+    same_epoch = [batch for _, batch in sent if batch.producer == second.producer]
+    return first.record_ids < second.record_ids and any(each.record_ids == first.record_ids for each in same_epoch)
+
+
 def old_epoch_resolves_first(history):
-    """A batch of a new epoch would make the broker reject the retries of the old one."""
+    """A batch of a new epoch would make the broker reject the retries of the old one.
+
+    A batch that the broker rejected may take the new epoch before its in-doubt successors, which then fail.
+    """
     for sent in _by_partition(history):
         for (_, previous), (request, batch) in zip(sent, sent[1:]):
             if previous.producer[0] == batch.producer[0] and previous.producer != batch.producer:
                 if not history.subjects(STATE_LOST, 0, request.sent_at):
                     yield APPLIED
-                    if batch.producer < previous.producer:
+                    if batch.producer < previous.producer and not _was_sent_before(sent, previous, batch):
                         yield Violation("batch of an older epoch", _describe(request, batch))
 
 
