@@ -27,13 +27,14 @@ STORED = "commits"
 STORED_LATE = "commits late"  # The client had already closed the request's connection.
 
 ConsumerEvent = collections.namedtuple(
-    "ConsumerEvent", "time process kind tp offset record_id since", defaults=(None, None, None)
+    "ConsumerEvent", "time process kind tp offset record_id since connection", defaults=(None,) * 4
 )
 
 
-def note(process, kind, tp, offset=None, record_id=None, since=None):
+def note(process, kind, tp, offset=None, record_id=None, since=None, connection=None):
     history = process.world.history
-    history.consumer_events.append(ConsumerEvent(history.now(), process.name, kind, tp, offset, record_id, since))
+    event = ConsumerEvent(history.now(), process.name, kind, tp, offset, record_id, since, connection)
+    history.consumer_events.append(event)
     details = ("" if offset is None else f" offset {offset}") + ("" if record_id is None else f", r{record_id}")
     history.log(process.name, f"{kind} {tp[0]}[{tp[1]}]{details}", is_routine=kind in (GRANTED, STORED))
 
@@ -47,7 +48,8 @@ def observe_coordinator(channel, call, response):
             for each, result in zip(topic.partitions, results.partitions):
                 if not result.error_code:
                     kind = STORED if channel.connection.is_open else STORED_LATE
-                    note(process, kind, (results.name, each.partition_index), each.committed_offset)
+                    tp = results.name, each.partition_index
+                    note(process, kind, tp, each.committed_offset, connection=channel.connection.name)
     elif call.api == "sync_group" and response.assignment:
         for topic in ConsumerProtocolAssignment.from_bytes(response.assignment).assigned_partitions:
             for partition in topic.partitions:

@@ -41,7 +41,8 @@ def history_of(script, ids=(0, 1, 2, 3), conditions=()):
         offset = record_id % 10 if numbers else None
         time = number * STEP_SECONDS
         since = time - (1.5 if kind == "confirmed" or "pending" in numbers else 0.5) * STEP_SECONDS
-        history.consumer_events.append(events.ConsumerEvent(time, process, KINDS[kind], TP, offset, record_id, since))
+        event = events.ConsumerEvent(time, process, KINDS[kind], TP, offset, record_id, since, "reconnected" in numbers)
+        history.consumer_events.append(event)
     return history
 
 
@@ -128,8 +129,8 @@ def test_delivery_must_resume_where_the_log_was_truncated(record_id, expected):
         ),
         (
             commits.commits_move_back_only_on_request,
-            "a stored 1, a requested 3, a stored 3, a stored 2",
-            "a requested 3, a stored 3, a confirmed 3, a stored 2",
+            "a stored 1, a requested 3, a stored 3, a stored 2 reconnected",
+            "a requested 3, a stored 3, a confirmed 3, a stored 2 reconnected",
             "commit moved the group back",
         ),
         (

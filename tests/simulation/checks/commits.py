@@ -43,10 +43,11 @@ def commits_move_back_only_on_request(history):
     """A member may commit a lower offset after its own seek, or after log truncation.
 
     Kafka cannot reject a request that arrives after its retry, as long as the member's generation is unchanged.
-    A manual commit whose response is lost may be overwritten by the retry of an older one, until it is retried too.
+    If one of two overlapping commits is manual, the older may replace the newer after its response was lost.
     """
     for partition in partitions(history):
         committed = 0
+        connection = None
         # The offset that the group had, or that the member was told it has, before its unconfirmed commits
         confirmed = 0
         unconfirmed = collections.defaultdict(set)
@@ -64,13 +65,15 @@ def commits_move_back_only_on_request(history):
             elif event.kind == events.SOUGHT:
                 sought[event.process] = min(event.offset, sought.get(event.process, math.inf))
             elif event.kind in (events.STORED, events.STORED_LATE):
-                kept = confirmed if committed in unconfirmed[event.process] else committed
+                is_manual = not unconfirmed[event.process].isdisjoint([committed, event.offset])
+                kept = min(confirmed, committed) if is_manual and event.connection != connection else committed
                 lowest = min(kept, sought.get(event.process, math.inf), *partition.truncation_offsets(event.time))
                 if event.kind == events.STORED and lowest == committed:
                     yield APPLIED
                 if event.kind == events.STORED and event.offset < lowest:
                     yield Violation("commit moved the group back", f"{_describe(partition, event)}, from {committed}")
                 committed = event.offset
+                connection = event.connection
 
 
 def only_the_owner_commits(history):
