@@ -78,6 +78,8 @@ setup(
         # Kerberos; built from source on Linux, for which the headers of its library have to be there (libkrb5-dev).
         "gssapi": ["gssapi; python_version >= '3'", "gssapi<1.7; python_version < '3'"],
         "msk": ["aws-msk-iam-sasl-signer-python>=1.0.2; python_version >= '3'"],
+        # PKCS12 key stores and trust stores.
+        "pkcs12": ["cryptography>=42; python_version >= '3'", "cryptography>=3.3; python_version < '3'"],
         # JSON is read faster by it, see docs/performance.rst.
         "fast": ["orjson>=3.10; python_version >= '3'"],
         # For what kiel.web.MetricsHandler gives, and for applications that measure and trace by OpenTelemetry.
