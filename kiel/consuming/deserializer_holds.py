@@ -132,7 +132,8 @@ class DeserializerHolds(object):
 
     def health(self):
         # type: () -> Dict[str, Dict[int, Dict[str, Any]]]
-        return report(hold.status for hold in self.active if hold.reader.held or hold.status.attempts)
+        # The copy lets another thread call this.
+        return report(hold.status for hold in list(self.active) if hold.reader.held or hold.status.attempts)
 
 
 class DeserializerHold(object):

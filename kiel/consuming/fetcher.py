@@ -59,6 +59,7 @@ class Fetcher(object):
         self.paused = PausedPartitions()
         self.loops = {}
         self.changes = 0  # of any reader
+        self.on_log_start = None  # a Table's callback for each fetched (partition, log start offset or -1)
         self.room = futures.Bell()
         self._client, self._tasks = client, tasks
         self._open_batches = OpenBatches(client.prefetch_bytes // 2)
