@@ -11,7 +11,7 @@ from kiel.exc import error_name
 from kiel.log_once import LogOnce
 
 if False:  # type checking only: Python 2.7 has no typing module
-    from typing import Any, Dict, Iterable, Optional, Tuple  # noqa: F401
+    from typing import Any, Dict, Iterable, List, Optional, Tuple  # noqa: F401
 
     Headers = Iterable[Tuple[str, Optional[bytes]]]
 
@@ -29,11 +29,17 @@ MOST_KEY_BYTES = 256
 
 API = "opentelemetry.trace"
 
-# The application's TracerProvider and its cached Tracer
-_tracer = None, None  # type: Tuple[Any, Any]
+# Each cache is one tuple, so that threads replace it atomically.
+# The application's TracerProvider, kiel's Tracer or None if it records nothing, and its _dropping_sampler()
+_tracer = None, None, None  # type: Tuple[Any, Any, Any]
+# The most recently injected Context, the propagator, and the resulting headers
+_injected = None, None, []  # type: Tuple[Any, Any, List[Tuple[str, bytes]]]
+# The most recently extracted headers, the propagator, and the resulting Context
+_extracted = None, None, None  # type: Tuple[Any, Any, Any]
 _log_once = LogOnce(log)
 # The API module, once it is known to be fully imported
 _api = None  # type: Any
+_package = None  # type: Any
 
 
 def extract(record):
@@ -62,25 +68,61 @@ def api():
     return module
 
 
+def package():
+    # type: () -> Any
+    """Return the opentelemetry package with the modules that kiel uses. This and the functions below require it.
+
+    An import statement per record would cost more. The import fails if OTEL_PROPAGATORS names an unknown propagator.
+    """
+    global _package
+    if _package is None:
+        import opentelemetry.context
+        import opentelemetry.propagate
+        import opentelemetry.trace
+
+        _package = opentelemetry
+    return _package
+
+
 def context_in(headers):
     # type: (Headers) -> Any
-    """Return the Context in the headers. This and the functions below require opentelemetry."""
-    import opentelemetry.context
-    import opentelemetry.propagate
-
-    nothing = opentelemetry.context.Context()  # type: Any
+    """Return the Context in the headers. Consecutive records with equal headers share it."""
+    global _extracted
+    otel = package()
+    propagator = otel.propagate.get_global_textmap()
+    headers = list(headers)
+    last_headers, last_propagator, context = _extracted
+    if headers == last_headers and propagator is last_propagator:
+        return context
     carrier = {}  # type: Dict[str, str]
     for name, value in headers:
         text = _text(value)
         if text is not None:
             carrier[name] = text
-    if not carrier:
-        return nothing
-    try:
-        return opentelemetry.propagate.extract(carrier, nothing)
-    except Exception as error:  # headers are untrusted, and the propagator may be application code
-        log.debug("invalid trace context in record headers: %s: %s", type(error).__name__, exc.text_of(error))
-        return nothing
+    context = otel.context.Context()
+    if carrier:
+        try:
+            context = otel.propagate.extract(carrier, context)
+        except Exception as error:  # headers are untrusted, and the propagator may be application code
+            log.debug("invalid trace context in record headers: %s: %s", type(error).__name__, exc.text_of(error))
+    _extracted = headers, propagator, context
+    return context
+
+
+def headers_of(context):
+    # type: (Any) -> List[Tuple[str, bytes]]
+    """Return the headers that propagate a Context. Consecutive records in the same one share the list."""
+    global _injected
+    propagate = package().propagate
+    propagator = propagate.get_global_textmap()
+    last_context, last_propagator, headers = _injected
+    # A Context is immutable.
+    if context is not last_context or propagator is not last_propagator:
+        carrier = {}  # type: Dict[str, str]
+        propagate.inject(carrier, context)
+        headers = [(name, text.encode("utf-8")) for name, text in carrier.items()]
+        _injected = context, propagator, headers
+    return headers
 
 
 def _text(value):
@@ -95,22 +137,47 @@ def _text(value):
 def is_suppressed():
     # type: () -> bool
     """Whether instrumentation is suppressed, by the application or during span export."""
-    import opentelemetry.context as context
-
+    context = package().context
     # OpenTelemetry's instrumentations import this private name too, and use the same fallback.
     return bool(context.get_value(getattr(context, "_SUPPRESS_INSTRUMENTATION_KEY", "suppress_instrumentation")))
 
 
-def tracer():
-    # type: () -> Any
-    """Return kiel's Tracer from the application's provider."""
-    global _tracer
-    import opentelemetry.trace
+def tracer_for(context):
+    # type: (Any) -> Any
+    """Return kiel's Tracer, or None if a span started in this Context cannot be recorded.
 
-    provider = opentelemetry.trace.get_tracer_provider()
-    if _tracer[0] is not provider:
-        _tracer = provider, provider.get_tracer("kiel", __version__, SCHEMA)
-    return _tracer[1]
+    Without a span, the caller propagates the Context unchanged.
+    """
+    global _tracer
+    trace = package().trace
+    provider = trace.get_tracer_provider()
+    last_provider, tracer, sampler = _tracer
+    if provider is not last_provider:
+        tracer = provider.get_tracer("kiel", __version__, SCHEMA)
+        # The API returns its proxy until the application sets a provider.
+        if type(provider) is trace.ProxyTracerProvider or type(tracer) is trace.NoOpTracer:
+            tracer = None
+        sampler = _dropping_sampler(tracer)
+        _tracer = provider, tracer, sampler
+    if sampler is not None and sampler is tracer.sampler:
+        parent = trace.get_current_span(context).get_span_context()
+        if parent.is_valid and not parent.trace_flags.sampled:
+            return None
+    return tracer
+
+
+def _dropping_sampler(tracer):
+    # type: (Any) -> Any
+    """Return the Tracer's sampler if it is known to drop every child of an unsampled span, else None."""
+    sdk = sys.modules.get("opentelemetry.sdk.trace")  # type: Any
+    if type(tracer) is not getattr(sdk, "Tracer", None):
+        return None
+    sampler = tracer.sampler
+    delegates = [sampler]
+    if type(sampler).should_sample is sdk.sampling.ParentBased.should_sample:
+        # These have no public accessor. Both matter, because omitting a span can give its children a remote parent.
+        delegates = [getattr(sampler, "_%s_parent_not_sampled" % origin, None) for origin in ("local", "remote")]
+    return sampler if all(each is sdk.sampling.ALWAYS_OFF for each in delegates) else None
 
 
 def operation(name, client_id):
@@ -135,10 +202,8 @@ def add_content(attributes, key, value):
 def fail(span, error, text):
     # type: (Any, BaseException, str) -> None
     """Set a span's error type and status."""
-    import opentelemetry.trace
-
     span.set_attribute("error.type", error_name(error))
-    span.set_status(opentelemetry.trace.StatusCode.ERROR, text)
+    span.set_status(package().trace.StatusCode.ERROR, text)
 
 
 def log_failure(error):

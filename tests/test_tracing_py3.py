@@ -9,6 +9,7 @@ import pytest
 from hypothesis import strategies
 from opentelemetry import baggage, propagate, trace
 from opentelemetry.context import Context
+from opentelemetry.propagators.composite import CompositePropagator
 
 from kiel import tracing
 from tests.support import process
@@ -37,6 +38,15 @@ def test_extract_ignores_the_current_span():
     span = trace.NonRecordingSpan(span_in(tracing.extract(record(PARENT))))
     with trace.use_span(span):
         assert not span_in(tracing.extract(record())).is_valid
+
+
+def test_extract_follows_changed_headers_and_a_later_propagator(monkeypatch):
+    changing = record(PARENT)
+    assert baggage.get_all(tracing.extract(changing)) == {}
+    changing.headers.append(("baggage", b"user=7"))
+    assert baggage.get_all(tracing.extract(changing)) == {"user": "7"}
+    monkeypatch.setattr(propagate, "_HTTP_TEXT_FORMAT", CompositePropagator([]))
+    assert tracing.extract(changing) == {}
 
 
 names = strategies.sampled_from(["traceparent", "tracestate", "baggage", "b3", ""])

@@ -499,14 +499,20 @@ class Producer(Client):
 
         Neither the span's memory nor its trace headers can make the record too large.
         """
+        traced = headers
         span_bytes = 0
         if type(waiter) is SpanFuture:
             traced = waiter.begin(self.client_id, topic, key, value, headers)
-            if records.record_size(key, value, traced) <= self.max_request_bytes:
-                headers = traced
             span_bytes = waiter.span_bytes
-        size = records.record_size(key, value, headers)
-        return headers, size, max(cost + size, min(cost + size + span_bytes, self.buffer_bytes))
+        size = records.record_size(key, value, traced)
+        if size <= self.max_request_bytes:
+            headers = traced
+        else:
+            size = records.record_size(key, value, headers)
+        cost += size
+        if span_bytes:
+            cost = max(cost, min(cost + span_bytes, self.buffer_bytes))
+        return headers, size, cost
 
     def handle_produce_response(self, response):
         """Acknowledge, fail or retry each batch of the request."""

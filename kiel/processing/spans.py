@@ -34,20 +34,21 @@ class Spans:
     async def begin(self, records: List[Record]) -> Any:
         """Start a handler's span for these raw Records, and make it current for the rest of the asyncio task.
 
-        Returns None if tracing fails.
+        If the span cannot be recorded, this makes its parent context current and returns None. It also returns None if
+        tracing fails.
         """
-        trace = tracing.api()
         try:
-            import opentelemetry.context
-
-            if self._are_batches:
-                links = await futures.in_slices(_batch_links(trace, records))
-                context = tracing.context_in(())
-                span = self._start_batch(trace, records, links)
-            else:
-                context = tracing.context_in(records[0].headers)
-                span = self._start(trace, records[0], context)
-            opentelemetry.context.attach(trace.set_span_in_context(span, context))
+            otel = tracing.package()
+            context = tracing.context_in(() if self._are_batches else records[0].headers)
+            tracer = tracing.tracer_for(context)
+            span = None
+            if tracer is not None:
+                if self._are_batches:
+                    span = await self._start_batch(tracer, records, context)
+                else:
+                    span = self._start(tracer, records[0], context)
+                context = otel.trace.set_span_in_context(span, context)
+            otel.context.attach(context)
             return span
         except Exception as error:  # tracing may run application code
             tracing.log_failure(error)
@@ -73,24 +74,26 @@ class Spans:
         if not self.is_enabled:
             return
         try:
-            span = self._start(tracing.api(), record, tracing.context_in(record.headers))
+            context = tracing.context_in(record.headers)
+            tracer = tracing.tracer_for(context)
+            if tracer is not None:
+                self.end(self._start(tracer, record, context), error)
         except Exception as failure:  # tracing may run application code
             tracing.log_failure(failure)
-        else:
-            self.end(span, error)
 
-    def _start(self, trace: Any, record: Record, context: Any) -> Any:
+    def _start(self, tracer: Any, record: Record, context: Any) -> Any:
         """Start a span that continues the producer's trace. Like a batch span, it also links to the producer."""
+        trace = tracing.api()
         attributes = self._attributes()
         attributes.update(_location(record))
         tracing.add_content(attributes, record.key, record.value)
         links = _links(trace, context, None)
-        return tracing.tracer().start_span(
-            "process %s" % record.topic, context, trace.SpanKind.CONSUMER, attributes, links
-        )
+        return tracer.start_span("process %s" % record.topic, context, trace.SpanKind.CONSUMER, attributes, links)
 
-    def _start_batch(self, trace: Any, records: List[Record], links: List[Any]) -> Any:
-        """Start a batch's span as the root of a new trace."""
+    async def _start_batch(self, tracer: Any, records: List[Record], context: Any) -> Any:
+        """Start a batch's span as the root of a new trace, in an empty `context`."""
+        trace = tracing.api()
+        links = await futures.in_slices(_batch_links(trace, records))
         attributes = self._attributes()
         name = "process"
         attributes["messaging.batch.message_count"] = len(records)
@@ -101,7 +104,7 @@ class Spans:
             name = "process %s" % topic
             if all(record.partition == partition for record in records):
                 attributes[tracing.PARTITION] = str(partition)
-        return tracing.tracer().start_span(name, tracing.context_in(()), trace.SpanKind.CONSUMER, attributes, links)
+        return tracer.start_span(name, context, trace.SpanKind.CONSUMER, attributes, links)
 
     def _attributes(self) -> Dict[str, Any]:
         return dict(tracing.operation("process", self._client_id), **{"messaging.consumer.group.name": self._group})
@@ -121,9 +124,10 @@ def in_trace_of(record: Record, function: Callable[..., Any], *arguments: Any) -
 
     def call() -> None:
         if tracing.api() is not None:
-            import opentelemetry.context
-
-            opentelemetry.context.attach(tracing.context_in(record.headers))
+            try:
+                tracing.package().context.attach(tracing.context_in(record.headers))
+            except Exception as error:  # OpenTelemetry may be misconfigured
+                tracing.log_failure(error)
         function(*arguments)
 
     contextvars.copy_context().run(call)

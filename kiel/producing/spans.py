@@ -1,4 +1,4 @@
-"""Creates an OpenTelemetry span for each record that is produced inside an application span."""
+"""Trace headers and an OpenTelemetry span for each record that is produced inside an application span."""
 
 import functools
 import sys
@@ -30,7 +30,7 @@ class SpanFuture(Future):  # type: ignore[type-arg]  # Future is generic at run 
 
     def begin(self, client_id, topic, key, value, headers):
         # type: (str, str, Optional[bytes], Optional[bytes], Headers) -> Headers
-        """Start the record's span, which ends with this Future. Return the headers to send."""
+        """Return the headers to send. If the record's span can be recorded, start it; it ends with this Future."""
         try:
             return self._begin(client_id, topic, key, value, headers or [])
         except Exception as error:  # OpenTelemetry may call application code
@@ -39,29 +39,30 @@ class SpanFuture(Future):  # type: ignore[type-arg]  # Future is generic at run 
 
     def _begin(self, client_id, topic, key, value, given):
         # type: (str, str, Optional[bytes], Optional[bytes], List[Tuple[str, Optional[bytes]]]) -> Headers
-        import opentelemetry.propagate
-
-        trace = tracing.api()
-        attributes = tracing.operation("send", client_id)
-        attributes[tracing.TOPIC] = topic
-        tracing.add_content(attributes, key, value)
+        otel = tracing.package()
+        trace = otel.trace
+        context = otel.context.get_current()
         # The application may have set trace headers itself.
         own = trace.INVALID_SPAN_CONTEXT
         if given:
             own = trace.get_current_span(tracing.context_in(given)).get_span_context()
-        span = tracing.tracer().start_span(
-            "send %s" % topic, None, trace.SpanKind.PRODUCER, attributes, [trace.Link(own)] if own.is_valid else []
-        )
-        if span.is_recording():
-            self.add_done_callback(functools.partial(_end, span))
-            self.span_bytes = SPAN_BYTES
+        tracer = tracing.tracer_for(context)
+        if tracer is not None:
+            attributes = tracing.operation("send", client_id)
+            attributes[tracing.TOPIC] = topic
+            tracing.add_content(attributes, key, value)
+            links = [trace.Link(own)] if own.is_valid else []
+            span = tracer.start_span("send %s" % topic, context, trace.SpanKind.PRODUCER, attributes, links)
+            if span.is_recording():
+                self.add_done_callback(functools.partial(_end, span))
+                self.span_bytes = SPAN_BYTES
+            context = trace.set_span_in_context(span, context)
         if own.is_valid:
             return given
-        carrier = {}  # type: Dict[str, str]
-        opentelemetry.propagate.inject(carrier, trace.set_span_in_context(span))
-        names = {name for name, _ in given}
-        self.are_headers_optional = not given
-        return given + [(name, text.encode("utf-8")) for name, text in carrier.items() if name not in names]
+        if not given:
+            self.are_headers_optional = True
+        names = dict(given)
+        return given + [header for header in tracing.headers_of(context) if header[0] not in names]
 
 
 def future_to_produce():
@@ -72,8 +73,12 @@ def future_to_produce():
         return Future()
     trace = tracing.api()
     span = trace.get_current_span()
-    is_traced = span is not trace.INVALID_SPAN and span.get_span_context().is_valid and not tracing.is_suppressed()
-    return SpanFuture() if is_traced else Future()
+    try:
+        if span is not trace.INVALID_SPAN and span.get_span_context().is_valid and not tracing.is_suppressed():
+            return SpanFuture()
+    except Exception as error:  # OpenTelemetry may be misconfigured
+        tracing.log_failure(error)
+    return Future()
 
 
 def _end(span, sending):
