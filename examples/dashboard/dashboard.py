@@ -127,6 +127,7 @@ async def serve(brokers, options):
         logging.disable(logging.NOTSET)
         clients = {"clients": [stream, producer]}
         routes = [
+            # These flights are public. To require a login, subclass the handler and override may_subscribe().
             ("/events", TopicStreamHandler, {"stream": stream}),
             ("/flights", FlightsHandler, {"producer": producer, "topic": options.topic}),
             ("/health/(alive|ready)", HealthHandler, clients),

@@ -516,7 +516,9 @@ async def browse(trial, stream, route, expected):
         await server.close_all_connections()
 
 
-@scenario(["TopicStreamHandler"], ["get", "send", "authorize", "routing_keys", "finish", "options"], "get")
+@scenario(
+    ["TopicStreamHandler"], ["get", "send", "may_subscribe", "authorize", "routing_keys", "finish", "options"], "get"
+)
 async def stream_request(trial):
     stream = await trial.connected("TopicStream")
     await browse(trial, stream, (kiel.web.TopicStreamHandler, {"stream": stream}), b"data: 3")

@@ -5,10 +5,10 @@ import concurrent.futures
 import contextlib
 
 import pytest
-from tornado import gen
+from tornado import gen, web
 
 import kiel
-from kiel.web import TopicStream
+from kiel.web import TopicStream, TopicStreamHandler
 from kiel.web.health import problems
 from tests.support.processing_helpers import member, produce_orders, until
 from tests.support.stream_clients import UPGRADE, Page, Site, run
@@ -44,6 +44,129 @@ async def status(target, **headers):
     return page.code
 
 
+class Query:
+    """An awaitable that is neither a coroutine nor a Future."""
+
+    def __init__(self, result):
+        self.result = result
+
+    def __await__(self):
+        return coroutine(self.result).__await__()
+
+
+async def statuses(target):
+    """Return the status of an SSE request and of a WebSocket handshake."""
+    return [await status(target), await status(target, **UPGRADE)]
+
+
+ADMITTED = [200, 101]
+REFUSED = [403, 403]
+
+
+def test_may_subscribe_admits_only_on_a_true_value(brokers, logbook):
+    async def scenario():
+        async with TopicStream(brokers, "orders") as stream:
+            target = Site(stream, may_subscribe=lambda self: wrap(result))
+            for wrap in [lambda result: result, *AWAITABLES, Query, lambda x: coroutine(Query(x))]:
+                for result in None, False, b"", True, "ann":
+                    assert await statuses(target) == (ADMITTED if result else REFUSED), (wrap, result)
+
+    run(scenario())
+    logbook.expect("403 GET")
+
+
+def test_may_subscribe_may_return_a_model_that_awaits_to_itself(brokers):
+    user = Query(None)
+    user.result = user
+
+    async def scenario():
+        async with TopicStream(brokers, "orders") as stream:
+            assert await statuses(Site(stream, may_subscribe=lambda self: coroutine(user))) == ADMITTED
+
+    run(scenario())
+
+
+def test_may_subscribe_that_fails_or_responds_opens_no_stream(brokers, logbook):
+    async def fail(error):
+        raise error
+
+    def redirect(self):
+        self.redirect("/login")
+        return True
+
+    cases = [
+        (lambda self: 1 / 0, 500),
+        (lambda self: fail(ConnectionError()), 500),
+        (generator, 500),
+        (lambda self: coroutine(generator(True)), 500),
+        (lambda self: fail(web.HTTPError(401)), 401),
+        (redirect, 302),
+        (lambda self: self.redirect("/login"), 302),
+    ]
+
+    async def scenario():
+        async with TopicStream(brokers, "orders") as stream:
+            for hook, code in cases:
+                assert (
+                    await statuses(Site(stream, may_subscribe=hook, routing_keys=lambda self: reached.append(self)))
+                    == [code] * 2
+                )
+
+    reached = []
+    run(scenario())
+    assert not reached
+    for text in "401 GET", "500 GET", "Uncaught exception":
+        logbook.expect(text)
+
+
+@pytest.mark.parametrize(
+    "authorized, allowed, expected",
+    [
+        (True, True, ADMITTED),
+        (True, None, REFUSED),
+        (None, None, REFUSED),
+        (False, True, REFUSED),
+        ("redirect", True, [302, 302]),
+    ],
+)
+def test_authorize_runs_first_and_both_hooks_must_admit(brokers, logbook, authorized, allowed, expected):
+    calls = []
+
+    class Both(TopicStreamHandler):
+        def authorize(self):
+            calls.append("authorize")
+            return self.redirect("/login") if authorized == "redirect" else authorized
+
+        def may_subscribe(self):
+            calls.append("may_subscribe")
+            return allowed
+
+    async def scenario():
+        async with TopicStream(brokers, "orders") as stream:
+            assert await statuses(Site(stream, Both)) == expected
+
+    run(scenario())
+    assert calls == (["authorize", "may_subscribe"] if authorized in (True, None) else ["authorize"]) * 2
+    logbook.allow("403 GET")
+
+
+def test_may_subscribe_of_a_later_base_class_applies(brokers, logbook):
+    class Base(web.RequestHandler):
+        def may_subscribe(self):
+            return self.current_user
+
+    class Feed(TopicStreamHandler, Base):
+        pass
+
+    async def scenario():
+        async with TopicStream(brokers, "orders") as stream:
+            assert await statuses(Site(stream, Feed)) == REFUSED
+            assert await statuses(Site(stream, Feed, get_current_user=lambda self: "ann")) == ADMITTED
+
+    run(scenario())
+    logbook.expect("403 GET")
+
+
 def test_falsy_authorize_result_responds_with_403(brokers, logbook):
     async def scenario():
         async with TopicStream(brokers, "orders") as stream:
@@ -65,7 +188,7 @@ def test_authorize_returning_none_allows_access_and_warns_once(brokers, logbook,
             assert [await status(each) for each in (target, target, Site(stream))] == [200] * 3
 
     run(scenario())
-    assert caplog.text.count("returned None") == 1
+    assert caplog.text.count("returned None") == 1 and "override may_subscribe()" in caplog.text
     logbook.expect("returned None")
 
 

@@ -76,10 +76,10 @@ def test_closing_one_browser_leaves_others_connected(transport, method):
     run(scenario())
 
 
-def test_close_during_authorize_makes_browser_reconnect():
+def test_close_during_access_check_makes_browser_reconnect():
     closed = []
 
-    async def authorize(self):
+    async def may_subscribe(self):
         asyncio.get_running_loop().call_soon(self.close, 4001, "logged out")
         return await asyncio.sleep(0, True)
 
@@ -87,7 +87,7 @@ def test_close_during_authorize_makes_browser_reconnect():
         async with streaming() as (stream, append):
             append([1])
             await until(lambda: stream.offsets[0])
-            site = Site(stream, authorize=authorize, on_close=lambda self: closed.append(self))
+            site = Site(stream, may_subscribe=may_subscribe, on_close=lambda self: closed.append(self))
             page = Page(site)
             socket = await open_websocket("ws://" + site.address)
             await page.ended

@@ -501,12 +501,12 @@ def test_authorize_may_redirect(brokers):
     run(scenario())
 
 
-def test_disconnect_during_authorize_leaves_no_subscriber(brokers):
+def test_disconnect_during_access_check_leaves_no_subscriber(brokers):
     arrived = []
     left = []
 
     class Slow(TopicStreamHandler):
-        async def authorize(self):
+        async def may_subscribe(self):
             arrived.append(self)
             await until(lambda: len(left) == 2)
             return True

@@ -12,7 +12,7 @@ from tornado import iostream, web, websocket
 from kiel import awaitable_results, escaping, futures
 from kiel.exc import UsageError
 from kiel.log_once import LogOnce
-from kiel.processing.callback_results import resolve
+from kiel.processing.callback_results import is_work, resolve
 from kiel.web.stream.buffer import Entry, RoutingKeys
 from kiel.web.stream.subscriber import RecordFilter, Subscriber
 from kiel.web.stream.topic_stream import TopicStream
@@ -51,11 +51,20 @@ class TopicStreamHandler(websocket.WebSocketHandler):
 
     # -- to be overridden
 
-    def authorize(self) -> Any:
-        """Return True to admit the request. Override this to restrict access; it may be a coroutine.
+    def may_subscribe(self) -> Any:
+        """Return whether this request may read the stream. Override this to restrict access; it may be a coroutine.
 
-        A false result responds with 403; raise ``tornado.web.HTTPError`` for another status. None is the exception:
-        it admits the request and logs one warning per class, so always return a bool.
+        Only a true value admits the request. None and other false values respond with 403, and an error with 500.
+        For another response, raise ``tornado.web.HTTPError`` or finish the request, for example with ``redirect()``.
+        """
+        # This default must not hide the check of a base class that is listed after TopicStreamHandler.
+        inherited = getattr(super(), "may_subscribe", None)
+        return True if inherited is None else inherited()
+
+    def authorize(self) -> Any:
+        """Like ``may_subscribe``, except that None admits the request and logs a warning. Use ``may_subscribe``.
+
+        If a handler has both, this runs first, and both must admit the request.
         """
         return True
 
@@ -69,7 +78,7 @@ class TopicStreamHandler(websocket.WebSocketHandler):
     def routing_keys(self) -> Any:
         """Return this browser's routing keys as a list or set. Override this if the stream has a `route` function.
 
-        It is called once, after ``authorize``, and may be a coroutine. ``accepts`` still applies to matching records.
+        It is called once, after ``may_subscribe``, and may be a coroutine. ``accepts`` applies to matching records.
         """
         return None
 
@@ -86,10 +95,10 @@ class TopicStreamHandler(websocket.WebSocketHandler):
     async def get(self, *args: Any, **kwargs: Any) -> None:
         await self._check_access()
         if self._finished:
-            # authorize() has responded, for example with a redirect to a login page.
+            # An access check has responded, for example with a redirect to a login page.
             return
         if inspect.iscoroutinefunction(self.accepts):
-            raise UsageError("%s.accepts must not be a coroutine; do lookups in authorize()" % type(self).__name__)
+            raise UsageError("%s.accepts must not be a coroutine; do lookups in may_subscribe()" % type(self).__name__)
         origin = self._allowed_origin()
         self._stream_keys = await self._resolve_routing_keys()
         last = self.request.headers.get("Last-Event-ID") or self.get_query_argument("last", "")
@@ -165,14 +174,22 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         return frozenset(keys)
 
     async def _check_access(self) -> None:
-        answer = await resolve("authorize", self.authorize())
+        """Respond with 403 unless both hooks admit the request, or one has finished it."""
+        authorized = await _final_result("authorize", self.authorize())
         if self._finished:
             return
-        if answer is not None:
-            if not awaitable_results.refuse_generator("authorize", answer):
-                raise web.HTTPError(403)
-        else:
-            text = "%s.authorize() returned None, which admits the request to topic %s; return True or False"
+        if authorized is not None and not authorized:
+            raise web.HTTPError(403)
+        allowed = await _final_result("may_subscribe", self.may_subscribe())
+        if self._finished:
+            return
+        if not allowed:
+            raise web.HTTPError(403)
+        if authorized is None:
+            text = (
+                "%s.authorize() returned None, which admits the request to topic %s; "
+                "override may_subscribe() instead, which admits only on a true value"
+            )
             _log_once.warning(text, type(self).__name__, self._stream.topic, key=type(self))
 
     def _has_record_filter(self) -> bool:
@@ -190,7 +207,7 @@ class TopicStreamHandler(websocket.WebSocketHandler):
 
     def _begin(self) -> None:
         if self._ended.is_set():
-            # close() came first, for example during authorize(). Browsers reconnect only if the stream has opened.
+            # close() came first, for example during may_subscribe(). Browsers reconnect only if the stream has opened.
             super().close(*self._close_frame)
         else:
             record_filter = RecordFilter(self._has_record_filter, self._passes_record_filter)
@@ -282,6 +299,17 @@ _NO_OPTIONS = web.RequestHandler.options
 def _named_event(name: str, event_id: str, data: str = "{}") -> bytes:
     """Encode a server-sent event that bypasses ``onmessage``. Without data, no listener would receive it."""
     return ("id: %s\nevent: %s\ndata: %s\n\n" % (event_id, name, data)).encode("ascii")
+
+
+async def _final_result(name: str, result: Any) -> Any:
+    """Await an access check, and any awaitable that it returns: a query that nobody awaited would be true."""
+    while awaitable_results.is_awaitable(result) or is_work(result):
+        pending = result
+        result = await resolve(name, pending)
+        if result is pending:
+            # An ORM model, such as a user, returns itself when it is awaited.
+            break
+    return awaitable_results.refuse_generator(name, result)
 
 
 def _verdict(name: str, result: Any) -> bool:
