@@ -31,6 +31,7 @@ PAGES = ["README.md"] + sorted(
 COVERED = {("README.md", "EmbeddedCluster"), ("docs/quickstart.rst", "asyncio.run")}  # by test_quickstart_py3.py
 COVERED.update(("docs/transactions.rst", text) for text in blocks.TRANSACTIONS)  # by test_transactions_py3.py
 COVERED.update(("docs/web.rst", text) for text in blocks.WEB)  # by test_web_py3.py
+COVERED.update(("docs/streams.rst", text) for text in blocks.STREAMS)  # by test_web_py3.py
 COVERED.update(("docs/metrics.rst", text) for text in blocks.METRICS)  # by test_metrics_py3.py
 COVERED.update(("docs/tracing.rst", text) for text in blocks.TRACING)  # by test_tracing_py3.py
 COVERED.update(("docs/integration.rst", text) for text in ("def store_next", "def poll"))  # by test_child_tasks_py3.py

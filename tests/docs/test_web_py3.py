@@ -1,4 +1,4 @@
-"""Runs the examples of docs/web.rst."""
+"""Runs the examples of docs/web.rst and docs/streams.rst."""
 
 import asyncio
 import json
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.embedded
 
 
 def code(text):
-    (found,) = [block for block in blocks.python("docs/web.rst") if text in block]
+    (found,) = [block for block in blocks.python("docs/web.rst") + blocks.python("docs/streams.rst") if text in block]
     return found
 
 
@@ -114,13 +114,32 @@ def test_per_user_feed_routes_by_key_and_ends_on_logout(kiel_cluster):
     run(scenario())
 
 
+def test_authorization_example_refuses_anonymous_browsers_and_filters_records(kiel_cluster, logbook):
+    kiel_cluster.create_topic("flights", 1)
+
+    async def scenario():
+        brokers = kiel_cluster.brokers
+        names = await Application(brokers).run_block(code("MyFlights"), TopicStreamHandler=TopicStreamHandler)
+        async with TopicStream(brokers, "flights") as stream, kiel.Producer(brokers) as producer:
+            site = Site(stream, names["MyFlights"], get_signed_cookie=lambda self, name: self.get_cookie(name))
+            site.address += "?carrier=UA"
+            anonymous = EventSource(site)
+            ann = EventSource(site, Cookie="user=ann")
+            for carrier in "AA", "UA":
+                await producer.produce("flights", {"carrier": carrier})
+            await anonymous.ended
+            await ann.until(1)
+            assert anonymous.code == 403 and [json.loads(text) for text in ann.data] == [{"carrier": "UA"}]
+
+    run(scenario())
+    logbook.expect("403 GET")
+
+
 def test_handler_examples_produce_orders_and_report_readiness(kiel_cluster):
     kiel_cluster.create_topic("orders")
 
     async def scenario():
         application = Application(kiel_cluster.brokers)
-        names = await application.run_block(code("MyFlights"), web=web, TopicStreamHandler=TopicStreamHandler)
-        assert names["MyFlights"].accepts is not TopicStreamHandler.accepts
         names = await application.run_block(code("class Orders"))
         routes = [("/orders", names["Orders"])]
         async with kiel.Producer(kiel_cluster.brokers) as producer:

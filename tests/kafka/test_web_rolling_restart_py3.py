@@ -80,9 +80,9 @@ def servers(kafka):
     if not executable:
         needs.missing("nginx is not installed: install nginx-light")
     kafka.create_topic(TOPIC, partitions=3)
-    (code,) = [block for block in blocks.python("docs/web.rst") if "PAGE" in block]
+    (code,) = [block for block in blocks.python("docs/streams.rst") if "PAGE" in block]
     code = replaced(code, {'"localhost:9092"], "flights"': "%r], %r" % (kafka.bootstrap[0], TOPIC)})
-    config = re.search(r"code-block:: nginx\n((?:\n| .*\n)+)", blocks.page("docs/web.rst")).group(1)
+    config = re.search(r"code-block:: nginx\n((?:\n| .*\n)+)", blocks.page("docs/streams.rst")).group(1)
     with contextlib.ExitStack() as stack:
         nginx, *applications = [stack.enter_context(contextlib.closing(Listener(port))) for port in free_ports(3)]
         addresses = {"listen 80;": "listen 127.0.0.1:%d;" % nginx.port}
