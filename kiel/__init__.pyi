@@ -278,6 +278,7 @@ class _GroupConsumer(_BaseConsumer[_V, _K]):
         circuit_breaker_threshold: int | None = 20,
         circuit_breaker_max_open_ms: float | None = None,
         key_serializer: _Serializer | None = None,
+        outage_errors: type[Exception] | Sequence[type[Exception]] = (),
     ) -> Future[None]: ...
     @overload
     def process(
@@ -306,6 +307,7 @@ class _GroupConsumer(_BaseConsumer[_V, _K]):
         circuit_breaker_threshold: int | None = 20,
         circuit_breaker_max_open_ms: float | None = None,
         key_serializer: _Serializer | None = None,
+        outage_errors: type[Exception] | Sequence[type[Exception]] = (),
     ) -> Future[None]: ...
 
 _Topics = Collection[str] | re.Pattern[str]

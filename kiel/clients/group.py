@@ -339,6 +339,7 @@ class GroupConsumer(BaseConsumer):
         circuit_breaker_threshold=20,
         circuit_breaker_max_open_ms=None,
         key_serializer=None,
+        outage_errors=(),
     ):
         """Call `handler` for each Record, concurrently, and commit only finished records (Python 3.8 and later).
 
@@ -356,6 +357,8 @@ class GroupConsumer(BaseConsumer):
         :param backoff_ms: backoff after the first failure; doubles up to `backoff_max_ms`. Only records that are
             ordered after the failed one wait
         :param dont_retry: non-retriable exception classes
+        :param outage_errors: exception classes that mean a dependency is unavailable. They use no attempts, so the
+            record is retried until it succeeds. If an error also matches `dont_retry`, the more specific class applies
         :param on_failure: what to do with a permanently failed record: "dead-letter" sends it to the dead-letter topic
             ``dlq.GROUP.TOPIC``; "skip" skips it; "raise" stops process() with the error, and the record is redelivered.
             Or a callback (record, error), which may be a coroutine
@@ -394,7 +397,7 @@ class GroupConsumer(BaseConsumer):
         chosen = options.validate(
             self, concurrency, ordering, timeout_ms, max_attempts, backoff_ms, backoff_max_ms, dont_retry, on_failure,
             retry_later_ms, batch_size, batch_wait_ms, on_event, executor, max_records_per_second, retry_topic,
-            dead_letter_topic, circuit_breaker_threshold, circuit_breaker_max_open_ms,
+            dead_letter_topic, circuit_breaker_threshold, circuit_breaker_max_open_ms, outage_errors,
         )  # fmt: skip
         if transactional_id is not None and not self._has_generations:
             raise UsageError(
@@ -439,13 +442,11 @@ class GroupConsumer(BaseConsumer):
             "rebalances": group.ownership.rebalances if group.ownership is not None else 0,
             "commits": self._durations.snapshot(COMMIT).get(self.group_name, {}),
         }
-        health = {"running": 0, "events": {}} if self._processing is None else self._processing.health()
+        status = {"running": 0, "events": {}} if self._processing is None else self._processing.metrics(found)
         events = collections.Counter(self._events)
-        events.update(health["events"])
+        events.update(status["events"])
         if events:
-            found["processing"] = {
-                "running": health["running"], "events": dict(events), "handlers": self._durations.snapshot(HANDLER),
-            }  # fmt: skip
+            found["processing"] = dict(status, events=dict(events), handlers=self._durations.snapshot(HANDLER))
         return found
 
     def health(self):

@@ -68,7 +68,7 @@ class BackoffScheduler:
 
     def back_off(self, task: Task, now: float, after: float) -> None:
         """Retry a failed record after its backoff, and at least `after` seconds."""
-        backoff = max(after, self._backoff(max(1, task.attempts)))
+        backoff = max(after, self._backoff(max(1, task.attempts + task.outages)))
         self.add(task, now + backoff, backoff if after or not self.breaker.is_open else 0.0)
 
     def inherit(self, task: Task, now: float) -> bool:

@@ -12,8 +12,9 @@ from tornado.ioloop import IOLoop
 
 from kiel import clock, escaping, futures
 from kiel.consuming.deserializer_holds import DeserializerHolds
+from kiel.consuming.rate_limited_warnings import RateLimitedWarnings
 from kiel.consuming.record_deserializer import RecordDeserializer
-from kiel.exc import DeserializationError, HandlerTimeoutError, KielError, Reject, Retry, SchemaError
+from kiel.exc import HandlerTimeoutError, KielError, Retry, SchemaError
 from kiel.metrics.latency_histograms import LatencyHistograms
 from kiel.processing import events
 from kiel.processing.backoff_scheduler import BackoffScheduler
@@ -75,6 +76,7 @@ class BaseRunner:
         self._retries = retries
         self._group_name = consumer.group_name
         self._breaker_log = events.BreakerLog(self._group_name, tracker.breaker)
+        self._outage_warnings = RateLimitedWarnings(log)
         self._batches = None
         if options.batch_size is not None:
             is_by_partition = options.ordering == "partition"
@@ -183,6 +185,8 @@ class BaseRunner:
             if not task.partition.is_over:
                 self._reporter.emit(events.DONE, task, None, seconds)
             self._tracker.done(task)
+        if self._breaker_log.reported is not None:
+            self._breaker_log.succeeded()
         if not self._is_start_scheduled:
             self._start_soon()
 
@@ -200,7 +204,8 @@ class BaseRunner:
             summary = summarize(error)
             for task in tasks:
                 task.error = summary
-            self._tracker.split(tasks, clock.now(), _retry_delay(error))
+            backoff = self._options.backoff(1) if self._options.is_outage(error) else 0.0
+            self._tracker.split(tasks, clock.now(), max(backoff, _retry_delay(error)))
         else:
             self._failed(tasks[0], error, seconds)
         self._start_soon()
@@ -208,10 +213,11 @@ class BaseRunner:
     def _failed(self, task: Task, error: BaseException, seconds: float) -> None:
         if task.partition.is_over:
             return
-        is_final = isinstance(error, (Reject, DeserializationError) + self._options.dont_retry)
+        is_outage = self._options.is_outage(error)
+        is_final = not is_outage and isinstance(error, self._options.dont_retry)
         record = task.record
         task.error = summarize(error)
-        is_exhausted = self._tracker.failed(task, clock.now(), _retry_delay(error), is_final)
+        is_exhausted = self._tracker.failed(task, clock.now(), _retry_delay(error), is_final, is_outage)
         self._reporter.emit(
             events.TIMED_OUT if isinstance(error, HandlerTimeoutError) else events.FAILED, task, error, seconds
         )
@@ -221,8 +227,13 @@ class BaseRunner:
             # The handler's context has its trace.
             task.on_exhausted = partial(contextvars.copy_context().run, self._handle_failure, task, error)
         elif not self._tracker.breaker.is_open:
-            text = "group %s: the handler failed for %s[%d] at offset %d; retrying: %s"
-            log.warning(text, self._group_name, record.topic, record.partition, record.offset, describe(error))
+            what = "group %s: the handler failed for %s[%d] at offset %d"
+            what %= self._group_name, record.topic, record.partition, record.offset
+            if is_outage:
+                text = "%s with one of the outage_errors; retrying without using an attempt: %s"
+                self._outage_warnings.warn(record.topic, text, what, describe(error))
+            else:
+                log.warning("%s; retrying: %s", what, describe(error))
         self._breaker_log.failed(error)
 
     def _handle_failure(self, task: Task, error: BaseException, is_final: bool = False) -> None:
@@ -281,6 +292,18 @@ INITIAL_HEALTH = dict(
     events=dict.fromkeys(events.KINDS, 0),
     partitions={},
 )
+
+
+def metrics_of(health: Dict[str, Any]) -> Dict[str, Any]:
+    """Return the part of ``metrics()["processing"]`` that derives from the status."""
+    partitions = {
+        topic: {
+            number: {"unfinished": status["undone"], "oldest_seconds": status.get("oldest", {}).get("seconds", 0.0)}
+            for number, status in statuses.items()
+        }
+        for topic, statuses in health["partitions"].items()
+    }
+    return dict({name: health[name] for name in ("running", "events", "is_outage")}, partitions=partitions)
 
 
 def _retry_delay(error: BaseException) -> float:

@@ -75,7 +75,7 @@ class CircuitBreaker:
         self._probes = 0
         self._next_probe = 0.0
 
-    def failed(self, task: Task, now: float) -> bool:
+    def failed(self, task: Task, now: float, uses_attempt: bool) -> bool:
         """Record a retriable failure, and return whether it counts as an attempt."""
         self.sequence += 1
         # A call that began before the breaker closed may have hit the outage.
@@ -87,14 +87,14 @@ class CircuitBreaker:
             record = task.partition.source, task.origin
             earlier = self._unproven.pop(record, None)
             attempts = earlier.attempts if earlier is not None and earlier.task is task else 0
-            self._unproven[record] = _Unproven(task, self.sequence, attempts + 1)
+            self._unproven[record] = _Unproven(task, self.sequence, attempts + uses_attempt)
             if is_new or record in self._suspected:
                 self._suspected.add(record)
                 self._consecutive.add(record)
         self.end_probe(task, now)
         task.has_failed = True
         task.open_period = self._period if is_outage else 0
-        return not is_outage
+        return uses_attempt and not is_outage
 
     def _is_new(self, task: Task) -> bool:
         """Whether a failure indicates an outage. It does not if a call has begun and succeeded since an earlier one."""

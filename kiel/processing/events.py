@@ -153,6 +153,7 @@ class BreakerLog:
         self._group = group
         self._breaker = breaker
         self._failures = 0
+        self.reported: Optional[str] = None  # the error in the last warning, until the breaker is logged as closed
         self._quiet_until = float("-inf")
         self._expiry_logged_for: Optional[float] = None
 
@@ -162,10 +163,12 @@ class BreakerLog:
         now = clock.now()
         if breaker.is_expired and self._expiry_logged_for != breaker.opened_at:
             self._expiry_logged_for = breaker.opened_at
+            self.reported = None
             text = "group %s: the circuit breaker was open for circuit_breaker_max_open_ms; failures count again"
             log.warning(text, self._group)
         self._failures += breaker.is_open
         if breaker.is_open and now >= self._quiet_until:
+            self.reported = describe(error)
             log.warning(
                 "group %s: circuit breaker open for %d s because no record succeeds; retrying without counting "
                 "attempts (%d failures since the last warning): %s. Bad records at the head of every key look the same "
@@ -174,10 +177,17 @@ class BreakerLog:
                 self._group,
                 now - breaker.opened_at,
                 self._failures,
-                describe(error),
+                self.reported,
             )
             self._failures = 0
             self._quiet_until = now + BREAKER_WARNING_SECONDS
+
+    def succeeded(self) -> None:
+        """Call this after a success while ``reported`` is set, which limits the log of a flapping breaker."""
+        if not self._breaker.is_open:
+            text = "group %s: circuit breaker closed after %d s because a record succeeded. It opened for: %s"
+            log.warning(text, self._group, clock.now() - self._breaker.opened_at, self.reported)
+            self.reported = None
 
 
 def message_of(error: BaseException) -> str:
@@ -210,7 +220,7 @@ def partitions(tracker: RecordTracker) -> Dict[str, Dict[int, Dict[str, Any]]]:
     for partition in tracker.partitions():
         status: Dict[str, Any] = {
             "committed": partition.committed.offset if partition.committed else None,
-            "undone": len(partition.tasks),
+            "undone": partition.unfinished,
         }
         oldest = partition.tasks[min(partition.tasks)] if partition.tasks else None
         if oldest is not None:
@@ -219,6 +229,7 @@ def partitions(tracker: RecordTracker) -> Dict[str, Dict[int, Dict[str, Any]]]:
                 "state": oldest.state,
                 "seconds": round(clock.now() - oldest.since, 3),
                 "attempts": oldest.attempts,
+                "outages": oldest.outages,
                 "error": oldest.error,
                 "waits_for_key": partition.queues.head(oldest.key) not in (None, oldest),
             }

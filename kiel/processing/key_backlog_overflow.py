@@ -36,6 +36,11 @@ class KeyBacklogOverflow:
     def __len__(self) -> int:
         return (len(self._before) + len(self._after)) // 2
 
+    @property
+    def records(self) -> int:
+        """The number of deferred records."""
+        return sum(self._before[1::2]) - sum(self._before[::2]) + sum(self._after[::2]) - sum(self._after[1::2])
+
     def ranges(self) -> Iterator[Tuple[int, int]]:
         """Yield the half-open ranges of deferred offsets, ascending."""
         bounds = itertools.chain(self._before, reversed(self._after))

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Callable, List, NamedTuple, Optional, Seq
 from tornado import gen
 
 from kiel import backoff, settings
-from kiel.exc import ConfigurationError
+from kiel.exc import ConfigurationError, DeserializationError, Reject
 from kiel.processing import events
 from kiel.processing.failure_topic_names import FailureTopicNames, check_template
 
@@ -21,6 +21,8 @@ ORDERINGS = ("key", "partition", "unordered")
 DEAD_LETTER = "dead-letter"
 ON_FAILURE = (DEAD_LETTER, "skip", "raise")
 
+ErrorClasses = Tuple[Type[Exception], ...]
+
 
 class Options(NamedTuple):
     """The validated arguments of process(). Times are in seconds, except ``retry_later``, which is in ms."""
@@ -30,7 +32,7 @@ class Options(NamedTuple):
     timeout: float
     max_attempts: int
     backoff: Callable[[int], float]
-    dont_retry: Tuple[Type[BaseException], ...]
+    dont_retry: ErrorClasses
     on_failure: Union[str, Callable[..., Any]]
     retry_later: Sequence[int]
     batch_size: Optional[int]
@@ -41,6 +43,13 @@ class Options(NamedTuple):
     names: FailureTopicNames
     breaker_threshold: Optional[int]
     breaker_max_open: Optional[float]
+    outage_errors: ErrorClasses
+
+    def is_outage(self, error: BaseException) -> bool:
+        """Whether the error matches ``outage_errors``, and no more specific class in ``dont_retry``."""
+        final = [each for each in self.dont_retry if isinstance(error, each)]
+        outages = [each for each in self.outage_errors if isinstance(error, each)]
+        return any(not any(issubclass(each, outage) for each in final) for outage in outages)
 
 
 def validate(
@@ -51,7 +60,7 @@ def validate(
     max_attempts: int,
     backoff_ms: float,
     backoff_max_ms: float,
-    dont_retry: Any,
+    dont_retry: object,
     on_failure: Union[str, Callable[..., Any]],
     retry_later_ms: Union[int, Sequence[int]],
     batch_size: Optional[int],
@@ -63,13 +72,17 @@ def validate(
     dead_letter_topic: Optional[str],
     circuit_breaker_threshold: Optional[int],
     circuit_breaker_max_open_ms: Optional[float],
+    outage_errors: object,
 ) -> Options:
     """Return the arguments of process() as Options. Raises ConfigurationError if one is invalid."""
     settings.number("backoff_ms", backoff_ms, 1)
     settings.number("backoff_max_ms", backoff_max_ms, 1)
-    kinds = dont_retry if isinstance(dont_retry, (tuple, list)) else (dont_retry,)
-    if not all(isinstance(each, type) and issubclass(each, Exception) for each in kinds):
-        raise ConfigurationError("dont_retry must be an exception class, or a tuple or list of them")
+    final = (Reject, DeserializationError, *_error_classes("dont_retry", dont_retry))
+    outages = _error_classes("outage_errors", outage_errors)
+    both = [each.__name__ for each in outages if each in final]
+    if both:
+        text = "%s is non-retriable (by default, or through dont_retry), so it cannot also be in outage_errors"
+        raise ConfigurationError(text % both[0])
     rate = max_records_per_second
     threshold = circuit_breaker_threshold
     max_open_ms = circuit_breaker_max_open_ms
@@ -79,7 +92,7 @@ def validate(
         settings.number("timeout_ms", timeout_ms, 1) / 1000.0,
         settings.whole("max_attempts", max_attempts, 1),
         lambda attempts: backoff.delay(attempts - 1, backoff_ms, backoff_max_ms, random.random()) / 1000.0,
-        tuple(kinds),
+        final,
         on_failure if callable(on_failure) else settings.one_of("on_failure", on_failure, ON_FAILURE),
         _delays(retry_later_ms, ordering),
         None if batch_size is None else settings.whole("batch_size", batch_size, 1),
@@ -94,6 +107,7 @@ def validate(
         ),
         None if threshold is None else settings.whole("circuit_breaker_threshold", threshold, 1),
         None if max_open_ms is None else settings.number("circuit_breaker_max_open_ms", max_open_ms, 1) / 1000.0,
+        outages,
     )
 
 
@@ -108,6 +122,13 @@ def check_handler(handler: object, executor: Optional[concurrent.futures.Executo
     if executor is not None and (inspect.iscoroutinefunction(handler) or gen.is_coroutine_function(handler)):
         raise ConfigurationError("an executor runs plain functions, but the handler is a coroutine; remove executor")
     return handler
+
+
+def _error_classes(name: str, given: Any) -> ErrorClasses:
+    classes = tuple(given) if isinstance(given, (tuple, list)) else (given,)
+    if not all(isinstance(each, type) and issubclass(each, Exception) for each in classes):
+        raise ConfigurationError("%s must be an exception class, or a tuple or list of them" % name)
+    return classes
 
 
 def _delays(given: Any, ordering: str) -> List[int]:

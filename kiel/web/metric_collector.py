@@ -60,6 +60,10 @@ COMMITS = Instrument("kiel.consumer.commit.duration", HISTOGRAM, "s", "Offset co
 ACKNOWLEDGED = Instrument("kiel.consumer.acknowledged", COUNTER, "{message}", "Share group records, by outcome")
 HANDLERS = Instrument("kiel.process.handlers", GAUGE, "{handler}", "Running process() handlers")
 OUTCOMES = Instrument("kiel.process.records", COUNTER, "{message}", "Records in process(), by outcome")
+UNFINISHED = Instrument("kiel.process.unfinished", GAUGE, "{message}", "Records received by process(), not finished")
+OLDEST_AGE = Instrument("kiel.process.oldest.age", GAUGE, "s", "Time since the oldest unfinished record was received")
+COMMITTED_LAG = Instrument("kiel.process.committed.lag", GAUGE, "{message}", "End offset minus committed offset")
+BREAKER_OPEN = Instrument("kiel.process.breaker.open", GAUGE, "{breaker}", "1 while the circuit breaker is open")
 BROWSERS = Instrument("kiel.stream.browsers", GAUGE, "{browser}", "Browsers connected to a TopicStream")
 TABLE_KEYS = Instrument("kiel.table.keys", GAUGE, "{key}", "Keys in a Table")
 TABLE_STALENESS = Instrument("kiel.table.staleness", GAUGE, "s", "Time since a Table was last known to be up to date")
@@ -93,6 +97,10 @@ INSTRUMENTS = (
     TABLE_KEYS,
     TABLE_STALENESS,
     TABLE_SKIPPED,
+    UNFINISHED,
+    OLDEST_AGE,
+    COMMITTED_LAG,
+    BREAKER_OPEN,
 )
 
 # {Instrument: its key in the per-partition dicts of metrics()}
@@ -104,6 +112,7 @@ PRODUCED_NAMES = {
     QUEUED: "queued_seconds",
 }
 CONSUMED_NAMES = {CONSUMED: "records", FETCHED_BYTES: "bytes", FETCHES: "fetches", LAG: "lag"}
+PROCESSING_NAMES = {UNFINISHED: "unfinished", OLDEST_AGE: "oldest_seconds", COMMITTED_LAG: "committed_lag"}
 # Operation names from the Kafka semantic conventions
 OPERATION_NAMES = {SENT: "send", CONSUMED: "poll"}
 # {API: messaging.operation.type}. The conventions require it for request durations, where one applies.
@@ -214,9 +223,7 @@ def _client_samples(name: str, snapshot: Mapping[str, Any]) -> Iterator[Tuple[In
     for outcome, count in snapshot.get("acknowledgements", {}).items():
         yield ACKNOWLEDGED, dict(common, outcome=outcome), count
     if "processing" in snapshot:
-        yield HANDLERS, common, snapshot["processing"]["running"]
-        for outcome, count in snapshot["processing"]["events"].items():
-            yield OUTCOMES, dict(common, outcome=outcome), count
+        yield from _processing_samples(common, snapshot["processing"])
         operations += [(HANDLER, topic, times) for topic, times in snapshot["processing"]["handlers"].items()]
     errors = dict.fromkeys([REQUEST] if group is None else [REQUEST, COMMIT], 0)
     for what, which, times in operations:
@@ -243,6 +250,18 @@ def _client_samples(name: str, snapshot: Mapping[str, Any]) -> Iterator[Tuple[In
         if table["loaded"]:
             yield TABLE_KEYS, labels, table["keys"]
             yield TABLE_STALENESS, labels, table["stale_ms"] / 1000
+
+
+def _processing_samples(common: Attributes, status: Mapping[str, Any]) -> Iterator[Tuple[Instrument, Attributes, Any]]:
+    """Once process() has ended, its status has only the counters and "running"."""
+    yield HANDLERS, common, status["running"]
+    yield BREAKER_OPEN, common, int(status.get("is_outage", False))
+    for outcome, count in status["events"].items():
+        yield OUTCOMES, dict(common, outcome=outcome), count
+    for labels, numbers in _by_partition(status.get("partitions", {}), common):
+        for instrument, key in PROCESSING_NAMES.items():
+            if key in numbers:
+                yield instrument, labels, numbers[key]
 
 
 def _producer_samples(common: Attributes, snapshot: Mapping[str, Any]) -> Iterator[Tuple[Instrument, Attributes, Any]]:
@@ -295,8 +314,14 @@ def _summed(snapshot: Mapping[str, Any]) -> Mapping[str, Any]:
     """Return the metrics with each topic's partitions summed under the key None."""
     found = dict(snapshot)
     for what in {"consumed", "produced"}.intersection(snapshot):
-        found[what] = {topic: {None: _sum(partitions.values())} for topic, partitions in snapshot[what].items()}
+        found[what] = _by_topic(snapshot[what])
+    if "partitions" in snapshot.get("processing", ()):
+        found["processing"] = dict(snapshot["processing"], partitions=_by_topic(snapshot["processing"]["partitions"]))
     return found
+
+
+def _by_topic(topics: Mapping[str, Mapping[int, Mapping[str, Any]]]) -> Dict[str, Dict[None, Dict[str, Any]]]:
+    return {topic: {None: _sum(partitions.values())} for topic, partitions in topics.items()}
 
 
 def _sum(partitions: Iterable[Mapping[str, Any]]) -> Dict[str, Any]:
@@ -306,6 +331,8 @@ def _sum(partitions: Iterable[Mapping[str, Any]]) -> Dict[str, Any]:
             if isinstance(value, dict):
                 total[key] = collections.Counter(total.get(key, {}))
                 total[key].update(value)
+            elif key == PROCESSING_NAMES[OLDEST_AGE]:
+                total[key] = max(total.get(key, 0), value)
             elif value is not None:
                 total[key] = total.get(key, 0) + value
     return total

@@ -132,7 +132,7 @@ async def test_last_delivery_is_dead_lettered_when_process_ends(queue, state, en
     assert dead_letter.value == 7 and b"last delivery (2)" in dict(dead_letter.headers)["__dlq.errors.message"]
     assert outcomes(consumer) == {"accepted": 1} and events[-1].kind == "dead_lettered"
     logbook.expect("at offset 0 was sent to the dead-letter topic")
-    logbook.allow("circuit breaker open")
+    logbook.allow("circuit breaker")
 
 
 @scenario(ALL_BACKENDS, delivery_count_limit=2)

@@ -308,3 +308,24 @@ async def test_shutdown_waits_for_the_delivered_batch(queue):
 
     await kiel.run_until_stopped(consumer, work(), until(lambda: locked_count(consumer)))
     assert await collect(await queue.consumer(), 1) == [(1, 1)]
+
+
+@scenario()
+async def test_outage_errors_use_neither_attempts_nor_deliveries(queue, logbook):
+    consumer = await queue.consumer()
+    calls = []
+
+    def handle(record):
+        calls.append((record.value, record.delivery_count))
+        if record.value == "mail" and len(calls) < 10:
+            raise ConnectionError("the mail server is down")
+
+    await queue.put(["mail", "ignored"])
+    processing = consumer.process(handle, max_attempts=1, backoff_ms=10, outage_errors=ConnectionError)
+    await until(lambda: len(calls) > 5)
+    (status,) = consumer.metrics()["processing"]["partitions"][queue.topic].values()
+    assert status["unfinished"] == 1 and status["oldest_seconds"] > 0
+    await queue.until_lag()
+    await asyncio.gather(consumer.close(), processing)
+    assert sorted(calls) == [("ignored", 1)] + [("mail", 1)] * 9
+    logbook.expect("outage_errors")

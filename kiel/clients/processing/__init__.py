@@ -25,7 +25,7 @@ from kiel.exc import (
     UncertainError,
     UnsupportedVersionError,
 )
-from kiel.processing.base_runner import INITIAL_HEALTH
+from kiel.processing.base_runner import INITIAL_HEALTH, metrics_of
 from kiel.processing.callback_results import resolve
 from kiel.processing.consumer_group_runner import ConsumerGroupRunner, wait_or_close
 from kiel.processing.dead_letters import DeadLetters
@@ -249,6 +249,18 @@ class Processing(Processor):
     def health(self) -> Dict[str, Any]:
         """Return the runner's status."""
         return self._runner.health() if self._runner is not None else dict(INITIAL_HEALTH)
+
+    def metrics(self, consumer_metrics: Dict[str, Any]) -> Dict[str, Any]:
+        """Return the runner's metrics, with the committed offset's lag wherever the consumer knows its own."""
+        health = self.health()
+        found = metrics_of(health)
+        for topic, partitions in health["partitions"].items():
+            for number, status in partitions.items():
+                lag = consumer_metrics["consumed"].get(topic, {}).get(number, {}).get("lag")
+                reader = self._group.assignment.reader((topic, number))
+                if not (lag is None or reader is None or reader.end is None or status["committed"] is None):
+                    found["partitions"][topic][number]["committed_lag"] = max(0, reader.end - status["committed"])
+        return found
 
     async def pre_rebalance_callback(self, consumer: GroupMember, revoked: Collection[TP]) -> None:
         if self._runner is not None and self._is_ready:

@@ -305,14 +305,13 @@ class ShareConsumer(Client):
         group = self._group
         is_member = self._group.member.is_assigned
         found["group"] = dict(name=group.name, is_member=is_member, rebalances=group.rebalances, commits={})
-        running = 0
+        status: Dict[str, Any] = (
+            {"running": 0, "events": {}} if self._processing is None else self._processing.metrics()
+        )
         events = self._events.copy()
-        if self._processing is not None:
-            status = self._processing.health()
-            running = status["running"]
-            events.update(status["events"])
+        events.update(status["events"])
         if events:
-            found["processing"] = dict(running=running, events=dict(events), handlers=self._durations.snapshot(HANDLER))
+            found["processing"] = dict(status, events=dict(events), handlers=self._durations.snapshot(HANDLER))
         return found
 
     # -- responses

@@ -14,7 +14,7 @@ from kiel.clients.share.unsupported_settings import UNSUPPORTED_OPTIONS
 from kiel.consuming.deserializer_holds import DeserializerHolds
 from kiel.exc import UnknownSettingError
 from kiel.processing import options
-from kiel.processing.base_runner import INITIAL_HEALTH
+from kiel.processing.base_runner import INITIAL_HEALTH, metrics_of
 from kiel.processing.dead_letters import DeadLetters
 from kiel.processing.failure_producer import FailureProducer
 from kiel.processing.retry_topics import RetryTopics
@@ -102,3 +102,6 @@ class ShareProcessing:
 
     def health(self) -> Dict[str, Any]:
         return dict(INITIAL_HEALTH) if self._runner is None else self._runner.health()
+
+    def metrics(self) -> Dict[str, Any]:
+        return metrics_of(self.health())
