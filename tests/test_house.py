@@ -25,10 +25,11 @@ if six.PY3:
 # From top to bottom: what is imported stands further down, or in the same room.
 FLOORS = ["cli", "web", "schemas", "properties", "clients", "processing", "share"]
 FLOORS += ["coordination", "consuming", "producing", "cluster"]
-FLOORS += ["connection", "groups", "zookeeper", "protocol", "sasl", "compression", "metrics", "the ground"]
+FLOORS += ["connection", "groups", "zookeeper", "protocol", "sasl", "certificates"]
+FLOORS += ["compression", "metrics", "the ground"]
 GROUND = {"exc", "constants", "settings", "backoff", "clock", "process", "futures", "libraries"}
 GROUND |= {"__version__", "tracing", "awaitable_results", "serde_interface", "config_file_reader", "signals"}
-GROUND |= {"callback_errors"}
+GROUND |= {"callback_errors", "http_request"}
 GROUND |= {"background_tasks", "escaping", "log_once", "loop_affinity", "type_aliases"}
 # What Python 2.7 can't read
 PYTHON3 = (os.path.join("cli", "commands"), os.path.join("clients", "admin"), os.path.join("clients", "processing"))

@@ -13,7 +13,7 @@ from opentelemetry import context
 from tornado import httpclient, httpserver, simple_httpclient, testing, web
 
 import kiel
-from kiel import loop_affinity, tracing
+from kiel import http_request, loop_affinity, tracing
 from kiel.clients import exit_hooks
 from kiel.clients.share import processing
 from kiel.log_once import LogOnce
@@ -165,11 +165,11 @@ async def test_registry_request_works_whether_or_not_tcp_client_is_replaceable(
 ):
     class FixedTcpClient(simple_httpclient.SimpleAsyncHTTPClient):
         def __setattr__(self, name, value):
-            if not isinstance(value, cancellable_http.HttpConnector):
+            if not isinstance(value, http_request.HttpRequest):
                 super().__setattr__(name, value)
 
     if not is_replaceable:
-        monkeypatch.setattr(cancellable_http, "SimpleAsyncHTTPClient", FixedTcpClient)
+        monkeypatch.setattr(http_request, "SimpleAsyncHTTPClient", FixedTcpClient)
     async with serving(Hello) as (server, url):
         streams = []
         handle_stream = server.handle_stream

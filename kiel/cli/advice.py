@@ -1,6 +1,7 @@
 """What to do about an address that can't be used: the errors say what is wrong, and this is where to look."""
 from kiel.cli import error_rewriting
 from kiel.exc import AuthenticationError
+from kiel.sasl import TokenError
 
 RESOLVE = "Check name resolution: getent hosts %s. The host must be in DNS or /etc/hosts."
 REFUSED = "Nothing is listening on this port. Check that the broker is running and which ports its listeners use."
@@ -21,6 +22,7 @@ SCRAM = (
     "kafka-configs.sh --describe --entity-type users --entity-name USERNAME"
 )
 TOKEN = "Check that the token has not expired and that the broker accepts its issuer and audience."
+ISSUER = "kiel has no token to send. Check the OAuth properties in --command-config, and the issuer's log."
 KERBEROS = "Check your Kerberos tickets with klist, or obtain one with kinit."
 ODD = "Check the broker log."
 
@@ -41,6 +43,8 @@ def on(stage, error, problem, host, settings):
     if named:
         return "In an application, %s." % ", ".join(named)
     if stage == "sasl":
+        if isinstance(getattr(error, "__cause__", None), TokenError):
+            return ISSUER
         return _on_sasl(settings.sasl, problem) if isinstance(error, AuthenticationError) else ODD
     if stage == "connect":
         return REFUSED if "refused" in problem else SILENT

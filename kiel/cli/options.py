@@ -67,7 +67,7 @@ def add_to(parser, reserved=()):
         "--tls", action="store_true", default=None, help="use TLS, with the system CA certificates unless --ca is set"
     )
     secured.add_argument("--ca", metavar="FILE", help="CA certificates for verifying brokers (PEM)")
-    secured.add_argument("--cert", metavar="FILE", help="client certificate for mutual TLS (PEM)")
+    secured.add_argument("--cert", metavar="FILE", help="client certificate for mutual TLS (PEM or PKCS12)")
     secured.add_argument(
         *flags("--tls-key", "--key"), dest="key", metavar="FILE", help="client private key, unless --cert contains it"
     )
@@ -103,6 +103,7 @@ def complete(options, inherit=True):
     for name in NAMES:
         if getattr(options, name) is None:
             setattr(options, name, stored.get(name, DEFAULTS.get(name)))
+    options.sasl_extensions = None
     options.properties = {} if options.command_config is None else _load_properties(options)
     if options.brokers is None:
         options.brokers = options.properties.get("brokers")
@@ -127,6 +128,7 @@ def _load_properties(options):
     """Load a properties file, and print its warnings. Logging is not configured yet."""
     # Most commands run without a properties file, and need not import its parser.
     from kiel import properties
+    from kiel.properties import oauth
     from kiel.properties.property_file import PropertyFile
 
     overrides = {} if options.sasl_mechanism is None else {"sasl": None}
@@ -140,6 +142,8 @@ def _load_properties(options):
     finally:
         log.removeHandler(handler)
     source, is_admin_command = PropertyFile(options.command_config), hasattr(options, "action")
+    if options.sasl_mechanism is not None and options.sasl_mechanism.upper() == "OAUTHBEARER":
+        options.sasl_extensions = oauth.extensions_of(source)
     for name, attribute, flag in () if is_admin_command else _FLAG_ONLY_PROPERTIES:
         value = source.take(name)
         if value and getattr(options, attribute, value) != value:
@@ -219,7 +223,7 @@ def _sasl_of(options):
         return sasl.GSSAPI(options.service, options.principal, options.keytab)
     if name == "OAUTHBEARER":
         token = _secret(options.password, "Token: ")
-        return sasl.OAuthBearer(lambda: token)
+        return sasl.OAuthBearer(lambda: token, options.sasl_extensions)
     if options.username is None:
         raise ConfigurationError("--sasl-mechanism %s requires --username" % name)
     password = _secret(options.password, "SASL password: ")

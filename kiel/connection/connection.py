@@ -83,6 +83,7 @@ class Connection(object):
         self.peer, self.others = None, []
         self._loop = ioloop.IOLoop.current()
         self._via = ""  # for error messages, if address_map redirects this connection
+        self._lease = None  # of the OAuth token of the latest authentication
         self._stream = None
         self._awaited = None
         self._conversation = Conversation(settings.client_id)
@@ -292,6 +293,15 @@ class Connection(object):
         self._check_unbroken()
         self._reauthentication.begin(seconds)
 
+    def hold_lease(self, lease):
+        """Keep a TokenLease, or None, until the next authentication or the end of the connection."""
+        previous = self._lease
+        self._lease = lease
+        if previous is not None:
+            previous.release()
+        if lease is not None and self.state == "broken":
+            lease.release()
+
     def _renew(self):
         """Authenticate again before the broker closes the connection for want of it (KIP-368).
 
@@ -401,6 +411,8 @@ class Connection(object):
     def _answer(self, correlation_id, response):
         refusal = None if self.state == "ready" else handshake.refusal(self, response)
         if refusal is not None:
+            if self._lease is not None and response.api == SaslAuthenticateRequest.api:
+                self._lease.discard()
             # The broker hangs up after it: that mustn't be what is told.
             self._fail(refusal)
             return
@@ -483,6 +495,7 @@ class Connection(object):
             self._stream.close()
         if self._awaited is not None:
             futures.reject(self._awaited, cause)
+        self.hold_lease(None)
         waiting = self._requests.take_all()
         # Whoever waits may go on at once, and mustn't find this connection where it was.
         for callback in self.on_fail:

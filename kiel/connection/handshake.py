@@ -10,6 +10,7 @@ from kiel.protocol.heartbeat import HeartbeatRequest
 from kiel.protocol.metadata import MetadataRequest
 from kiel.protocol.sasl_authenticate import SaslAuthenticateRequest
 from kiel.protocol.sasl_handshake import SaslHandshakeRequest
+from kiel.sasl.mechanism import LeasedToken
 
 # After so long without an answer to ApiVersions another request follows it. Kafka 0.9 answers that one alone.
 PATIENCE_SECONDS = 0.5
@@ -141,6 +142,8 @@ def _next_token(connection, exchange, answer):
     address, name = connection.address, connection.settings.sasl.name
     try:
         token = exchange.send(answer)
+        if isinstance(token, LeasedToken):
+            connection.hold_lease(token.lease)
         if not isinstance(token, bytes):
             token = yield futures.within(connection.settings.request_timeout, gen.convert_yielded(token))
     except StopIteration:

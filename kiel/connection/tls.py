@@ -1,18 +1,9 @@
-"""TLS: what an application sets, and what its errors mean."""
-import re
+"""TLS for broker connections: the SSLContext, and what its errors mean."""
 import ssl
-import weakref
 
-from tornado import gen, ioloop
+from kiel.certificates.contexts import OPTIONS, context, current
 
-from kiel import settings
-from kiel.connection.certificates import CertificateLoader
-from kiel.exc import ConfigurationError
-
-OPTIONS = ("ca_certs", "cert_reqs", "certfile", "check_hostname", "ciphers", "keyfile", "password", "ssl_version")
-
-# The origin of each context that was built from a dict. Clients pass their context on to the clients they create.
-_loaders = weakref.WeakKeyDictionary()  # type: weakref.WeakKeyDictionary[ssl.SSLContext, CertificateLoader]
+__all__ = ["HUNG_UP", "NOT_TLS", "OPTIONS", "context", "current", "explain"]
 
 # OpenSSL's numbers for what is wrong with a certificate, which Python 2.7 doesn't tell
 _EXPIRED = (9, 10)
@@ -30,44 +21,6 @@ NOT_TLS = "the listener does not use TLS; remove ssl_options or connect to a TLS
 HUNG_UP = "the broker closed the connection during the TLS handshake"
 _UNTRUSTED = "its certificate is not signed by a trusted CA (%s); set ca_certs to the CA's file"
 _REFUSED = "the broker rejected the TLS handshake (%s); it may require a trusted client certificate (certfile, keyfile)"
-
-
-def context(name, value, password=None):
-    """The SSLContext for connections, or None for plain ones; ConfigurationError names the setting.
-
-    True stands for the system's certificates. A dict has the keys of Tornado's ``ssl_options``, but certificate and
-    host name are checked unless its "cert_reqs" is ssl.CERT_NONE. An SSLContext is taken as it is.
-    `password` is a function that gives the one of an encrypted key, which is an error without it.
-    """
-    if value is None or isinstance(value, ssl.SSLContext):
-        return value
-    if value is True:
-        return ssl.create_default_context()
-    if not isinstance(value, dict):
-        raise ConfigurationError(
-            "%s must be True, a dict or an ssl.SSLContext, not a %s" % (name, type(value).__name__)
-        )
-    unknown = sorted(map(str, set(value) - set(OPTIONS)))
-    if unknown:
-        shown = [key if re.match(r"[a-z_.]{1,40}\Z", key) else settings.describe(key) for key in unknown]
-        raise ConfigurationError("%s does not support %s; use %s" % (name, ", ".join(shown), ", ".join(OPTIONS)))
-    if "keyfile" in value and "certfile" not in value:
-        raise ConfigurationError("%s has a keyfile but no certfile; set both" % name)
-    loader = CertificateLoader(name, value, password)
-    built = loader.load()
-    _loaders[built] = loader
-    return built
-
-
-@gen.coroutine
-def current(original):
-    """Return the SSLContext for a new connection: `original`, or its replacement if its files have changed."""
-    loader = _loaders.get(original)
-    if loader is None:
-        raise gen.Return(original)
-    if loader.is_stale:
-        yield ioloop.IOLoop.current().run_in_executor(None, loader.reload)
-    raise gen.Return(loader.renewed or original)
 
 
 def explain(error, host, is_secured=False):

@@ -4,15 +4,17 @@ import re
 
 import six
 
+import kiel
 from kiel import constants, escaping, settings
 from kiel.clients.client import Client
 from kiel.exc import ConfigurationError, text_of
-from kiel.properties import security
+from kiel.properties import oauth, security, tls
 from kiel.properties.property_file import BOOLEANS, PropertyFile
+from kiel.sasl.oauth import extension_names
 
 if False:  # Python 2.7 has no typing module.
     import os  # noqa: F401
-    from typing import Any, Callable, Dict, Optional, Tuple, Union  # noqa: F401
+    from typing import Any, Callable, Dict, Optional, Set, Tuple, Union  # noqa: F401
 
 log = escaping.logger("kiel.properties")
 
@@ -123,32 +125,56 @@ def load(path, client=None, **overrides):
     :raises ConfigurationError: the file is unreadable or invalid, requires unsupported security features, or has no
         ``bootstrap.servers`` and you passed no `brokers`
     """
-    if client is not None and not (isinstance(client, type) and issubclass(client, Client)):
-        raise ConfigurationError("client must be a class such as kiel.Producer, not %s" % settings.describe(client))
+    accepted, refused = _settings_of(client)
     try:
         source = PropertyFile(path)
-        found = _convert(source, client, overrides)
+        extensions = oauth.declared_extensions(source)
+        found = _convert(source, accepted, refused, overrides)
     except ConfigurationError as error:
         six.raise_from(ConfigurationError("%s: %s" % (settings.describe_path(path), text_of(error))), None)
     ignored = ", ".join(source.unused_names())
     if ignored:
         log.warning("%s: ignoring unsupported or unused properties: %s", settings.describe_path(path), ignored)
-    return dict({name: value for name, value in found.items() if value is not None}, **overrides)
+    found = dict({name: value for name, value in found.items() if value is not None}, **overrides)
+    missing = ", ".join(sorted(extensions.difference(extension_names(found.get("sasl")))))
+    if missing and found.get("sasl") is not None:
+        text = "%s: the SASL mechanism in use does not send the file's SASL extensions: %s"
+        log.warning(text, settings.describe_path(path), missing)
+    return found
 
 
-def _convert(source, client, overrides):
-    # type: (PropertyFile, Optional[type], Dict[str, Any]) -> Dict[str, Any]
+def _settings_of(client):
+    # type: (object) -> Tuple[Set[str], Set[str]]
+    """Return the names of a client class's settings, and those among them that it refuses.
+
+    The property of a refused setting stays unused, so the warning names it.
+    """
+    if client is None:
+        return set(_COMMON), set()
+    if isinstance(client, type):
+        if issubclass(client, Client):
+            return settings.names(client), set()
+        # These pass most settings on to a client that they create.
+        if issubclass(client, kiel.BlockingProducer):
+            return settings.names(kiel.Producer), {"transactional_id", "transaction_timeout_ms"}
+        if issubclass(client, kiel.Table):
+            return settings.names(kiel.SingleConsumer), {"auto_offset_reset"}
+    raise ConfigurationError("client must be a class such as kiel.Producer, not %s" % settings.describe(client))
+
+
+def _convert(source, accepted, refused, overrides):
+    # type: (PropertyFile, Set[str], Set[str], Dict[str, Any]) -> Dict[str, Any]
     source.refuse("config.providers", "replace the ${...} variables with their values")
     source.take(*[name for name, value in _BUILT_IN.items() if source.unused.get(name) == value])
-    wanted = set(settings.names(client) if client else _COMMON).difference(overrides)
+    wanted = accepted.difference(refused, overrides)
     found = {}
     for setting, row in sorted(dict(_COMMON, **_SPECIFIC).items()):
         if setting in wanted:
             found[setting] = row[0](source, *row[1:])
-        elif source.take(*row[1:]):
+        elif setting not in refused and source.take(*row[1:]):
             log.info("property %s is overridden or does not apply to this client", row[1])
     if found.get("max_bytes"):
-        found["max_bytes"] = _cap_fetch_size(found["max_bytes"], client, overrides)
+        found["max_bytes"] = _cap_fetch_size(found["max_bytes"], accepted, overrides)
     protocol = _choice("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")(source, "security.protocol") or "PLAINTEXT"
     if found.get("brokers"):
         if any(each.upper() != protocol for each in _PROTOCOL_PREFIX.findall(found["brokers"])):
@@ -157,7 +183,7 @@ def _convert(source, client, overrides):
     if "ssl_options" in overrides:
         source.discard("ssl.")
     elif protocol.endswith("SSL"):
-        found["ssl_options"] = security.ssl_options(source)
+        found["ssl_options"] = tls.ssl_options(source)
     if "sasl" in overrides:
         source.discard("sasl.")
     elif protocol.startswith("SASL"):
@@ -167,11 +193,11 @@ def _convert(source, client, overrides):
     return found
 
 
-def _cap_fetch_size(size, client, overrides):
-    # type: (int, Optional[type], Dict[str, Any]) -> int
-    """Return the largest max_bytes up to `size` that `client` accepts. Larger records are still delivered."""
+def _cap_fetch_size(size, accepted, overrides):
+    # type: (int, Set[str], Dict[str, Any]) -> int
+    """Return the largest max_bytes up to `size` that the client accepts. Larger records are still delivered."""
     limit = constants.MAX_FRAME_BYTES // 2
-    if "prefetch_bytes" in settings.names(client):
+    if "prefetch_bytes" in accepted:
         limit = min(limit, settings.whole("prefetch_bytes", overrides.get("prefetch_bytes", _PREFETCH_BYTES), 1))
     if size > limit:
         log.info("reduced the fetch size per partition from %d to %d bytes; larger records are still read", size, limit)

@@ -1,6 +1,9 @@
 from collections.abc import Awaitable, Callable, Generator
 from typing import Literal
 
+from kiel.sasl.token_provider import TokenProvider as TokenProvider
+from kiel.sasl.token_sources import TokenError as TokenError
+
 class Mechanism:
     name: str | None
     otherwise: Mechanism | None

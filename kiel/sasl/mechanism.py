@@ -1,4 +1,5 @@
 """What every SASL mechanism is to the connection that uses it."""
+from tornado.concurrent import Future
 
 
 class LastToken(bytes):
@@ -6,6 +7,16 @@ class LastToken(bytes):
 
     Before Kafka 1.0 there is no answer then. (Later there is one to each token.)
     """
+
+
+class LeasedToken(Future):
+    """A Future of a client token. The connection discards its ``lease`` on a rejection, and releases it on closing."""
+
+    #: A kiel.sasl.token_provider.TokenLease, or None
+    lease = None
+
+    def __repr__(self):
+        return "<LeasedToken>"
 
 
 class Mechanism(object):

@@ -5,12 +5,16 @@ import re
 import six
 from tornado import gen
 
-from kiel import callback_errors, settings
+from kiel import callback_errors, futures, settings
 from kiel.exc import AuthenticationError, ConfigurationError, text_of
-from kiel.sasl.mechanism import Mechanism
+from kiel.sasl.mechanism import LeasedToken, Mechanism
+from kiel.sasl.token_provider import TokenLease
+from kiel.sasl.token_sources import TOKEN_SYNTAX, TokenError
+
+if False:  # Python 2.7 has no typing module.
+    from typing import List  # noqa: F401
 
 # What Kafka reads, of which some is stricter than RFC 7628.
-_TOKEN = re.compile(r"[A-Za-z0-9._~+/-]+=*\Z")
 _EXTENSION_NAME = re.compile(r"[A-Za-z]+\Z")
 _EXTENSION_VALUE = re.compile(r"[\x21-\x7e \t\r\n]+\Z")
 
@@ -22,10 +26,11 @@ LONGEST_REASON = 300
 
 
 class OAuthBearer(Mechanism):
-    """SASL/OAUTHBEARER authentication. `token_provider` returns the token as a string, or an awaitable of one.
+    """SASL/OAUTHBEARER authentication. `token_provider` is a :class:`TokenProvider`, or a callback.
 
-    It is called on the event loop for every authentication, so it must be a coroutine if it uses the network. An
-    exception from it becomes a retriable AuthenticationError.
+    A callback returns the token as a string, or an awaitable of one. It is called on the event loop for every
+    authentication, so it must be a coroutine if it uses the network. An exception from it becomes a retriable
+    AuthenticationError.
 
     :param extensions: {name: value} of strings that are sent with the token (KIP-342)
     """
@@ -40,8 +45,12 @@ class OAuthBearer(Mechanism):
         self._was_accepted = False
 
     def exchange(self, host):
-        refusal = yield self._credentials(host)
+        message = LeasedToken()
+        self._credentials(host, message).add_done_callback(lambda ended: futures.pass_on(ended, message))
+        refusal = yield message
         if refusal:
+            if message.lease is not None:
+                message.lease.discard()
             # A broker waits for this before it refuses by Kafka's means too, and logs it.
             yield b"\x01"
             reason = "the broker rejected the token: %s" % _reason(refusal)
@@ -53,8 +62,8 @@ class OAuthBearer(Mechanism):
         return self._was_accepted and NO_SCOPE not in reason
 
     @gen.coroutine
-    def _credentials(self, host):
-        token = yield self._token(host)
+    def _credentials(self, host, message):
+        token = yield self._token(host, message)
         pairs = ["auth=Bearer %s" % token] + ["%s=%s" % pair for pair in sorted(self._extensions.items())]
         raise gen.Return(("n,,\x01%s\x01\x01" % "\x01".join(pairs)).encode("ascii"))
 
@@ -62,11 +71,15 @@ class OAuthBearer(Mechanism):
         return self._token_provider()
 
     @gen.coroutine
-    def _token(self, host):
+    def _token(self, host, message):
         try:
             token = callback_errors.call("token_provider", self._request_token, host)
+            if isinstance(token, TokenLease):
+                message.lease = token
             if not isinstance(token, six.string_types):
                 token = yield token
+        except TokenError as error:
+            six.raise_from(AuthenticationError(host, text_of(error), error.permanent), error)
         except gen.BadYieldError:
             # Its message would show what may be a token. It is none that can be used.
             pass
@@ -75,11 +88,17 @@ class OAuthBearer(Mechanism):
             six.raise_from(AuthenticationError(host, reason, permanent=False), error)
         if not isinstance(token, six.string_types):
             raise AuthenticationError(host, "the token provider returned %s, not a string" % type(token).__name__)
-        if not _TOKEN.match(token):
+        if not TOKEN_SYNTAX.match(token):
             raise AuthenticationError(
                 host, "the token provider returned an invalid token: it is empty or has characters such as whitespace"
             )
         raise gen.Return(token)
+
+
+def extension_names(mechanism):
+    # type: (object) -> List[str]
+    """Return the names of the SASL extensions that `mechanism` sends."""
+    return list(mechanism._extensions) if isinstance(mechanism, OAuthBearer) else []  # noqa: SLF001
 
 
 def _check_extensions(extensions):

@@ -74,8 +74,8 @@ class Registry:
     """A Confluent-compatible Schema Registry. Formats and clients can share it, and it needs no ``close()``.
 
     :param url: the base URL, which may have a path, or a list of URLs for failover
-    :param auth: (user, password), or a function or coroutine that returns a bearer token. It is called again when the
-        registry rejects the token
+    :param auth: (user, password), a :class:`~kiel.sasl.TokenProvider`, or a function or coroutine that returns a bearer
+        token. The function is called again when the registry rejects the token
     :param ssl_options: a dict or an SSLContext, as for a client. The default trusts the system's CA certificates
     :param missing_ms: how long a consumer retries an unknown schema id before its records count as bad; None is
         forever. The default is 10 s if the registry confirms that the topic's subject is readable, otherwise forever

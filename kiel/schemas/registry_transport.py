@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import contextlib
 import json
 import logging
 import re
 import threading
-from typing import Any, Awaitable, Callable, Dict, List, Mapping, Optional
+from typing import Any, Awaitable, Callable, Dict, Iterator, List, Mapping, Optional
 from urllib.parse import urlsplit
 
 from tornado.httpclient import HTTPResponse
@@ -18,6 +19,8 @@ from kiel.connection import tls
 from kiel.consuming.record_deserializer import RunningCallback
 from kiel.exc import ConfigurationError, SchemaError
 from kiel.log_once import LogOnce
+from kiel.sasl.token_provider import TokenLease
+from kiel.sasl.token_sources import TokenError
 from kiel.schemas import cancellable_http
 from kiel.schemas.lookup_cache import NotRegistered, Operation, RegistryUnavailable, T
 
@@ -105,9 +108,28 @@ class RegistryTransport:
         return local.slots
 
     async def _fetch(self, url: str, path: str, body: Optional[Dict[str, Any]]) -> HTTPResponse:
+        if self._authorization is not None or self._token_provider is None:
+            return await self._send(url, path, body, self._authorization)
+        with self._provider_errors(url):
+            token = self._token_provider()
+        if not isinstance(token, TokenLease):
+            self._authorization = await self._bearer(url, token)
+            return await self._send(url, path, body, self._authorization)
+        # A TokenProvider has its own cache and timeout. Brokers may share its token, so a 403 does not discard that.
+        try:
+            with self._provider_errors(url):
+                authorization = f"Bearer {await token}"
+            response = await self._send(url, path, body, authorization)
+        finally:
+            token.release()
+        if response.code == 401:
+            token.discard()
+        return response
+
+    async def _send(
+        self, url: str, path: str, body: Optional[Dict[str, Any]], authorization: Optional[str]
+    ) -> HTTPResponse:
         headers = {"Accept": f"{CONTENT_TYPE}, application/json", "Content-Type": CONTENT_TYPE, **self._headers}
-        authorization = self._authorization or await self._bearer(url)
-        self._authorization = authorization
         if authorization is not None:
             headers["Authorization"] = authorization
         try:
@@ -123,20 +145,25 @@ class RegistryTransport:
         except Exception as error:  # Tornado raises socket, TLS, HTTP and decompression errors.
             raise self._failed(url, f"is unreachable ({type(error).__name__}: {error})") from None
 
-    async def _bearer(self, url: str) -> Optional[str]:
-        if self._token_provider is None:
-            return None
-        try:
-            token = self._token_provider()
-            if awaitable_results.is_awaitable(token):
+    async def _bearer(self, url: str, token: object) -> str:
+        """Return the Authorization header for the result of the application's callback."""
+        if awaitable_results.is_awaitable(token):
+            with self._provider_errors(url):
                 running = RunningCallback(token, None)
                 token = await cancellable_http.result_by(clock.now() + TIMEOUT_SECONDS, running.future, running.cancel)
-        except Exception as error:  # The application's error message may contain a secret.
-            raise self._failed(url, f"needs a token, but auth() raised {type(error).__name__}", logging.ERROR) from None
         if not isinstance(token, str) or not re.fullmatch(r"[!-~]+", token):
             text = f"needs a token without whitespace, but auth() returned {settings.describe(token)}"
             raise self._failed(url, text, logging.ERROR)
         return f"Bearer {token}"
+
+    @contextlib.contextmanager
+    def _provider_errors(self, url: str) -> Iterator[None]:
+        try:
+            yield
+        except TokenError as error:
+            raise self._failed(url, f"needs a token: {error}", logging.ERROR) from None
+        except Exception as error:  # The application's error message may contain a secret.
+            raise self._failed(url, f"needs a token, but auth() raised {type(error).__name__}", logging.ERROR) from None
 
     def _failed(self, url: str, what: str, level: int = logging.WARNING) -> RegistryUnavailable:
         error = RegistryUnavailable(f"the registry at {url} {what}")
@@ -195,6 +222,6 @@ def _parse_headers(given: object, has_auth: bool) -> Dict[str, str]:
 
 def _basic(auth: object) -> str:
     if not isinstance(auth, (tuple, list)) or len(auth) != 2:
-        raise ConfigurationError("auth must be (user, password), or a function that returns a bearer token")
+        raise ConfigurationError("auth must be (user, password), a TokenProvider, or a function that returns a token")
     pair = settings.secret("the registry user", auth[0]) + ":" + settings.secret("the registry password", auth[1])
     return "Basic " + base64.b64encode(pair.encode()).decode()

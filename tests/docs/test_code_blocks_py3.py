@@ -22,7 +22,9 @@ from tests.docs.application import Application, StopConsuming
 from tests.docs.web_application import WebApplication
 from tests.support.admin import wait_for_partitions
 from tests.support.admin_waits import eventually
-from tests.support.certificates import Authority
+from tests.support.certificates import STORE_PASSWORD, Authority
+from tests.support.secrets import PASSWORD
+from tests.support.token_issuer import TokenIssuer
 
 PAGES = ["README.md"] + sorted(
     "docs/" + name for name in os.listdir(os.path.join(blocks.ROOT, "docs")) if name.endswith(".rst")
@@ -375,9 +377,8 @@ def test_tls_and_sasl_examples_run_without_errors(application, code, tmp_path, m
     def issue(password=None):
         shutil.copy(authority.issue("client", password=password), "client.key")
 
-    class AsyncHTTPClient(object):
-        async def fetch(self, url, method, body):
-            return types.SimpleNamespace(body=json.dumps({"access_token": "of " + body}))
+    async def cached_access_token(scope):
+        return "for " + scope
 
     async def scenario():
         issue()
@@ -386,9 +387,25 @@ def test_tls_and_sasl_examples_run_without_errors(application, code, tmp_path, m
         issue(password=b"secret")
         await application.run_block(code[2], ssl=ssl, key_password=b"secret")
         await application.run_block(code[3], password="secret")
-        names = dict(json=json, sasl=sasl, credentials="billing", AsyncHTTPClient=AsyncHTTPClient)
-        names = await application.run_block(code[4], **names)
-        assert await names["token"]() == "of billing"
+        identity = types.SimpleNamespace(cached_access_token=cached_access_token)
+        names = await application.run_block(code[4], sasl=sasl, identity=identity)
+        assert await names["token"]() == "for kafka"
+
+    asyncio.run(scenario())
+
+
+@with_blocks("docs/security.rst", "ca_password", "sasl.TokenProvider")
+def test_pkcs12_and_token_provider_examples_run_without_errors(application, code, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Authority(str(tmp_path)).issue("keystore")
+    shutil.copy("keystore.p12", "truststore.p12")
+
+    async def scenario():
+        await application.run_block(code[0], store_password=STORE_PASSWORD)
+        with TokenIssuer() as issuer:
+            block = code[1].replace("https://login.example.com/token", issuer.url)
+            names = await application.run_block(block, sasl=sasl, client_secret=PASSWORD)
+            assert [await names["tokens"]()] == issuer.tokens
 
     asyncio.run(scenario())
 

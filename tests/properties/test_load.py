@@ -20,17 +20,6 @@ JAAS = "sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule
 TLS = BROKERS + "security.protocol=ssl\n"
 
 
-@pytest.fixture
-def load(tmpdir, monkeypatch):
-    monkeypatch.setenv("HOME", str(tmpdir))
-
-    def load(text, *arguments, **overrides):
-        tmpdir.join("client.properties").write_binary(text if isinstance(text, bytes) else text.encode("utf-8"))
-        return properties.load("~/client.properties", *arguments, **overrides)
-
-    return load
-
-
 @pytest.mark.parametrize(
     "text, username, password",
     [
@@ -116,6 +105,26 @@ def test_share_consumer_has_no_prefetch_limit(load):
     assert kiel.ShareConsumer(**found).max_bytes == 50 * MIB
 
 
+@pytest.mark.skipif(six.PY2, reason="BlockingProducer requires Python 3")
+def test_blocking_producer_gets_producer_settings_except_transactions(load, logbook):
+    found = load(BROKERS + "acks=1\ngroup.id=g\ntransactional.id=t\ntransaction.timeout.ms=9000", kiel.BlockingProducer)
+    assert found == {"brokers": "a:1", "required_acks": 1}
+    kiel.BlockingProducer(**found).close()
+    logbook.expect("properties: transaction.timeout.ms, transactional.id")
+
+
+@pytest.mark.skipif(six.PY2, reason="Table requires Python 3")
+def test_table_gets_consumer_settings_except_offset_reset(load, logbook):
+    class Prices(kiel.Table):
+        pass
+
+    text = "group.id=g\nauto.offset.reset=latest\nisolation.level=read_uncommitted\nmax.partition.fetch.bytes=99999999"
+    found = load(BROKERS + text, Prices, topic="prices")
+    assert found == {"brokers": "a:1", "topic": "prices", "isolation_level": "read_uncommitted", "max_bytes": 16 * MIB}
+    Prices(**found)
+    logbook.expect("properties: auto.offset.reset")
+
+
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be"])
 def test_utf16_bom_and_crlf_files_are_loaded(load, tmpdir, encoding):
     Authority(str(tmpdir), "ca").issue("client")
@@ -179,8 +188,8 @@ def test_kerberos_service_principal_and_keytab_are_loaded(load):
 @pytest.mark.parametrize(
     "text, hint",
     [
-        (TLS + "ssl.truststore.location=missing.jks", "keytool -list -rfc"),
-        (TLS + "ssl.keystore.location=~/client.properties", "openssl pkcs12"),
+        (TLS + "ssl.truststore.location=missing.jks", "cannot read .*missing.jks"),
+        (TLS + "ssl.keystore.location=~/client.properties", "must be a PKCS12 store or a PEM file"),
         (TLS + "ssl.keystore.location=" + PASSWORD, "cannot read"),
         (TLS + "ssl.crl.location=revoked.pem", "ssl.crl.location is not supported"),
         (PLAIN, "requires a username and password"),

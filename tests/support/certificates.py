@@ -47,11 +47,14 @@ class Authority(object):
     def trust_store(self):
         """The path of a file that has Java trust this authority."""
         path = self.path.replace(".pem", ".trust.p12")
-        keytool = os.path.join(os.path.dirname(maven.java()), "keytool")
-        process.run(
-            [keytool, "-importcert", "-noprompt", "-alias", "authority", "-file", self.path]
-            + ["-keystore", path, "-storetype", "PKCS12", "-storepass", STORE_PASSWORD]
-        )
+        keytool(path, "-importcert", "-alias", "authority", "-file", self.path, "-storetype", "PKCS12")
+        return path
+
+    def key_store(self, name):
+        """Return the path of a PKCS12 key store that keytool has written, under a .jks name."""
+        source = self.issue(name).replace(".pem", ".p12")
+        path = os.path.join(self.directory, name + ".jks")
+        keytool(path, "-importkeystore", "-srckeystore", source, "-srcstorepass", STORE_PASSWORD)
         return path
 
     def _sign(self, subject, key, hosts=(), lasts=DAY, authority=False):
@@ -79,6 +82,13 @@ class Authority(object):
         with open(path, "wb") as target:
             target.write(content)
         return path
+
+
+def keytool(store, *arguments):
+    """Run Java's keytool on the file `store`, which has STORE_PASSWORD."""
+    program = os.path.join(os.path.dirname(maven.java()), "keytool")
+    options = ["-J-XX:+UseSerialGC", "-J-XX:TieredStopAtLevel=1", "-noprompt", "-storepass", STORE_PASSWORD]
+    return process.run([program] + list(arguments) + options + ["-keystore", store])
 
 
 def server_context(path, clients=None):

@@ -1,5 +1,6 @@
-"""Builds SSL contexts from PEM files or text, and rebuilds them when the files change."""
+"""Builds SSL contexts from PEM files, PEM text or PKCS12 stores, and rebuilds them when the files change."""
 
+import binascii
 import contextlib
 import os
 import re
@@ -11,7 +12,8 @@ import six
 from tornado import netutil
 
 from kiel import config_file_reader, escaping, settings
-from kiel.exc import ConfigurationError
+from kiel.certificates import key_stores
+from kiel.exc import ConfigurationError, MissingDependencyError
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Dict, Iterator, List, Match, Optional, Tuple  # noqa: F401
@@ -23,6 +25,9 @@ log = escaping.logger(__name__)
 PEM_OPTIONS = ("ca_certs", "certfile", "keyfile")
 PEM_MARKER = "-----BEGIN "
 PEM_LIMIT_MIB = 16
+
+# The ssl module names this flag from Python 3.10.
+_VERIFY_X509_PARTIAL_CHAIN = 0x80000
 
 _PEM_BLOCK = re.compile(r"(-----BEGIN [A-Z0-9 ]+-----)([A-Za-z0-9+/=\s]*)(-----END [A-Z0-9 ]+-----)")
 _ENCRYPTED = 'the key is encrypted; set "password" (ssl.key.password)'
@@ -99,7 +104,7 @@ class CertificateLoader(object):
                 return
             try:
                 self.renewed = self.load()
-            except ConfigurationError as error:
+            except (ConfigurationError, MissingDependencyError) as error:
                 if state != self._failed_state:
                     log.warning("cannot reload the TLS certificates; using the previous ones: %s", error)
                 self._failed_state = state
@@ -126,17 +131,54 @@ class CertificateLoader(object):
         elif ca_path and os.path.isdir(ca_path):
             context.load_verify_locations(capath=ca_path)
         else:
-            text = self._text("ca_certs")
-            context.load_verify_locations(ca_path if text is None else None, cadata=text)
-        with self._as_file("certfile") as certfile, self._as_file("keyfile") as keyfile:
-            try:
-                if certfile is not None:
-                    context.load_cert_chain(certfile, keyfile, self._password)
-            except ssl.SSLError as error:
-                if "PEM lib" in str(error):
-                    raise ValueError(_NO_PAIR)
-                raise
+            self._load_ca_certs(context)
+        if self._options.get("certfile") is not None:
+            self._load_certfile(context)
         return context
+
+    def _load_ca_certs(self, context):
+        # type: (ssl.SSLContext) -> None
+        data = self._read("ca_certs")
+        if key_stores.is_pkcs12(data):
+            context.load_verify_locations(cadata=key_stores.trusted_certificates(data, self._secret("ca_password")))
+            # Java trusts every entry of a trust store, even an intermediate CA or a server's own certificate.
+            context.verify_flags |= _VERIFY_X509_PARTIAL_CHAIN
+        else:
+            text = self._text("ca_certs", data)
+            context.load_verify_locations(self._paths.get("ca_certs") if text is None else None, cadata=text)
+
+    def _load_certfile(self, context):
+        # type: (ssl.SSLContext) -> None
+        data = self._read("certfile")
+        if key_stores.is_pkcs12(data):
+            if self._options.get("keyfile") is not None:
+                raise ValueError("certfile is a PKCS12 store, which contains its own key; remove keyfile")
+            # The key may pass through a temporary file, so it stays encrypted.
+            passphrase = binascii.hexlify(os.urandom(16))
+            with self._as_file("certfile", self._store_as_pem(data, passphrase)) as path:
+                context.load_cert_chain(str(path), password=passphrase)
+            return
+        with self._as_file("certfile", self._text("certfile", data)) as certfile:
+            with self._as_file("keyfile", self._text("keyfile", self._read("keyfile"))) as keyfile:
+                try:
+                    context.load_cert_chain(certfile or "", keyfile, self._password)
+                except ssl.SSLError as error:
+                    if "PEM lib" in str(error):
+                        raise ValueError(_NO_PAIR)
+                    raise
+
+    def _store_as_pem(self, data, passphrase):
+        # type: (bytes, bytes) -> str
+        try:
+            return key_stores.key_and_chain(data, self._secret("password"), passphrase)
+        except key_stores.LockedStoreError:
+            if self._secret("password") is not None or self._ask_password is None:
+                raise
+        return key_stores.key_and_chain(data, self._password(), passphrase)
+
+    def _secret(self, key):
+        # type: (str) -> Optional[bytes]
+        return None if self._options.get(key) is None else six.ensure_binary(self._options[key])
 
     def _password(self):
         # type: () -> bytes
@@ -147,20 +189,28 @@ class CertificateLoader(object):
             self._options["password"] = self._ask_password()
         return six.ensure_binary(self._options["password"])
 
-    def _text(self, key):
-        # type: (str) -> Optional[str]
-        """Return the option's PEM text, or None if it is unset or OpenSSL can read its file directly."""
+    def _read(self, key):
+        # type: (str) -> bytes
+        """Return the contents of the option's file, or nothing unless it is a regular file."""
         # A pipe can be read only once.
         if key not in self._paths or not os.path.isfile(self._paths[key]):
-            return self._texts.get(key)
+            return b""
         data = config_file_reader.read(self._paths[key], PEM_LIMIT_MIB)
-        return None if config_file_reader.encoding_of(data) == "utf-8" else _normalize_pem(decode_pem(data))
+        if key_stores.is_jks(data):
+            raise ValueError("%s %s" % (key, key_stores.JKS_ADVICE))
+        return data
+
+    def _text(self, key, data):
+        # type: (str, bytes) -> Optional[str]
+        """Return the option's PEM text, or None if it is unset or OpenSSL can read its file, `data`, directly."""
+        if config_file_reader.encoding_of(data) == "utf-8":
+            return self._texts.get(key)
+        return _normalize_pem(decode_pem(data))
 
     @contextlib.contextmanager
-    def _as_file(self, key):
-        # type: (str) -> Iterator[Optional[str]]
-        """Yield the option's path, or None. The ssl module loads keys only from files."""
-        text = self._text(key)
+    def _as_file(self, key, text):
+        # type: (str, Optional[str]) -> Iterator[Optional[str]]
+        """Yield a path for `text`, or else the option's path or None. The ssl module loads keys only from files."""
         if text is None:
             yield self._paths.get(key)
         elif hasattr(os, "memfd_create") and os.path.isdir("/proc/self/fd"):

@@ -1,0 +1,1 @@
+"""Builds SSL contexts from ``ssl_options``, for brokers, token endpoints and schema registries."""

@@ -1,0 +1,69 @@
+"""Converts the ``ssl_options`` setting to an SSLContext, and replaces that when its files change."""
+
+import re
+import ssl
+import weakref
+
+from tornado import gen, ioloop
+
+from kiel import settings
+from kiel.certificates.loader import CertificateLoader
+from kiel.exc import ConfigurationError
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Optional  # noqa: F401
+
+OPTIONS = (
+    "ca_certs",
+    "ca_password",
+    "cert_reqs",
+    "certfile",
+    "check_hostname",
+    "ciphers",
+    "keyfile",
+    "password",
+    "ssl_version",
+)
+
+# The origin of each context that was built from a dict. Clients pass their context on to the clients they create.
+_loaders = weakref.WeakKeyDictionary()  # type: weakref.WeakKeyDictionary[ssl.SSLContext, CertificateLoader]
+
+
+def context(name, value, password=None):
+    # type: (str, object, Optional[Callable[[], str]]) -> Optional[ssl.SSLContext]
+    """Return the SSLContext for the setting `name`, or None without TLS. Raise ConfigurationError if it is invalid.
+
+    True selects the system's CA certificates. A dict has the keys of Tornado's ``ssl_options``, but the certificate
+    and host name are verified unless its "cert_reqs" is ssl.CERT_NONE. An SSLContext is used unchanged.
+    `password` returns the password of an encrypted key, if the dict has none.
+    """
+    if value is None or isinstance(value, ssl.SSLContext):
+        return value
+    if value is True:
+        return ssl.create_default_context()
+    if not isinstance(value, dict):
+        raise ConfigurationError(
+            "%s must be True, a dict or an ssl.SSLContext, not a %s" % (name, type(value).__name__)
+        )
+    unknown = sorted(map(str, set(value) - set(OPTIONS)))
+    if unknown:
+        shown = [key if re.match(r"[a-z_.]{1,40}\Z", key) else settings.describe(key) for key in unknown]
+        raise ConfigurationError("%s does not support %s; use %s" % (name, ", ".join(shown), ", ".join(OPTIONS)))
+    if "keyfile" in value and "certfile" not in value:
+        raise ConfigurationError("%s has a keyfile but no certfile; set both" % name)
+    loader = CertificateLoader(name, value, password)
+    built = loader.load()
+    _loaders[built] = loader
+    return built
+
+
+@gen.coroutine
+def current(original):
+    # type: (ssl.SSLContext) -> Any
+    """Return the SSLContext for a new connection: `original`, or its replacement if its files have changed."""
+    loader = _loaders.get(original)
+    if loader is None:
+        raise gen.Return(original)
+    if loader.is_stale:
+        yield ioloop.IOLoop.current().run_in_executor(None, loader.reload)
+    raise gen.Return(loader.renewed or original)

@@ -1,0 +1,333 @@
+"""Caches an OAuth access token, and refreshes it when a caller needs it.
+
+There is no background task. A broker ends the SASL session when its token expires, so connections re-authenticate, and
+thereby ask for a token, during the last 15 % of its life.
+
+Threads share the token and the backoff without a lock, which would not survive a fork. A request belongs to one event
+loop, and is aborted when all of its callers have released it.
+"""
+
+import base64
+import collections
+import random
+import threading
+import time
+
+from tornado import ioloop
+from tornado.concurrent import Future
+
+from kiel import backoff, clock, escaping, futures, process, settings
+from kiel.exc import ConfigurationError, text_of
+from kiel.sasl.token_sources import TokenEndpoint, TokenError, TokenFile, parse_object
+
+if False:  # Python 2.7 has no typing module.
+    import os  # noqa: F401
+    import ssl  # noqa: F401
+    from typing import Any, Callable, Dict, Optional, Set, Union  # noqa: F401
+
+    from kiel.sasl.token_sources import IssuedToken  # noqa: F401
+
+    Path = Union[str, os.PathLike[str]]
+
+log = escaping.logger(__name__)
+
+# The part of a token's life after which it is refreshed, as in Java and librdkafka
+REFRESH_RATIO = 0.8
+# A token without a known expiry is refreshed at this age, and remains usable until a server rejects it.
+UNKNOWN_LIFE_SECONDS = 60.0
+# Callers wait this long for a refresh while the cached token is still valid.
+REFRESH_WAIT_SECONDS = 1.0
+FIRST_BACKOFF_SECONDS = 0.1
+MAX_BACKOFF_SECONDS = 10.0
+
+_NEVER = float("inf")
+
+_Failure = collections.namedtuple("_Failure", ("reason", "permanent", "attempts", "retry_at"))
+
+
+class TokenProvider(object):
+    """Supplies OAuth access tokens to :class:`OAuthBearer` and :class:`~kiel.schemas.Registry`. See :doc:`security`.
+
+    It uses the client credentials grant, or reads `token_file`. Clients, threads and forked processes can share one
+    provider, and it needs no ``close()``. ``await provider()`` returns the token, or raises :class:`TokenError`.
+
+    :param url: the issuer's token endpoint. It requires one of `client_secret`, `assertion_file` and `assertion`
+    :param client_id: the OAuth client id; optional with an assertion
+    :param client_secret: the secret, sent with HTTP Basic authentication
+    :param scope: the scopes to request, separated by spaces
+    :param audience: the audience to request
+    :param assertion_file: a file with a signed client assertion (RFC 7523), read again for each request
+    :param assertion: a signed client assertion that never changes
+    :param token_file: a file with an access token, read again for each use. It replaces all of the above
+    :param ssl_options: a dict or an SSLContext for the issuer. The default trusts the system's CA certificates
+    :param urlencode: form-encode the id and secret before Basic authentication, which some issuers require
+    :param timeout_ms: the timeout of a token request. Keep it below the clients' `connect_timeout_ms`
+    """
+
+    def __init__(
+        self,
+        url=None,  # type: Optional[str]
+        client_id=None,  # type: Optional[str]
+        client_secret=None,  # type: Optional[str]
+        scope=None,  # type: Optional[str]
+        audience=None,  # type: Optional[str]
+        assertion_file=None,  # type: Optional[Path]
+        assertion=None,  # type: Optional[str]
+        token_file=None,  # type: Optional[Path]
+        ssl_options=None,  # type: Union[bool, Dict[str, Any], ssl.SSLContext, None]
+        urlencode=False,  # type: bool
+        timeout_ms=8000,  # type: float
+    ):
+        # type: (...) -> None
+        timeout = settings.number("timeout_ms", timeout_ms, 1) / 1000.0
+        settings.flag("urlencode", urlencode)
+        credentials = {"client_secret": client_secret, "assertion_file": assertion_file, "assertion": assertion}
+        parameters = {"scope": scope, "audience": audience}
+        if token_file is not None:
+            others = dict(credentials, url=url, client_id=client_id, ssl_options=ssl_options, **parameters)
+            for name in sorted(name for name, value in others.items() if value is not None):
+                raise ConfigurationError("cannot combine token_file with %s; remove one of them" % name)
+            self._cache = _TokenCache(TokenFile("token_file", token_file), timeout)
+        elif url is None:
+            raise ConfigurationError("TokenProvider requires the url of a token endpoint, or a token_file")
+        else:
+            endpoint = TokenEndpoint(url, client_id, credentials, parameters, ssl_options, urlencode, timeout)
+            self._cache = _TokenCache(endpoint, timeout)
+
+    def __call__(self):
+        # type: () -> Future[str]
+        return self._cache.lease()
+
+    def __repr__(self):
+        # type: () -> str
+        return "<%s for %s>" % (type(self).__name__, self._cache.source.name)
+
+
+class _Token(object):
+    """A token with its refresh and expiry times, by ``clock.now``."""
+
+    def __init__(self, issued, requested_at):
+        # type: (IssuedToken, float) -> None
+        life = _life_of(issued)
+        self.value = issued.value  # type: str
+        self.expires_at = requested_at + life
+        self.refresh_at = requested_at + (UNKNOWN_LIFE_SECONDS if life == _NEVER else REFRESH_RATIO * life)
+
+
+class TokenLease(Future):  # type: ignore[type-arg]  # not generic on Python 2.7
+    """The Future of a provider's token. Its holder reports a rejection, and releases it when it stops waiting."""
+
+    def __init__(self):
+        # type: () -> None
+        super(TokenLease, self).__init__()
+        self.request = None  # type: Optional[_TokenRequest]
+        self._token = None  # type: Optional[_Token]
+
+    def grant(self, token):
+        # type: (_Token) -> None
+        if not self.done():
+            self._token = token
+            self.set_result(token.value)
+
+    def discard(self):
+        # type: () -> None
+        """Stop using this token, because a server has rejected it. A newer token is unaffected."""
+        if self._token is not None:
+            self._token.refresh_at = -_NEVER
+            self._token.expires_at = -_NEVER
+
+    def release(self):
+        # type: () -> None
+        """Abort the token request, unless another holder still needs it."""
+        futures.reject(futures.keep_quiet(self), TokenError("the token request was abandoned"))
+        if self.request is not None:
+            self.request.leave(self)
+
+    def __repr__(self):
+        # type: () -> str
+        return "<TokenLease %s>" % ("done" if self.done() else "pending")
+
+
+class _TokenCache(object):
+    def __init__(self, source, timeout):
+        # type: (Union[TokenEndpoint, TokenFile], float) -> None
+        self.source = source
+        self.timeout = timeout
+        self._token = None  # type: Optional[_Token]
+        self._failure = None  # type: Optional[_Failure]
+        self._local = threading.local()
+
+    def valid_token(self):
+        # type: () -> Optional[_Token]
+        token = self._token
+        return token if token is not None and clock.now() < token.expires_at else None
+
+    def lease(self):
+        # type: () -> TokenLease
+        lease = TokenLease()
+        token = self.valid_token()
+        failure = self._failure
+        # A file may be replaced long before its token expires.
+        if token is not None and clock.now() < token.refresh_at and not isinstance(self.source, TokenFile):
+            lease.grant(token)
+        elif failure is not None and clock.now() < failure.retry_at:
+            self.fall_back(lease, failure)
+        else:
+            request = getattr(self._local, "request", None)
+            if request is None or not request.is_pending_here:
+                request = _TokenRequest(self)
+                self._local.request = request
+            request.join(lease)
+        return lease
+
+    def fall_back(self, lease, failure):
+        # type: (TokenLease, _Failure) -> None
+        """Complete `lease` with the cached token if that is still valid, and otherwise with the error."""
+        token = self.valid_token()
+        if token is not None:
+            lease.grant(token)
+        else:
+            # A new error has no traceback through the frames that hold credentials.
+            futures.reject(lease, TokenError(failure.reason, failure.permanent))
+
+    def store(self, issued, requested_at):
+        # type: (IssuedToken, float) -> _Token
+        token = _Token(issued, requested_at)
+        failure = self._failure
+        self._token = token
+        self._failure = None
+        if failure is not None:
+            log.info("got a token from %s after %d failed attempts", self.source.name, failure.attempts)
+        return token
+
+    def record_failure(self, reason, permanent):
+        # type: (str, bool) -> _Failure
+        previous = self._failure
+        attempts = 0 if previous is None else previous.attempts
+        delay = backoff.delay(attempts, FIRST_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS, random.random())
+        # Settings that have worked before are not at fault, and records should wait for the issuer to recover.
+        failure = _Failure(reason, permanent and self._token is None, attempts + 1, clock.now() + delay)
+        self._failure = failure
+        if previous is None and self.valid_token() is not None:
+            log.warning("cannot refresh the OAuth token; using the current one until it expires: %s", reason)
+        return failure
+
+
+class _TokenRequest(object):
+    """One attempt to get a token, which the callers on one event loop share."""
+
+    def __init__(self, cache):
+        # type: (_TokenCache) -> None
+        self._cache = cache
+        self._loop = ioloop.IOLoop.current()
+        self._process = process.current_id()
+        self._started_at = clock.now()
+        self._leases = set()  # type: Set[TokenLease]
+        self._has_ended = False
+        self._abort = None  # type: Optional[Callable[[], None]]
+        token = cache.valid_token()
+        remaining = 0 if token is None else token.expires_at - self._started_at
+        self._wait_until = self._started_at + min(REFRESH_WAIT_SECONDS, remaining / 2)
+        self._wait_end = clock.Alarm(self._loop, self._grant_cached)
+        self._timeout = clock.Alarm(self._loop, self._time_out)
+        self._timeout.set_in(cache.timeout)
+        self._loop.add_future(cache.source.fetch(self._on_abort), self._fetched)
+
+    @property
+    def is_pending_here(self):
+        # type: () -> bool
+        return not self._has_ended and self._loop is ioloop.IOLoop.current() and self._process == process.current_id()
+
+    def join(self, lease):
+        # type: (TokenLease) -> None
+        lease.request = self
+        lease.add_done_callback(lambda _: self.leave(lease) if lease.cancelled() else None)
+        self._leases.add(lease)
+        self._wait_end.set(self._wait_until)
+
+    def leave(self, lease):
+        # type: (TokenLease) -> None
+        self._leases.discard(lease)
+        if not self._leases:
+            self._end()
+
+    def _on_abort(self, abort):
+        # type: (Callable[[], None]) -> None
+        if self._has_ended:
+            raise TokenError("the token request was abandoned")
+        self._abort = abort
+
+    def _grant_cached(self):
+        # type: () -> None
+        """Let the callers continue with a valid token. The request goes on until they release it."""
+        token = self._cache.valid_token()
+        if token is not None:
+            for lease in list(self._leases):
+                lease.grant(token)
+
+    def _fetched(self, fetching):
+        # type: (Future[IssuedToken]) -> None
+        error = fetching.exception()
+        if self._has_ended:
+            return
+        if error is None:
+            token = self._cache.store(fetching.result(), self._started_at)
+            for lease in self._end():
+                lease.grant(token)
+        elif isinstance(error, TokenError):
+            self._fail(text_of(error), error.permanent)
+        else:
+            self._fail("cannot use %s: %s: %s" % (self._cache.source.name, type(error).__name__, text_of(error)))
+
+    def _time_out(self):
+        # type: () -> None
+        self._fail("timed out after %g s waiting for %s" % (self._cache.timeout, self._cache.source.name))
+
+    def _fail(self, reason, permanent=False):
+        # type: (str, bool) -> None
+        failure = self._cache.record_failure(reason, permanent)
+        for lease in self._end():
+            self._cache.fall_back(lease, failure)
+
+    def _end(self):
+        # type: () -> Set[TokenLease]
+        """Stop the timers, close the socket, and return the remaining leases."""
+        leases = self._leases
+        abort = self._abort
+        self._leases = set()
+        self._abort = None
+        self._has_ended = True
+        self._wait_end.stop()
+        self._timeout.stop()
+        if abort is not None:
+            abort()
+        return leases
+
+
+def _life_of(issued):
+    # type: (IssuedToken) -> float
+    """Return the seconds until the token expires, by ``expires_in`` or a JWT's ``exp`` claim, whichever is sooner.
+
+    An expiry in the past is ignored: the local clock may be wrong, and the server decides.
+    """
+    lives = [_number(issued.expires_in), _number(_claims(issued.value).get("exp")) - time.time()]
+    return min([life for life in lives if life > 0] + [_NEVER])
+
+
+def _claims(token):
+    # type: (str) -> Dict[str, Any]
+    """Return a JWT's unverified claims, or none for an opaque token."""
+    parts = token.split(".")
+    try:
+        return parse_object(base64.urlsafe_b64decode(parts[1] + "==")) if len(parts) == 3 else {}
+    except (TypeError, ValueError):
+        return {}
+
+
+def _number(value):
+    # type: (Any) -> float
+    """Some issuers send numbers as strings."""
+    try:
+        return float(value)
+    except (OverflowError, TypeError, ValueError):
+        return 0.0

@@ -1,0 +1,197 @@
+"""Obtains OAuth access tokens: from a token endpoint (RFC 6749, RFC 7523), or from a file."""
+
+import base64
+import json
+import os
+import re
+import ssl
+
+import six
+from six.moves.urllib.parse import quote_plus, urlencode
+from tornado import gen, ioloop, netutil
+
+from kiel import config_file_reader, escaping, settings
+from kiel.certificates import contexts
+from kiel.exc import ConfigurationError, KielError, text_of
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Dict, List, Optional  # noqa: F401
+
+    from tornado.httpclient import HTTPResponse  # noqa: F401
+
+    # Receives a function that aborts the request. It raises TokenError if the request is already abandoned.
+    OnAbort = Callable[[Callable[[], None]], None]
+
+ASSERTION_TYPE = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer"
+
+# What Kafka accepts as a token (RFC 7628, section 3.1)
+TOKEN_SYNTAX = re.compile(r"[A-Za-z0-9._~+/-]+=*\Z")
+
+_URL = re.compile(r"(https?)://(?:[A-Za-z0-9_.-]+|\[([0-9a-fA-F:.]+)\])(?::([0-9]{1,5}))?(?:[/?][!-\"$-~]*)?\Z")
+_MAX_RESPONSE_BYTES = 1024 * 1024
+_MAX_REASON_LENGTH = 500
+
+
+class IssuedToken(object):
+    """`expires_in` is the issuer's value, in seconds, and may be absent or invalid. A tuple's repr would show both."""
+
+    def __init__(self, value, expires_in):
+        # type: (str, object) -> None
+        self.value = value
+        self.expires_in = expires_in
+
+
+class TokenError(KielError):
+    """A :class:`TokenProvider` could not get a token. ``permanent`` is True if a setting probably has to change."""
+
+    def __init__(self, reason, permanent=False):
+        # type: (str, bool) -> None
+        super(TokenError, self).__init__(reason)
+        self.permanent = permanent
+
+
+class TokenFile(object):
+    """A file with a token or an assertion, which another program may replace at any time."""
+
+    def __init__(self, setting, path):
+        # type: (str, Any) -> None
+        path = settings.secret(setting, getattr(path, "__fspath__", lambda: path)())
+        self.name = "the %s %s" % (setting.replace("_", " "), settings.describe_path(path))
+        # The working directory may change later.
+        self._path = os.path.join(os.getcwd(), os.path.expanduser(path))
+
+    @gen.coroutine
+    def fetch(self, on_abort):
+        # type: (OnAbort) -> Any
+        """Return an IssuedToken, or raise TokenError."""
+        try:
+            data = yield ioloop.IOLoop.current().run_in_executor(None, config_file_reader.read, self._path)
+        except EnvironmentError as error:
+            raise TokenError("cannot read %s: %s" % (self.name, error.strerror), permanent=True)
+        value = data.decode(config_file_reader.encoding_of(data), "replace").strip()
+        if not TOKEN_SYNTAX.match(value):
+            raise TokenError("%s %s" % (self.name, "must contain only the token" if value else "is empty"), bool(value))
+        raise gen.Return(IssuedToken(str(value), None))
+
+
+class TokenEndpoint(object):
+    """Sends requests for the client credentials grant. The arguments are those of TokenProvider."""
+
+    def __init__(self, url, client_id, credentials, parameters, ssl_options, urlencode_credentials, timeout):
+        # type: (Any, Any, Dict[str, Any], Dict[str, Any], object, bool, float) -> None
+        match = _URL.match(settings.secret("url", url))
+        if match is None or not 0 < int(match.group(3) or 1) < 65536 or not _is_ipv6(match.group(2) or "::1"):
+            raise ConfigurationError("the token endpoint must be http[s]://HOST[:PORT]/PATH, without credentials")
+        uses_tls = match.group(1) == "https"
+        if ssl_options is not None and not uses_tls:
+            raise ConfigurationError("ssl_options requires a token endpoint that starts with https://")
+        self.name = "the token endpoint %s" % url.partition("?")[0]
+        self._url = str(url)
+        self._timeout = timeout
+        self._context = contexts.context("ssl_options", True if uses_tls and ssl_options is None else ssl_options)
+        self._form = {"grant_type": b"client_credentials"}
+        self._form.update((name, _binary(name, value)) for name, value in parameters.items() if value is not None)
+        self._headers = {"Accept": "application/json", "Content-Type": "application/x-www-form-urlencoded"}
+        self._secrets = []  # type: List[bytes]
+        self._assertion_file = None  # type: Optional[TokenFile]
+        self._set_credentials(client_id, credentials, urlencode_credentials)
+
+    def _set_credentials(self, client_id, credentials, urlencode_credentials):
+        # type: (Any, Dict[str, Any], bool) -> None
+        given = [name for name, value in credentials.items() if value is not None]
+        if len(given) != 1:
+            raise ConfigurationError("a token endpoint requires exactly one of %s" % ", ".join(sorted(credentials)))
+        (kind,) = given
+        if kind == "client_secret":
+            pair = [_binary("client_id", client_id), _binary(kind, credentials[kind])]
+            encoded = [quote_plus(each).encode("ascii") for each in pair]
+            basic = base64.b64encode(b":".join(encoded if urlencode_credentials else pair))
+            self._headers["Authorization"] = "Basic " + six.ensure_str(basic)
+            self._secrets = [basic, encoded[1], pair[1]]
+            return
+        self._form["client_assertion_type"] = ASSERTION_TYPE.encode("ascii")
+        if client_id is not None:
+            self._form["client_id"] = _binary("client_id", client_id)
+        if kind == "assertion_file":
+            self._assertion_file = TokenFile(kind, credentials[kind])
+        else:
+            self._form["client_assertion"] = _binary(kind, credentials[kind])
+
+    @gen.coroutine
+    def fetch(self, on_abort):
+        # type: (OnAbort) -> Any
+        """Return an IssuedToken, or raise TokenError."""
+        # Most applications never request a token, and need not import Tornado's HTTP client.
+        from kiel.http_request import HttpRequest
+
+        form = dict(self._form)
+        if self._assertion_file is not None:
+            form["client_assertion"] = (yield self._assertion_file.fetch(on_abort)).value.encode("ascii")
+        context = None if self._context is None else (yield contexts.current(self._context))
+        request = HttpRequest(self._url, context, _MAX_RESPONSE_BYTES)
+        on_abort(request.abort)
+        try:
+            response = yield request.send(
+                method="POST",
+                headers=dict(self._headers),
+                body=urlencode(sorted(form.items())),
+                decompress_response=False,
+                # These only replace Tornado's default. The provider's own timeout ends first.
+                connect_timeout=2 * self._timeout,
+                request_timeout=2 * self._timeout,
+            )
+        except Exception as error:  # Tornado raises socket, TLS and HTTP errors.
+            raise self._unreachable(error)
+        raise gen.Return(self._parse(response, form.get("client_assertion")))
+
+    def _unreachable(self, error):
+        # type: (Exception) -> TokenError
+        text = text_of(error) or type(error).__name__
+        if isinstance(error, ssl.CertificateError) or "CERTIFICATE_VERIFY_FAILED" in text:
+            advice = "check its host name, and configure its CA separately from the brokers'"
+            return TokenError("cannot verify the certificate of %s (%s); %s" % (self.name, text, advice), True)
+        return TokenError("no valid HTTP response from %s: %s" % (self.name, text))
+
+    def _parse(self, response, assertion):
+        # type: (HTTPResponse, Optional[bytes]) -> IssuedToken
+        status = response.code
+        document = parse_object(response.body or b"")
+        token = document.get("access_token")
+        if status == 200 and isinstance(token, six.string_types) and TOKEN_SYNTAX.match(token):
+            return IssuedToken(str(token), document.get("expires_in"))
+        if 300 <= status < 400:
+            raise TokenError("%s sent a redirect (HTTP %d); configure the final URL" % (self.name, status), True)
+        reason = self._reason(document, assertion)
+        if status == 200 and not reason:
+            raise TokenError("%s sent no JSON object with a valid access_token; check the URL" % self.name)
+        text = "%s answered HTTP %d%s" % (self.name, status, reason and ": " + reason)
+        raise TokenError(text, permanent=400 <= status < 500 and status not in (408, 429))
+
+    def _reason(self, document, assertion):
+        # type: (Dict[str, Any], Optional[bytes]) -> str
+        """Return the issuer's error and description, without any credentials that it repeats."""
+        parts = [document.get(name) for name in ("error", "error_description")]
+        text = ": ".join(each for each in parts if each and isinstance(each, six.string_types))
+        for secret in self._secrets if assertion is None else [assertion, quote_plus(assertion).encode("ascii")]:
+            text = text.replace(secret.decode("utf-8"), "[redacted]")
+        return escaping.plain(" ".join(text.split())[:_MAX_REASON_LENGTH])
+
+
+def parse_object(data):
+    # type: (bytes) -> Dict[str, Any]
+    """Return a JSON object, or an empty one for any other data."""
+    try:
+        parsed = json.loads(data.decode("utf-8-sig"))
+    except (ValueError, RuntimeError):  # not JSON, or nested too deeply
+        return {}
+    return parsed if isinstance(parsed, dict) else {}
+
+
+def _is_ipv6(host):
+    # type: (str) -> bool
+    return ":" in host and netutil.is_valid_ip(host)
+
+
+def _binary(name, value):
+    # type: (str, object) -> bytes
+    return six.ensure_binary(settings.secret(name, value))

@@ -1,0 +1,266 @@
+"""TokenProvider against a mock issuer: requests, caching, refresh and errors."""
+
+import ssl
+import time
+
+import pytest
+import six
+from tornado import gen
+
+from kiel import ConfigurationError, clock, settings
+from kiel.sasl import TokenError, TokenProvider, token_provider
+from tests.support.certificates import Authority, server_context
+from tests.support.loop import on_loop
+from tests.support.secrets import PASSWORD, TOKEN_HEADER, WRONG_PASSWORD, found_in, kept_by
+from tests.support.token_issuer import CLIENT_ID, HANG, TokenIssuer, http, unsigned_jwt
+from tests.support.waiting import failure, until
+from tests.test_secrets import MISPLACED, error_text
+
+URL = "http://127.0.0.1:1/token"
+ASSERTION_TYPE = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer"
+
+
+def provider_of(issuer, **options):
+    return TokenProvider(issuer.url, CLIENT_ID, PASSWORD, **options)
+
+
+@pytest.mark.parametrize("urlencode, sent", [(False, six.u("a b:\xe4+&")), (True, "a+b:%C3%A4%2B%26")])
+@on_loop()
+def test_secret_is_sent_only_with_basic_authentication(urlencode, sent):
+    with TokenIssuer() as issuer:
+        issuer.credentials = sent
+        provider = TokenProvider(issuer.url + "?p=1", "a b", six.u("\xe4+&"), "a&b c", "kafka", urlencode=urlencode)
+        assert [(yield provider())] == issuer.tokens
+    form = {"grant_type": "client_credentials", "scope": "a&b c", "audience": "kafka"}
+    assert issuer.requests == [("/token?p=1", sent, form)]
+
+
+@on_loop()
+def test_assertion_file_is_read_again_for_each_request(tmpdir):
+    path = tmpdir.join("assertion")
+    with TokenIssuer(life=1) as issuer:
+        provider = TokenProvider(issuer.url, CLIENT_ID, assertion_file=path)
+        for assertion in "first", "second":
+            path.write(assertion + "\n")
+            yield provider()
+            form = {"client_id": CLIENT_ID, "client_assertion": assertion, "client_assertion_type": ASSERTION_TYPE}
+            assert issuer.requests[-1] == ("/token", None, dict(form, grant_type="client_credentials"))
+            yield gen.sleep(1)
+
+
+@on_loop()
+def test_token_file_is_read_for_each_use_and_may_vanish_briefly(tmpdir, logbook):
+    path = tmpdir.join("token")
+    with tmpdir.as_cwd():
+        provider = TokenProvider(token_file="token")
+    for token, encoding in ("first", "ascii"), ("second", "utf-16"):
+        path.write_binary((token + "\r\n").encode(encoding))
+        assert (yield provider()) == token
+    path.remove()
+    assert (yield provider()) == "second"
+    logbook.expect("using the current one until it expires: cannot read the token file")
+
+
+@pytest.mark.parametrize("setting", ["token_file", "assertion_file"])
+@pytest.mark.parametrize(
+    "content, reason, permanent",
+    [(None, "No such file", True), ("", "is empty", False), ('{"a": "%s"}' % PASSWORD, "only the token", True)],
+    ids=["missing", "empty", "json"],
+)
+@on_loop()
+def test_unusable_file_is_named(tmpdir, setting, content, reason, permanent):
+    path = tmpdir.join("credential")
+    if content is not None:
+        path.write(content)
+    error = yield failure(TokenProvider(None if setting == "token_file" else URL, **{setting: str(path)})())
+    assert reason in str(error) and str(path) in str(error) and error.permanent is permanent
+
+
+@on_loop()
+def test_concurrent_callers_share_one_request():
+    with TokenIssuer() as issuer:
+        provider = provider_of(issuer)
+        assert (yield [provider() for _ in range(20)]) == issuer.tokens * 20
+
+
+@pytest.mark.parametrize(
+    "expires_in, exp", [(1, None), ("1", None), (None, 1), (9, 1), (1, 9), (1, -9), (None, None), ([], "soon")]
+)
+@on_loop()
+def test_token_is_refreshed_at_80_percent_of_its_life(expires_in, exp, monkeypatch):
+    monkeypatch.setattr(token_provider, "UNKNOWN_LIFE_SECONDS", 0.8)
+    token = "opaque" if exp is None else unsigned_jwt({"exp": time.time() + exp if exp != "soon" else exp})
+    with TokenIssuer() as issuer:
+        issuer.reply = http(200, {"access_token": token, "expires_in": expires_in})
+        provider = provider_of(issuer)
+        start = clock.now()
+        yield provider()
+        issuer.reply = None
+        yield gen.sleep(start + 0.75 - clock.now())
+        assert (yield provider()) == token and len(issuer.requests) == 1
+        yield gen.sleep(0.1)
+        assert [(yield provider())] == issuer.tokens
+
+
+@pytest.mark.parametrize("reply", [http(503), http(401), HANG], ids=["503", "401", "hang"])
+@on_loop()
+def test_token_is_used_until_it_expires_while_the_issuer_is_down(reply, logbook, monkeypatch):
+    monkeypatch.setattr(token_provider, "REFRESH_WAIT_SECONDS", 0.1)
+    with TokenIssuer(life=4) as issuer:
+        provider = provider_of(issuer, timeout_ms=300)
+        start = clock.now()
+        token = yield provider()
+        issuer.reply = reply
+        yield gen.sleep(3.2)
+        while clock.now() < start + 3.8:
+            asked = clock.now()
+            assert (yield provider()) == token and clock.now() < asked + 0.2
+            yield gen.sleep(0.01)
+        assert 2 <= len(issuer.requests) <= 6
+        yield gen.sleep(0.3)
+        assert not (yield failure(provider())).permanent
+        issuer.reply = None
+        yield gen.sleep(1.6)
+        assert (yield provider()) == issuer.tokens[1]
+    assert len(logbook.expect("cannot refresh the OAuth token")) == 1
+
+
+@on_loop()
+def test_slow_refresh_completes_after_callers_continue_with_the_old_token():
+    with TokenIssuer(life=2) as issuer:
+        provider = provider_of(issuer)
+        token = yield provider()
+        issuer.delay = 0.5
+        yield gen.sleep(1.6)
+        assert (yield provider()) == token
+        yield gen.sleep(0.5)
+        assert (yield provider()) == issuer.tokens[1] and len(issuer.requests) == 2
+
+
+@on_loop()
+def test_late_rejection_does_not_discard_a_newer_token():
+    with TokenIssuer() as issuer:
+        provider = provider_of(issuer)
+        first, second = provider(), provider()
+        yield [first, second]
+        first.discard()
+        assert (yield provider()) == issuer.tokens[1]
+        second.discard()
+        assert (yield provider()) == issuer.tokens[1] and len(issuer.requests) == 2
+
+
+BAD_REPLIES = {
+    "refusal": (http(400, {"error": "invalid_scope", "error_description": "No\r\nway"}), "invalid_scope: No way", True),
+    "error with 200": (http(200, {"error": "denied"}), "HTTP 200: denied", False),
+    "long reason": (http(400, {"error": six.u("\xe4\x1b") * 9999}), "HTTP 400", True),
+    "not found": (http(404, b"<html>"), "answered HTTP 404", True),
+    "rate limit": (http(429), "answered HTTP 429", False),
+    "outage": (http(503, {"error": [PASSWORD]}), "answered HTTP 503", False),
+    "html": (http(200, b"<html>\xff"), "no JSON object with a valid access_token", False),
+    "deep json": (http(200, b"[" * 100000), "no JSON object", False),
+    "bare token": (http(200, TOKEN_HEADER.encode("ascii")), "no JSON object", False),
+    "numeric token": (http(200, {"access_token": 5}), "valid access_token", False),
+    "invalid token": (http(200, {"access_token": TOKEN_HEADER + "\x01a=b"}), "valid access_token", False),
+    "too large": (http(200, b" " * 2000000), "no valid HTTP response", False),
+    "truncated": (http(200, {"access_token": TOKEN_HEADER})[:-2], "no valid HTTP response", False),
+    # Tornado 5.1 reports no error for this, so the request times out.
+    "not http": (b"SSH-2.0\r\n\r\n", "the token endpoint", False),
+    "disconnect": (b"", "no valid HTTP response", False),
+    "hang": (HANG, "timed out after 0.5 s", False),
+}
+
+
+@pytest.mark.parametrize("name", sorted(BAD_REPLIES))
+@on_loop()
+def test_bad_reply_raises_token_error_with_the_reason(name):
+    reply, reason, permanent = BAD_REPLIES[name]
+    with TokenIssuer() as issuer:
+        issuer.reply = reply
+        error = yield failure(TokenProvider(issuer.url + "?key=" + PASSWORD, "a", "b" * 9, timeout_ms=500)())
+        yield until(lambda: not issuer.streams, 1)
+        yield gen.sleep(0.01)  # The aborted request ends within a few iterations.
+    text = six.text_type(error)
+    assert isinstance(error, TokenError) and error.permanent is permanent
+    assert reason in text and issuer.url in text and len(text) < 1500 and "\x1b" not in text
+
+
+@on_loop()
+def test_unreachable_issuer_is_retriable(refusing_address, no_dns):
+    for address in refusing_address, "issuer.invalid":
+        error = yield failure(TokenProvider("http://%s/token" % address, CLIENT_ID, PASSWORD)())
+        assert address in str(error) and not error.permanent
+
+
+@on_loop()
+def test_credentials_that_the_issuer_repeats_are_redacted():
+    with TokenIssuer() as issuer:
+        error = yield failure(TokenProvider(issuer.url, CLIENT_ID, WRONG_PASSWORD)())
+        assert str(error).endswith("HTTP 401: invalid_client: Unknown client billing:[redacted]") and error.permanent
+        issuer.reply = http(400, {"error": "expired " + TOKEN_HEADER})
+        error = yield failure(TokenProvider(issuer.url, assertion=TOKEN_HEADER)())
+        assert str(error).endswith("expired [redacted]")
+
+
+@pytest.mark.parametrize("status", [301, 302, 307, 308])
+@on_loop()
+def test_redirect_is_not_followed(status):
+    with TokenIssuer() as issuer, TokenIssuer() as other:
+        issuer.reply = http(status, headers="Location: %s\r\n" % other.url)
+        error = yield failure(provider_of(issuer)())
+    assert "sent a redirect" in str(error) and error.permanent and other.requests == []
+
+
+@pytest.mark.real_time
+@on_loop()
+def test_issuer_certificate_is_verified(tmpdir, logbook):
+    authority = Authority(str(tmpdir))
+    trusting = {"ca_certs": authority.path}
+    for hosts, options in (["127.0.0.1", "localhost"], None), (["issuer.test"], trusting):
+        with TokenIssuer(ssl_context=server_context(authority.issue("issuer", hosts))) as issuer:
+            issuer.url = issuer.url.replace("127.0.0.1", "localhost")
+            error = yield failure(provider_of(issuer, ssl_options=options)())
+            assert "cannot verify the certificate" in str(error) and error.permanent and issuer.requests == []
+    with TokenIssuer(ssl_context=server_context(authority.issue("issuer"))) as issuer:
+        issuer.url = issuer.url.replace("127.0.0.1", "localhost")
+        for options in trusting, ssl.create_default_context(cafile=authority.path):
+            assert (yield provider_of(issuer, ssl_options=options)()) == issuer.tokens[-1]
+    logbook.allow_tls_failures()
+
+
+@on_loop()
+def test_no_repr_shows_a_secret():
+    with TokenIssuer() as issuer:
+        provider = provider_of(issuer)
+        lease = provider()
+        yield lease
+    assert issuer.url in repr(provider) and found_in(repr(lease), *map(repr, kept_by(provider))) == []
+
+
+@pytest.mark.parametrize(
+    "arguments, hint",
+    [
+        ({}, "requires the url"),
+        ({"url": URL, "client_id": "a"}, "exactly one of"),
+        ({"url": URL, "client_id": "a", "client_secret": "b", "assertion_file": "c"}, "exactly one of"),
+        ({"url": URL, "client_secret": "b"}, "client_id must be a string"),
+        ({"url": URL, "client_id": "a", "client_secret": ""}, "client_secret is empty"),
+        ({"url": URL, "assertion": "a", "scope": ["a"]}, "scope must be a string"),
+        ({"url": URL, "assertion": "a", "ssl_options": True}, "https://"),
+        ({"url": URL, "token_file": "a"}, "cannot combine token_file with url"),
+        ({"url": "localhost/token", "assertion": "a"}, "token endpoint must be"),
+        ({"url": "http://localhost:99999/", "assertion": "a"}, "token endpoint must be"),
+        ({"url": "http://[1.2]/", "assertion": "a"}, "token endpoint must be"),
+        ({"url": "http://a:%s@localhost/" % PASSWORD, "assertion": "a"}, "without credentials"),
+        ({"token_file": "a", "timeout_ms": 0}, "timeout_ms"),
+    ],
+    ids=lambda value: "",
+)
+def test_invalid_settings_are_rejected(arguments, hint):
+    with pytest.raises(ConfigurationError, match=hint):
+        TokenProvider(**arguments)
+
+
+def test_error_does_not_show_a_secret_in_the_wrong_setting():
+    required = {"url": URL, "client_id": "a", "client_secret": "b"}
+    for name in settings.names(TokenProvider):
+        assert found_in(*[error_text(TokenProvider, **dict(required, **{name: each})) for each in MISPLACED]) == []
