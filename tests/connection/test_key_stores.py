@@ -25,9 +25,11 @@ class Stores(object):
         self.server = self.authority.issue("server")
         self.trust = self.authority.trust_store()
         keytool(self.trust, "-importcert", "-alias", "other", "-file", Authority(str(directory), "other").path)
-        # One store with a key and trusted certificates, as keytool's usual recipe creates
-        self.key = self.authority.key_store("client")
+        # The broker trusts only the root, so the client must find the intermediate CA among the store's entries.
+        intermediate = Authority(str(directory), "intermediate", self.authority)
+        self.key = intermediate.key_store("client")
         keytool(self.key, "-importcert", "-alias", "other", "-file", str(directory.join("other.pem")))
+        keytool(self.key, "-importcert", "-alias", "intermediate", "-file", intermediate.path)
         self.jks = str(directory.join("true-jks.p12"))
         keytool(self.jks, "-importcert", "-file", self.authority.path, "-storetype", "JKS")
         self.options = {"ca_certs": self.trust, "ca_password": STORE_PASSWORD}

@@ -23,10 +23,10 @@ STORE_PASSWORD = "store-password"
 class Authority(object):
     """Signs certificates, all in files in `directory`. Its own is `path` (PEM), for those who trust it."""
 
-    def __init__(self, directory, name="authority"):
+    def __init__(self, directory, name="authority", parent=None):
         self.directory, self._name = directory, _name(name)
         self._key = ec.generate_private_key(ec.SECP256R1())
-        self._certificate = self._sign(self._name, self._key, authority=True)
+        self._certificate = (parent or self)._sign(self._name, self._key, authority=True)
         self.path = self._write(name + ".pem", self._certificate.public_bytes(serialization.Encoding.PEM))
 
     def issue(self, name, hosts=HOSTS, expired=False, password=None):
