@@ -90,7 +90,8 @@ class Channel:
 
     def _resume(self, call, response):
         self._is_busy = False
-        if not self._is_closed:
+        # A ShareFetch has used the deliveries that it acquired, even if its connection has just closed.
+        if not self._is_closed or call.api == "share_fetch":
             self._respond(call, response)
             self._read()
 
