@@ -299,7 +299,8 @@ class BrokerMember(Member):
         self._catching_up = None
         postponed = self._postponed
         self._postponed = []
-        for event in [events.Tick()] + postponed:
+        # The Tick goes last, or it would apply an outdated poll deadline to a batch that was delivered meanwhile.
+        for event in postponed + [events.Tick()]:
             self.post(event)
 
     # -- requests

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import re
+import time
 
 import pytest
 from tornado import ioloop
@@ -140,6 +141,20 @@ async def test_exceeding_max_poll_interval_releases_the_batch(queue, logbook):
     assert await collect(slow, 1) == [(1, 1)]
     logbook.expect("max_poll_interval_ms")
     logbook.expect("could not acknowledge 1 records")
+
+
+@scenario(EMBEDDED)
+async def test_batch_delivered_after_a_blocked_event_loop_is_not_released(queue, logbook):
+    await queue.put([0])
+    consumer = await queue.consumer(max_poll_interval_ms=2000)
+    await next_batch(consumer)
+    await queue.put([1])
+    time.sleep(2.5)
+    assert await collect(consumer, 1) == [(1, 1)]
+    await consumer.close(acknowledge=True)
+    assert outcomes(consumer) == {"accepted": 2}
+    logbook.allow("the event loop")
+    logbook.allow("this process was stalled")
 
 
 @scenario(ALL_BACKENDS, isolation_level="read_committed")
