@@ -20,6 +20,7 @@ ABORTED = "aborted"
 
 # Kinds of Condition, and their subjects
 FAULT = "fault"  # the fault's name
+STARTED = "started"  # the process
 CLOSING = "closing"  # the process
 WRITE_DENIED = "Write denied"  # the topic
 READ_DENIED = "Read denied"  # the topic

@@ -6,7 +6,7 @@ import itertools
 
 import kiel
 from tests.simulation.cluster import BOOTSTRAP
-from tests.simulation.history import CLOSING, DISTURBED, FROZEN
+from tests.simulation.history import CLOSING, DISTURBED, FROZEN, STARTED
 from tests.simulation.virtual_loop import current_process
 
 # A close() may exceed its timeout by this much.
@@ -110,6 +110,7 @@ class Process:
 
     def start(self, main):
         self.world.processes.append(self)
+        self.world.history.mark(STARTED, self.name)
         self.task = self._context.run(asyncio.ensure_future, self._run(main))
 
     async def _run(self, main):

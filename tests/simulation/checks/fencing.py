@@ -5,7 +5,7 @@ import math
 from tests.simulation import request_trace
 from tests.simulation.checks.exemptions import faults_during
 from tests.simulation.checks.requests import BUMP_SECONDS
-from tests.simulation.history import APPLIED, FAULT, FENCED, STATE_LOST, Violation
+from tests.simulation.history import APPLIED, FAULT, FENCED, STARTED, STATE_LOST, Violation
 
 
 def _precedes_bump(history, late, earlier):
@@ -52,9 +52,12 @@ def _causes(history, own, transactional_id):
             yield each.handled_at
     yield from _coordinator_aborts(history, process, requests)
     cannot_bump = history.settings.kafka == "2.4"
+    # The process has seen the old cluster's metadata before its first traced request.
+    starts = [each.start for each in history.conditions if (each.kind, each.subject) == (STARTED, process)]
     for each in history.conditions:
         is_replaced = (each.kind, each.subject) == (FAULT, "replaced_cluster")
-        if each.start >= started_at and (is_replaced or cannot_bump and each.kind == STATE_LOST):
+        is_lost = cannot_bump and each.kind == STATE_LOST
+        if is_replaced and each.start >= min(starts, default=started_at) or is_lost and each.start >= started_at:
             yield each.start
     if cannot_bump:
         # A record's outcome is unknown, or an abort failed because the coordinator never saw the transaction.
