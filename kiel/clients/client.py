@@ -9,6 +9,7 @@ from tornado.concurrent import Future
 from kiel import __version__, backoff, escaping, futures, loop_affinity, process, settings
 from kiel.background_tasks import BackgroundTasks
 from kiel.clients import exit_hooks
+from kiel.clients.coordinator_router import CoordinatorRouter
 from kiel.clients.pending_responses import Dispatch, PendingResponse
 from kiel.cluster import Cluster
 from kiel.connection import Settings, tls
@@ -94,6 +95,7 @@ class Client(object):
         self._connecting, self._await_connection, self._has_given_up = None, set(), False
         self._is_connected = False
         self._tasks = BackgroundTasks(self)
+        self._coordinator_router = CoordinatorRouter(self, self._tasks)
         self._close_ended = None
         self._durations, self._addresses = LatencyHistograms(), {}
 
@@ -384,7 +386,9 @@ class Client(object):
             return sending.ended
         for answer in answers:
             connection = self.cluster.connected(answer.broker_id, lane)
-            if connection is not None:
+            if answer.request.routed_version is not None:
+                self._tasks.spawn(self._coordinator_router.send(answer, timeout_ms))
+            elif connection is not None:
                 connection.send(answer.request, timeout_ms, answer)
             else:
                 opening = self.cluster.connection(answer.broker_id, lane)

@@ -4,11 +4,12 @@ import functools
 import os
 import platform
 import time
+import uuid
 
 from tornado import gen
 
-from kiel import awaitable_results, callback_errors, constants, escaping, futures, settings
-from kiel.clients.attribute_snapshots import Allocation, OffsetsAttribute, ReportingSet
+from kiel import constants, escaping, futures, settings
+from kiel.clients.attribute_snapshots import Allocation, OffsetsAttribute, SyncedOffsets
 from kiel.clients.json_values import from_json
 from kiel.clients.lookup import OffsetLookup
 from kiel.consuming import subclass_overrides
@@ -87,7 +88,7 @@ class BaseConsumer(OffsetLookup):
         **client_options
     ):
         super(BaseConsumer, self).__init__(brokers, **client_options)
-        self.name = u"%s@%s:%d" % (self.client_id, platform.node(), os.getpid())
+        self.name = u"%s@%s:%d-%s" % (self.client_id, platform.node(), os.getpid(), uuid.uuid4().hex[:8])
         self.deserializer = settings.function("deserializer", deserializer) or from_json
         self.key_deserializer = settings.function("key_deserializer", key_deserializer)
         self._deserializers = _RAW
@@ -182,7 +183,9 @@ class BaseConsumer(OffsetLookup):
     def _shut_down(self):
         self._assignment.stop()
         try:
+            yield self._coordinator_router.drain()
             yield self.wind_down()
+            yield self._coordinator_router.drain()
         finally:
             # In kiel 0.9, an override had no reason to call the inherited method.
             yield BaseConsumer.wind_down(self)
@@ -264,10 +267,8 @@ class BaseConsumer(OffsetLookup):
         if topic in self._assignment.calls:
             call = "consume_records() without a topic" if topic is None else "consume() of %s" % topic
             raise UsageError("a %s is already in progress; await or cancel it first" % call)
-        check = None if topic is None else callback_errors.call("check_topic()", self.check_topic, topic)
-        if check is not None:
-            is_running = awaitable_results.is_awaitable(awaitable_results.refuse_generator("check_topic", check))
-            check = futures.keep_quiet(self._overrides.result_of("check_topic", check)) if is_running else None
+        lookup = self._source.look_up_before_check(topic)
+        check = self._overrides.check_topic(topic) if topic is not None and lookup is None else None
         current = self._deserializers
         if current.deserializer is not self.deserializer or current.key_deserializer is not self.key_deserializer:
             self._deserializers = RecordDeserializer(self.deserializer, self.key_deserializer)
@@ -276,9 +277,9 @@ class BaseConsumer(OffsetLookup):
             self.max_bytes, self.skipped, self._slice_clock, self._fetcher, iterator.read_ahead if iterator else 0,
         )  # fmt: skip
         if iterator is None:
-            ConsumeCall(self, self._source, topic, delivery).start(future, start, check, until)
+            ConsumeCall(self, self._source, topic, delivery).start(future, start, lookup, check, until)
         else:
-            RecordCall(self, self._source, topic, delivery, iterator).start(future, start, check, until)
+            RecordCall(self, self._source, topic, delivery, iterator).start(future, start, lookup, check, until)
         return future
 
     # -- acknowledging
@@ -321,7 +322,10 @@ class BaseConsumer(OffsetLookup):
 
     @property
     def offsets(self):
-        """The known positions, as {topic: {partition: offset}}. Assigning one sets where a partition starts."""
+        """The known positions, as {topic: {partition: offset}}. Assigning one sets where a partition starts.
+
+        An unknown position reads as -1. Positions include the unacknowledged batch, so do not store them.
+        """
         return self._offsets.view()
 
     @offsets.setter
@@ -335,8 +339,12 @@ class BaseConsumer(OffsetLookup):
 
     @property
     def synced_offsets(self):
-        """The set of topics being consumed."""
-        return ReportingSet(self._assignment.topics, self._report_synced_offsets)
+        """The set of topics being consumed.
+
+        If a consumer without a group overrides ``allocation``, removing topics with ``clear``, ``discard`` or
+        ``remove`` makes their next call restart all partitions at the offsets that ``determine_offsets`` chooses.
+        """
+        return SyncedOffsets(self._assignment.topics, self._report_synced_offsets, lambda: self._source)
 
     @synced_offsets.setter
     def synced_offsets(self, _):

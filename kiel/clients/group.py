@@ -113,6 +113,17 @@ class GroupConsumer(BaseConsumer):
         self._group.coordinator.assign(broker_id)
 
     @property
+    def committable_offsets(self):
+        """A new dict {topic: {partition: offset of the first unacknowledged record}}, which is always safe to store.
+
+        It has the assigned partitions whose starting offset is known, and is empty while ``process()`` is running.
+        """
+        if self._group.offsets is None or self._group.is_processing:
+            return {}
+        self._assignment.report_cursors()
+        return self._group.offsets.step.positions()
+
+    @property
     def topics_to_commit(self):
         """The set of topics with acknowledged but uncommitted offsets."""
         self._assignment.report_cursors()
@@ -255,6 +266,8 @@ class GroupConsumer(BaseConsumer):
     def _connect(self):
         yield super(GroupConsumer, self)._connect()
         self._exit_hooks.call_before_reload(self._leave_before_reload)
+        # A subclass's own offset requests must use the same store as kiel's.
+        self._coordinator_router.lowest_version = 0 if getattr(self, "offset_storage", None) == "zookeeper" else 1
 
     def _leave_before_reload(self):
         if self._is_on_loop():

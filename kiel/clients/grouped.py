@@ -1,6 +1,5 @@
 """GroupedConsumer: a member of a group that ZooKeeper keeps."""
 import re
-import uuid
 
 from tornado import gen
 
@@ -97,8 +96,6 @@ class GroupedConsumer(GroupConsumer):
             auto_offset_reset=auto_offset_reset,
             **options
         )
-        # Several may be in one process, and each is a member of its own.
-        self.name = u"%s-%s" % (self.name, uuid.uuid4().hex[:8])
         self.zk_session_timeout_ms = settings.number("zk_session_timeout_ms", zk_session_timeout_ms, 100)
         self.offset_storage = settings.one_of("offset_storage", offset_storage, ("kafka", "zookeeper"))
         self._wants_all = topics is None

@@ -26,6 +26,15 @@ if False:  # Python 2.7 has no typing module.
 HANDLER_CHECK_SECONDS = 60
 
 
+class _SingleResult(dict):  # type: ignore[type-arg]
+    """The results of a call with one request, under any broker id."""
+
+    def __missing__(self, broker_id):
+        # type: (object) -> Any
+        (result,) = self.values()
+        return result
+
+
 class Dispatch(object):
     """One call. ``ended`` is the Future of its results, and ``waits_for`` counts the outstanding ones."""
 
@@ -82,6 +91,18 @@ class PendingResponse(object):
             self.set_exception(error)
         else:
             opening.result().send(self.request, timeout_ms, self)
+
+    def ignore_broker_id(self):
+        # type: () -> None
+        """Let any broker id select the result. The caller's ``coordinator_id`` may change while it waits."""
+        if len(self._dispatch.results) == 1:
+            self._dispatch.results = _SingleResult(self._dispatch.results)
+
+    def fail_call(self, error):
+        # type: (KielError) -> None
+        """Make ``send()`` raise `error` instead of returning it as a result."""
+        self._dispatch.exc_info = futures.exc_info(error)
+        self._end(error)
 
     def done(self):
         # type: () -> bool

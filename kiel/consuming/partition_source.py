@@ -49,6 +49,16 @@ class PartitionSource(object):
         # type: (Optional[str], Start) -> None
         """Raise if a call with these arguments is not allowed now."""
 
+    def look_up_before_check(self, topic):
+        # type: (Optional[str]) -> Optional[Future[None]]
+        """Return a Future of the topic's metadata if ``check_topic`` must wait for it, or None."""
+        return None
+
+    def restart(self, topic):
+        # type: (Optional[str]) -> bool
+        """Determine the offsets of a topic, or of all, again. Return False if that is not possible."""
+        return False
+
     def prepare(self, topic, start, deadline):
         # type: (Optional[str], Start, float) -> Optional[Future[None]]
         """Return a Future that a call must await before it looks for records, or None."""

@@ -49,6 +49,8 @@ class StandaloneAssignment(PartitionSource):
         self._requested = set()  # type: Set[str]
         self._starts = {}  # type: Dict[Optional[str], Start]
         self._backoff_until = {}  # type: Dict[str, float]
+        self._unsynced = set()  # type: Set[str]  # the topics whose partitions must restart
+        self._outdated_steps = {}  # type: Dict[str, Optional[Set[PartitionReader]]]
         self._is_allocation_overridden = False
 
     def connected(self):
@@ -110,9 +112,7 @@ class StandaloneAssignment(PartitionSource):
         # type: (str) -> None
         """Drop and start partitions of a started topic, to match the allocation."""
         assignment = self.assignment
-        unwanted = set(self._fetcher.readers.get(topic, ())).difference(self.wanted(topic))
-        if unwanted:
-            assignment.drop({(topic, partition) for partition in unwanted})
+        self._drop(topic, set(self._fetcher.readers.get(topic, ())).difference(self.wanted(topic)))
         assignment.topics.add(topic)
         readers = self.add_wanted(topic)
         if readers and assignment.overrides.has("determine_offsets"):
@@ -123,6 +123,34 @@ class StandaloneAssignment(PartitionSource):
         elif readers:
             assignment.starting.release(readers)
             self.position_later(readers)
+
+    def _drop(self, topic, partitions):
+        # type: (str, Collection[int]) -> None
+        if partitions:
+            self.assignment.drop({(topic, partition) for partition in partitions})
+            self._outdated_steps[topic] = self.assignment.starting.steps.get(topic)
+
+    def restart(self, topic):
+        # type: (Optional[str]) -> bool
+        """The partitions restart in a call, so that the last batch can still be committed until the next one."""
+        if not self.assignment.overrides.has("allocation"):
+            return False
+        self._unsynced.update(each for each in self._starts if topic in (None, each))
+        if self._unsynced.intersection(self.assignment.calls):
+            self._consumer.loop.add_callback(self._restart_awaited)
+        return True
+
+    def _restart_awaited(self):
+        # type: () -> None
+        awaited = self._unsynced.intersection(self.assignment.calls, self.since)
+        for topic in () if self._consumer.closing else awaited:
+            self._drop_unsynced(topic)
+            self._follow_in_background(topic)
+
+    def _drop_unsynced(self, topic):
+        # type: (str) -> None
+        self._unsynced.discard(topic)
+        self._drop(topic, list(self._fetcher.readers.get(topic, ())))
 
     def add_wanted(self, topic):
         # type: (str) -> List[PartitionReader]
@@ -146,11 +174,15 @@ class StandaloneAssignment(PartitionSource):
         # type: (Optional[Collection[str]]) -> None
         topics = self.assignment.topics
         for topic in list(topics if updated is None else topics.intersection(updated)):
-            try:
-                if topic in self.since:
-                    self.follow(topic)
-            except Exception as error:  # an override of allocation may raise anything; the next call raises it too
-                self.assignment.overrides.warn("allocation", topic, error)
+            if topic in self.since:
+                self._follow_in_background(topic)
+
+    def _follow_in_background(self, topic):
+        # type: (str) -> None
+        try:
+            self.follow(topic)
+        except Exception as error:  # an override of allocation may raise anything; the next call raises it too
+            self.assignment.overrides.warn("allocation", topic, error)
 
     def _recreated(self, topic):
         # type: (str) -> None
@@ -165,6 +197,10 @@ class StandaloneAssignment(PartitionSource):
         settings.check_topic(topic)
         settings.whole("partition", partition)
         if self._fetcher.readers.get(topic) or not self.choose(topic, [partition]):
+            return False
+        step = self.assignment.starting.steps.get(topic)
+        if step is not None and step is self._outdated_steps.get(topic):
+            # Another member may own the partition now, and commit later offsets.
             return False
         self.early_seeks.setdefault(topic, {})[partition] = offset
         return True
@@ -186,9 +222,17 @@ class StandaloneAssignment(PartitionSource):
             settings.check_topic(topic)
             self._starts[topic] = start
 
+    def look_up_before_check(self, topic):
+        # type: (Optional[str]) -> Optional[Future[None]]
+        if topic is None or topic in self.since or topic in self._consumer.cluster.topics:
+            return None
+        return futures.keep_quiet(self.await_metadata(topic)) if self.assignment.overrides.has("check_topic") else None
+
     def prepare(self, topic, start, deadline):
         # type: (Optional[str], Start, float) -> Optional[Future[None]]
         assert topic is not None
+        if topic in self._unsynced:
+            self._drop_unsynced(topic)
         if topic not in self.since:
             return futures.keep_quiet(self._begin(topic, start, deadline))
         if topic not in self.assignment.topics or topic in self._fetcher.gone:

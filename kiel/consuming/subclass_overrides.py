@@ -13,6 +13,8 @@ from kiel.log_once import LogOnce
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Optional, Set, TypeVar  # noqa: F401
 
+    from tornado.concurrent import Future  # noqa: F401
+
     from kiel.background_tasks import BackgroundTasks  # noqa: F401
     from kiel.consuming.consumer_interface import Consumer  # noqa: F401
 
@@ -59,6 +61,16 @@ class SubclassOverrides(object):
         """Log a step's failure for a topic or group, with a rate limit."""
         text = "%s() failed for %s and will be retried: %r"
         self.warnings.warn("%s %s" % (name, subject), text, name, subject, error)
+
+    def check_topic(self, topic):
+        # type: (str) -> Optional[Future[Any]]
+        """Call ``check_topic``. Return a Future if it is a coroutine; a plain function raises here."""
+        result = callback_errors.call("check_topic()", self._consumer.check_topic, topic)
+        if result is not None and awaitable_results.is_awaitable(
+            awaitable_results.refuse_generator("check_topic", result)
+        ):
+            return futures.keep_quiet(self.result_of("check_topic", result))
+        return None
 
     @gen.coroutine
     def call(self, name, *arguments):

@@ -7,10 +7,9 @@ from tornado import gen
 
 from kiel.exc import KielError
 from kiel.protocol.coordinator import Coordinator
-from kiel.protocol.offset_fetch import OffsetFetchResponsePartition, OffsetFetchResponseTopic
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Iterable, List  # noqa: F401
+    from typing import Any, Callable  # noqa: F401
 
     from kiel.consuming.consumer_interface import GroupMember  # noqa: F401
     from kiel.coordination.group_context import GroupContext  # noqa: F401
@@ -23,7 +22,8 @@ def call(group, name, default, response):
     """Call the override `name`. Unless it returns what `default` would, `default` reads the response afterwards."""
     overrides = group.assignment.overrides
     result = None
-    _fill_original_fields(response, group.name)
+    if response.api == "group_coordinator":
+        _fill_original_fields(response, group.name)
     try:
         result = yield overrides.call(name, response)
     except Exception as error:  # the override may raise anything
@@ -33,25 +33,8 @@ def call(group, name, default, response):
 
 def _fill_original_fields(response, group_name):
     # type: (Response, str) -> None
-    if response.api == "offset_commit":
-        response.named_topics()
-    elif response.api == "group_coordinator":
-        found = response.coordinator(group_name)
-        response.error_code = found.error_code
-        response.node_id = found.node_id
-        response.host = found.host
-        response.port = found.port
-    else:
-        found = response.group(group_name)
-        # Version 0 reports the group's error for each partition.
-        response.topics = found.topics or [
-            OffsetFetchResponseTopic(name=topic.name, partitions=_failed(topic.partition_indexes, found.error_code))
-            for topic in response.request.groups[0].topics
-        ]
-
-
-def _failed(partitions, code):
-    # type: (Iterable[int], int) -> List[OffsetFetchResponsePartition]
-    return [
-        OffsetFetchResponsePartition(partition_index=each, committed_offset=-1, error_code=code) for each in partitions
-    ]
+    found = response.coordinator(group_name)
+    response.error_code = found.error_code
+    response.node_id = found.node_id
+    response.host = found.host
+    response.port = found.port

@@ -200,7 +200,7 @@ class Conversation(object):
         yield self._end(sent, response)
 
     def _end(self, sent, response):
-        response.request = sent.request
+        response.attach_request(sent.request)
         self._sent.popleft()
         return sent.correlation_id, response
 

@@ -7,6 +7,9 @@ from kiel.protocol import topic_ids
 from kiel.protocol.primitives import Array, Int16, Int32, Int64, Nullable, String, Uuid
 from kiel.protocol.schema import Field, Request, Response, Struct
 
+if False:  # Python 2.7 has no typing module.
+    from typing import Iterable, Optional  # noqa: F401
+
 
 class OffsetCommitResponsePartition(Struct):
     parts = (
@@ -33,6 +36,11 @@ class OffsetCommitResponse(Response):
         Field("throttle_time_ms", Int32, since=3, ignorable=True),
         Field("topics", Array(OffsetCommitResponseTopic)),
     )
+
+    def attach_request(self, request):
+        # type: (Request) -> None
+        self.request = request
+        self.named_topics()
 
     def named_topics(self):
         """The topics, each with its name."""
@@ -81,6 +89,33 @@ class OffsetCommitRequest(Request):
     )
 
     def last_version(self):
+        if self.routed_version is not None:
+            return self.routed_version
         if self.in_zookeeper:
             return 0
         return self.versions[1] if topic_ids.are_known(self.topics) else 9
+
+
+# -- kiel 0.9's names for the same structs
+
+
+def PartitionRequest(partition_id, offset, metadata=u""):
+    # type: (int, Optional[int], Optional[str]) -> OffsetCommitRequestPartition
+    return OffsetCommitRequestPartition(
+        partition_index=partition_id, committed_offset=offset, committed_metadata=metadata
+    )
+
+
+def TopicRequest(name, partitions):
+    # type: (str, Iterable[OffsetCommitRequestPartition]) -> OffsetCommitRequestTopic
+    """Partitions with an unknown position are omitted, because Kafka would replace their committed offsets."""
+    known = [each for each in partitions if each.committed_offset not in (None, -1)]
+    return OffsetCommitRequestTopic(name=name, partitions=known)
+
+
+def OffsetCommitV0Request(group, topics):
+    # type: (str, Iterable[OffsetCommitRequestTopic]) -> OffsetCommitRequest
+    """Return a commit from outside the group, which ``send()`` delivers to the coordinator in its oldest version."""
+    request = OffsetCommitRequest(group_id=group, topics=[each for each in topics if each.partitions])
+    request.routed_version = 0
+    return request

@@ -7,6 +7,9 @@ from kiel.protocol import topic_ids
 from kiel.protocol.primitives import Array, Boolean, Int16, Int32, Int64, Nullable, String, Uuid
 from kiel.protocol.schema import Field, Request, Response, Struct
 
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Iterable, Optional  # noqa: F401
+
 # the first version with require_stable (KIP-447)
 _STABLE = 7
 # the first version that asks about several groups at once (KIP-709)
@@ -59,6 +62,18 @@ class OffsetFetchResponse(Response):
         Field("groups", Array(OffsetFetchResponseGroup), since=8),
     )
 
+    def attach_request(self, request):
+        # type: (Request) -> None
+        """For a request about one group, ``topics`` lists the partitions as in version 0, with the group's error."""
+        self.request = request
+        asked = request.groups or [request]
+        if len(asked) == 1 and (len(self.groups) == 1 or (self.decoded_version or 0) < _BATCHED):
+            found = self.group(self.groups[0].group_id if self.groups else asked[0].group_id)
+            self.error_code = found.error_code
+            self.topics = found.topics
+            if found.error_code and not found.topics:
+                self.topics = [_failed(topic, found.error_code) for topic in asked[0].topics or ()]
+
     def group(self, group_id):
         """The OffsetFetchResponseGroup of a group that was asked about; ProtocolError if it was left out."""
         if self.decoded_version is not None and self.decoded_version < _BATCHED:
@@ -72,6 +87,15 @@ class OffsetFetchResponse(Response):
     def _asked(self, group_id):
         groups = self.request.groups if self.request is not None else ()
         return [topic for group in groups if group.group_id == group_id for topic in group.topics or ()]
+
+
+def _failed(topic, code):
+    # type: (OffsetFetchRequestTopic, int) -> OffsetFetchResponseTopic
+    partitions = [
+        OffsetFetchResponsePartition(partition_index=each, committed_offset=-1, error_code=code)
+        for each in topic.partition_indexes
+    ]
+    return OffsetFetchResponseTopic(name=topic.name, partitions=partitions)
 
 
 class OffsetFetchRequestTopic(Struct):
@@ -115,9 +139,21 @@ class OffsetFetchRequest(Request):
         Field("require_stable", Boolean, since=7),
     )
 
+    def __init__(self, group_name=None, **values):
+        # type: (Optional[str], **Any) -> None
+        """With kiel 0.9's `group_name`, ``send()`` delivers the request to the coordinator in its oldest version."""
+        if group_name is not None:
+            values["group_id"] = group_name
+            self.routed_version = 0
+        super(OffsetFetchRequest, self).__init__(**values)
+
     def last_version(self):
+        if self.routed_version is not None:
+            return self.routed_version
         if self.in_zookeeper:
             return 0
+        if self.group_id:
+            return _BATCHED - 1
         return self.versions[1] if all(topic_ids.are_known(group.topics) for group in self.groups) else 9
 
     def for_version(self, version):
@@ -130,3 +166,9 @@ class OffsetFetchRequest(Request):
             group_id=group.group_id, topics=group.topics,
             require_stable=self.require_stable and version >= _STABLE,
         )
+
+
+def TopicRequest(name, partitions):
+    # type: (str, Iterable[int]) -> OffsetFetchRequestTopic
+    """kiel 0.9's name for the same struct."""
+    return OffsetFetchRequestTopic(name=name, partition_indexes=list(partitions))

@@ -118,6 +118,8 @@ class Request(Message):
     may_be_left_out = may_lose_its_id = False
     # replaces the version in the request header, but not that of the encoding
     header_version = None  # type: Optional[int]
+    # set in kiel 0.9's offset requests, whose broker and version the client chooses
+    routed_version = None  # type: Optional[int]
 
     def least_version(self):
         """(the first version that can carry what this request says, the first Kafka that speaks that)."""
@@ -134,6 +136,11 @@ class Response(Message):
     request = None  # type: Any
     # whether the header before it has tagged fields in flexible versions, as it has for all but ApiVersions
     flexible_header = True
+
+    def attach_request(self, request):
+        # type: (Request) -> None
+        """Set ``request``. A subclass also fills in the fields that the response's version omits."""
+        self.request = request
 
 
 def _plan(cls, version, plans=_plans, compile_one=compile_plan):

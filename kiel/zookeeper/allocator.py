@@ -89,6 +89,7 @@ class PartitionAllocator(object):
         self.consumer_name = check_name("the consumer name (consumer_name or client_id)", consumer_name)
         self.allocator_fn = settings.function("allocator_fn", allocator_fn)
         self.members = self.partitions = self.places = frozenset()
+        self._allocated = frozenset()  # the value of ``partitions`` from which ``places`` was computed
         self.on_rebalance, self._error_callback = on_rebalance or (lambda: None), on_error
         self._attach(None, None)
         self._callbacks = set()  # asyncio keeps only weak references to running tasks
@@ -103,6 +104,7 @@ class PartitionAllocator(object):
         self._shared_set = SharedSet(self.link, root + "/partitions", self._look_again)
         self.owners = Owners(self.link, root + "/owners", self._party.node, self.consumer_name, self._on_rebalance)
         self._seeds = frozenset()
+        self._seed_source, self._seed_counts = {}, {}  # the argument of start(), and its last partition counts
         self._running = None
         self._is_stale = True  # whether ZooKeeper may have something new
         self._has_missed = False  # whether a partition couldn't be taken for want of an answer
@@ -118,9 +120,12 @@ class PartitionAllocator(object):
 
         Raises ZooKeeperError after `timeout_ms`, or immediately if every address refuses the connection. A cancelled
         call keeps joining in the background until you call ``stop``. A repeated call only adds its partitions.
+
+        Partitions that appear in `seed_partitions` later are added too, so you can pass a client's ``cluster.topics``.
         """
         if self._is_stopping:
             raise UsageError("this allocator was stopped; create a new one")
+        self._seed_source, self._seed_counts = seed_partitions, _counts(seed_partitions)
         if self._running is not None:
             yield self._add_seeds(shares.join(seed_partitions), timeout_ms)
             return
@@ -152,6 +157,10 @@ class PartitionAllocator(object):
                 yield futures.within(deadline - clock.now(), self._news.wait(AGAIN_SECONDS))
             if not seeds <= self.partitions:
                 yield futures.within(deadline - clock.now(), self._change(seeds, frozenset()))
+                # The caller reads ``allocation`` next. Another member may remove the partitions, so the wait is short.
+                latest = min(deadline, clock.now() + AGAIN_SECONDS)
+                while not (seeds <= self._allocated or self._is_stopping) and clock.now() < latest:
+                    yield self._news.wait(latest - clock.now())
         except gen.TimeoutError:
             raise ZooKeeperError("ZooKeeper at %s: no response within %d ms" % (self.hosts, timeout_ms))
 
@@ -356,6 +365,7 @@ class PartitionAllocator(object):
                 self._is_stale, self._failure = True, "another member is already named %s" % self.consumer_name
             elif not is_member:
                 self._is_stale = True
+            yield self._add_new_seeds()
             if self._has_missed:
                 self._has_missed = False
                 self._on_rebalance()
@@ -363,6 +373,16 @@ class PartitionAllocator(object):
             # Whatever it was, this member has to go on.
             self._fail(error)
         self._news.ring()
+
+    @gen.coroutine
+    def _add_new_seeds(self):
+        counts = _counts(self._seed_source)
+        grown = [topic for topic, count in counts.items() if count > self._seed_counts.get(topic, 0)]
+        if grown:
+            added = shares.join({topic: self._seed_source[topic] for topic in grown})
+            self._seeds |= added
+            yield self._shared_set.change(added)
+        self._seed_counts = counts
 
     def _fail(self, error):
         """Try again after a while; what doesn't pass by itself is told."""
@@ -385,6 +405,7 @@ class PartitionAllocator(object):
         self._is_ready = self._is_ready or self.consumer_name in members
         shared = yield futures.in_slices(shares.share_out(self.allocator_fn, members, self._shared_set.tps))
         if session_id == self.link.session_id and self.link.session.state != "lost":
+            self._allocated = self.partitions
             self._take_share(frozenset(shared.get(self.consumer_name, ())))
 
     def _take_share(self, tps):
@@ -393,6 +414,10 @@ class PartitionAllocator(object):
             log.info("group %s: %s is allocated %d partitions", self.group_name, self.consumer_name, len(tps))
             log.debug("group %s: allocated partitions: %s", self.group_name, self.allocation)
             self._on_rebalance()
+
+
+def _counts(partitions):
+    return {topic: len(numbers) for topic, numbers in partitions.items() if hasattr(numbers, "__len__")}
 
 
 def _portions(tps):

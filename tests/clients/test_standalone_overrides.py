@@ -277,7 +277,7 @@ def test_ineffective_attribute_mutation_is_logged_once(change, replacement, logb
 def test_offsets_and_allocation_serialize_and_copy_like_plain_containers():
     with scripted_group(1) as cluster:
         consumer = yield consumer_of(cluster)
-        assert (consumer.allocation["t"], consumer.offsets["t"][0]) == ([], 0)
+        assert (consumer.allocation["t"], consumer.offsets["t"][0]) == ([], -1)
         assert (consumer.allocation, consumer.offsets) == ({}, {})
         yield consume_exactly(consumer, 5, BEGINNING)
         serialized = json.dumps([consumer.offsets, consumer.allocation])

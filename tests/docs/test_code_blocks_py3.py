@@ -46,6 +46,8 @@ COVERED.add(("docs/schemas.rst", ""))  # every block, by test_schemas_py3.py
 # Run by tests/kafka/test_kiel_0_9_api.py and tests/clients/test_kiel_0_9_arguments.py
 COVERED.update(("docs/extending.rst", text) for text in ("Locating", "ThrottleAware", "copartition", "Failover"))
 COVERED.add(("docs/extending.rst", "ShardConsumer"))  # by tests/clients/test_standalone_overrides.py
+COVERED.add(("docs/extending.rst", "StoredOffsetsConsumer"))  # by tests/clients/test_own_group.py
+COVERED.add(("docs/migration.rst", "def make_consumer"))  # by tests/kafka/test_own_group.py
 
 # Run by tests/kafka/test_hosted_clusters_py3.py
 COVERED.update(("docs/hosted.rst", text) for text in ("properties.load", "api_key", "MskIam", "$ConnectionString"))

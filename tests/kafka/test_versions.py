@@ -26,6 +26,7 @@ from tests.support.kafka import KafkaServers
 from tests.support.loop import on_loop
 from tests.support.managing import App
 from tests.support.old_kafka import PARTITIONS
+from tests.support.own_group import OwnOffsetsConsumer
 from tests.support.waiting import failure, until
 
 pytestmark = pytest.mark.slow
@@ -318,6 +319,24 @@ def test_a_handler_for_each_record(kafka, running_zookeeper, note, logbook):
         assert (yield consumer.committed("processed")) == dict.fromkeys(range(PARTITIONS), 20 // PARTITIONS)
         yield consumer.close()
     note("process()")
+
+
+@on_loop(timeout=60)
+def test_original_offset_requests_share_a_store(kafka):
+    producer = yield producer_of(kafka)
+    yield [producer.produce("original", number, partition=0) for number in range(2)]
+    yield producer.close()
+    for expected in [0], [1]:
+        consumer = OwnOffsetsConsumer(kafka.bootstrap, "original", **QUICK)
+        consumer.assigned = {"original": [0]}
+        yield consumer.connect()
+        values = []
+        while not values:
+            values = yield consumer.consume("original", max_records=1)
+        yield consumer.close()
+        assert values == expected
+    versions = {(3,): (1, 1), (4,): (2, 1)}.get(kafka.number[:1], (0, 0))
+    assert consumer.versions >= set(zip(("offset_commit", "offset_fetch"), versions))
 
 
 @pytest.fixture

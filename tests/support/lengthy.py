@@ -32,6 +32,7 @@ LENGTHY = frozenset(
     kafka/test_managed.py::test_two_topics_in_two_coroutines
     kafka/test_managed.py::test_what_was_not_acknowledged_comes_again
     kafka/test_managed_topics.py
+    kafka/test_own_group.py
     kafka/test_servers.py
     kafka/test_zookeeper_group_migration.py
     processing/test_key_recovery_py3.py

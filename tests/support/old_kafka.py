@@ -41,6 +41,10 @@ class OldKafka(object):
         """The command that runs one of its classes."""
         return java.launcher(self.version, self._jvm) + [class_name]
 
+    def shut_down(self):
+        """SIGTERM: it hands over its partitions and exits."""
+        self._server.stop()
+
     def log(self):
         return self._server.log()
 

@@ -1,0 +1,135 @@
+"""Delivers kiel 0.9's offset requests to the group coordinator.
+
+Any broker served their version 0, so a program that sends them never looks the coordinator up again. It has also taken
+a batch by the time it commits, and would drop that batch if the request failed.
+"""
+
+import itertools
+
+from tornado import gen, locks
+
+from kiel import clock, escaping
+from kiel.cluster.coordinator import QUESTION
+from kiel.consuming.rate_limited_warnings import RateLimitedWarnings
+from kiel.exc import BrokerConnectionError, ClosedError, KielError
+from kiel.protocol import errors
+from kiel.protocol.coordinator import GROUP, GroupCoordinatorRequest
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Dict, Optional  # noqa: F401
+
+    from kiel.background_tasks import BackgroundTasks  # noqa: F401
+    from kiel.clients.pending_responses import PendingResponse  # noqa: F401
+    from kiel.cluster.client_interface import Client  # noqa: F401
+    from kiel.protocol.schema import Request, Response  # noqa: F401
+
+log = escaping.logger(__name__)
+
+# A dedicated connection, on which a commit does not wait behind a fetch
+LANE = "routed offsets"
+
+LOOKUP_TIMEOUT_MS = 5000
+
+# Retries are logged after this long, which an ordinary coordinator move does not take.
+SLOW_SECONDS = 10.0
+
+_UNSUPPORTED_VERSION = errors.named("UNSUPPORTED_VERSION").code
+_COORDINATOR_ERRORS = frozenset(
+    errors.named(name).code for name in ("COORDINATOR_LOAD_IN_PROGRESS", "COORDINATOR_NOT_AVAILABLE", "NOT_COORDINATOR")
+)
+
+
+class CoordinatorRouter(object):
+    """Sends one request at a time, so that a retried commit overtakes nothing.
+
+    Version 0 uses the offsets in ZooKeeper, and later versions those in Kafka. Commits and fetches both use the
+    broker's oldest version from ``lowest_version`` on, and therefore the same store.
+    """
+
+    def __init__(self, client, tasks):
+        # type: (Client, BackgroundTasks) -> None
+        self.lowest_version = 0
+        self._client = client
+        self._tasks = tasks
+        self._coordinators = {}  # type: Dict[str, int]
+        self._lock = locks.Lock()
+        self._warnings = RateLimitedWarnings(log)
+
+    @gen.coroutine
+    def send(self, pending, timeout_ms):
+        # type: (PendingResponse, Optional[float]) -> Any
+        """Give `pending` the coordinator's response, or a non-retriable error. Retries end when the client closes."""
+        pending.ignore_broker_id()
+        with (yield self._lock.acquire()):
+            try:
+                response = yield self._retry(pending.request, pending.broker_id, timeout_ms)
+            except KielError as error:
+                pending.fail_call(error)
+            else:
+                pending.set_result(response)
+
+    @gen.coroutine
+    def drain(self):
+        # type: () -> Any
+        """Wait for the pending requests. A commit whose response is discarded would skip its batch."""
+        with (yield self._lock.acquire()):
+            pass
+
+    @gen.coroutine
+    def _retry(self, request, addressee, timeout_ms):
+        # type: (Request, int, Optional[float]) -> Any
+        client = self._client
+        group = request.group_id
+        broker_id = self._coordinators.get(group, addressee)  # type: Optional[int]
+        began = clock.now()
+        for attempt in itertools.count():
+            if client.cluster.stopped or (client.closing and request.api == "offset_fetch"):
+                raise ClosedError("this %s is closed" % type(client).__name__)
+            try:
+                if broker_id not in client.cluster.brokers:
+                    broker_id = yield self._look_up(group)
+                response = yield self._attempt(broker_id, request, timeout_ms)
+                codes = _codes(response) & _COORDINATOR_ERRORS
+                if not codes:
+                    self._coordinators[group] = broker_id
+                    raise gen.Return(response)
+                failure = errors.exception(min(codes), about="group %s" % group)
+            except BrokerConnectionError as error:
+                failure = error
+            waited = clock.now() - began
+            if waited >= SLOW_SECONDS and not client.cluster.stopped:
+                text = "group %s: the coordinator has not accepted %s for %d s; retrying: %s"
+                self._warnings.warn(group, text, group, type(request).__name__, waited, failure)
+            broker_id = None
+            yield [client.cluster.heal(), self._tasks.sleep_unless_closed(self._tasks.backoff(attempt))]
+
+    @gen.coroutine
+    def _attempt(self, broker_id, request, timeout_ms):
+        # type: (int, Request, Optional[float]) -> Any
+        connection = yield self._client.cluster.connection(broker_id, LANE)
+        oldest, _ = connection.versions.get(request.key, request.versions)
+        request.routed_version = max(oldest, self.lowest_version)
+        response = yield connection.send(request, timeout_ms)
+        if request.routed_version == 0 and _UNSUPPORTED_VERSION in _codes(response):
+            # Kafka 3 advertises version 0 even in KRaft mode.
+            self.lowest_version = 1
+            response = yield self._attempt(broker_id, request, timeout_ms)
+        raise gen.Return(response)
+
+    @gen.coroutine
+    def _look_up(self, group):
+        # type: (str) -> Any
+        """Return the coordinator's id. If a broker names none, return its own: it answers with the reason."""
+        cluster = self._client.cluster
+        candidates = cluster.in_turn(QUESTION, (GROUP, group))
+        if not candidates:
+            raise BrokerConnectionError("any broker", "resolve", "no broker is known")
+        cluster.was_asked(QUESTION, candidates[0])
+        connection = yield cluster.connection(candidates[0], LANE)
+        response = yield connection.send(GroupCoordinatorRequest(group=group), LOOKUP_TIMEOUT_MS)
+        raise gen.Return(candidates[0] if response.error_code else response.node_id)
+
+
+def _codes(response):
+    # type: (Response) -> Any
+    return {partition.error_code for topic in response.topics for partition in topic.partitions}
