@@ -30,6 +30,8 @@ LANE = "routed offsets"
 
 LOOKUP_TIMEOUT_MS = 5000
 
+NO_BROKER = -1
+
 # Retries are logged after this long, which an ordinary coordinator move does not take.
 SLOW_SECONDS = 10.0
 
@@ -80,7 +82,7 @@ class CoordinatorRouter(object):
         # type: (Request, int, Optional[float]) -> Any
         client = self._client
         group = request.group_id
-        broker_id = self._coordinators.get(group, addressee)  # type: Optional[int]
+        broker_id = self._coordinators.get(group, addressee)
         began = clock.now()
         for attempt in itertools.count():
             if client.cluster.stopped or (client.closing and request.api == "offset_fetch"):
@@ -100,7 +102,7 @@ class CoordinatorRouter(object):
             if waited >= SLOW_SECONDS and not client.cluster.stopped:
                 text = "group %s: the coordinator has not accepted %s for %d s; retrying: %s"
                 self._warnings.warn(group, text, group, type(request).__name__, waited, failure)
-            broker_id = None
+            broker_id = NO_BROKER
             yield [client.cluster.heal(), self._tasks.sleep_unless_closed(self._tasks.backoff(attempt))]
 
     @gen.coroutine

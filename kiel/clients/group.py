@@ -277,11 +277,7 @@ class GroupConsumer(BaseConsumer):
 
     def _started(self, tp, offset, timestamp):
         """Its reading has begun at an offset that was found by a timestamp; None after a reset or truncation."""
-        in_hand = self._assignment.unacked.get(tp[0], {})
-        if tp[1] in in_hand:
-            # Reading went on elsewhere, since its next offset isn't there: to commit that later would lead back to it.
-            in_hand[tp[1]] = (offset, in_hand[tp[1]][1])
-        elif timestamp is None:
+        if timestamp is None and tp[1] not in self._assignment.unacked.get(tp[0], {}):
             # The acknowledged offset no longer exists, so a manual commit must not repeat it.
             self.acknowledged.setdefault(tp[0], {})[tp[1]] = offset
         self._group.ownership.started(tp, offset, timestamp)

@@ -135,7 +135,7 @@ class StandaloneAssignment(PartitionSource):
         """The partitions restart in a call, so that the last batch can still be committed until the next one."""
         if not self.assignment.overrides.has("allocation"):
             return False
-        self._unsynced.update(each for each in self._starts if topic in (None, each))
+        self._unsynced.update(each for each in self._starts if each is not None and topic in (None, each))
         if self._unsynced.intersection(self.assignment.calls):
             self._consumer.loop.add_callback(self._restart_awaited)
         return True

@@ -10,8 +10,9 @@ from kiel.protocol.offset_for_leader_epoch import (
 )
 from tests.support import scripted
 from tests.support.batches import batch
-from tests.support.clients import consumer_of
+from tests.support.clients import consumer_of, member_of
 from tests.support.consuming import gathered
+from tests.support.group_scripts import scripted_group
 from tests.support.loop import on_loop
 from tests.support.scripted import Error, Late, ScriptedCluster
 from tests.support.waiting import failure, until
@@ -75,6 +76,28 @@ def test_records_that_came_in_place_of_lost_ones_are_not_missed(policy, logbook)
         lose(cluster, 3, *range(13, 20))
         assert (yield gathered(consumer, "t", 7)) == list(range(13, 20))
         logbook.expect("t[0]: the new leader lacks records that were read, from offset 3 to offset 4")
+        yield consumer.close()
+
+
+@pytest.mark.parametrize("handled, expected", [(4, [13, 14, 15]), (2, [2, 13, 14, 15])])
+@pytest.mark.parametrize("is_member", [False, True])
+@on_loop()
+def test_give_back_after_log_truncation_skips_nothing(is_member, handled, expected, logbook):
+    with scripted_group(2) as cluster:
+        cluster.topics = {"u": {0: 1}}
+        for value in range(5):
+            cluster.append("u", 0, batch([b"%d" % value]))
+        consumer = yield member_of(cluster, topics=["u"]) if is_member else consumer_of(cluster)
+        start = None if is_member else consumer.BEGINNING
+        assert (yield gathered(consumer, "u", 5, start=start)) == list(range(5))
+        cluster.log("u").cut(3)
+        cluster.move("u", 0, 2)
+        for value in 13, 14, 15:
+            cluster.append("u", 0, batch([b"%d" % value]))
+        yield until(lambda: consumer.position("u", 0) == 3)
+        consumer.give_back("u", handled)
+        assert (yield gathered(consumer, "u", len(expected), start=start)) == expected
+        logbook.expect("log truncation")
         yield consumer.close()
 
 
