@@ -43,7 +43,7 @@ class Client(object):
     :param metadata_max_age_ms: maximum interval between metadata refreshes
     :param ssl_options: True for TLS with the system's CA certificates, a dict of Tornado's options ("ca_certs",
         "certfile", "keyfile", ...), or an ssl.SSLContext. The certificate and host name are verified by default.
-        Certificates and keys are paths or PEM text, and "password" decrypts the key
+        Certificates and keys are PEM text or paths of PEM or PKCS12 files, and "password" decrypts the key
     :param sasl: the SASL mechanism: one from `kiel.sasl`, or a custom :class:`~kiel.sasl.Mechanism`
     :param connections_max_idle_ms: close connections that are idle this long, and reopen them on demand. Keep it below
         the broker's connections.max.idle.ms (10 minutes by default) and any firewall's idle timeout
