@@ -1,5 +1,7 @@
 """Records fail only for a documented reason, and finish in time: docs/producing.rst."""
 
+import math
+
 from tests.simulation.checks.exemptions import AFTERMATH_SECONDS, faults_during, has_id_from_before
 from tests.simulation.history import (
     ACKNOWLEDGED,
@@ -70,13 +72,21 @@ def _is_pipelining_failure(history, record):
 
 
 def _has_lost_state(history, record):
-    """A producer notices a recreated topic only with its next metadata, which may be long afterwards."""
-    return any(
-        (each.kind, each.subject) == (STATE_LOST, record.topic)
-        and each.start <= record.finished_at
-        and has_id_from_before(history, record, each.start)
-        for each in history.conditions
-    )
+    """A producer notices a recreated topic only with its next metadata, which may be long afterwards.
+
+    Each recreation costs it one producer id, so an id that follows two may still predate the notice of the second.
+    """
+    losses = [each.start for each in history.conditions if (each.kind, each.subject) == (STATE_LOST, record.topic)]
+    asked = [
+        each.sent_at for each in history.requests if (each.process, each.api) == (record.producer, "init_producer_id")
+    ]
+    noticed_at = -math.inf
+    for time in losses:
+        time = max(time, noticed_at)
+        if time <= record.finished_at and has_id_from_before(history, record, time):
+            return True
+        noticed_at = next((each for each in asked if each > time), time)
+    return False
 
 
 def _cannot_be_retried(history, record):

@@ -164,7 +164,8 @@ def _pill_that_ended(history, run, delivery):
     if worker.pill is None or not worker.runs_process or worker.pill.count < delivery.count:
         return None
     period = delivery.received_at, worker.crashed_at - RACE_SECONDS
-    is_held = delivery.received_at <= worker.crashed_at <= min(worker.stopped_at, delivery.confirmed_at)
+    ended_at = min(worker.stopped_at, delivery.confirmed_at, delivery.redelivered_at)
+    is_held = delivery.received_at <= worker.crashed_at <= ended_at
     is_disturbed = history.subjects(OUTAGE, *period) or may_have_lost_lock(history, run, delivery, period[1])
     return worker.pill.job if is_held and run.knows_limit(delivery) and not is_disturbed else None
 
