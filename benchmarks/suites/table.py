@@ -24,6 +24,8 @@ DESCRIPTION = (
     "separate load without garbage collection. Memory is the peak resident size beyond that of the same dict alone."
 )
 PARTITIONS = 3
+# The allowance for the timestamp, partition and offset that a Table keeps for each key
+BYTES_PER_KEY = 100
 
 Result = Dict[str, float]
 
@@ -144,6 +146,7 @@ def measure(port: int, smoke: bool) -> List[Any]:
     default, plain, ours, theirs = (statistics.median(each["seconds"] for each in found) for found in runs.values())
     peak = statistics.median(each["bytes"] for each in runs[with_table, "json"])
     extra = peak - in_new_process(dict_alone, count)["bytes"]
+    allowed = PREFETCH_BYTES + BYTES_PER_KEY * count
     return [
         dict(label="Table load, default deserializer", value=1000 * default, unit="ms"),
         dict(label="speedup: default against confluent-kafka with json", value=plain / default, unit="x", at_least=1.5),
@@ -151,5 +154,5 @@ def measure(port: int, smoke: bool) -> List[Any]:
         dict(label="speedup: both with orjson.loads", value=theirs / ours, unit="x", at_least=1.5),
         dict(label="event-loop lag, p99", value=lag["wall"], unit="ms", at_most=5),
         dict(label="CPU time between ticks, p99", value=lag["cpu"], unit="ms", at_most=5),
-        dict(label="memory beyond the dict", value=extra / 2**20, unit="MiB", at_most=PREFETCH_BYTES / 2**20),
+        dict(label="memory beyond the dict", value=extra / 2**20, unit="MiB", at_most=allowed / 2**20),
     ]

@@ -238,13 +238,60 @@ def test_invalid_records_are_skipped_counted_and_logged(cluster, logbook):
         cluster.produce("events", b"{", key="tea", serializer=bytes)
         async with kiel.Table(cluster.brokers, "events") as table:
             assert (table, table.health()["skipped"]) == ({"tea": 1}, 3)
-        write(cluster, "parts", tea=1)
-        async with kiel.Table(cluster.brokers, "parts", key_deserializer=list) as table:
-            assert (table, table.health()["skipped"]) == ({}, 1)
 
     run(main())
-    for text in "has no key", "cannot be deserialized", "unhashable list":
+    for text in "has no key", "cannot be deserialized":
         logbook.expect(text)
+
+
+def test_unhashable_key_raises_from_connect_and_from_waits(cluster, logbook):
+    async def main():
+        async with kiel.Table(cluster.brokers, "events", key_deserializer=list) as running:
+            write(cluster, tea=1)
+            new = kiel.Table(cluster.brokers, "events", key_deserializer=list)
+            for call in running.catch_up, new.__aenter__:
+                with pytest.raises(kiel.ConfigurationError, match="offset 0 cannot be hashed.*key_deserializer"):
+                    await call()
+            assert "cannot be hashed" in running.health()["error"]
+
+    run(main())
+    logbook.expect("cannot be hashed")
+
+
+def test_reload_reports_values_that_cannot_be_compared(cluster):
+    class Array(bytes):
+        def __eq__(self, other):
+            raise ValueError("the truth value is ambiguous")
+
+        __ne__ = __eq__
+
+    async def main():
+        keys = []
+        write(cluster, tea=1)
+        async with kiel.Table(cluster.brokers, "events", Array, on_change=lambda key, *_: keys.append(key)) as table:
+            view = table.keys()
+            cluster.delete_topic("events")
+            cluster.create_topic("events")
+            write(cluster, tea=1, milk=2)
+            await table.catch_up()
+            await asyncio.sleep(10)
+            assert (keys, view, table.health()["error"]) == (["tea", "milk"], {"tea", "milk"}, None)
+
+    run(main())
+
+
+def test_catch_up_notices_a_recreated_topic_behind_a_retriable_metadata_error(cluster):
+    async def main():
+        write(cluster, tea=1, milk=1)
+        async with kiel.Table(cluster.brokers, "events") as table:
+            cluster.push_errors("metadata", ["LEADER_NOT_AVAILABLE"] * 8)
+            cluster.delete_topic("events")
+            cluster.create_topic("events")
+            write(cluster, coffee=2)
+            await table.catch_up()
+            assert table == {"coffee": 2}
+
+    run(main())
 
 
 def test_async_deserializers_work_and_on_change_failure_is_logged(cluster, logbook):
