@@ -31,7 +31,10 @@ Wait = collections.namedtuple("Wait", "call start end contents write known_incar
 
 @dataclasses.dataclass(eq=False)
 class Write:
-    """A `value` of None is a tombstone. A table skips an invalid write. The log cleaner removes one at `removed_at`."""
+    """A `value` of None is a tombstone. A table skips an invalid write. `number` is its index in the run's writes.
+
+    The log cleaner or retention removes it at `removed_at`, and the log start offset passes it at `expired_at`.
+    """
 
     key: str
     value: Optional[int]
@@ -43,6 +46,8 @@ class Write:
     state: str = COMMITTED
     decided_at: float = 0.0
     removed_at: float = NEVER
+    expired_at: float = NEVER
+    number: int = 0
 
     def __str__(self):
         return f"{self.key}={self.value} at offset {self.offset} of partition {self.partition}"
@@ -68,14 +73,19 @@ class Reader:
 
 @dataclasses.dataclass(eq=False)
 class TableRun:
-    """`writes` are in log order, and `by_key` has them by (incarnation, key). `created_at` is per incarnation."""
+    """`writes` are in log and timestamp order, and `by_key` has them by (incarnation, key).
+
+    `created_at` is per incarnation. From `may_reload_at` on, a table may reload although the topic is the same.
+    """
 
     writes: list = dataclasses.field(default_factory=list)
     created_at: list = dataclasses.field(default_factory=list)
     readers: list = dataclasses.field(default_factory=list)
     by_key: dict = dataclasses.field(default_factory=dict)
+    may_reload_at: float = NEVER
 
     def add(self, write):
+        write.number = len(self.writes)
         self.writes.append(write)
         self.by_key.setdefault((write.incarnation, write.key), []).append(write)
 

@@ -123,3 +123,25 @@ def test_callbacks_that_do_not_add_up_to_the_contents_are_rejected(changes, expe
 
 def test_skipped_update_is_rejected():
     assert violations(tables.no_update_is_skipped, waits=[LOAD], changes=[change(3, 1, 3)]) == ["update skipped"]
+
+
+@pytest.mark.parametrize(
+    "newer, values, expected",
+    [
+        (dict(value=2), dict(tea=2), []),
+        (dict(value=2), dict(tea=1), ["tables differ"]),
+        (dict(value=None), {}, []),
+        (dict(value=None), dict(tea=1), ["tables differ"]),
+        (dict(value=None, removed_at=5), dict(tea=1), []),
+        (dict(value=None, removed_at=5, expired_at=5), dict(tea=1), ["tables differ"]),
+    ],
+)
+def test_tables_may_differ_only_after_the_tombstone_of_a_moved_key_is_compacted(newer, values, expected):
+    running = contents(tea=newer["value"]) if newer["value"] else contents()
+    readers = [Reader("running", final=Snapshot(9, running)), Reader("new", final=Snapshot(9, contents(**values)))]
+    run = TableRun(created_at=[0], readers=readers)
+    for write in Write(INCARNATION, 0), Write("tea", 1, offset=1), Write("tea", partition=1, **newer):
+        run.add(write)
+    history = History(None)
+    history.mark(TABLE_RUN, run)
+    assert [violation.kind for violation in check(history, [tables.caught_up_tables_are_equal])] == expected

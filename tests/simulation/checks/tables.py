@@ -1,8 +1,10 @@
 """A Table shows what its topic holds, and its waits and callbacks agree with that: docs/tables.rst."""
 
+import itertools
+
 from tests.simulation.checks.share_locks import APPLICATION_FAULTS
 from tests.simulation.history import APPLIED, FAULT, Violation
-from tests.simulation.table_history import CONNECT, INCARNATION, WAIT_FOR, Snapshot, table_check
+from tests.simulation.table_history import CONNECT, INCARNATION, NEVER, TABLE_RUN, WAIT_FOR, Snapshot, table_check
 
 # Held requests, lost responses and backoff can outlast their fault by this long.
 FAULT_EFFECT_SECONDS = 8
@@ -10,18 +12,21 @@ FAULT_EFFECT_SECONDS = 8
 MAX_WAIT_SECONDS = 1.5
 
 
-def _offsets(run, reader, snapshot, key):
-    """Return the offsets of the writes that explain a key's value or absence. Offset -1 is the start of the log.
+def _numbers(run, reader, snapshot, key):
+    """Return the numbers of the writes that explain a key's value or absence. -1 is the start of the log.
 
     Compaction can remove a key's latest record below a load's end offsets, so that the key is absent for a while.
+    The removal of a record, by compaction or retention, also uncovers the key's value in another partition.
     """
     value = snapshot.contents.get(key)
     writes = run.by_key.get((snapshot.contents[INCARNATION], key), ())
     writes = [each for each in writes if reader.can_read(each, snapshot.time)]
-    found = [each.offset for each in writes if each.value == value]
+    found = [each for each in writes if each.value == value]
+    removed = [each for each in writes if each.removed_at <= snapshot.time]
     if value is None:
-        found += [-1] + [each.offset for each in writes if each.removed_at <= snapshot.time]
-    return found
+        return [-1] + [each.number for each in found + removed]
+    covers = [each for each in removed if any(each.partition != other.partition for other in found)]
+    return [each.number for each in found + covers]
 
 
 def _missing(run, reader, snapshot, writes):
@@ -30,7 +35,7 @@ def _missing(run, reader, snapshot, writes):
         each.key: each for each in writes if reader.can_read(each, snapshot.time) and each.removed_at > snapshot.time
     }
     return [
-        each for each in latest.values() if max(_offsets(run, reader, snapshot, each.key), default=-1) < each.offset
+        each for each in latest.values() if max(_numbers(run, reader, snapshot, each.key), default=-1) < each.number
     ]
 
 
@@ -38,9 +43,30 @@ def _writes(run, incarnation, until):
     return [each for each in run.writes if each.incarnation == incarnation and each.written_at <= until]
 
 
+def _expected(run, reader, time):
+    """Return {key: value or None} for a table that has caught up, without the keys for which tables may differ.
+
+    They may if compaction has removed a partition's last readable record of the key, unless that is a tombstone
+    without an older value in the log. An invalid or aborted record can cause that, and so can a moved key.
+    """
+    expected = {}
+    for (incarnation, key), writes in run.by_key.items():
+        if incarnation == run.incarnation_at(time):
+            writes = [each for each in writes if reader.can_read(each, time)]
+            remaining = [each for each in writes if each.removed_at > time]
+            has_value = any(each.value is not None for each in remaining)
+            last = {each.partition: each for each in writes}.values()
+            compacted = [each for each in last if each.removed_at <= time < each.expired_at]
+            if not any(has_value or each.value is not None for each in compacted):
+                expected[key] = remaining[-1].value if remaining else None
+    return expected
+
+
 def is_caught_up(run, reader, snapshot):
     incarnation = run.incarnation_at(snapshot.time)
     if snapshot.contents.get(INCARNATION) != incarnation:
+        return False
+    if any(snapshot.contents.get(key) != value for key, value in _expected(run, reader, snapshot.time).items()):
         return False
     return not _missing(run, reader, snapshot, _writes(run, incarnation, snapshot.time))
 
@@ -60,7 +86,7 @@ def tables_serve_one_complete_load(history, run, reader):
             run, reader, snapshot, _writes(run, incarnation, run.created_at[incarnation])
         ):
             yield Violation("incomplete load served", text)
-        elif not all(_offsets(run, reader, snapshot, key) for key in snapshot.contents):
+        elif not all(_numbers(run, reader, snapshot, key) for key in snapshot.contents):
             yield Violation("value that is not in the topic", text)
 
 
@@ -71,7 +97,7 @@ def keys_never_go_back(history, run, reader):
         incarnation = snapshot.contents[INCARNATION]
         for key in (key for each, key in run.by_key if each == incarnation):
             previous = positions.get(key, (0, -1))
-            candidates = [(incarnation, offset) for offset in _offsets(run, reader, snapshot, key)]
+            candidates = [(incarnation, number) for number in _numbers(run, reader, snapshot, key)]
             later = [each for each in candidates if each >= previous]
             if candidates and previous not in candidates:
                 yield APPLIED
@@ -122,11 +148,22 @@ def waits_are_prompt(history, run, reader):
 
 @table_check
 def caught_up_tables_equal_the_log(history, run, reader):
-    """A key may keep a value that compaction has removed in favour of an invalid record."""
     if reader.final is not None:
         yield APPLIED
         if not is_caught_up(run, reader, reader.final):
             yield Violation("table differs from the log", f"{reader.name} ended with {reader.final.contents}")
+
+
+def caught_up_tables_are_equal(history):
+    """It does not matter when a table was loaded, or what it went through."""
+    for run in history.subjects(TABLE_RUN, 0, NEVER):
+        for one, other in itertools.combinations([each for each in run.readers if each.final is not None], 2):
+            if one.reads_committed == other.reads_committed:
+                yield APPLIED
+                keys = _expected(run, one, max(one.final.time, other.final.time))
+                if any(one.final.contents.get(key) != other.final.contents.get(key) for key in keys):
+                    text = f"{one.name} has {one.final.contents}, but {other.name} has {other.final.contents}"
+                    yield Violation("tables differ", text)
 
 
 @table_check
@@ -154,7 +191,7 @@ def callbacks_match_the_changes(history, run, reader):
 
 @table_check
 def no_update_is_skipped(history, run, reader):
-    """Between the first load and a reload, on_change sees every value that compaction has not removed."""
+    """Between the first load and a reload, on_change sees every value that is in the log, except for moved keys."""
     loads = [each for each in reader.waits if each.call == CONNECT and each.contents is not None]
     reported = {(each.key, each.new): each.start for each in reader.changes}
     for load in loads:
@@ -163,12 +200,13 @@ def no_update_is_skipped(history, run, reader):
         writes = [each for each in run.writes if each.incarnation == incarnation and each.written_at > load.end]
         for write in writes:
             time = reported.get((write.key, write.value))
-            if write.value is None or time is None or time > ends[incarnation]:
+            if write.value is None or time is None or time > min(ends[incarnation], run.may_reload_at):
                 continue
             yield APPLIED
             for each in writes:
                 is_earlier = each.partition == write.partition and each.offset < write.offset and each.value is not None
-                if is_earlier and reader.can_read(each, time) and each.removed_at > time:
+                has_moved = any(other.partition != each.partition for other in run.by_key[incarnation, each.key])
+                if is_earlier and not has_moved and reader.can_read(each, time) and each.removed_at > time:
                     if (each.key, each.value) not in reported:
                         yield Violation("update skipped", f"{reader.name} reported {write}, but not {each}")
 
@@ -179,6 +217,7 @@ CHECKS = (
     waits_return_with_their_writes,
     waits_are_prompt,
     caught_up_tables_equal_the_log,
+    caught_up_tables_are_equal,
     callbacks_match_the_changes,
     no_update_is_skipped,
 )

@@ -3,21 +3,29 @@
 It writes to the brokers' state directly, so each write's position and time are exact, and cost no requests.
 """
 
+import asyncio
 import itertools
 
 from kiel.protocol import records
 from kiel.testing.state import batch_format
+from kiel.testing.state.errors import InjectedError, codes
+from tests.simulation.faults.scope import registered
 from tests.simulation.history import ABORTED, COMMITTED, FAULT, OPEN
 from tests.simulation.table_history import INCARNATION, NEVER, Write
 
 TOPIC = "prices"
 KEYS = ("tea", "coffee", "milk", "sugar", "honey")
+MAX_PARTITIONS = 5
+
+# Some runs keep tombstones only for this long. A table honours that if its max_wait_time is short enough.
+TOMBSTONE_SECONDS = 6
+SHORT_WAIT_MS = 1000
 
 
 class TableTopic:
     """Each of ``events`` is (method, weight). To test another situation, add a method that records it in the TableRun.
 
-    Tombstones never expire, no record is deleted by retention, and each key stays in one partition.
+    Timestamps increase. Retention spares the partition that has the INCARNATION key.
     """
 
     def __init__(self, world, run):
@@ -30,7 +38,13 @@ class TableTopic:
         self._producer_id = None
         # {topic id: incarnation}
         self.incarnations = {}
+        self.has_grown = False
+        self._timestamp = 0
+        self._has_hidden_tombstone = False
         pick = self._random.choice
+        self.expires_tombstones = self._random.random() < 0.25
+        if self.expires_tombstones:
+            run.may_reload_at = 0
         self.events = [
             (self.write_burst, 10),
             (self.write_invalid, pick([0, 1])),
@@ -38,6 +52,9 @@ class TableTopic:
             (self.end_transaction, 4),
             (self.compact, pick([0, 2])),
             (self.recreate, pick([0, 0, 1, 2])),
+            (self.add_partition, pick([0, 2])),
+            (self.delete_records, pick([0, 2])),
+            (self.hide_tombstone, 2 * self.expires_tombstones),
         ]
         self._fill({})
 
@@ -49,7 +66,9 @@ class TableTopic:
         """Give a new topic its first records. `kept` are values that it shares with its predecessor."""
         self.incarnations[self._state.topic_id(TOPIC)] = len(self._run.created_at)
         self._run.created_at.append(self._world.now())
-        self._state.topic_configs[TOPIC] = {"cleanup.policy": "compact"}
+        self._state.topic_configs[TOPIC] = {"cleanup.policy": "compact,delete"}
+        if self.expires_tombstones:
+            self._state.topic_configs[TOPIC]["delete.retention.ms"] = str(1000 * TOMBSTONE_SECONDS)
         self._append([(INCARNATION, len(self._run.created_at) - 1), *kept.items()])
         for _ in range(self._random.choice([0, 1, 4])):
             self._append(self._random_updates())
@@ -66,6 +85,7 @@ class TableTopic:
         now = self._world.now()
         incarnation = len(self._run.created_at) - 1
         writes = [Write(key, value, incarnation, self._partition(key), 0, now, is_valid) for key, value in updates]
+        self._timestamp = max(self._timestamp + 1, self._state.timers.timestamp())
         for partition in sorted({each.partition for each in writes}):
             builder = records.BatchBuilder()
             end = self._state.log(TOPIC, partition).end
@@ -74,7 +94,7 @@ class TableTopic:
                 write.offset = offset
                 write.decided_at = now
                 value = None if write.value is None else b"%d" % write.value
-                builder.append(self._state.timers.timestamp(), write.key.encode(), value if is_valid else b"{", None)
+                builder.append(self._timestamp, write.key.encode(), value if is_valid else b"{", None)
             sequence = sum(each.partition == partition for each in self._transaction)
             producer = (self._producer_id, 0, sequence, True) if is_transactional else ()
             self._state.write(TOPIC, partition, builder.build(*producer))
@@ -117,9 +137,56 @@ class TableTopic:
         self._state.compact(TOPIC)
         logs = {partition: self._state.log(TOPIC, partition) for partition in self._state.topics[TOPIC]}
         remaining = {(partition, each) for partition, log in logs.items() for each in log.offsets(0, log.end)}
-        for write in self._run.writes:
-            if write.incarnation == len(self._run.created_at) - 1 and (write.partition, write.offset) not in remaining:
+        for write in self._current_writes():
+            if (write.partition, write.offset) not in remaining:
                 write.removed_at = min(write.removed_at, self._world.now())
+
+    async def add_partition(self):
+        """Most keys move to another partition."""
+        if len(self._state.topics[TOPIC]) < MAX_PARTITIONS:
+            self._world.history.log("topic", "gets another partition")
+            self._state.add_partitions(TOPIC, self._state.place_replicas(1))
+            self.has_grown = True
+
+    def _current_writes(self):
+        return [each for each in self._run.writes if each.incarnation == len(self._run.created_at) - 1]
+
+    async def delete_records(self):
+        """Advance a log start offset, as retention does."""
+        now = self._world.now()
+        (spared,) = self._run.by_key[len(self._run.created_at) - 1, INCARNATION]
+        partitions = [each for each in self._state.topics[TOPIC] if each != spared.partition]
+        if not partitions:
+            return
+        partition = self._random.choice(partitions)
+        log = self._state.log(TOPIC, partition)
+        start = max(log.start, log.last_stable_offset - self._random.choice([0, 0, 1, 3]))
+        self._world.history.log("topic", f"partition {partition} starts at offset {start}")
+        self._state.delete_records(TOPIC, partition, start)
+        self._run.may_reload_at = min(self._run.may_reload_at, now)
+        for write in self._current_writes():
+            if write.partition == partition and write.offset < start:
+                write.removed_at = min(write.removed_at, now)
+                write.expired_at = min(write.expired_at, now)
+
+    async def hide_tombstone(self):
+        """Once per run, fail all fetches until compaction has removed a new tombstone of every other key."""
+        if self._has_hidden_tombstone:
+            return
+        self._has_hidden_tombstone = True
+        await self.end_transaction()
+        world = self._world
+        error = InjectedError(codes.KAFKA_STORAGE_ERROR)
+        with registered(world.cluster.error_sources, lambda call: error if call.api == "fetch" else None):
+            with world.history.during(FAULT, "failing_fetches"):
+                world.history.log("fault", "fetches fail")
+                # A fetch that is already waiting would still return the tombstone.
+                await asyncio.sleep(SHORT_WAIT_MS / 1000)
+                self._append([(key, None) for key in KEYS[::2]])
+                await self.compact()
+                await asyncio.sleep(TOMBSTONE_SECONDS + 0.01)
+                await self.compact()
+                world.history.log("fault", "over: fetches fail")
 
     async def recreate(self):
         world = self._world

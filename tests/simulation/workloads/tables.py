@@ -19,7 +19,7 @@ from tests.simulation.table_history import (
     TableRun,
     Wait,
 )
-from tests.simulation.workloads.table_topic import TOPIC, TableTopic
+from tests.simulation.workloads.table_topic import SHORT_WAIT_MS, TOPIC, TableTopic
 
 TOPICS = (TOPIC,)
 # A topic without ids, as before Kafka 2.8, can be recreated unnoticed.
@@ -59,9 +59,13 @@ async def run(world):
     async def serve(process):
         await Application(process, table_run, topic).run(seconds / WAITS, changing)
 
+    async def serve_late(process):
+        await Application(process, table_run, topic).load(table_run.readers[-2].reads_committed)
+
     changing = asyncio.ensure_future(change_topic())
     names = [f"table{number}" for number in range(random.choice([1, 1, 1, 2]))]
     await asyncio.gather(changing, *(supervise(world, name, serve) for name in names))
+    await supervise(world, "latecomer", serve_late)
 
 
 class Application:
@@ -97,6 +101,13 @@ class Application:
             for _ in range(2):
                 await self._wait(CATCH_UP, timeout_ms=10000)
 
+    async def load(self, reads_committed):
+        """Only load the topic, for comparison with the tables that have followed it."""
+        self._reader.reads_committed = reads_committed
+        self._reader.has_callback = False
+        await self._process.connect(self._create_table)
+        self._reader.final = Snapshot(self._world.now(), self._look())
+
     def _create_table(self, brokers, **settings):
         reader = self._reader
         callback = self._on_slow_change if self._callback_seconds else self._on_change
@@ -106,7 +117,7 @@ class Application:
             deserializer=self._deserialize,
             on_change=callback if reader.has_callback else None,
             isolation_level="read_committed" if reader.reads_committed else "read_uncommitted",
-            max_wait_time=4000,
+            max_wait_time=SHORT_WAIT_MS if self._topic.expires_tombstones else 4000,
             max_bytes=self._random.choice([100, 2**20]),
             **settings,
         )
@@ -114,7 +125,7 @@ class Application:
 
     def _look(self):
         """Record and return the table's contents."""
-        contents = dict(self._table)
+        contents = self._table.copy()
         snapshots = self._reader.snapshots
         if not snapshots or snapshots[-1].contents != contents:
             self._process.log(f"sees {contents}")
@@ -167,7 +178,9 @@ class Application:
         self._reader.waits.append(wait._replace(end=self._world.now(), contents=self._look()))
 
     async def _follow_to_the_end(self):
-        """Wait without calling the table, which would make it refresh its metadata."""
+        """Wait without calling the table, which would refresh its metadata, unless it has new partitions to find."""
+        if self._topic.has_grown:
+            await self._table.catch_up(timeout_ms=1000 * FOLLOW_SECONDS)
         deadline = self._world.now() + FOLLOW_SECONDS
         previous = None
         while self._world.now() < deadline and not self._process.stopping.done():
