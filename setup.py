@@ -66,14 +66,15 @@ setup(
         "kazoo>=2.8; python_version >= '3'",
         "kazoo>=2.8,<2.10; python_version < '3'",
         "python-snappy; python_version >= '3'",
-        "lz4; python_version >= '3'",
+        "cramjam>=2.11; python_version >= '3'",
         "zstandard; python_version >= '3'",
         "google-crc32c>=1.5; python_version >= '3'",
     ],
     extras_require={
         # Python 2.7 has no wheel of it: building it takes a compiler and the snappy library's headers.
         "snappy": ["python-snappy<0.7; python_version < '3'"],
-        "lz4": ["lz4; python_version < '3'"],
+        # Python 3.8 to 3.10 have only an older cramjam; see kiel/compression/lz4_blocks.py.
+        "lz4": ["lz4; python_version < '3.11'"],
         "zstd": ["zstandard; python_version < '3'"],
         # Kerberos; built from source on Linux, for which the headers of its library have to be there (libkrb5-dev).
         "gssapi": ["gssapi; python_version >= '3'", "gssapi<1.7; python_version < '3'"],

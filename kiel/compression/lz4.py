@@ -1,28 +1,39 @@
-"""lz4 in its frame format, by the package lz4.
+"""lz4's frame format. ``lz4_blocks`` compresses the blocks, one per step.
 
 Java's client reads independent blocks only, and has frames of its own making for message format 0: there the
 header's checksum is taken over the frame's magic as well (KAFKA-3160, KIP-57).
+
+A frame's optional block and content checksums are skipped, because Kafka's own CRC covers the compressed bytes.
 """
 
 from __future__ import absolute_import
 
-import functools
 import struct
 
 import six
 
-from kiel import exc, libraries, settings
+from kiel import exc, settings
+from kiel.compression import lz4_blocks
 
 _MAGIC = b"\x04\x22\x4d\x18"
+# The frame descriptor's flags. The version is 1, and the reserved bit is 0.
+_FIXED_BITS, _VERSION = 0xC2, 0x40
+_INDEPENDENT_BIT, _BLOCK_CHECKSUM_BIT, _CONTENT_CHECKSUM_BIT = 0x20, 0x10, 0x04
 _CONTENT_SIZE_BIT, _DICTIONARY_BIT = 0x08, 0x01
+# The descriptor's second byte gives the maximum block size.
+_BLOCK_SIZES = {0x40: 64 * 1024, 0x50: 256 * 1024, 0x60: 1024 * 1024, 0x70: 4096 * 1024}
 
-# A block is compressed by itself, so that this is also a step's work.
+# kiel writes independent blocks of up to 64 KiB.
+_HEADER = _MAGIC + b"\x60\x40\x82"
 _BLOCK_BYTES = 64 * 1024
-# Input is given to the library by the chunk, since it copies whatever it leaves unread for now.
-_CHUNK_BYTES = 64 * 1024
-_PIECE_BYTES = 256 * 1024
+# A block's size word has this bit if the block is uncompressed.
+_STORED_BIT = 0x80000000
+_END_MARK = b"\0\0\0\0"
+# A linked block may refer to this many preceding bytes.
+_WINDOW_BYTES = 64 * 1024
 
 _WORD = struct.Struct("<I")
+_CONTENT_SIZE = struct.Struct("<Q")
 _PRIMES = (0x9E3779B1, 0x85EBCA77, 0xC2B2AE3D, 0x27D4EB2F, 0x165667B1)
 
 
@@ -32,98 +43,166 @@ def check_level(level):
         raise exc.ConfigurationError(
             "lz4's compression_level must be 1 to 17, or None, not %s" % settings.describe(level)
         )
-    _library()
+    lz4_blocks.library()
 
 
 def compress_pieces(data, level=None, magic=2):
     """Yields one frame, a block at a time."""
-    library = _library()
-    compressor = library.LZ4FrameCompressor(
-        block_size=library.BLOCKSIZE_MAX64KB, block_linked=False, compression_level=level or 0, auto_flush=True
-    )
-    header = compressor.begin()
-    yield header if magic else header[:-1] + _checksum(header[:-1])
+    encode = lz4_blocks.library().encoder(level)
+    yield _HEADER if magic else _HEADER[:-1] + _checksum(_HEADER[:-1])
     for start in range(0, len(data), _BLOCK_BYTES):
-        yield compressor.compress(data[start:start + _BLOCK_BYTES])
-    yield compressor.flush()
+        yield _block(encode, data[start:start + _BLOCK_BYTES])
+    yield _END_MARK
 
 
 def compressor(level):
-    library = _library()
-    return functools.partial(
-        library.compress, compression_level=level or 0, block_size=library.BLOCKSIZE_MAX64KB, block_linked=False,
-        store_size=False,
-    )  # fmt: skip
+    """Small data fits in one block."""
+    encode = lz4_blocks.library().encoder(level)
+    return lambda data: b"".join((_HEADER, _block(encode, data) if data else b"", _END_MARK))
 
 
-def pieces(data, start, end, limit):
-    """Yields the plain bytes of the frame that is ``data[start:end]``, a bounded piece at a time.
+def _block(encode, plain):
+    block = encode(plain)
+    if len(block) < len(plain):
+        return _WORD.pack(len(block)) + block
+    return _WORD.pack(len(plain) | _STORED_BIT) + plain
+
+
+def pieces(data, start, end, limit, decoder=None):
+    """Yields the plain bytes of the frame that is ``data[start:end]``, a block at a time.
 
     A frame that is damaged or cut short, anything after it, and more than ``limit`` bytes end in a ProtocolError.
     """
-    stream = _library().LZ4FrameDecompressor()
-    header, start = _header(data, start, end)
-    first_chunk = data[start:min(start + _CHUNK_BYTES, end)]
-    pending, start, total = header + first_chunk, start + len(first_chunk), 0
-    while not stream.eof:
-        try:
-            piece = stream.decompress(pending, min(_PIECE_BYTES, limit - total + 1))
-        except RuntimeError as error:
-            raise exc.ProtocolError("lz4: %s" % error)
+    decoder = decoder or _BlockDecoder()
+    flags, block_bytes, content_size, start = _read_header(data, start, end)
+    total = 0
+    history = b""
+    while True:
+        _need(start + _WORD.size, end)
+        word, = _WORD.unpack_from(data, start)
+        start += _WORD.size
+        if not word:
+            break
+        size = word & ~_STORED_BIT
+        if size > block_bytes:
+            raise exc.ProtocolError("lz4: a block exceeds the frame's block size of %d bytes" % block_bytes)
+        _need(start + size, end)
+        piece = data[start:start + size]
+        start += size + (_WORD.size if flags & _BLOCK_CHECKSUM_BIT else 0)
+        if not word & _STORED_BIT:
+            piece = decoder.decode(piece, block_bytes, history)
         total += len(piece)
         if total > limit:
             raise exc.DecompressionLimitError(
                 "lz4: data exceeds the limit of %d bytes; raise max_decompressed_bytes" % limit
             )
+        if not flags & _INDEPENDENT_BIT:
+            history = (history + piece)[-_WINDOW_BYTES:]
         yield piece
-        pending = b""
-        if stream.needs_input and not stream.eof:
-            # At the end of the input there may still be output, which the library doesn't tell.
-            if start == end and not piece:
-                raise exc.ProtocolError("lz4: the compressed data is truncated")
-            pending = data[start:min(start + _CHUNK_BYTES, end)]
-            start += len(pending)
-    if stream.unused_data or start < end:
+    start += _WORD.size if flags & _CONTENT_CHECKSUM_BIT else 0
+    _need(start, end)
+    if start < end:
         raise exc.ProtocolError("lz4: unexpected data after the frame")
+    if content_size and content_size != total:
+        raise exc.ProtocolError("lz4: the frame declares %d bytes, but holds %d" % (content_size, total))
 
 
 def decompressor(limit):
-    """A standard frame takes a single call with a shared context; ``pieces`` handles everything else."""
-    library = _library()
-    context = library.create_decompression_context()
+    """A frame with one small block and a common header takes a single call; ``pieces`` handles everything else."""
+    decoder = _BlockDecoder()
+    decode = decoder.decode_small
+    max_bytes = min(limit, _BLOCK_BYTES)
+    header_bytes = len(_HEADER)
+    start = header_bytes + _WORD.size
+    unpack_word = _WORD.unpack_from
 
     def decompress(data):
-        if data.startswith(_MAGIC) and len(data) > len(_MAGIC) and not data[len(_MAGIC)] & _DICTIONARY_BIT:
-            try:
-                plain, used, is_complete = library.decompress_chunk(context, data, limit)
-            except RuntimeError:
-                is_complete = False  # It may only have Kafka's old header checksum.
-            if is_complete and used == len(data):
-                return plain
-            library.reset_decompression_context(context)
-        return b"".join(pieces(data, 0, len(data), limit))
+        trailer_bytes = _TRAILER_BYTES.get(data[:header_bytes])
+        end = len(data) - trailer_bytes if trailer_bytes else 0
+        if start < end <= _BLOCK_BYTES and data.startswith(_END_MARK, end):
+            word, = unpack_word(data, header_bytes)
+            if word & ~_STORED_BIT == end - start:
+                try:
+                    plain = data[start:end] if word & _STORED_BIT else decode(data[start:end])
+                    if len(plain) <= max_bytes:
+                        return plain
+                except exc.ProtocolError:
+                    pass  # The block may only need a larger buffer.
+        return b"".join(pieces(data, 0, len(data), limit, decoder))
 
     return decompress
 
 
-def _library():
-    with libraries.required("lz4"):
-        import lz4.frame
-    return lz4.frame
+class _BlockDecoder(object):
+    """Grows its buffer on demand, because some clients declare blocks of 4 MiB for every batch."""
+
+    def __init__(self):
+        self._capacity = lz4_blocks.CAPACITY_UNIT
+        self.decode_small = self._decode = lz4_blocks.library().decoder(self._capacity)
+
+    def decode(self, block, block_bytes, history):
+        """Return the plain bytes of a block, which may refer to `history`."""
+        if history:
+            block = _with_history(block, history)
+        max_capacity = block_bytes + (_WINDOW_BYTES if history else 0)
+        while True:
+            try:
+                plain = self._decode(block)[len(history):]
+                break
+            except exc.ProtocolError:
+                # The libraries do not distinguish a full buffer from a corrupt block.
+                if self._capacity >= max_capacity:
+                    raise
+                self._capacity = min(4 * self._capacity, max_capacity)
+                self._decode = lz4_blocks.library().decoder(self._capacity)
+        if len(plain) > block_bytes:
+            raise exc.ProtocolError("lz4: a block exceeds the frame's block size of %d bytes" % block_bytes)
+        return plain
 
 
-def _header(data, start, end):
-    """(a frame's header as the format wants it, where its blocks start), whichever checksum it came with."""
+def _with_history(block, history):
+    """Make a linked block independent, by prepending `history` to its first literals. cramjam takes no dictionary.
+
+    A block starts with a token whose high four bits are the number of literals. 15 means that the following bytes
+    add to it, up to and including the first byte below 255.
+    """
+    token = six.byte2int(block)
+    count = token >> 4
+    rest = block[1:]
+    if count == 15:
+        last = rest.lstrip(b"\xff")
+        if not last:
+            raise exc.ProtocolError("lz4: corrupt block of %d bytes" % len(block))
+        count += 255 * (len(rest) - len(last)) + six.byte2int(last)
+        rest = last[1:]
+    count += len(history)
+    extra = b"\xff" * ((count - 15) // 255) + six.int2byte((count - 15) % 255) if count >= 15 else b""
+    return b"".join((six.int2byte(min(count, 15) << 4 | token & 15), extra, history, rest))
+
+
+def _need(position, end):
+    if position > end:
+        raise exc.ProtocolError("lz4: the compressed data is truncated")
+
+
+def _read_header(data, start, end):
+    """Return (flags, maximum block size, content size or 0, position of the first block)."""
     if data[start:min(start + len(_MAGIC), end)] != _MAGIC:
         raise exc.ProtocolError("lz4: invalid frame magic number")
-    flags = six.byte2int(data[start + 4:start + 5] or b"\0")
+    _need(start + len(_HEADER), end)
+    flags, size_code = six.iterbytes(data[start + 4:start + 6])
     if flags & _DICTIONARY_BIT:
         raise exc.ProtocolError("lz4: frames that require a dictionary are not supported")
-    checksum = start + (14 if flags & _CONTENT_SIZE_BIT else 6)
-    if checksum >= end:
-        raise exc.ProtocolError("lz4: the compressed data is truncated")
-    header, given = data[start:checksum], data[checksum:checksum + 1]
-    return header + (_checksum(header[len(_MAGIC):]) if given == _checksum(header) else given), checksum + 1
+    if flags & _FIXED_BITS != _VERSION or size_code not in _BLOCK_SIZES:
+        raise exc.ProtocolError("lz4: invalid frame descriptor")
+    blocks = start + len(_HEADER) + (_CONTENT_SIZE.size if flags & _CONTENT_SIZE_BIT else 0)
+    _need(blocks, end)
+    if data[start:blocks] not in _TRAILER_BYTES:
+        header, given = data[start:blocks - 1], data[blocks - 1:blocks]
+        if given != _checksum(header[len(_MAGIC):]) and given != _checksum(header):
+            raise exc.ProtocolError("lz4: invalid frame header checksum")
+    content_size = _CONTENT_SIZE.unpack_from(data, start + 6)[0] if flags & _CONTENT_SIZE_BIT else 0
+    return flags, _BLOCK_SIZES[size_code], content_size, blocks
 
 
 def _checksum(data):
@@ -144,3 +223,14 @@ def _checksum(data):
 def _rotated(value, bits):
     value &= 0xFFFFFFFF
     return value << bits | value >> 32 - bits
+
+
+def _common_headers():
+    """Yield (header, number of bytes after the last block) for frames without a content size or block checksums."""
+    for size_code in _BLOCK_SIZES:
+        for flags, trailer_bytes in (_INDEPENDENT_BIT, 4), (_INDEPENDENT_BIT | _CONTENT_CHECKSUM_BIT, 8):
+            descriptor = struct.pack("BB", _VERSION | flags, size_code)
+            yield _MAGIC + descriptor + _checksum(descriptor), trailer_bytes
+
+
+_TRAILER_BYTES = dict(_common_headers())

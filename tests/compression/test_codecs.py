@@ -4,17 +4,20 @@ import random
 import sys
 
 import pytest
+import six
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kiel import compression, exc
+from kiel.compression import lz4_blocks
 from tests.compression import codecs
 
 LIMIT = 1000000
 MOST_PIECE_BYTES = 256 * 1024
 
 every_codec = pytest.mark.parametrize("codec", [compression.number(name) for name in codecs.NAMES], ids=codecs.NAMES)
-LIBRARIES = [("snappy", "snappy", "python-snappy"), ("lz4", "lz4.frame", "lz4"), ("zstd", "zstandard", "zstandard")]
+LIBRARIES = [("snappy", "snappy", "python-snappy"), ("zstd", "zstandard", "zstandard")]
+LIBRARIES.append(("lz4", "lz4.block", "lz4") if six.PY2 else ("lz4", "cramjam", "cramjam"))
 
 
 def plain_or_error(codec, packed):
@@ -172,6 +175,7 @@ def test_levels_matter(name, smaller, larger):
 def test_a_library_that_is_missing_is_named(name, module, package, monkeypatch):
     codec = compression.number(name)
     monkeypatch.setitem(sys.modules, module, None)
+    monkeypatch.setattr(lz4_blocks, "_library", None)
     for call in (
         lambda: compression.check(codec),
         lambda: compression.compress(codec, b"plain"),
