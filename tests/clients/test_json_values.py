@@ -3,18 +3,22 @@ import subprocess
 import sys
 
 import pytest
-import six
 from hypothesis import given
 from hypothesis import strategies as st
 
 from kiel.clients import json_values
 
-# Python 2.7 has no orjson; everywhere else tests/requirements.txt brings it.
+try:
+    import orjson
+except ImportError:  # It has no wheel for Python 2.7, and few for 3.15.
+    orjson = None
+
+HAS_ORJSON = orjson is not None
 both = pytest.mark.parametrize(
     "read",
     [
         json_values.read_with_json,
-        pytest.param(json_values.read_with_orjson, marks=pytest.mark.skipif(six.PY2, reason="needs orjson")),
+        pytest.param(json_values.read_with_orjson, marks=pytest.mark.skipif(not HAS_ORJSON, reason="needs orjson")),
     ],
 )
 
@@ -129,7 +133,7 @@ def texts(draw):
 @pytest.mark.parametrize(
     "before, chosen",
     [
-        ("", "read_with_json" if six.PY2 else "read_with_orjson"),
+        ("", "read_with_orjson" if HAS_ORJSON else "read_with_json"),
         ("import sys; sys.modules['orjson'] = None; ", "read_with_json"),
         ("import sys; sys.modules['orjson'] = sys; sys.__version__ = '3.9.14'; ", "read_with_json"),
     ],
