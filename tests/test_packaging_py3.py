@@ -1,5 +1,6 @@
 """What importing kiel loads, and what bundlers and free-threaded Python need from it."""
 
+import os
 import pathlib
 import re
 import subprocess
@@ -18,10 +19,26 @@ def output_of(program):
 
 
 def test_optional_modules_are_imported_on_first_use():
-    optional = "{'kazoo', 'snappy', 'lz4', 'zstandard', 'tornado.web', 'kiel.clients.admin', 'kiel.processing'}"
+    optional = "{'kazoo', 'snappy', 'cramjam', 'lz4', 'zstandard', 'tornado.web', "
+    optional += "'kiel.clients.admin', 'kiel.processing'}"
     program = "import sys, kiel; print(*%s & set(sys.modules)); " % optional
     program += "print(kiel.zookeeper.__name__, kiel.clients.GroupedConsumer is kiel.GroupedConsumer)"
     assert output_of(program) == ["kiel.zookeeper", "True"]
+
+
+@pytest.mark.parametrize("pure, warnings", [("", 1), ("1", 0)])
+def test_missing_extension_warns_once_unless_kiel_pure_is_set(pure, warnings):
+    program = "import sys; sys.modules['kiel.protocol.records.compiled'] = None; import kiel; "
+    program += "kiel.Producer('localhost'); kiel.SingleConsumer('localhost')"
+    done = subprocess.run(
+        [sys.executable, "-c", program],
+        cwd=PACKAGE.parent,
+        env=dict(os.environ, KIEL_PURE=pure),
+        capture_output=True,
+        text=True,
+        check=True,
+    )
+    assert ["pure Python record codec" in line for line in done.stderr.splitlines()] == [True] * warnings
 
 
 def test_package_has_no_dynamic_imports_that_bundlers_would_miss():

@@ -98,6 +98,9 @@ class Client(object):
         self._coordinator_router = CoordinatorRouter(self, self._tasks)
         self._close_ended = None
         self._durations, self._addresses = LatencyHistograms(), {}
+        if chosen.is_fallback and not _hinted:
+            _hinted.append(chosen.hint)
+            log.warning("%s", chosen.hint)
 
     def connect(self):
         """Connect to the cluster. A group consumer starts joining its consumer group.
@@ -182,9 +185,6 @@ class Client(object):
             raise
         self._is_connected = True
         self._exit_hooks.register()
-        if chosen.hint is not None and not _hinted:
-            _hinted.append(chosen.hint)
-            log.info("%s", chosen.hint)
 
     @gen.coroutine
     def _disconnect(self):

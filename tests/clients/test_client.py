@@ -28,7 +28,6 @@ from kiel.exc import (
 from kiel.protocol.init_producer_id import InitProducerIdRequest
 from kiel.protocol.list_offsets import ListOffsetsPartition, ListOffsetsTopic, OffsetRequest
 from kiel.protocol.produce import ProduceRequest
-from kiel.protocol.records import chosen
 from tests.support import scripted
 from tests.support.loop import on_loop
 from tests.support.scripted import Body, Error, Frame, HangUp, Late, Never, ScriptedBroker, ScriptedCluster, WrongId
@@ -233,17 +232,6 @@ def test_names_are_resolved_off_the_event_loop(monkeypatch):
 
 
 # -- use at the wrong time
-
-
-@on_loop()
-def test_records_that_are_not_compiled_are_mentioned_once(monkeypatch, caplog):
-    monkeypatch.setattr(chosen, "hint", "slowly")
-    monkeypatch.setattr("kiel.clients.client._hinted", [])
-    with ScriptedBroker() as broker:
-        for _ in range(2):
-            client = yield connected(broker)
-            yield client.close()
-    assert [record.levelname for record in caplog.records if record.getMessage() == "slowly"] == ["INFO"]
 
 
 @on_loop()

@@ -1,12 +1,14 @@
 """What reads and writes records: the compiled implementation where there is one, else the one in Python.
 
 ``implementation`` says which: "compiled" or "pure". The environment variable KIEL_PURE=1 asks for the latter. ``hint``
-is what a user may do about it, or None: on Python 2.7 there is no other.
+is what a user may do about it, or None: on Python 2.7 there is no other. ``is_fallback`` is true if Python 3 could not
+load the compiled one.
 """
 
 import os
 import sys
 
+is_fallback = False
 if os.environ.get("KIEL_PURE", "0") in ("", "0"):
     try:
         from kiel.protocol.records.compiled import (
@@ -29,6 +31,7 @@ if os.environ.get("KIEL_PURE", "0") in ("", "0"):
         implementation = "compiled"
     except ImportError:
         implementation = "pure"
+        is_fallback = sys.version_info >= (3,)
 else:
     implementation = "pure"
 
@@ -42,14 +45,16 @@ if implementation == "pure":
 
 hint = None
 if implementation == "pure" and sys.version_info >= (3,):
-    hint = (
-        "using the pure Python record codec, which is about five times slower than the compiled one; reinstall "
-        "kiel with a C compiler available, and leave KIEL_PURE unset"
+    hint = "using the pure Python record codec, which is about five times slower than the compiled one; " + (
+        "install a compiled wheel of kiel, or reinstall it with a C compiler, or set KIEL_PURE=1 to accept this"
+        if is_fallback
+        else "unset KIEL_PURE to use kiel's extension"
     )
 
 __all__ = (
     "STEP", "Blank", "Encoder", "Record", "decode", "decode_run", "hardware_crc32c", "hint", "implementation",
     "measure_run", "murmur2", "record", "record_size", "content_size", "convert", "with_content", "to_headers",
+    "is_fallback",
 )  # fmt: skip
 
 
