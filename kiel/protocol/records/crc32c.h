@@ -1,9 +1,43 @@
-/* CRC-32C with the SSE 4.2 instruction. Other processors use the google-crc32c package instead. */
+/* CRC-32C with the SSE 4.2 instruction. Other processors use the google-crc32c package instead, except with musl, for
+   which that package has no wheels. They use lookup tables. */
 #include <stddef.h>
 #include <stdint.h>
 #include <string.h>
 
-#if defined(__x86_64__) && defined(__GNUC__)
+#if defined(__linux__) && !defined(__GLIBC__) && !defined(__x86_64__)
+#define KIEL_CRC_TABLES
+#endif
+
+#if defined(KIEL_CRC_TABLES)
+
+/* kiel_crc_tables[n][octet] is the state after that byte and n zero bytes ("slicing by 8"). */
+static uint32_t kiel_crc_tables[8][256];
+
+static int kiel_crc32c_init(void) {
+    for (uint32_t octet = 0; octet < 256; octet++) {
+        uint32_t state = octet;
+        for (int zeros = 0; zeros < 8; zeros++) {
+            for (int bit = 0; bit < 8; bit++)
+                state = state >> 1 ^ (state & 1 ? 0x82F63B78 : 0);
+            kiel_crc_tables[zeros][octet] = state;
+        }
+    }
+    return 1;
+}
+
+static uint32_t kiel_crc32c(uint32_t value, const uint8_t *data, size_t size) {
+    uint32_t state = ~value;
+    for (; size >= 8; size -= 8, data += 8)
+        state = kiel_crc_tables[7][(state ^ data[0]) & 255] ^ kiel_crc_tables[6][(state >> 8 ^ data[1]) & 255] ^
+                kiel_crc_tables[5][(state >> 16 ^ data[2]) & 255] ^ kiel_crc_tables[4][state >> 24 ^ data[3]] ^
+                kiel_crc_tables[3][data[4]] ^ kiel_crc_tables[2][data[5]] ^ kiel_crc_tables[1][data[6]] ^
+                kiel_crc_tables[0][data[7]];
+    for (; size; size--)
+        state = kiel_crc_tables[0][(state ^ *data++) & 255] ^ state >> 8;
+    return ~state;
+}
+
+#elif defined(__x86_64__) && defined(__GNUC__)
 #include <nmmintrin.h>
 
 #define KIEL_SSE42 __attribute__((target("sse4.2")))

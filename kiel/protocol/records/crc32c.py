@@ -1,4 +1,4 @@
-"""CRC-32C by the compiled extension on x86-64, else by google-crc32c's extension, else in Python.
+"""CRC-32C by the compiled extension on x86-64 or musl, else by google-crc32c's extension, else in Python.
 
 ``crc32c(data, value=0)`` is the checksum of ``data`` going on from ``value``, and ``piece_bytes`` is as much
 as one call should be given so that it takes about a millisecond at most.

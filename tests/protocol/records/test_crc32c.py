@@ -1,5 +1,7 @@
+import ctypes
 import os
 import runpy
+import subprocess
 import sys
 
 import pytest
@@ -8,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kiel.protocol.records import chosen, crc32c, crc32c_pure
+from tests.support.cache import ROOT
 
 both = pytest.mark.parametrize("checksum", [crc32c.crc32c, crc32c_pure.crc32c], ids=["chosen", "pure"])
 
@@ -50,6 +53,30 @@ def test_pieces(pieces):
         for piece in pieces:
             value = checksum(piece, value)
         assert value == whole
+
+
+TABLES_PROGRAM = """
+#define KIEL_CRC_TABLES
+#include "crc32c.h"
+
+uint32_t checksum(const uint8_t *data, int size, int split) {
+    kiel_crc32c_init();
+    return kiel_crc32c(kiel_crc32c(0, data, split), data + split, size - split);
+}
+"""
+
+
+@pytest.mark.skipif(chosen.implementation != "compiled" or os.name != "posix", reason="needs a C compiler")
+def test_lookup_tables_for_musl_on_arm(tmpdir):
+    source, library = tmpdir.join("tables.c"), str(tmpdir.join("tables.so"))
+    source.write(TABLES_PROGRAM)
+    include = os.path.join(ROOT, "kiel", "protocol", "records")
+    subprocess.check_call(["cc", "-shared", "-fPIC", "-I", include, str(source), "-o", library])
+    checksum = ctypes.CDLL(library).checksum
+    checksum.restype = ctypes.c_uint32
+    for length in list(range(40)) + [100000]:
+        data = os.urandom(length)
+        assert checksum(data, length, length // 3) == crc32c_pure.crc32c(data)
 
 
 def without_extension(monkeypatch):
