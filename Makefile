@@ -11,7 +11,7 @@ export KIEL_CACHE ?= $(CURDIR)/.cache
 # Tests start hundreds of processes, and without cached bytecode each would recompile every module.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: demo dashboard workers test test-all test-slow test-pythons soak lint docs bench dist clean
+.PHONY: demo dashboard workers test test-all test-slow test-pythons soak lint docs bench dist dist-portable clean
 
 demo: $(VENV)/demo.stamp
 	$(VENV)/bin/python examples/flights.py
@@ -24,8 +24,10 @@ workers: $(VENV)/test.stamp
 
 # These tests also run without the compiled extensions.
 COMPILED := tests/protocol tests/consuming/test_partition.py tests/consuming/test_delivery.py tests/producing/test_partitioner.py
+# Without a compiler, kiel would warn that its extension is missing, and an unexpected warning fails a test.
+WITHOUT_COMPILER = $(if $(CI)$(shell find kiel -name 'compiled.*.so'),,KIEL_PURE=1)
 # Many tests wait for sockets or servers, so there are more workers than cores.
-PYTEST := $(VENV)/bin/pytest -n 4 --dist loadgroup --no-loadscope-reorder
+PYTEST = $(WITHOUT_COMPILER) $(VENV)/bin/pytest -n 4 --dist loadgroup --no-loadscope-reorder
 test: $(VENV)/test.stamp
 	$(PYTEST) -m "not (slow or example or lengthy or soak)"
 
@@ -58,15 +60,21 @@ docs: $(VENV)/docs.stamp
 bench: $(VENV)/bench.stamp $(VENV)/demo.stamp
 	$(VENV)/bin/python -m benchmarks --save benchmarks/results.json --publish $(if $(ONLY),--only $(ONLY))
 
-# Builds the release files: an sdist, a compiled wheel for each of PYTHONS, and a pure-Python wheel for other platforms.
-PYTHONS ?= $(PYTHON)
-dist: $(VENV)/dist.stamp
+# Builds the release files that are the same on every platform: the sdist, and the pure-Python wheel for Python 2.7.
+# pip prefers any wheel to an sdist, so a pure wheel for Python 3 would keep it from compiling the extension.
+dist-portable: $(VENV)/dist.stamp
 	rm -rf build dist
 	$(VENV)/bin/python -m build --quiet --sdist --outdir dist
+	KIEL_PURE=1 $(VENV)/bin/python -m pip wheel --quiet --no-deps --wheel-dir dist dist/*.tar.gz
+	$(VENV)/bin/wheel tags --remove --python-tag py2 dist/*-none-any.whl
+	$(VENV)/bin/twine check --strict dist/*
+
+# Adds a compiled Linux wheel for each of PYTHONS. The release workflow builds those of all platforms.
+PYTHONS ?= $(PYTHON)
+dist: dist-portable
 	for python in $(PYTHONS); do $$python -m pip wheel --quiet --no-deps --wheel-dir build/wheels dist/*.tar.gz || exit; done
 	PATH="$(CURDIR)/$(VENV)/bin:$$PATH" auditwheel repair --wheel-dir dist build/wheels/*.whl
-	KIEL_PURE=1 $(PYTHON) -m pip wheel --quiet --no-deps --wheel-dir dist dist/*.tar.gz
-	$(VENV)/bin/twine check --strict dist/*
+	$(VENV)/bin/twine check --strict dist/*manylinux*.whl
 
 clean:
 	rm -rf $(VENV) $(TOOLS) .tox .cache build dist docs/_build *.egg-info .pytest_cache .hypothesis .mypy_cache .ruff_cache

@@ -98,8 +98,6 @@ setup(
         "demo": PROMETHEUS + ["tqdm"],
         "docs": ["furo; python_version >= '3'", "sphinx>=7; python_version >= '3'"],
     },
-    # The wheel without compiled records is good for all of them.
-    options={"bdist_wheel": {"python_tag": "py2.py3"}},
     entry_points={
         "console_scripts": ["kiel = kiel.cli:main"],
         "pytest11": ["kiel = kiel.testing.pytest_plugin"],
@@ -119,6 +117,7 @@ setup(
         "Programming Language :: Python :: 3.12",
         "Programming Language :: Python :: 3.13",
         "Programming Language :: Python :: 3.14",
+        "Programming Language :: Python :: 3.15",
         "Topic :: System :: Networking",
     ],
 )

@@ -14,7 +14,7 @@ from tests.support import needs
 
 CURRENT = "%d.%d" % sys.version_info[:2]
 OTHER_VERSIONS = [
-    pytest.param(each, marks=pytest.mark.soak) for each in ("3.8", "3.11", "3.13", "3.14") if each != CURRENT
+    pytest.param(each, marks=pytest.mark.soak) for each in ("3.8", "3.11", "3.13", "3.15") if each != CURRENT
 ]
 PRINT_IMPLEMENTATION = "from kiel.protocol.records import chosen; print(chosen.implementation)"
 URL = "https://example.com/kiel"
@@ -77,6 +77,10 @@ def test_sdist_metadata_has_only_absolute_links(clone):
     assert URL + "/docs/performance.rst" in links and [link for link in links if not link.startswith("https://")] == []
 
 
+def test_pure_wheel_is_offered_only_to_python_2(clone):
+    assert [path.name.split("-", 2)[2] for path in (clone / "dist").glob("*-any.whl")] == ["py2-none-any.whl"]
+
+
 # make dist has already compiled the clone once.
 @pytest.mark.parametrize("from_git", [False, pytest.param(True, marks=pytest.mark.soak)], ids=["wheel", "git"])
 def test_sdist_and_wheels_install_and_run_the_readme_program(clone, version, from_git, tmp_path):
@@ -86,15 +90,17 @@ def test_sdist_and_wheels_install_and_run_the_readme_program(clone, version, fro
     packages = clone / "dist"
     program.write_text(blocks.python("README.md")[0])
     (sdist,) = packages.glob("*.tar.gz")
-    (pure,) = packages.glob("*-py2.py3-none-any.whl")
     (wheel,) = packages.glob("*-cp%s-manylinux*.whl" % version.replace(".", ""))
 
     def install(distribution, expected, *options, **environment):
         call(python, "-m", "pip", "install", "--quiet", *options, distribution, **environment)
-        assert sorted(call(python, program).splitlines()) == ["{'number': %d}" % number for number in range(3)]
+        lines = sorted(call(python, program).splitlines())
+        if expected == "pure":
+            assert lines.pop(0).startswith("using the pure Python record codec")
+        assert lines == ["{'number': %d}" % number for number in range(3)]
         assert call(python, "-c", PRINT_IMPLEMENTATION).strip() == expected
 
     # The dependencies must install without a compiler, too.
     install(sdist, "pure", CC="false")
     install("git+file://%s" % clone if from_git else wheel, "compiled", "--force-reinstall", "--no-deps")
-    install(pure, "pure", "--force-reinstall", "--no-deps")
+    call(python, clone / ".ci/smoke_test.py")

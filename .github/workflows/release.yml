@@ -1,0 +1,89 @@
+# Builds and tests the release files, and collects them in the artifact "dist". It does not upload them to an index.
+name: Release
+
+on:
+  push:
+    tags: ["v*"]
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+env:
+  KIEL_URL: ${{ github.server_url }}/${{ github.repository }}/blob/${{ github.ref_name }}
+
+jobs:
+  portable:
+    name: sdist and Python 2.7 wheel
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.13"
+      - run: make dist-portable
+      - uses: actions/upload-artifact@v4
+        with:
+          name: dist-portable
+          path: dist
+
+  wheels:
+    name: Wheels on ${{ matrix.os }}
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [ubuntu-24.04, ubuntu-24.04-arm, macos-15, macos-15-intel, windows-2025, windows-11-arm]
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.13"
+      - run: python -m pip install "cibuildwheel==4.4.*"
+      # pyproject.toml selects the wheels, and runs .ci/smoke_test.py on each.
+      - run: python -m cibuildwheel --output-dir dist
+      - uses: actions/upload-artifact@v4
+        with:
+          name: dist-${{ matrix.os }}
+          path: dist
+
+  tests:
+    name: Quick tests on ${{ matrix.os }}
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - os: ubuntu-24.04-arm
+            tests: tests
+          - os: macos-15
+            tests: tests
+          # Many of the other tests rely on POSIX signals or process groups.
+          - os: windows-2025
+            tests: >-
+              -k "not fork" tests/protocol tests/compression tests/groups tests/cluster tests/producing
+              tests/consuming tests/processing tests/share tests/metrics
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The compatibility tests run earlier commits.
+          fetch-depth: 0
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.13"
+      - run: python -m pip install --editable . -r tests/requirements.txt
+      - run: python -m pip install --no-deps -r examples/requirements.txt
+      - run: python -m pytest -n 4 -m "not (slow or example or lengthy or soak or kafka)" ${{ matrix.tests }}
+
+  collect:
+    needs: [portable, wheels, tests]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/upload-artifact/merge@v4
+        with:
+          name: dist
+          pattern: dist-*
