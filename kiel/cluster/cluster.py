@@ -1,15 +1,12 @@
-"""The cluster as this client knows it: brokers, the leaders of the topics in use, and one connection a broker."""
+"""Bootstraps, and refreshes the metadata of the brokers and of the topics in use."""
 import collections
-import random
 
 from tornado import gen, ioloop
 
 from kiel import clock, escaping, futures
-from kiel.cluster.broker_rotation import BrokerRotation
+from kiel.cluster.connection_pool import Broker, ConnectionPool, no_brokers
 from kiel.cluster.lookup_queue import LookupQueue
-from kiel.cluster.reconnect_backoff import ReconnectBackoff, no_brokers
 from kiel.cluster.topic_metadata import API, TopicMetadataCache, read_partitions
-from kiel.connection.attempts import Attempts
 from kiel.exc import (
     LONGEST_TOPIC,
     BrokerConnectionError,
@@ -40,17 +37,13 @@ FORGET_SECONDS = 60.0
 
 REBOOTSTRAP = errors.named("REBOOTSTRAP_REQUIRED").code
 
-Broker = collections.namedtuple("Broker", ("id", "host", "port", "rack"))
-
 # ``broker_id`` is None where the connection was made to an address that the application gave.
 _Answer = collections.namedtuple("_Answer", ("broker_id", "connection", "response"))
 
 
-class Cluster(object):
-    """Metadata of just the topics that are asked for, kept fresh, and connections that are opened when needed.
+class Cluster(ConnectionPool):
+    """A ConnectionPool that keeps its brokers, and the metadata of the requested topics, up to date.
 
-    A broker has one connection for each lane that is used. What is slow in one lane (a fetch that waits for
-    records, a JoinGroup that waits for other members) holds up nothing in another; most goes by lane None.
     ``wants`` is None, or a function (topic's name) that says whether a topic is followed too that nobody
     asked for by name; ``has_listed_all`` says that all of them were told since.
     If ``auto_create`` says so, brokers may create topics that don't exist: those that a ``topic()`` waits for, and
@@ -68,7 +61,7 @@ class Cluster(object):
     """
 
     def __init__(self, addresses, settings, reconnect_delay, retry_delay, max_age):
-        self.brokers = {}
+        super(Cluster, self).__init__(settings, reconnect_delay)
         self._topics = TopicMetadataCache()
         self.topics, self.topic_errors = self._topics.known, self._topics.errors
         self.topic_ids, self.current_ids = self._topics.ids, self._topics.current_ids
@@ -82,24 +75,14 @@ class Cluster(object):
         self.wants, self.has_listed_all = None, False
         self.on_change, self.on_replaced, self.updated_topics = [], [], None
         self._addresses = addresses
-        self._settings = settings
         self._retry_delay = retry_delay
         self._max_age = max_age
         self._loop = ioloop.IOLoop.current()
         self._tracked = set()
-        self._connections = {}
-        self._attempts = Attempts(settings)
-        self._opening = {}
-        self._reach = ReconnectBackoff(reconnect_delay)
-        self._turns = collections.defaultdict(BrokerRotation)
-        self._source = None  # the address that metadata came from last
         self.metadata_source = None  # that broker's Connection, possibly closed, for its versions and features
         self._refreshing = None
         self._refreshes = collections.deque(maxlen=REFRESHES_PER_SECOND)
         self._aging = None
-        self.stopped = False
-        self._stopping = futures.Bell()
-        self._unreachable = False
         self._failure = None  # the error of the latest Metadata request, if no broker responded
         self._first_lookups = LookupQueue(self._look_up, 0, self._sleep)
         self._repeated_lookups = LookupQueue(self._look_up, 1.0 / REFRESHES_PER_SECOND, self._sleep)
@@ -116,20 +99,10 @@ class Cluster(object):
         if self._aging is not None:
             self._loop.remove_timeout(self._aging)
         under_way = list(self._opening.values()) + [self._first_lookups.running, self._repeated_lookups.running]
-        self._attempts.alive.is_over = True
-        for each in list(self._attempts.alive):
-            each.close()
-            if each.renewal is not None:
-                under_way.append(each.renewal)
+        under_way += self._close_connections()
         if self._refreshing is not None:
             under_way.append(self._refreshing)
         return futures.ended(under_way)
-
-    def abandon(self):
-        """The loop has ended: give back the sockets."""
-        self.stopped = True
-        for each in list(self._attempts.alive):
-            each.abandon()
 
     def leader(self, topic, partition):
         """The id of the broker that leads the partition, or None if that isn't known or there is none."""
@@ -137,10 +110,6 @@ class Cluster(object):
         return found.leader if found is not None else None
 
     get_leader = leader  # kiel 0.9's name
-
-    def __iter__(self):
-        """Iterate over the ids of the known brokers."""
-        return iter(sorted(self.brokers))
 
     def leader_epoch(self, topic, partition):
         """The epoch of the partition's leader, by which brokers find who has an older view; -1 if it isn't known."""
@@ -151,42 +120,6 @@ class Cluster(object):
         """Whether the topic is there without this partition that it had, and no broker that is behind says so."""
         is_missing = partition not in self.topics.get(topic, (partition,))
         return is_missing and (self._topics.are_complete(topic) or len(self.brokers) <= 1)
-
-    def api_versions(self, broker_id, key):
-        """(lowest, highest) version of the API that the broker speaks; None if it doesn't, or isn't connected."""
-        found = self.connected(broker_id)
-        return found.versions.get(key) if found is not None else None
-
-    @property
-    def is_out_of_reach(self):
-        """Whether no broker could be reached, the last time that one was looked for."""
-        return self._unreachable
-
-    def spoken_by_all(self, key):
-        """The highest version of the API that all connected brokers speak; None if none is connected."""
-        spoken = [self.api_versions(broker_id, key) for broker_id in self.brokers]
-        return min([versions[1] for versions in spoken if versions] or [None])
-
-    def by_readiness(self):
-        """The ids of all brokers: connected ones first, the idlest before, and by chance where that is the same."""
-        return sorted(self.brokers, key=self._busyness)
-
-    def in_turn(self, question, about=None):
-        """The ids of all brokers in the order to ask them in: as by_readiness, but those later that were asked lately.
-
-        `question` is a name for what is asked, and `about` what it is about. Tell by ``was_asked`` who was.
-        """
-        turns = self._turns[question]
-        turns.begin(about)
-        ids = self.by_readiness()
-        ready = [each for each in ids if (each, None) in self._connections]
-        return turns.order(ready, [each for each in ids if (each, None) not in self._connections])
-
-    def was_asked(self, question, broker_id):
-        """The broker has been asked, so the next try goes to another one."""
-        self._turns[question].note(broker_id)
-
-    # -- metadata
 
     @futures.public_coroutine
     def topic(self, name, timeout_ms):
@@ -240,9 +173,6 @@ class Cluster(object):
         for group, creates in (sorted(creatable), True), ([name for name in names if name not in creatable], False):
             if group:
                 yield self._learn(group, creates=creates)
-
-    def _sleep(self, seconds):
-        return futures.resolved(None) if self.stopped else self._stopping.wait(seconds)
 
     def timeout_error(self, name, timeout_ms):
         """Return the error for a caller that has waited `timeout_ms` for the topic, and stops waiting."""
@@ -397,10 +327,6 @@ class Cluster(object):
             raise told
         raise gen.Return(answer)
 
-    def _busyness(self, broker_id):
-        found = self._connections.get((broker_id, None))
-        return (found is None, found.pending if found is not None else 0, random.random())
-
     @gen.coroutine
     def _ask(self, candidate, names, creates):
         """(_Answer, None) of a broker's id or an address, or (who that is, the KielError)."""
@@ -502,16 +428,6 @@ class Cluster(object):
                 del self._missed_since[name]
                 self._topics.forget(name)
 
-    def _adopt(self, chosen):
-        """Keep a bootstrap connection as that of the broker that is advertised at the same address."""
-        for broker in self.brokers.values():
-            same = (broker.host, broker.port) == (chosen.host, chosen.port)
-            if same and chosen.state == "ready" and (broker.id, None) not in self._connections:
-                self._reach.mark_reached(broker.host, broker.port)
-                self._keep(broker.id, None, chosen)
-                return
-        chosen.close()
-
     def _is_followed(self, topic):
         if topic.name in self._tracked:
             return True
@@ -536,83 +452,6 @@ class Cluster(object):
         self.updated_topics = topics
         for callback in list(self.on_change):
             callback()
-
-    # -- connections
-
-    def connected(self, broker_id, lane=None):
-        """The Connection to the broker if it is ready now, else None: `connection` makes one."""
-        return self._connections.get((broker_id, lane))
-
-    def connection(self, broker_id, lane=None):
-        """A Future of a Connection to the broker that is ready; calls at the same time share one attempt."""
-        key = (broker_id, lane)
-        if key not in self._opening:
-            future = futures.keep_quiet(self._open(broker_id, lane))
-            if future.done():
-                return future
-            self._opening[key] = future
-            future.add_done_callback(lambda _: self._opened(key))
-        return self._opening[key]
-
-    def is_opening(self, broker_id, lane=None):
-        """Whether somebody waits, or has waited, for a connection that isn't ready yet."""
-        return (broker_id, lane) in self._opening
-
-    def disconnect(self, broker_id, lane):
-        """Close the lane's connection, if there is one; whatever waits on it fails."""
-        found = self._connections.get((broker_id, lane))
-        if found is not None:
-            found.close()
-
-    def _opened(self, key):
-        # Nothing is returned: Tornado 5 would wait for a Future that a callback returns, and log its error.
-        del self._opening[key]
-
-    @gen.coroutine
-    def _open(self, broker_id, lane):
-        self._check_running()
-        found = self._connections.get((broker_id, lane))
-        if found is not None:
-            # It isn't closed for being idle just before something is sent.
-            found.use()
-            raise gen.Return(found)
-        pause = self._reach.pause(broker_id)
-        if pause > 0:
-            yield self._stopping.wait(pause)
-        broker = self.brokers.get(broker_id)
-        if broker is None:
-            raise BrokerConnectionError("broker %d" % broker_id, "resolve", "not listed in the cluster metadata")
-        try:
-            opened = yield self._attempts.connect(broker.host, broker.port)
-            if opened.state == "broken":
-                raise opened.cause
-        except KielError as error:
-            address = broker.host, broker.port
-            raise self._reach.failed(broker.id, address, error, self._source, self._unreachable or self.stopped)
-        self._check_running(opened)
-        self._reach.mark_reached(broker.host, broker.port)
-        if (broker_id, lane) in self._connections:
-            # In the meantime a bootstrap connection has turned out to be that broker's.
-            opened.close()
-        else:
-            self._keep(broker_id, lane, opened)
-        raise gen.Return(self._connections[broker_id, lane])
-
-    def _keep(self, broker_id, lane, opened):
-        self._connections[broker_id, lane] = opened
-        self._reach.connected(broker_id)
-        opened.on_fail.append(lambda broken: self._lost(broker_id, lane, broken))
-
-    def _lost(self, broker_id, lane, broken):
-        log.debug("broker %d: %s", broker_id, broken.cause)
-        if self._connections.get((broker_id, lane)) is broken:
-            del self._connections[broker_id, lane]
-
-    def _check_running(self, opened=None):
-        if self.stopped:
-            if opened is not None:
-                opened.close()
-            raise BrokerConnectionError("any address", "closed", "the client is closed")
 
 
 def _check_name(name):

@@ -7,7 +7,7 @@ from tornado import gen
 
 from kiel import futures, settings
 from kiel.clients.single import SingleConsumer
-from kiel.cluster import Cluster, reconnect_backoff
+from kiel.cluster import Cluster, connection_pool
 from kiel.connection import Settings
 from kiel.exc import (
     AuthorizationError,
@@ -196,7 +196,7 @@ def test_an_advertised_listener_that_cant_be_reached_is_named_as_such(refusing_a
 @pytest.mark.parametrize("was_there", [True, False])
 @on_loop()
 def test_a_broker_that_stays_out_of_reach_is_logged_once(logbook, monkeypatch, was_there):
-    monkeypatch.setattr(reconnect_backoff, "UNREACHABLE_SECONDS" if was_there else "NEVER_REACHED_SECONDS", 0.3)
+    monkeypatch.setattr(connection_pool, "UNREACHABLE_SECONDS" if was_there else "NEVER_REACHED_SECONDS", 0.3)
     with ScriptedCluster(brokers=2) as kafka:
         cluster = yield started(kafka.addresses[0])
         if was_there:

@@ -1,0 +1,361 @@
+"""The connections to the known brokers: opening them, reconnect backoff, and which broker to ask next."""
+
+import collections
+import random
+
+from tornado import gen
+
+from kiel import clock, escaping, futures
+from kiel.connection.attempts import Attempts
+from kiel.exc import AuthenticationError, BrokerConnectionError, KielError, NoBrokersError, text_of
+from kiel.log_once import LogOnce
+
+if False:  # Python 2.7 has no typing module.
+    from typing import (  # noqa: F401
+        Any,
+        Callable,
+        Collection,
+        Counter,
+        Deque,
+        Dict,
+        Hashable,
+        Iterator,
+        List,
+        Optional,
+        Set,
+        Tuple,
+    )
+
+    from tornado.concurrent import Future  # noqa: F401
+
+    from kiel.connection import Connection, Settings  # noqa: F401
+
+    Lane = Optional[str]
+
+log = escaping.logger(__name__)
+
+Broker = collections.namedtuple("Broker", ("id", "host", "port", "rack"))
+
+# Warn when a broker is unreachable for this long. Its partitions are stalled, and nothing else reports that.
+UNREACHABLE_SECONDS = 30.0
+# Warn sooner if it was never reachable: the likely cause is a wrong advertised listener or a firewall.
+NEVER_REACHED_SECONDS = 3.0
+
+# A request that is repeated within this time goes to another broker.
+RECENT_SECONDS = 10.0
+
+# The number of recent brokers to skip. More are rarely stale at once, and each alternative may need a new connection.
+SKIPPED_BROKERS = 2
+
+
+class ConnectionPool(object):
+    """Opens connections to ``brokers``, {id: Broker}, on demand. Its subclass Cluster fills that from metadata.
+
+    A broker has one connection for each lane in use, so a slow request (a long poll, or a JoinGroup that waits for
+    other members) delays nothing in another lane. Most requests use lane None.
+    """
+
+    def __init__(self, settings, reconnect_delay):
+        # type: (Settings, Callable[[int], float]) -> None
+        self.brokers = {}  # type: Dict[int, Broker]
+        self.stopped = False
+        self._stopping = futures.Bell()
+        self._attempts = Attempts(settings)
+        self._connections = {}  # type: Dict[Tuple[int, Lane], Connection]
+        self._opening = {}  # type: Dict[Tuple[int, Lane], Future[Connection]]
+        self._reach = ReconnectBackoff(reconnect_delay)
+        self._turns = collections.defaultdict(BrokerRotation)  # type: Dict[str, BrokerRotation]
+        self._source = None  # type: Optional[str]  # the address of the broker that last advertised `brokers`
+        self._unreachable = False
+
+    def __iter__(self):
+        # type: () -> Iterator[int]
+        """Iterate over the ids of the known brokers."""
+        return iter(sorted(self.brokers))
+
+    def api_versions(self, broker_id, key):
+        # type: (int, int) -> Optional[Tuple[int, int]]
+        """(lowest, highest) version of the API that the broker speaks; None if it doesn't, or isn't connected."""
+        found = self.connected(broker_id)
+        return found.versions.get(key) if found is not None else None
+
+    @property
+    def is_out_of_reach(self):
+        # type: () -> bool
+        """Whether no broker could be reached, the last time that one was looked for."""
+        return self._unreachable
+
+    def spoken_by_all(self, key):
+        # type: (int) -> Optional[int]
+        """The highest version of the API that all connected brokers speak; None if none is connected."""
+        spoken = [self.api_versions(broker_id, key) for broker_id in self.brokers]
+        highest = [versions[1] for versions in spoken if versions]
+        return min(highest) if highest else None
+
+    def by_readiness(self):
+        # type: () -> List[int]
+        """The ids of all brokers: connected ones first, the idlest before, and by chance where that is the same."""
+        return sorted(self.brokers, key=self._busyness)
+
+    def in_turn(self, question, about=None):
+        # type: (str, Hashable) -> List[int]
+        """The ids of all brokers in the order to ask them in: as by_readiness, but those later that were asked lately.
+
+        `question` is a name for what is asked, and `about` what it is about. Tell by ``was_asked`` who was.
+        """
+        turns = self._turns[question]
+        turns.begin(about)
+        ids = self.by_readiness()
+        ready = [each for each in ids if (each, None) in self._connections]
+        return turns.order(ready, [each for each in ids if (each, None) not in self._connections])
+
+    def was_asked(self, question, broker_id):
+        # type: (str, int) -> None
+        """The broker has been asked, so the next try goes to another one."""
+        self._turns[question].note(broker_id)
+
+    def _busyness(self, broker_id):
+        # type: (int) -> Tuple[bool, int, float]
+        found = self._connections.get((broker_id, None))
+        return (found is None, found.pending if found is not None else 0, random.random())
+
+    def connected(self, broker_id, lane=None):
+        # type: (Any, Lane) -> Any
+        """The Connection to the broker if it is ready now, else None: `connection` makes one."""
+        return self._connections.get((broker_id, lane))
+
+    def connection(self, broker_id, lane=None):
+        # type: (int, Lane) -> Future[Connection]
+        """A Future of a Connection to the broker that is ready; calls at the same time share one attempt."""
+        key = (broker_id, lane)
+        if key not in self._opening:
+            future = futures.keep_quiet(self._open(broker_id, lane))
+            if future.done():
+                return future
+            self._opening[key] = future
+            future.add_done_callback(lambda _: self._opened(key))
+        return self._opening[key]
+
+    def is_opening(self, broker_id, lane=None):
+        # type: (int, Lane) -> bool
+        """Whether somebody waits, or has waited, for a connection that isn't ready yet."""
+        return (broker_id, lane) in self._opening
+
+    def disconnect(self, broker_id, lane):
+        # type: (int, Lane) -> None
+        """Close the lane's connection, if there is one; whatever waits on it fails."""
+        found = self._connections.get((broker_id, lane))
+        if found is not None:
+            found.close()
+
+    def _opened(self, key):
+        # type: (Tuple[int, Lane]) -> None
+        # Nothing is returned: Tornado 5 would wait for a Future that a callback returns, and log its error.
+        del self._opening[key]
+
+    @gen.coroutine
+    def _open(self, broker_id, lane):
+        # type: (int, Lane) -> Any
+        self._check_running()
+        found = self._connections.get((broker_id, lane))
+        if found is not None:
+            # It isn't closed for being idle just before something is sent.
+            found.use()
+            raise gen.Return(found)
+        pause = self._reach.pause(broker_id)
+        if pause > 0:
+            yield self._stopping.wait(pause)
+        broker = self.brokers.get(broker_id)
+        if broker is None:
+            raise BrokerConnectionError("broker %d" % broker_id, "resolve", "not listed in the cluster metadata")
+        try:
+            opened = yield self._attempts.connect(broker.host, broker.port)
+            if opened.state == "broken":
+                raise opened.cause
+        except KielError as error:
+            address = broker.host, broker.port
+            raise self._reach.failed(broker.id, address, error, self._source, self._unreachable or self.stopped)
+        self._check_running(opened)
+        self._reach.mark_reached(broker.host, broker.port)
+        if (broker_id, lane) in self._connections:
+            # In the meantime a bootstrap connection has turned out to be that broker's.
+            opened.close()
+        else:
+            self._keep(broker_id, lane, opened)
+        raise gen.Return(self._connections[broker_id, lane])
+
+    def _keep(self, broker_id, lane, opened):
+        # type: (int, Lane, Connection) -> None
+        self._connections[broker_id, lane] = opened
+        self._reach.connected(broker_id)
+        opened.on_fail.append(lambda broken: self._lost(broker_id, lane, broken))
+
+    def _lost(self, broker_id, lane, broken):
+        # type: (int, Lane, Connection) -> None
+        log.debug("broker %d: %s", broker_id, broken.cause)
+        if self._connections.get((broker_id, lane)) is broken:
+            del self._connections[broker_id, lane]
+
+    def _check_running(self, opened=None):
+        # type: (Optional[Connection]) -> None
+        if self.stopped:
+            if opened is not None:
+                opened.close()
+            raise BrokerConnectionError("any address", "closed", "the client is closed")
+
+    def _adopt(self, chosen):
+        # type: (Connection) -> None
+        """Keep a bootstrap connection as that of the broker that is advertised at the same address."""
+        for broker in self.brokers.values():
+            same = (broker.host, broker.port) == (chosen.host, chosen.port)
+            if same and chosen.state == "ready" and (broker.id, None) not in self._connections:
+                self._reach.mark_reached(broker.host, broker.port)
+                self._keep(broker.id, None, chosen)
+                return
+        chosen.close()
+
+    def _close_connections(self):
+        # type: () -> List[Future[None]]
+        """Close all connections for good, and return the Futures of their running re-authentications."""
+        self._attempts.alive.is_over = True
+        renewals = []
+        for each in list(self._attempts.alive):
+            each.close()
+            if each.renewal is not None:
+                renewals.append(each.renewal)
+        return renewals
+
+    def abandon(self):
+        # type: () -> None
+        """The loop has ended: give back the sockets."""
+        self.stopped = True
+        for each in list(self._attempts.alive):
+            each.abandon()
+
+    def _sleep(self, seconds):
+        # type: (float) -> Future[Any]
+        return futures.resolved(None) if self.stopped else self._stopping.wait(seconds)
+
+
+class ReconnectBackoff(object):
+    """Tracks connection failures. ``delay(attempt)`` returns the reconnect backoff in seconds."""
+
+    def __init__(self, delay):
+        # type: (Callable[[int], float]) -> None
+        self._delay = delay
+        self._reached = set()  # type: Set[Tuple[str, int]]  # the addresses that have worked
+        self._failures = collections.Counter()  # type: Counter[int]
+        self._retry_at = {}  # type: Dict[int, float]
+        self._down_since = {}  # type: Dict[int, float]
+        self._log_once = LogOnce(log)
+
+    def pause(self, broker_id):
+        # type: (int) -> float
+        """Return the broker's remaining reconnect backoff in seconds, or at most 0 if there is none."""
+        return self._retry_at.get(broker_id, 0) - clock.now()
+
+    def mark_reached(self, host, port):
+        # type: (str, int) -> None
+        self._reached.add((host, port))
+
+    def connected(self, broker_id):
+        # type: (int) -> None
+        """Record a successful connection to the broker."""
+        self._failures.pop(broker_id, None)
+        self._down_since.pop(broker_id, None)
+        if broker_id in self._log_once:
+            self._log_once.discard(broker_id)
+            log.info("broker %d is reachable again", broker_id)
+
+    def failed(self, broker_id, address, error, source, quiet):
+        # type: (int, Tuple[str, int], KielError, Optional[str], bool) -> KielError
+        """Record a connection failure and return the error to raise. `source` advertised the (host, port) `address`.
+
+        A broker that stays unreachable is logged once, unless `quiet` says that a cluster-wide outage was logged.
+        """
+        self._retry_at[broker_id] = clock.now() + self._delay(self._failures[broker_id])
+        self._failures[broker_id] += 1
+        is_new = address not in self._reached
+        if is_new and isinstance(error, BrokerConnectionError) and error.stage in ("resolve", "connect", "tls"):
+            error = _with_hint(broker_id, error, source)
+        down = clock.now() - self._down_since.setdefault(broker_id, clock.now())
+        warn_after = NEVER_REACHED_SECONDS if is_new else UNREACHABLE_SECONDS
+        if down >= warn_after and not quiet:
+            text = "broker %d unreachable for %d s; its partitions are stalled: %s"
+            self._log_once.warning(text, broker_id, down, error, key=broker_id)
+        return error
+
+    def keep(self, broker_ids):
+        # type: (Collection[int]) -> None
+        """Discard the state of all other brokers."""
+        for each in (self._failures, self._retry_at, self._down_since):
+            for broker_id in [known for known in each if known not in broker_ids]:
+                del each[broker_id]
+        self._log_once.retain(broker_ids)
+
+
+def _with_hint(broker_id, error, source):
+    # type: (int, BrokerConnectionError, Optional[str]) -> BrokerConnectionError
+    """Return a copy of `error` that names the source of an address that has never worked."""
+    reason = "%s; broker %d's address came from %s; its advertised.listeners must be reachable from here" % (
+        error.reason,
+        broker_id,
+        source,
+    )
+    return BrokerConnectionError(error.address, error.stage, reason, error.permanent)
+
+
+def no_brokers(failures):
+    # type: (List[Tuple[Optional[str], KielError]]) -> Tuple[KielError, KielError]
+    """Return (NoBrokersError, error to raise), given [(broker label, error)] for all brokers tried."""
+    causes = [error for _, error in failures]
+    permanent = [error for error in causes if error.permanent]
+    reasons = "; ".join(_reason(label, error) for label, error in failures)
+    error = NoBrokersError("no broker could be reached: %s" % reasons, (permanent or causes)[0])
+    # One authentication failure is conclusive, even if the other brokers are unreachable.
+    is_conclusive = any(isinstance(each, AuthenticationError) for each in permanent)
+    return error, permanent[0] if is_conclusive or len(permanent) == len(causes) else error
+
+
+def _reason(label, error):
+    # type: (Optional[str], KielError) -> str
+    """Describe one broker's failure. `label` may be None if the error already names the broker."""
+    named = label is None or isinstance(error, BrokerConnectionError)
+    return text_of(error) if named else "%s: %s" % (label, text_of(error))
+
+
+class BrokerRotation(object):
+    """Sends a repeated request of one kind, such as FindCoordinator, to another broker: the last one did not help."""
+
+    def __init__(self):
+        # type: () -> None
+        self._subject_hash = None  # type: Optional[int]
+        self._asked = collections.deque(maxlen=SKIPPED_BROKERS)  # type: Deque[Tuple[int, float]]
+
+    def begin(self, subject):
+        # type: (Hashable) -> None
+        """Set the subject of the next request. A new subject resets the rotation."""
+        # Keep only the hash: the subject may be thousands of topic names.
+        if hash(subject) != self._subject_hash:
+            self._subject_hash = hash(subject)
+            self._asked.clear()
+
+    def note(self, broker_id):
+        # type: (int) -> None
+        """Record a request to the broker."""
+        self._asked.append((broker_id, clock.now()))
+
+    def lately(self):
+        # type: () -> List[int]
+        """Return the ids of the recently queried brokers, oldest first."""
+        since = clock.now() - RECENT_SECONDS
+        return [broker_id for broker_id, when in self._asked if when >= since]
+
+    def order(self, ready, others):
+        # type: (List[int], List[int]) -> List[int]
+        """Return broker ids in the order to query them. `ready` brokers are connected, and `others` are not."""
+        recent = self.lately()
+        preferred = [each for each in ready if each not in recent]
+        new = [each for each in others if each not in recent]
+        repeated = [each for each in recent if each in ready]
+        return preferred + new[:1] + repeated + new[1:] + [each for each in recent if each in others]
