@@ -6,18 +6,17 @@ everyone who waits; a response can thus never reach a request that it wasn't mea
 """
 import collections
 import functools
+import ssl
 
 from tornado import gen, ioloop, iostream
 from tornado.concurrent import Future, future_add_done_callback
 
 from kiel import clock, constants, escaping, futures
-from kiel.connection import address_map, disconnect_errors, handshake, reaching, tls
-from kiel.connection.idle_timeout import IdleTimeout
+from kiel.connection import address_map, handshake, reaching, tls
 from kiel.connection.pending_requests import PendingRequest, PendingRequests
-from kiel.connection.read_buffer import ReadBuffer
-from kiel.connection.reauthentication import Reauthentication
-from kiel.connection.stream import TLSBrokerStream
+from kiel.connection.stream import ReadBuffer, TLSBrokerStream
 from kiel.exc import (
+    AuthenticationError,
     BrokerConnectionError,
     KielError,
     ProtocolError,
@@ -25,7 +24,7 @@ from kiel.exc import (
     UnsupportedVersionError,
 )
 from kiel.protocol import old_brokers
-from kiel.protocol.conversation import Conversation
+from kiel.protocol.conversation import HTTP, TLS, Conversation
 from kiel.protocol.sasl_authenticate import SaslAuthenticateRequest
 from kiel.sasl.mechanism import LastToken
 from kiel.settings import address_text
@@ -88,8 +87,9 @@ class Connection(object):
         self._awaited = None
         self._conversation = Conversation(settings.client_id)
         self._requests = PendingRequests(self._loop, lambda: self._stream.active_at, self._overdue, self._held_up)
-        self._reauthentication = Reauthentication(self._loop, self._renew)
-        self._idleness = IdleTimeout(self._loop, settings.max_idle, self._is_idle, self._end_idle)
+        self._reauthentication = handshake.Reauthentication(self._loop, self._renew)
+        self._used_at = clock.now()
+        self._idle_alarm = clock.Alarm(self._loop, self._check_idle)
         self._throttle_end = clock.Alarm(self._loop, self._send_held)
         self._is_served = False
 
@@ -151,7 +151,8 @@ class Connection(object):
             if self.settings.sasl is not None:
                 yield futures.within(deadline - clock.now(), self._unless_it_fails(self._authenticate()))
             self._move("authenticated")
-            self._idleness.begin()
+            self.use()
+            self._idle_alarm.set(self._used_at + self.settings.max_idle)
         except gen.TimeoutError:
             late = "a SASL token" if self.is_getting_token else "the handshake response"
             self._fail(RequestTimeoutError(self.address, self._stage, "timed out waiting for %s" % late))
@@ -369,7 +370,7 @@ class Connection(object):
         return waiting.future
 
     def _written(self, correlation_id, written):
-        self._idleness.use()
+        self.use()
         if written.exception() is None and correlation_id in self._requests.sent:
             futures.resolve(self._requests.sent.pop(correlation_id).future, None)
 
@@ -400,7 +401,7 @@ class Connection(object):
         except ProtocolError as error:
             if self.state == "ready":
                 log.warning("broker at %s: %s; the connection is closed", self.address, error)
-            self._fail(disconnect_errors.wrong_protocol(self.address, self.state, self._conversation.spoken) or error)
+            self._fail(self._wrong_protocol() or error)
         except Exception as error:
             log.exception("broker at %s: a response could not be read; the connection is closed", self.address)
             self._fail(BrokerConnectionError(self.address, "read", "a response could not be read: %r" % error))
@@ -417,7 +418,7 @@ class Connection(object):
             self._fail(refusal)
             return
         waiting = self._requests.sent.pop(correlation_id)
-        self._idleness.use()
+        self.use()
         self._is_served = self.state == "ready"
         if self.state == "handshaking":
             for left_out in self._conversation.left_out:
@@ -432,13 +433,30 @@ class Connection(object):
     def _hung_up(self, error):
         """The socket has ended with a StreamClosedError."""
         if self.state != "broken":
-            self._fail(
-                disconnect_errors.closed_by_broker(
-                    error, self.address, self.host, self.state, self._stage,
-                    awaits_token=self._conversation.awaits_token,
-                    may_need_sasl=self.settings.sasl is None and not self._is_served,
-                )
-            )
+            self._fail(self._disconnect_error(getattr(error, "real_error", None)))
+
+    def _disconnect_error(self, reason):
+        """Return the error for a stream that the broker closed; `reason` is the socket's error, or None."""
+        if self._conversation.awaits_token:
+            return AuthenticationError(self.address, handshake.REFUSED_SILENTLY)
+        if self.state == "handshaking" and isinstance(reason, ssl.SSLError):
+            # With TLS 1.3, the client learns only now that the broker rejected its certificate.
+            message, permanent = tls.explain(reason, self.host, is_secured=True)
+            if permanent:
+                return BrokerConnectionError(self.address, "tls", message, permanent)
+        message = "the broker closed the connection%s" % (": %s" % reason if reason else "")
+        if self.state == "ready" and self.settings.sasl is None and not self._is_served:
+            message += "; if the listener requires SASL, set sasl"
+        return BrokerConnectionError(self.address, self._stage, message)
+
+    def _wrong_protocol(self):
+        """Return the error for a peer that answers the handshake with TLS or HTTP, otherwise None."""
+        spoken = self._conversation.spoken if self.state == "handshaking" else None
+        if spoken == TLS:
+            return BrokerConnectionError(self.address, "tls", "the listener uses TLS; set ssl_options", permanent=True)
+        if spoken == HTTP:
+            return BrokerConnectionError(self.address, "handshake", "the port serves HTTP, not Kafka", permanent=True)
+        return None
 
     def _overdue(self, waiting):
         if waiting.request.answered:
@@ -459,13 +477,16 @@ class Connection(object):
     # -- the end
 
     def use(self):
-        """Something is about to be sent, so it isn't idle."""
-        self._idleness.use()
+        """Record current or imminent activity."""
+        self._used_at = clock.now()
 
-    def _is_idle(self):
-        return self.state == "ready" and not self._requests
-
-    def _end_idle(self):
+    def _check_idle(self):
+        """Close an idle connection before a firewall or the broker drops it."""
+        if self.state != "ready" or self._requests:
+            self.use()
+        if clock.now() < self._used_at + self.settings.max_idle:
+            self._idle_alarm.set(self._used_at + self.settings.max_idle)
+            return
         reason = "the client closed the connection after it was idle for %d s" % self.settings.max_idle
         self._fail(BrokerConnectionError(self.address, "closed", reason))
 
@@ -489,7 +510,7 @@ class Connection(object):
         self._move("fail")
         self.cause = cause
         self._reauthentication.end()
-        self._idleness.end()
+        self._idle_alarm.stop()
         self._throttle_end.stop()
         if self._stream is not None:
             self._stream.close()

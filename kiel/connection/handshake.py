@@ -1,8 +1,10 @@
-"""What is said on a new connection before anything else: which versions a broker speaks, and who the client is."""
+"""The handshake of a connection: API versions, SASL authentication, and when to repeat the latter (KIP-368)."""
+import random
+
 import six
 from tornado import gen
 
-from kiel import futures
+from kiel import clock, futures
 from kiel.exc import AuthenticationError, KielError
 from kiel.protocol import errors, old_brokers
 from kiel.protocol.api_versions import ApiVersionsRequest
@@ -21,6 +23,17 @@ NOT_WANTED = "the listener does not use SASL; remove sasl or connect to a SASL l
 REFUSED_SILENTLY = "the broker closed the connection, which is how Kafka before 1.0 rejects credentials"
 
 _NOT_EXPECTED = errors.named("ILLEGAL_SASL_STATE").code
+
+# Which part of a SASL session passes before the next authentication. Java's clients do the same.
+PART = 0.85, 0.95
+
+# It is at least so many seconds before the end, if that is less than half of the time.
+SPARE_SECONDS = 1.0
+
+# Brokers refuse to authenticate a client again sooner than this.
+LEAST_SECONDS = 1.0
+
+NEVER = float("inf")
 
 
 # -- versions: a probe gives what Connection.versions has
@@ -173,3 +186,37 @@ def _tell(connection, token, is_alone):
         return connection.transmit_token(token)
     request = SaslAuthenticateRequest(auth_bytes=token)
     return connection.transmit(request, connection.version_for(request))
+
+
+class Reauthentication(object):
+    """Calls `renew` before the SASL session expires."""
+
+    def __init__(self, loop, renew):
+        self._loop, self._renew = loop, renew
+        self._due, self._began = NEVER, 0
+        self._timer = None
+
+    def begin(self, seconds):
+        """The client has authenticated, and that holds for so many seconds (0: for good)."""
+        self.end()
+        if seconds > 0:
+            self._began = clock.now()
+            latest = max(seconds / 2.0, seconds - SPARE_SECONDS)
+            self._due = self._began + min(seconds * random.uniform(*PART), latest)
+            self._timer = clock.call_at(self._loop, self._due, self._renew)
+
+    def end(self):
+        """Renew nothing any more."""
+        self._due = NEVER
+        if self._timer is not None:
+            self._loop.remove_timeout(self._timer)
+            self._timer = None
+
+    def is_over_at(self, when):
+        """Whether a request that the broker reads at `when` has to come after the next authentication."""
+        return when >= self._due
+
+    @property
+    def pause(self):
+        """How many seconds have to pass before the broker authenticates the client again."""
+        return max(0, self._began + LEAST_SECONDS - clock.now())
