@@ -13,8 +13,9 @@ from kiel.consuming import subclass_overrides
 from kiel.consuming.delivered_offsets import UncommittedOffsets
 from kiel.consuming.delivery import as_records
 from kiel.consuming.handover import Handover
-from kiel.coordination import arguments, legacy_response_handlers
+from kiel.coordination import arguments
 from kiel.coordination.group_context import GroupContext
+from kiel.coordination.group_overrides import call_response_handler
 from kiel.coordination.subscription import Subscription
 from kiel.coordination.transaction_input import TransactionInput
 from kiel.exc import ConfigurationError, NoOffsetsError, UsageError
@@ -502,7 +503,7 @@ class GroupConsumer(BaseConsumer):
         if getattr(request, "is_internal", False):
             name = "handle_%s_response" % request.api
             if self._overrides.has(name):
-                return functools.partial(legacy_response_handlers.call, self._group, name, getattr(GroupConsumer, name))
+                return functools.partial(call_response_handler, self._group, name, getattr(GroupConsumer, name))
         return handler
 
     @subclass_overrides.default

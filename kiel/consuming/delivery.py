@@ -1,11 +1,17 @@
 """One call of consume(): taking deserialized records from readers, without holding the loop for long."""
+
+import gc
+import os
+
 from kiel import awaitable_results, callback_errors, constants, escaping
-from kiel.consuming import gc_pause
 from kiel.consuming.deserializer_holds import BAD_RECORD, UNUSABLE_SCHEMA, DeserializerHold, classify
 from kiel.consuming.partition import WORKING
 from kiel.consuming.record_deserializer import RunningCallback, deserialize
 from kiel.exc import DeserializationError, UsageError
 from kiel.serde_interface import NotReady
+
+if False:  # Python 2.7 has no typing module.
+    from typing import List  # noqa: F401
 
 log = escaping.logger(__name__)
 
@@ -15,6 +21,11 @@ AWAIT_SECONDS = 0.05
 
 # What `gather` yields to continue in the next event-loop iteration
 NEXT_ITERATION = 0.0
+
+# Fewer records rarely reach a garbage collection.
+GC_PAUSE_MIN_RECORDS = 100
+
+_gc_pauses = []  # type: List[None]
 
 
 def as_values(reader, piece, values):
@@ -110,7 +121,7 @@ class Delivery(object):
             finally:
                 if self._pauses_collector:
                     self._pauses_collector = False
-                    gc_pause.end()
+                    resume_gc()
             if wait is None:
                 return
             yield wait
@@ -153,8 +164,8 @@ class Delivery(object):
             records = [piece.ahead.pop() for _ in range(min(most, len(piece.ahead)))]
             self._deliver(reader, piece, [each.value for each in records] if self._form is as_values else records)
         elif hold is None or not hold.has_attempt:
-            if most >= gc_pause.MIN_RECORDS and not self._pauses_collector:
-                self._pauses_collector = gc_pause.begin()
+            if most >= GC_PAUSE_MIN_RECORDS and not self._pauses_collector:
+                self._pauses_collector = pause_gc()
             self._deserialize(reader, piece, most)
         elif hold.status.offset != piece.columns.offset(piece.start) or hold.deserializer is not self._deserializer:
             # Compaction has removed the record, or the deserializer was replaced.
@@ -268,3 +279,35 @@ class Delivery(object):
             self.error = failure
         else:
             self._skip(reader, piece)
+
+
+def pause_gc():
+    # type: () -> bool
+    """Disable the garbage collector for a time slice. If this returns True, the caller must call ``resume_gc``.
+
+    A batch of JSON records is thousands of live containers. Python collects after every 700, and each tenth time
+    promotes the survivors, so a batch would be scanned several times and soon cause a full collection. That took a
+    third of the CPU time of ``consume_records()``. One collection per slice lets most records die young.
+    """
+    if not gc.isenabled():
+        return False
+    _gc_pauses.append(None)
+    gc.disable()
+    return True
+
+
+def resume_gc():
+    # type: () -> None
+    gc.enable()
+    del _gc_pauses[:]
+
+
+def _after_fork():
+    # type: () -> None
+    """The thread that would end the pause may not exist in the child."""
+    if _gc_pauses:
+        resume_gc()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork)

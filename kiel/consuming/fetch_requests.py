@@ -2,12 +2,22 @@
 
 import collections
 
-from kiel.consuming.fetch_session import FetchSession
 from kiel.protocol.fetch import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic
 from kiel.protocol.primitives import NO_UUID
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Callable, Collection, Dict, Iterable, List, Optional, OrderedDict, Tuple  # noqa: F401
+    from typing import (  # noqa: F401
+        Callable,
+        Collection,
+        Counter,
+        Dict,
+        Iterable,
+        List,
+        Mapping,
+        Optional,
+        OrderedDict,
+        Tuple,
+    )
 
     from kiel.consuming.consumer_interface import Consumer  # noqa: F401
     from kiel.consuming.partition import PartitionReader  # noqa: F401
@@ -34,6 +44,8 @@ SESSIONS_VERSION = 7
 NO_SESSION = (0, -1)
 
 FetchEntry = collections.namedtuple("FetchEntry", "reader moves fetch_offset leader_epoch topic_id max_bytes")
+
+LAST_EPOCH = 0x7FFFFFFF
 
 
 class FetchRequests(object):
@@ -262,3 +274,77 @@ def _forgotten_topic(topic, partitions):
     return ForgottenTopic(
         topic=topic, topic_id=partitions[0][1].topic_id, partitions=[partition for partition, _ in partitions]
     )
+
+
+class FetchSession(object):
+    """One side of the fetch session (KIP-227) with a broker; it knows neither sockets nor what a wish is made of.
+
+    ``wishes`` is {(topic, partition): wish}: what the broker fetches, once it has the last request. A session
+    begins with a request that tells all wishes (``begin``); if the broker grants one, each later request tells
+    what has changed (``go_on``), and has the next epoch. After anything that leaves in doubt what the broker
+    knows it has to begin anew (``renew``).
+    ``has_topic_ids`` says whether topics go by their ids in it, or by their names: both can't be mixed (KIP-516).
+    ``topics`` is {topic: how many of its partitions are wished for}.
+    """
+
+    def __init__(self):
+        # type: () -> None
+        self.wishes = {}  # type: Dict[TP, FetchEntry]
+        self.topics = collections.Counter()  # type: Counter[str]
+        self.id = self.epoch = 0
+        self.has_topic_ids = False
+
+    @property
+    def is_open(self):
+        # type: () -> bool
+        """Whether the broker knows the wishes: otherwise all of them have to be told."""
+        return self.epoch > 0
+
+    @property
+    def is_new(self):
+        # type: () -> bool
+        """Whether the broker has granted it, and has been told nothing since."""
+        return self.epoch == 1
+
+    def begin(self, wishes, has_topic_ids=False):
+        # type: (Dict[TP, FetchEntry], bool) -> None
+        """The next request tells all that is wished for, and ends a session that was there before."""
+        self.wishes, self.epoch, self.has_topic_ids = dict(wishes), 0, has_topic_ids
+        self.topics = collections.Counter(topic for topic, _ in wishes)
+
+    def go_on(self, changes):
+        # type: (Mapping[TP, Optional[FetchEntry]]) -> Tuple[Dict[TP, FetchEntry], Dict[TP, FetchEntry]]
+        """What the next request has to tell after `changes`, {tp: its wish, or None where there is none any more}.
+
+        Gives ({tp: wish} to ask for, {tp: former wish} to have forgotten).
+        """
+        told, forgotten = collections.OrderedDict(), collections.OrderedDict()
+        for tp, wish in changes.items():
+            if wish is None:
+                if tp in self.wishes:
+                    forgotten[tp] = self.wishes.pop(tp)
+                    self._count(tp[0], -1)
+            elif self.wishes.get(tp) != wish:
+                self._count(tp[0], 0 if tp in self.wishes else 1)
+                self.wishes[tp] = told[tp] = wish
+        return told, forgotten
+
+    def _count(self, topic, change):
+        # type: (str, int) -> None
+        self.topics[topic] += change
+        if not self.topics[topic]:
+            del self.topics[topic]
+
+    def answered(self, session_id):
+        # type: (int) -> None
+        """The last request was answered without an error; `session_id` is 0 if the broker keeps no session."""
+        self.id = session_id
+        if not session_id:
+            self.epoch = 0
+        else:
+            self.epoch = self.epoch + 1 if self.epoch < LAST_EPOCH else 1
+
+    def renew(self):
+        # type: () -> None
+        """Begin anew with the next request."""
+        self.epoch = 0

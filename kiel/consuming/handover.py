@@ -8,21 +8,69 @@ A Future that has completed can no longer be cancelled, but asyncio may still di
 
 asyncio has no hook for the last two. An application may also call ``cancel()`` on a completed Future and then use its
 result, which must not cause a redelivery. Calls from ``gather`` are therefore recognized by the calling frame.
+
+That depends on asyncio's internals. If they are not as expected, every caller counts as ``gather``. That can redeliver
+a batch that the application has received, but cannot lose one.
 """
+
 import sys
 
 from tornado.concurrent import Future
-
-from kiel.consuming import gather_cancellation
 
 if sys.version_info >= (3,):
     import asyncio
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Callable, Optional  # noqa: F401
+    from types import FrameType  # noqa: F401
+    from typing import Any, Callable, Optional  # noqa: F401
+
+GATHER_CLASS = "_GatheringFuture"
+GATHER_CALLBACK = "_done_callback"
 
 
-class Returnable(Future):
+def has_known_internals(tasks):
+    # type: (Any) -> bool
+    """Whether the module `tasks` implements ``gather`` in Python, with the class and callback named above."""
+    outer_future = getattr(tasks, GATHER_CLASS, object)
+    code = getattr(tasks.gather, "__code__", None)
+    if code is not None and "_gather" in code.co_names:  # Python 3.9 wraps the implementation.
+        code = getattr(vars(tasks).get("_gather"), "__code__", None)
+    constants = getattr(code, "co_consts", ())
+    has_callback = any(getattr(each, "co_name", None) == GATHER_CALLBACK for each in constants)
+    return has_callback and hasattr(vars(outer_future).get("cancel"), "__code__")
+
+
+CAN_RECOGNIZE = sys.version_info >= (3,) and has_known_internals(asyncio.tasks)
+
+
+def is_gather_cancelling(caller):
+    # type: (FrameType) -> bool
+    """Whether the caller of a Future's ``cancel()`` may be a cancelled ``gather``."""
+    if not CAN_RECOGNIZE:
+        return True
+    return _runs(caller, "cancel") and type(caller.f_locals.get("self")).__name__ == GATHER_CLASS
+
+
+def is_gather_completing(caller):
+    # type: (FrameType) -> bool
+    """Whether the caller of a Future's ``result()`` may be a ``gather`` that collects its results."""
+    return not CAN_RECOGNIZE or _runs(caller, GATHER_CALLBACK)
+
+
+def has_pending_cancellation(task):
+    # type: (Any) -> bool
+    """Whether `task` will get a CancelledError when it resumes."""
+    must_cancel = getattr(task, "_must_cancel", None)
+    # The public counter, since Python 3.11, also includes cancellations that the task has caught.
+    return task.cancelling() > 0 if must_cancel is None else must_cancel
+
+
+def _runs(frame, function):
+    # type: (FrameType, str) -> bool
+    return frame.f_code.co_name == function and frame.f_globals.get("__name__") == "asyncio.tasks"
+
+
+class Returnable(Future):  # type: ignore[type-arg]  # not generic on Python 2.7
     """A Future that calls ``give_back()``, at most once, if a cancelled ``asyncio.gather`` discards its result.
 
     ``on_cancel()`` is called synchronously when the Future itself is cancelled.
@@ -54,7 +102,7 @@ class Returnable(Future):
                 if self.on_cancel is not None:
                     self.on_cancel()
                 return True
-            if gather_cancellation.is_cancelling(sys._getframe(1)):
+            if is_gather_cancelling(sys._getframe(1)):
                 self.return_result()
                 # True makes gather raise CancelledError even if all of its Futures have completed.
                 return self.is_returned
@@ -70,7 +118,7 @@ class Returnable(Future):
 
         def result(self):
             task, self._waiting_task = self._waiting_task, None
-            if task is not None and gather_cancellation.is_completing(sys._getframe(1)):
+            if task is not None and is_gather_completing(sys._getframe(1)):
                 loop = task.get_loop()
                 if asyncio.current_task(loop) is not task:
                     # gather is completing, so this runs immediately before the task resumes.
@@ -78,7 +126,7 @@ class Returnable(Future):
             return Future.result(self)
 
         def _return_if_cancelled(self, task):
-            if gather_cancellation.has_pending_cancellation(task):
+            if has_pending_cancellation(task):
                 self.return_result()
 
 

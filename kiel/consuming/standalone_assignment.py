@@ -5,8 +5,8 @@ from tornado import gen
 
 from kiel import callback_errors, clock, escaping, futures, settings
 from kiel.consuming import new_partition_offsets
+from kiel.consuming.consume_call import PartitionSource
 from kiel.consuming.offsets import RESETS
-from kiel.consuming.partition_source import PartitionSource
 from kiel.exc import DeadlineError, NoBrokersError, NoOffsetsError, UnknownTopicError, UsageError
 from kiel.protocol.list_offsets import EARLIEST, LATEST
 

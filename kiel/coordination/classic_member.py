@@ -4,7 +4,7 @@ import collections
 from tornado import gen
 
 from kiel import clock
-from kiel.coordination import classic_requests, group_offsets
+from kiel.coordination import group_offsets
 from kiel.coordination.broker_member import LANE, BrokerMember, machine_settings, rebalance_timeout_ms
 from kiel.coordination.checked_assignor import CheckedAssignor
 from kiel.coordination.group_leader import GroupLeader
@@ -12,9 +12,16 @@ from kiel.exc import AllocationError, BrokerConnectionError, KielError, Protocol
 from kiel.groups import actions, events, verdict
 from kiel.groups.classic.membership import Membership
 from kiel.protocol import errors
+from kiel.protocol.heartbeat import HeartbeatRequest
+from kiel.protocol.join_group import JoinGroupRequest, JoinGroupRequestProtocol
+from kiel.protocol.leave_group import LeaveGroupRequest, MemberIdentity
+from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic
+from kiel.protocol.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
 
 # The connection for requests that must not wait behind a JoinGroup
 SIDE_LANE = group_offsets.LANE
+
+PROTOCOL_TYPE = "consumer"
 
 # What librdkafka's mock cluster tells a follower that comes after the leader
 _TOO_LATE = errors.named("INVALID_REQUEST").code
@@ -82,19 +89,35 @@ class ClassicMember(BrokerMember):
     def _build_join(self, action):
         previous, generation = self._previous
         topics, owned = self._client.subscribed, sorted(action.owned)
-        told = [
-            (protocol.name, protocol.join_metadata(topics, owned, generation, previous))
-            for protocol in self._protocols.values()
+        protocols = [
+            JoinGroupRequestProtocol(name=each.name, metadata=each.join_metadata(topics, owned, generation, previous))
+            for each in self._protocols.values()
         ]
-        timeouts = self._session_timeout_ms, self._rebalance_timeout_ms
-        return classic_requests.join(self._group.name, self.instance_id, action, told, *timeouts)
+        return JoinGroupRequest(
+            group_id=self._group.name,
+            session_timeout_ms=self._session_timeout_ms,
+            rebalance_timeout_ms=self._rebalance_timeout_ms,
+            member_id=action.member_id,
+            group_instance_id=self.instance_id,
+            protocol_type=PROTOCOL_TYPE,
+            protocols=protocols,
+        )
 
     def _sync(self, action):
         self._ask_and_probe(action, self._build_sync)
 
     def _build_sync(self, action):
-        return classic_requests.sync(
-            self._group.name, self.instance_id, action, self.machine.protocol
+        return SyncGroupRequest(
+            group_id=self._group.name,
+            generation_id=action.generation,
+            member_id=action.member_id,
+            group_instance_id=self.instance_id,
+            protocol_type=PROTOCOL_TYPE,
+            protocol_name=self.machine.protocol,
+            assignments=[
+                SyncGroupRequestAssignment(member_id=member_id, assignment=given)
+                for member_id, given in action.assignments.items()
+            ],
         )
 
     def _beat(self, action):
@@ -108,7 +131,9 @@ class ClassicMember(BrokerMember):
         """Send a heartbeat to a coordinator that has loaded the group: until then it answers as if all were well."""
         broker_id = self.machine.coordinator
         topic, partition = tp = min(self.machine.owned)
-        request = classic_requests.committed(self._group.name, topic, partition)
+        # An OffsetFetch succeeds only on a coordinator that has loaded the group.
+        topics = [OffsetFetchRequestTopic(name=topic, partition_indexes=[partition])]
+        request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=self._group.name, topics=topics)])
         try:
             # (Of a broker that is gone the other connection may still be there, and silent.)
             yield self._connection(broker_id)
@@ -127,13 +152,21 @@ class ClassicMember(BrokerMember):
             self._ask(action, self._build_heartbeat, self._response_timeout_ms)
 
     def _build_heartbeat(self, action):
-        return classic_requests.heartbeat(self._group.name, self.instance_id, action)
+        return HeartbeatRequest(
+            group_id=self._group.name,
+            generation_id=action.generation,
+            member_id=action.member_id,
+            group_instance_id=self.instance_id,
+        )
 
     def _leave(self, action):
         self._ask(action, self._build_leave, self._response_timeout_ms)
 
     def _build_leave(self, action):
-        return classic_requests.leave(self._group.name, self.instance_id, action)
+        member = MemberIdentity(
+            member_id=action.member_id, group_instance_id=self.instance_id, reason="the consumer is leaving the group"
+        )
+        return LeaveGroupRequest(group_id=self._group.name, members=[member])
 
     def _ask_and_probe(self, action, build):
         broker_id = self.machine.coordinator

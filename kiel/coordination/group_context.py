@@ -1,29 +1,29 @@
 """Connects the components of a consumer group member, and queues their errors for the application."""
 
+import logging
+
 import six
 from tornado import gen
 
 from kiel import clock, escaping, futures, settings
-from kiel.consuming.partition_source import PartitionSource
-from kiel.coordination.coordinator_override import CoordinatorOverride
+from kiel.consuming.consume_call import PartitionSource
 from kiel.coordination.error_pacing import AGAIN_SECONDS, ErrorPacing
 from kiel.coordination.group_offsets import GroupOffsets
+from kiel.coordination.group_overrides import CoordinatorOverride
 from kiel.coordination.ownership import Ownership
-from kiel.coordination.polling import Polling
-from kiel.coordination.rebalance_wait_monitor import RebalanceWaitMonitor
 from kiel.coordination.stranded_retry_warning import StrandedRetryWarning
 from kiel.exc import DeadlineError, UnknownTopicError, UsageError
 from kiel.log_once import LogOnce
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Collection, Dict, Optional, Union  # noqa: F401
+    from typing import Any, Callable, Collection, Dict, Optional, Set, Union  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401
+    from tornado.ioloop import IOLoop  # noqa: F401
 
     from kiel.background_tasks import BackgroundTasks  # noqa: F401
-    from kiel.consuming.assignment import Assignment  # noqa: F401
+    from kiel.consuming.assignment import Assignment, Processor  # noqa: F401
     from kiel.consuming.consumer_interface import GroupMember  # noqa: F401
-    from kiel.consuming.processor_interface import Processor  # noqa: F401
     from kiel.consuming.starting_partitions import Start  # noqa: F401
     from kiel.coordination.broker_member import BrokerMember  # noqa: F401
     from kiel.coordination.member_interface import Member  # noqa: F401
@@ -31,10 +31,18 @@ if False:  # Python 2.7 has no typing module.
     from kiel.exc import BrokerError  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
+    Callback = Callable[[], None]
+
 log = escaping.logger(__name__)
 
 # Components are None until the consumer is connected. Nearly all their users run later, so they are not Optional.
 _NOT_SET_UP = None  # type: Any
+
+# While calls end one after another, Polling reports the application's absence again at this interval.
+SAY_AGAIN_SECONDS = 0.5
+
+# A consume loop is usually back sooner, so its partitions are revoked during a call rather than between two.
+GRACE_SECONDS = 1.0
 
 
 class GroupContext(PartitionSource):
@@ -327,3 +335,134 @@ class GroupContext(PartitionSource):
             if error is not None and (topic not in raised or now >= raised[topic] + seconds):
                 raised[topic] = now
                 raise error
+
+
+class Polling(object):
+    """Tells when the application comes and goes, with calls for several topics at once.
+
+    While one coroutine waits for a batch another one may have a batch in its hands. So a rebalance waits until
+    none is, but no longer than `drain_seconds`.
+
+    :param now: a function that tells the time, in seconds
+    :param is_waiting: whether any call is under way
+    :param is_holding: whether any batch is in the application's hands
+    :param came: called when the application waits and has none in its hands
+    :param went: called when it doesn't any more, and now and then when calls end one after another
+    """
+
+    def __init__(self, loop, now, is_waiting, is_holding, drain_seconds, came, went):
+        # type: (IOLoop, Callable[[], float], Callable[[], bool], Callable[[], bool], float, Callback, Callback) -> None
+        self._loop, self._now = loop, now
+        self._is_waiting, self._is_holding, self._drain_seconds = is_waiting, is_holding, drain_seconds
+        self._came, self._went = came, went
+        self.is_here = self.is_awaited = False
+        self._taking = set()  # type: Set[Optional[str]]
+        self._went_at, self._created_at = float("-inf"), now()
+        self._drain_timer = None  # type: object
+        self._is_overdue = False
+
+    def looks(self, key, takes):
+        # type: (Optional[str], bool) -> None
+        """A call looks for records, and is about to take some, or not."""
+        if takes:
+            if self.is_awaited:
+                # It has come back for more: what a rebalance waits for, though there is something else to hand out.
+                self.consider()
+            self._taking.add(key)
+            self._go()
+        else:
+            self._taking.discard(key)
+            self.consider()
+
+    @property
+    def is_free(self):
+        # type: () -> bool
+        """Whether it has no batch in its hands, nor is about to get one."""
+        return not (self._taking or self._is_holding())
+
+    @property
+    def absent_seconds(self):
+        # type: () -> float
+        """How long the application has been busy with a batch, or has not asked for one."""
+        return 0.0 if self.is_here else self._now() - max(self._went_at, self._created_at)
+
+    def ended(self, key):
+        # type: (Optional[str]) -> None
+        """A call has ended, whatever with."""
+        self._taking.discard(key)
+        self._go(again=True)
+        self.consider()
+
+    def consider(self):
+        # type: () -> None
+        """See whether the application is here now."""
+        if (self._is_overdue or self.is_free) and not self.is_here and self._is_waiting():
+            self.is_here = True
+            self._came()
+
+    def _go(self, again=False):
+        # type: (bool) -> None
+        now = self._now()
+        if self.is_here or (again and now - self._went_at >= SAY_AGAIN_SECONDS):
+            self.is_here, self._went_at = False, now
+            self._went()
+
+    def await_application(self, waits):
+        # type: (bool) -> None
+        """Say whether a rebalance waits for the application; this is said again and again."""
+        self.is_awaited = waits
+        if waits and self._drain_timer is None and not self._is_overdue:
+            self._drain_timer = self._loop.call_later(self._drain_seconds, self._overdue)
+        elif not waits:
+            self.stop()
+
+    def _overdue(self):
+        # type: () -> None
+        self._drain_timer, self._is_overdue = None, True
+        self.consider()
+
+    def stop(self):
+        # type: () -> None
+        self._is_overdue = False
+        if self._drain_timer is not None:
+            self._loop.remove_timeout(self._drain_timer)
+            self._drain_timer = None
+
+
+class RebalanceWaitMonitor(object):
+    """Examines the application every GRACE_SECONDS while a rebalance waits for its next call.
+
+    The rebalance proceeds if the application has no unfinished work. Otherwise the wait is logged.
+    """
+
+    def __init__(self, group):
+        # type: (GroupContext) -> None
+        self._group = group
+        self._alarm = clock.Alarm(lambda: group.client.loop, self._check)
+        self._since = 0.0
+        self._level = logging.NOTSET
+
+    def follow(self, is_awaited):
+        # type: (bool) -> None
+        """Start or stop the checks."""
+        if is_awaited and not self._alarm.is_set:
+            self._since = clock.now()
+            self._level = logging.NOTSET
+            self._alarm.set_in(GRACE_SECONDS)
+        elif not is_awaited:
+            self._alarm.stop()
+
+    def _check(self):
+        # type: () -> None
+        group = self._group
+        work = group.unfinished_work()
+        self._alarm.set_in(GRACE_SECONDS)
+        if work is None:
+            group.member.application_idle()
+            return
+        waited = clock.now() - self._since
+        level = logging.WARNING if waited * 1000 > group.client.rebalance_drain_ms + 1000 else logging.INFO
+        if level > self._level:
+            self._level = level
+            text = "group %s: a rebalance has waited %d s for the application's next call, because it has %s"
+            log.log(level, text, group.name, waited, work)

@@ -1,22 +1,33 @@
-"""The group leader's duties: run the assignor, and detect metadata changes that require a rebalance."""
+"""The group leader's duties: run the assignor, check its result, and detect metadata changes that need a rebalance.
+
+Assigning thousands of partitions takes long, so those functions yield None after each short step, and the result last.
+"""
+
+import collections
 
 from tornado import gen
 
 from kiel import futures
 from kiel.cluster.deletion_tracker import DeletionTracker
-from kiel.coordination import sharing
+from kiel.exc import AllocationError
 from kiel.protocol.chunked_decoder import finish
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Collection, Dict, Iterable, List  # noqa: F401
+    from typing import Any, Collection, Dict, Iterable, Iterator, List, Optional  # noqa: F401
 
     from kiel.coordination.checked_assignor import CheckedAssignor  # noqa: F401
     from kiel.coordination.group_context import GroupContext  # noqa: F401
     from kiel.protocol.join_group import JoinGroupResponseMember  # noqa: F401
 
+    Members = Dict[str, Any]  # {member id: Subscription}
+    Partitions = Dict[str, List[int]]
+
 # Unlike Kafka, librdkafka's mock cluster rejects a follower's SyncGroup that arrives after the leader's. The leader
 # therefore waits briefly. A follower that is still too late rejoins.
 FOLLOWERS_FIRST_SECONDS = 0.01
+
+# An error names no more partitions than this.
+MOST_NAMED = 20
 
 
 class GroupLeader(object):
@@ -43,11 +54,11 @@ class GroupLeader(object):
         # type: (str, Iterable[JoinGroupResponseMember]) -> Any
         """Return {member id: encoded assignment} for the members in a JoinGroup response, or raise AllocationError."""
         protocol = self._protocols[protocol_name]
-        read = yield futures.in_slices(sharing.read_members(protocol, members))
-        topics = sharing.topics_of(read)
+        read = yield futures.in_slices(read_members(protocol, members))
+        topics = topics_of(read)
         yield self._load_metadata(topics)
         partitions = self._snapshot(topics)
-        assignments = yield futures.in_slices(sharing.share(protocol, read, partitions))
+        assignments = yield futures.in_slices(share(protocol, read, partitions))
         if len(read) > 1:
             yield self._tasks.sleep_unless_closed(FOLLOWERS_FIRST_SECONDS)
         raise gen.Return(assignments)
@@ -55,7 +66,7 @@ class GroupLeader(object):
     def follow(self, protocol_name, members):
         # type: (str, Iterable[JoinGroupResponseMember]) -> None
         """Track the members' topics while keeping the previous leader's assignment (KIP-814)."""
-        self._snapshot(sharing.topics_of(finish(sharing.read_members(self._protocols[protocol_name], members))))
+        self._snapshot(topics_of(finish(read_members(self._protocols[protocol_name], members))))
 
     @gen.coroutine
     def _load_metadata(self, topics):
@@ -94,3 +105,72 @@ class GroupLeader(object):
         gone = self._deletions.lasting(missing, self._client.cluster.answers)
         after.update((topic, before[topic]) for topic in missing - gone)
         return after != before
+
+
+def read_members(protocol, members):
+    # type: (CheckedAssignor, Iterable[JoinGroupResponseMember]) -> Iterator[Optional[Members]]
+    """Steps to {member id: Subscription} in the order in which the coordinator has them, of what it says of each."""
+    read, last = collections.OrderedDict(), None
+    for each in members:
+        told = protocol.read_metadata(each.metadata, each.group_instance_id)
+        if last is not None and told.topics == last.topics:  # as in most groups: one list is compared at once
+            told = told._replace(topics=last.topics)
+        read[each.member_id] = last = told
+        yield None
+    yield read
+
+
+def topics_of(members):
+    # type: (Members) -> List[str]
+    """All topics that the members, {id: Subscription}, are subscribed to, in order."""
+    topics, last = set(), None
+    for subscription in members.values():
+        if subscription.topics is not last:
+            last = subscription.topics
+            topics.update(last)
+    return sorted(topics)
+
+
+def share(protocol, members, partitions):
+    # type: (CheckedAssignor, Members, Partitions) -> Iterator[Optional[Dict[str, bytes]]]
+    """Steps to {member id: bytes of its assignment}, for members {id: Subscription} and {topic: [partitions]}.
+
+    AllocationError if the protocol (a CheckedAssignor) fails, leaves a partition out, gives one out twice, or gives it
+    to a member that isn't subscribed to its topic.
+    """
+    for given in protocol.assign(members, {topic: ids for topic, ids in partitions.items() if ids}):
+        yield None
+    for _ in check(protocol, members, partitions, given):
+        yield None
+    written = {}
+    for member in members:
+        written[member] = protocol.write_assignment(given.get(member, {}))
+        yield None
+    yield written
+
+
+def check(protocol, members, partitions, given):
+    # type: (CheckedAssignor, Members, Partitions, Dict[str, Partitions]) -> Iterator[None]
+    """Steps to an AllocationError, unless `given`, {member id: {topic: [partitions]}}, is whole and disjoint."""
+    there = {topic: frozenset(partitions.get(topic, ())) for topic in topics_of(members)}
+    left, faults = {topic: set(ids) for topic, ids in there.items()}, []
+    for member, shares in given.items():
+        topics = frozenset(members[member].topics) if member in members else ()
+        for topic, ids in shares.items():
+            for partition in ids:
+                if topic not in topics or partition not in there[topic]:
+                    faults.append(("nonexistent, or assigned to an unsubscribed member", (topic, partition)))
+                elif partition not in left[topic]:
+                    faults.append(("assigned twice", (topic, partition)))
+                left.get(topic, set()).discard(partition)
+            yield None
+    if protocol.is_cooperative:
+        # What moves is given to nobody until its owner has given it up.
+        for subscription in members.values():
+            for topic, partition in subscription.owned:
+                left.get(topic, set()).discard(partition)
+            yield None
+    faults.extend(("unassigned", (topic, partition)) for topic in left for partition in left[topic])
+    if faults:
+        named = ", ".join("%s[%d] (%s)" % (tp + (what,)) for what, tp in sorted(faults)[:MOST_NAMED])
+        raise AllocationError("assignor %s returned an invalid assignment: %s" % (protocol.name, named))

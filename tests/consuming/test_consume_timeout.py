@@ -1,13 +1,14 @@
 """A consume call waits for `max_wait_time`. The first call also waits until the fetch positions are known."""
 
-from kiel.consuming import consume_timeout
-from kiel.consuming.consume_timeout import FETCHES, MAX_READERS_PER_CHECK, POSITIONS, ConsumeTimeout, FirstPollProgress
+from kiel.consuming import consume_call
+from kiel.consuming.consume_call import MAX_READERS_PER_CHECK, ConsumeTimeout, FirstPollProgress
+from kiel.consuming.partition import FETCHES, POSITIONS
 
 
 class Clock(object):
     def __init__(self, monkeypatch):
         self.time = 100.0
-        monkeypatch.setattr(consume_timeout.clock, "now", lambda: self.time)
+        monkeypatch.setattr(consume_call.clock, "now", lambda: self.time)
 
 
 def test_calls_after_the_first_time_out_after_max_wait_time(monkeypatch):

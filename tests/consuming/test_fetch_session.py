@@ -2,7 +2,7 @@
 import pytest
 from tornado import gen
 
-from kiel.consuming.fetch_session import LAST_EPOCH, FetchSession
+from kiel.consuming.fetch_requests import LAST_EPOCH, FetchSession
 from kiel.protocol.fetch import FetchResponse
 from kiel.protocol.primitives import NO_UUID
 from tests.support.batches import batch

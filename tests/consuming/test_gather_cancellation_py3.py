@@ -5,13 +5,13 @@ import types
 
 import pytest
 
-from kiel.consuming import gather_cancellation
+from kiel.consuming import handover as handover_module
 from kiel.consuming.handover import Handover
 
 
 @pytest.fixture(params=[True, False], ids=["recognized", "fallback"])
 def can_recognize(request, monkeypatch):
-    monkeypatch.setattr(gather_cancellation, "CAN_RECOGNIZE", request.param)
+    monkeypatch.setattr(handover_module, "CAN_RECOGNIZE", request.param)
     return request.param
 
 
@@ -22,7 +22,7 @@ def handover(returned):
 
 
 def test_this_python_has_the_expected_gather_internals():
-    assert gather_cancellation.CAN_RECOGNIZE
+    assert handover_module.CAN_RECOGNIZE
 
     async def main():
         assert asyncio.current_task()._must_cancel is False
@@ -36,7 +36,7 @@ def test_this_python_has_the_expected_gather_internals():
     ids=["builtin", "no callback", "no class"],
 )
 def test_changed_gather_implementation_is_not_recognized(change):
-    assert not gather_cancellation.has_known_internals(types.SimpleNamespace(**{**vars(asyncio.tasks), **change}))
+    assert not handover_module.has_known_internals(types.SimpleNamespace(**{**vars(asyncio.tasks), **change}))
 
 
 @pytest.mark.parametrize("is_gathered", [False, True])
@@ -78,4 +78,4 @@ def test_cancelling_completed_future_gives_batch_back_only_in_fallback(can_recog
 @pytest.mark.parametrize("count", [0, 1])
 def test_has_pending_cancellation_falls_back_to_task_cancelling(count):
     task = types.SimpleNamespace(cancelling=lambda: count)
-    assert gather_cancellation.has_pending_cancellation(task) is bool(count)
+    assert handover_module.has_pending_cancellation(task) is bool(count)

@@ -5,7 +5,7 @@ import os
 
 import pytest
 
-from kiel.consuming import gc_pause
+from kiel.consuming.delivery import GC_PAUSE_MIN_RECORDS, pause_gc, resume_gc
 from tests.consuming.test_delivery import delivery, filled, gather
 from tests.support.loop import on_loop
 
@@ -28,17 +28,17 @@ def test_gc_state_is_restored_after_each_slice(is_enabled, count):
         assert set(between + [gc.isenabled()]) == {is_enabled}
     finally:
         gc.enable()
-    assert one.values[0] == (is_enabled and count < gc_pause.MIN_RECORDS)
+    assert one.values[0] == (is_enabled and count < GC_PAUSE_MIN_RECORDS)
 
 
 @pytest.mark.skipif(not hasattr(os, "register_at_fork"), reason="Python 2.7 has no fork hooks")
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_child_forked_during_a_gc_pause_has_gc_enabled():
-    assert gc_pause.begin()
+    assert pause_gc()
     try:
         child = os.fork()
         if not child:
             os._exit(0 if gc.isenabled() else 1)
     finally:
-        gc_pause.end()
+        resume_gc()
     assert os.waitpid(child, 0)[1] == 0

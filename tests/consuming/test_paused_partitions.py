@@ -1,6 +1,6 @@
 """PausedPartitions: the latest call that covers a partition decides."""
 
-from kiel.consuming.paused_partitions import PausedPartitions
+from kiel.consuming.fetcher import PausedPartitions
 
 EXISTING = [0, 1, 2]
 

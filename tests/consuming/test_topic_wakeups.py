@@ -2,7 +2,7 @@
 
 from tornado import gen
 
-from kiel.consuming.topic_wakeups import TopicWakeups
+from kiel.consuming.ready_partitions import TopicWakeups
 from tests.support.loop import on_loop
 from tests.support.waiting import until
 

@@ -1,5 +1,5 @@
 """When a rebalance may count on the application: on a clock that the tests set."""
-from kiel.coordination.polling import SAY_AGAIN_SECONDS, Polling
+from kiel.coordination.group_context import SAY_AGAIN_SECONDS, Polling
 
 DRAIN_SECONDS = 30
 

@@ -1,7 +1,7 @@
 """What the leader makes of a protocol's shares: the bytes of each member's, or an error that names what is wrong."""
 import pytest
 
-from kiel.coordination import sharing
+from kiel.coordination import group_leader
 from kiel.coordination.checked_assignor import CheckedAssignor
 from kiel.exc import AllocationError
 from kiel.groups import RangeProtocol, StickyProtocol
@@ -28,7 +28,7 @@ class Given(GroupMembershipProtocol):
 
 
 def share(protocol, members, partitions):
-    return finish(sharing.share(CheckedAssignor(protocol), members, partitions))
+    return finish(group_leader.share(CheckedAssignor(protocol), members, partitions))
 
 
 def read(shares):
@@ -37,8 +37,8 @@ def read(shares):
 
 
 def test_the_topics_are_those_of_any_member():
-    assert sharing.topics_of({"a": Subscription(["z", "t"]), "b": Subscription(["t", "b"])}) == ["b", "t", "z"]
-    assert sharing.topics_of({}) == []
+    assert group_leader.topics_of({"a": Subscription(["z", "t"]), "b": Subscription(["t", "b"])}) == ["b", "t", "z"]
+    assert group_leader.topics_of({}) == []
 
 
 def test_each_member_gets_the_bytes_of_its_share():
@@ -80,7 +80,7 @@ def test_an_error_names_some_of_the_faults_in_order():
     members = {"a": Subscription(["t"])}
     with pytest.raises(AllocationError) as caught:
         share(Given({"a": {"t": []}}), members, {"t": range(100)})
-    named = ", ".join("t[%d] (unassigned)" % number for number in range(sharing.MOST_NAMED))
+    named = ", ".join("t[%d] (unassigned)" % number for number in range(group_leader.MOST_NAMED))
     assert str(caught.value).endswith(": " + named)
 
 
@@ -98,7 +98,7 @@ def test_members_are_read_in_their_order():
     protocol = RangeProtocol()
     told = [(u"b", [u"t", u"u"]), (u"a", [u"t", u"u"]), (u"c", [u"v"])]
     answered = [JoinGroupResponseMember(member_id=name, metadata=protocol.metadata(topics)) for name, topics in told]
-    read = finish(sharing.read_members(protocol, answered))
+    read = finish(group_leader.read_members(protocol, answered))
     assert [(name, each.topics) for name, each in read.items()] == told
 
 
@@ -106,7 +106,7 @@ def test_members_are_read_in_their_order():
 def test_many_partitions_are_shared_out_in_many_steps(partitions):
     partitions = dict((topic, list(range(count))) for topic, count in partitions.items())
     members = dict((u"m%d" % number, Subscription(sorted(partitions))) for number in range(10))
-    steps = list(sharing.share(CheckedAssignor(StickyProtocol()), members, partitions))
+    steps = list(group_leader.share(CheckedAssignor(StickyProtocol()), members, partitions))
     assert len(steps) > 50 and steps[:-1] == [None] * (len(steps) - 1)
     shares = read(steps[-1])
     assert sorted(sum(len(ids) for ids in share.values()) for share in shares.values()) == [500] * 10

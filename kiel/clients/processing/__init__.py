@@ -12,7 +12,7 @@ from kiel.clients.json_values import to_json
 from kiel.clients.processing.retry_topic_reader import RetryTopicReader
 from kiel.clients.producer import Producer
 from kiel.clients.record_serialization import serialized
-from kiel.consuming.processor_interface import Processor
+from kiel.consuming.assignment import Processor
 from kiel.consuming.record_deserializer import RecordDeserializer
 from kiel.coordination.transaction_input import TransactionInput
 from kiel.exc import (

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Callable, Dict, Iterable, List, Optional, Tuple
 
 from kiel.clients.consumer import BaseConsumer
-from kiel.consuming.partition_source import PartitionSource
+from kiel.consuming.consume_call import PartitionSource
 from kiel.protocol.list_offsets import EARLIEST, LATEST
 from kiel.type_aliases import TP
 

@@ -1,0 +1,229 @@
+"""Calls a subclass's overrides of a group member's steps: commits, coordinator lookups and response handlers."""
+
+import functools
+
+import six
+from tornado import gen, locks
+from tornado.concurrent import Future
+
+from kiel import futures, settings
+from kiel.cluster import coordinator
+from kiel.exc import BrokerError, DeadlineError, KielError
+from kiel.protocol.coordinator import Coordinator
+
+if False:  # Python 2.7 has no typing module.
+    from contextvars import ContextVar  # noqa: F401
+    from typing import Any, Callable, Dict, Optional, Union  # noqa: F401
+
+    from kiel.cluster.client_interface import Client  # noqa: F401
+    from kiel.consuming.consumer_interface import GroupMember  # noqa: F401
+    from kiel.coordination.commits import Commits  # noqa: F401
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.protocol.schema import Response  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
+
+try:
+    import contextvars
+
+    _run = contextvars.ContextVar("kiel.automatic_commit", default=None)  # type: Optional[ContextVar[object]]
+except ImportError:  # Python 2.7
+    _run = None
+
+
+class CommitOverride(object):
+    """Makes automatic commits through a subclass's ``commit_offsets``.
+
+    It calls the override once at a time, under ``lock``. The offsets count as committed when it returns.
+    """
+
+    def __init__(self, group, commits):
+        # type: (GroupContext, Commits) -> None
+        self._group = group
+        self._commits = commits
+        self._overrides = group.assignment.overrides
+        self.lock = locks.Lock()
+        self._is_calling = False
+
+    @property
+    def is_running(self):
+        # type: () -> bool
+        return self._group.assignment.starting.running_commit is not None
+
+    @property
+    def is_overridden(self):
+        # type: () -> bool
+        return self._overrides.has("commit_offsets")
+
+    @property
+    def is_caller(self):
+        # type: () -> bool
+        """Whether the running code is the override's, called by kiel. Python 2.7 knows only until its first yield."""
+        running = self._group.assignment.starting.running_commit
+        return self._is_calling or (running is not None and _run is not None and _run.get() is running)
+
+    def _call(self, running):
+        # type: (Future[None]) -> Future[Any]
+        token = None if _run is None else _run.set(running)
+        self._is_calling = True
+        try:
+            return self._overrides.call("commit_offsets")
+        finally:
+            self._is_calling = False
+            if _run is not None and token is not None:
+                _run.reset(token)
+
+    @gen.coroutine
+    def run(self, sent):
+        # type: (Dict[TP, int]) -> Any
+        """Commit {tp: offset}, and return {tp: None or the KielError}."""
+        if self._group.member.commit_generation is None:
+            raise gen.Return(dict.fromkeys(sent, DeadlineError("cannot confirm that this member owns its partitions")))
+        self._group.assignment.fetcher.changes += 1
+        running = Future()  # type: Future[None]
+        self._group.assignment.starting.running_commit = running
+        failure = None  # type: Optional[KielError]
+        try:
+            yield self._call(running)
+        except BrokerError as error:
+            failure = error
+        except Exception as error:  # the override may raise anything
+            self._overrides.warn("commit_offsets", "group %s" % self._group.name, error)
+            failure = DeadlineError("commit_offsets() failed: %r" % error, error)
+        finally:
+            self._group.assignment.starting.running_commit = None
+            futures.resolve(running, None)
+            self._group.assignment.fetcher.changes += 1
+        raise gen.Return(dict.fromkeys(sent, failure))
+
+    def offsets(self):
+        # type: () -> Dict[TP, int]
+        """Return the uncommitted offsets, including those of the running call."""
+        offsets = dict(self._commits.in_flight) if self.is_running else {}
+        offsets.update(self._commits.uncommitted())
+        return offsets
+
+    def positions(self):
+        # type: () -> Dict[str, Dict[int, int]]
+        """Return {topic: {partition: offset of the first unacknowledged record}}, for an override that stores them."""
+        assignment = self._group.assignment
+        found = {}  # type: Dict[str, Dict[int, int]]
+        acknowledged = assignment.acknowledged
+        offsets = self.offsets()
+        for topic, held in assignment.fetcher.readers.items():
+            found[topic] = {}
+            for partition, reader in held.items():
+                offset = offsets.get((topic, partition), acknowledged.get(topic, {}).get(partition))
+                if offset is None and not reader.is_starting:
+                    offset = reader.origin
+                if offset is not None:
+                    found[topic][partition] = offset
+        return found
+
+
+class CoordinatorOverride(object):
+    """A lookup first calls a subclass's ``determine_coordinator``, and uses the broker id that it assigns or returns.
+
+    kiel's own lookup proceeds when the override calls the inherited method, ends without an id, or exceeds the lookup's
+    timeout. No override can therefore leave the member without a coordinator.
+    """
+
+    def __init__(self, group):
+        # type: (GroupContext) -> None
+        self._group = group
+        self._overrides = group.assignment.overrides
+        self._is_running = False
+        self._choice = None  # type: Optional[Future[object]]  # of the broker id, while a lookup awaits the override
+
+    @gen.coroutine
+    def find(self, client, kind, key, lane, timeout_ms):
+        # type: (Client, int, str, str, float) -> Any
+        """Like ``coordinator.find``."""
+        if self._overrides.has("determine_coordinator") and not self._is_running:
+            self._is_running = True
+            choice = self._group.tasks.sleep_unless_closed(timeout_ms / 1000.0)
+            self._choice = choice
+            # The member must finish the transition that asked for this lookup first.
+            yield gen.moment
+            step = self._overrides.call("determine_coordinator")
+            self._group.tasks.when_ended(step, functools.partial(self._ended, choice))
+            chosen = yield choice
+            self._choice = None
+            if _is_broker_id(chosen):
+                raise gen.Return(chosen)
+        raise gen.Return((yield coordinator.find(client, kind, key, lane, timeout_ms)))
+
+    def _ended(self, choice, step):
+        # type: (Future[object], Future[object]) -> None
+        self._is_running = False
+        error = step.exception()
+        futures.resolve(choice, step.result() if error is None else None)
+        if error is not None and not self._group.client.closing:
+            self._overrides.warn("determine_coordinator", "group %s" % self._group.name, error)
+
+    @gen.coroutine
+    def wait(self):
+        # type: () -> Any
+        """Let kiel's own lookup proceed, and return the coordinator's broker id."""
+        group = self._group
+        if self._choice is not None:
+            futures.resolve(self._choice, None)
+        what = "the coordinator of group %s" % group.name
+        # The coordinator may be lost again before this coroutine resumes.
+        while group.client.coordinator_id is None:
+            yield group.until(lambda: group.client.coordinator_id is not None, what)
+        raise gen.Return(group.client.coordinator_id)
+
+    def assign(self, broker_id):
+        # type: (Optional[int]) -> None
+        """Apply an assignment to the consumer's ``coordinator_id``."""
+        if broker_id is not None:
+            settings.whole("coordinator_id", broker_id)
+        if not self._use(broker_id):
+            self._overrides.warn_once("assigning coordinator_id has no effect here; override determine_coordinator()")
+
+    def note(self, found):
+        # type: (Union[Coordinator, KielError]) -> None
+        """Use the result of the application's own FindCoordinator request, if the member can."""
+        if isinstance(found, Coordinator) and found.node_id in self._group.client.cluster.brokers:
+            self._use(found.node_id)
+
+    def _use(self, broker_id):
+        # type: (Optional[int]) -> bool
+        member = self._group.member
+        is_awaited = self._choice is not None and not self._choice.done()
+        if is_awaited and broker_id is not None:
+            futures.resolve(self._choice, broker_id)
+        return (broker_id is None if member is None else member.set_coordinator(broker_id)) or is_awaited
+
+
+def _is_broker_id(value):
+    # type: (object) -> bool
+    return isinstance(value, six.integer_types) and not isinstance(value, bool)
+
+
+@gen.coroutine
+def call_response_handler(group, name, default, response):
+    # type: (GroupContext, str, Callable[[GroupMember, Response], object], Response) -> Any
+    """Pass the response to a member's own offset or coordinator request to the override `name`.
+
+    A handler written for kiel 0.9 expects the layout of version 0, and returns flags instead of calling the inherited
+    handler. Unless the override returns what `default` would, `default` reads the response afterwards.
+    """
+    overrides = group.assignment.overrides
+    result = None
+    if response.api == "group_coordinator":
+        _fill_original_fields(response, group.name)
+    try:
+        result = yield overrides.call(name, response)
+    except Exception as error:  # the override may raise anything
+        overrides.warnings.warn(name, "%s() raised %r; kiel reads the response itself", name, error)
+    raise gen.Return(result if isinstance(result, (dict, Coordinator, KielError)) else default(group.client, response))
+
+
+def _fill_original_fields(response, group_name):
+    # type: (Response, str) -> None
+    found = response.coordinator(group_name)
+    response.error_code = found.error_code
+    response.node_id = found.node_id
+    response.host = found.host
+    response.port = found.port
