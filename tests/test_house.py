@@ -12,9 +12,8 @@ ROOT = os.path.dirname(os.path.abspath(kiel.__file__))
 PURE = ("protocol", "compression", "groups", os.path.join("metrics", "producer_counts.py")) + tuple(
     os.path.join("producing", name + ".py")
     for name in (
-        "broker_availability", "batch", "batching", "producer_buffer", "acks_zero_leader_checks", "partitioner",
-        "sequence_numbers", "sticky_partitioner", "transaction_requests", "transaction_state", "batch_completion",
-        "pipelining", "max_message_bytes_estimator",
+        "batch", "batching", "producer_buffer", "partitioner", "sequence_numbers", "transaction_requests",
+        "transaction_state", "batch_completion", "pipelining", "size_limits",
     )  # fmt: skip
 )
 if six.PY3:

@@ -24,15 +24,13 @@ from kiel.cluster import coordinator
 from kiel.exc import BufferFullError, ConfigurationError, DeadlineError, KielError, UsageError
 from kiel.metrics.producer_counts import ProducerCounts
 from kiel.producing import batching, sender, transaction_requests
-from kiel.producing import partitioner as partitioning
-from kiel.producing.broker_availability import BrokerAvailability
 from kiel.producing.coroutine_delegation import delegating
 from kiel.producing.intake import Intake
 from kiel.producing.outcomes import Outcomes, Tally
+from kiel.producing.partitioner import BUILT_IN, BrokerAvailability, StickyPartitioner, keyed
 from kiel.producing.produce_many import ProduceMany, is_sized
 from kiel.producing.sequence_numbers import SequenceNumbers, TransactionalSequenceNumbers
 from kiel.producing.spans import SpanFuture, future_to_produce
-from kiel.producing.sticky_partitioner import StickyPartitioner
 from kiel.producing.transaction_manager import TransactionManager
 from kiel.protocol import records
 from kiel.protocol.produce import ProduceRequest, newest_magic
@@ -123,9 +121,9 @@ class Producer(Client):
         self.serializer = settings.function("serializer", serializer) or to_json
         self.key_serializer = settings.function("key_serializer", key_serializer)
         self.key_maker = settings.function("key_maker", key_maker)
-        by_key = partitioning.keyed
+        by_key = keyed
         if isinstance(partitioner, six.string_types):
-            by_key = partitioning.BUILT_IN[settings.one_of("partitioner", partitioner, sorted(partitioning.BUILT_IN))]
+            by_key = BUILT_IN[settings.one_of("partitioner", partitioner, sorted(BUILT_IN))]
             partitioner = None
         self.partitioner = settings.function("partitioner", partitioner)
         self.batch_size = 1 if batch_size is None else max(1, settings.whole("batch_size", batch_size))

@@ -18,12 +18,7 @@ from kiel.protocol import records
 
 if False:  # Python 2.7 has no typing module.
     import socket  # noqa: F401
-    from typing import (  # noqa: F401
-        Any,
-        Callable,
-        Optional,  # noqa: F401
-        Union,
-    )
+    from typing import Any, Callable, Optional, Union  # noqa: F401
 
     from kiel.protocol.conversation import Conversation  # noqa: F401
 

@@ -61,7 +61,7 @@ class Batch(object):
     ``result`` is the latest attempt's Result until it takes effect, and ``is_pipelined`` is whether that attempt
     followed an in-flight batch. ``in_doubt`` means that some attempt may have been appended, or may still be.
     ``is_overtaken`` means that a later batch was acknowledged. A batch with a ``search_range`` of (first offset, end
-    offset) is searched for there instead of sent. oversized_requests.py explains ``is_oversized`` and ``disconnects``.
+    offset) is searched for there instead of sent. size_limits.py explains ``is_oversized`` and ``disconnects``.
     """
 
     __slots__ = (

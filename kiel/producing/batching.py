@@ -17,9 +17,8 @@ from kiel.exc import (
     ProtocolError,
     UnsupportedVersionError,
 )
-from kiel.producing import batch_completion, oversized_requests, pipelining
+from kiel.producing import batch_completion, pipelining, size_limits
 from kiel.producing.batch import Batch, Queue, needed
-from kiel.producing.max_message_bytes_estimator import MaxMessageBytesEstimator
 from kiel.protocol import errors, records
 
 # When nothing is due.
@@ -240,7 +239,8 @@ class Accumulator(object):
             if broker_id not in requests and (broker_id in self.unconnected or not connection(broker_id)):
                 self.unconnected.add(broker_id)
                 continue
-            size, limit = batch.builder.size, oversized_requests.request_bytes(batch, self._max_request_bytes)
+            # The request may have exceeded socket.request.max.bytes, so each disconnect halves the limit.
+            size, limit = batch.builder.size, self._max_request_bytes >> batch.disconnects
             if broker_id in requests:
                 size, limit = size + sizes[broker_id][0], min(limit, sizes[broker_id][1])
                 if size > limit:
@@ -320,11 +320,11 @@ class Accumulator(object):
         if isinstance(error, UnsupportedVersionError):
             return self.unsent(batch, error, now)
         kind = batch_completion.UNCONFIRMED if may_pass(error) else batch_completion.FAILED
-        if oversized_requests.is_disconnect(error):
+        if size_limits.is_disconnect(error):
             batch.disconnects += 1
-            if oversized_requests.is_suspect(batch, self._accepted_bytes, now):
-                error = oversized_requests.explain(batch, error)
-                if oversized_requests.blocks_smaller_records(self._queues[batch.topic, batch.partition], batch):
+            if size_limits.is_suspect(batch, self._accepted_bytes, now):
+                error = size_limits.explain(batch, error)
+                if size_limits.blocks_smaller_records(self._queues[batch.topic, batch.partition], batch):
                     kind = batch_completion.FAILED
         return self.complete(batch, batch_completion.Result(kind, error, None), now)
 
@@ -353,7 +353,7 @@ class Accumulator(object):
     def _update_size_limit(self, batch, kind, now):
         # In an uncompressed message set, the limit applies to each message.
         if kind == batch_completion.TOO_LARGE and (batch.builder.magic == 2 or batch.builder.codec):
-            limit = self._limits.setdefault(batch.topic, MaxMessageBytesEstimator(self._batch_bytes))
+            limit = self._limits.setdefault(batch.topic, size_limits.MaxMessageBytesEstimator(self._batch_bytes))
             limit.refuse(batch.builder.size, batch.sent_bytes, now)
         elif kind == batch_completion.ACKNOWLEDGED and batch.topic in self._limits:
             limit = self._limits[batch.topic]

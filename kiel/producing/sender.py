@@ -13,11 +13,9 @@ from kiel import clock, constants, escaping
 from kiel.compression import SMALL_BYTES
 from kiel.exc import MOST_NAMED, BrokerConnectionError, KielError, ProtocolError, UnsupportedVersionError
 from kiel.producing import batch_completion, batching, written_batch_search
-from kiel.producing.acks_zero_leader_checks import AcksZeroLeaderChecks
 from kiel.producing.batch import Identity, UnsupportedRecords, split_indexes
+from kiel.producing.leader_connections import AcksZeroLeaderChecks, StalledConnections, VerifiedConnections
 from kiel.producing.pipelining import PipelineWindow
-from kiel.producing.stalled_connections import StalledConnections
-from kiel.producing.verified_connections import VerifiedConnections
 from kiel.protocol import errors
 from kiel.protocol.init_producer_id import InitProducerIdRequest
 from kiel.protocol.produce import PartitionProduceData, ProduceRequest, TopicProduceData, newest_magic

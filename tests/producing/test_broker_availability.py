@@ -1,4 +1,4 @@
-from kiel.producing.broker_availability import BrokerAvailability
+from kiel.producing.partitioner import BrokerAvailability
 
 
 def test_broker_is_marked_late_when_response_is_overdue():

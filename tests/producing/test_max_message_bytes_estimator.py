@@ -7,7 +7,7 @@ from tornado import gen
 
 from kiel import exc
 from kiel.clients.producer import Producer
-from kiel.producing.max_message_bytes_estimator import RETRY_SECONDS, MaxMessageBytesEstimator
+from kiel.producing.size_limits import RETRY_SECONDS, MaxMessageBytesEstimator
 from tests.support.logs import values_in
 from tests.support.loop import on_loop
 from tests.support.scripted import Error, ScriptedCluster

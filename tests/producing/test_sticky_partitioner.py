@@ -7,9 +7,8 @@ import pytest
 
 from kiel.producing.batch import Identity
 from kiel.producing.batching import Accumulator
-from kiel.producing.broker_availability import BrokerAvailability
+from kiel.producing.partitioner import TURN_SECONDS, BrokerAvailability, StickyPartitioner, StickyState, draw
 from kiel.producing.sequence_numbers import SequenceNumbers
-from kiel.producing.sticky_partitioner import TURN_SECONDS, StickyPartitioner, StickyState, draw
 from kiel.protocol import errors, records
 from kiel.protocol.produce import PartitionProduceResponse
 

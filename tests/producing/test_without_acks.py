@@ -5,7 +5,7 @@ from tornado import gen
 
 from kiel import exc
 from kiel.clients.producer import Producer
-from kiel.producing.acks_zero_leader_checks import AcksZeroLeaderChecks
+from kiel.producing.leader_connections import AcksZeroLeaderChecks
 from tests.support.logs import values_in
 from tests.support.loop import on_loop
 from tests.support.scripted import Error, HangUp, ScriptedCluster
