@@ -28,6 +28,8 @@ if False:  # Python 2.7 has no typing module.
     from kiel.coordination.group_context import GroupContext  # noqa: F401
     from kiel.coordination.transaction_input import TransactionInput  # noqa: F401
     from kiel.metrics.latency_histograms import LatencyHistograms  # noqa: F401
+    from kiel.producing.intake import Intake  # noqa: F401
+    from kiel.producing.outcomes import Outcomes  # noqa: F401
     from kiel.share.batch_delivery import ShareBatchDelivery  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
@@ -89,6 +91,27 @@ def failed_records(producer):
     # type: (Producer) -> int
     """Return the number of records that produce() accepted, and that have failed since."""
     return producer._sent_counts.failed_records
+
+
+def intake(producer):
+    # type: (Producer) -> Intake
+    return producer._intake
+
+
+def outcomes(producer):
+    # type: (Producer) -> Outcomes
+    return producer._outcomes
+
+
+def take(producer, future, record, put, refuse):
+    # type: (Producer, object, Tuple[Any, ...], Callable[..., None], Callable[..., None]) -> None
+    """Do the part of ``produce(*record)`` that any thread can do: serialize, validate and trace the record.
+
+    Then call ``put(future, the other arguments of Intake.put)``, or `refuse` like ``Outcomes.refuse``.
+    The record's cost excludes `future`.
+    """
+    topic, message, key, partition, timestamp, headers = record
+    producer._take(future, topic, message, key, partition, timestamp, headers, producer.key_maker, 0, put, refuse)
 
 
 def add_offsets(transaction, source, offsets, metadata):

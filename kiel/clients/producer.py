@@ -30,7 +30,7 @@ from kiel.producing.outcomes import Outcomes, Tally
 from kiel.producing.partitioner import BUILT_IN, BrokerAvailability, StickyPartitioner, keyed
 from kiel.producing.produce_many import ProduceMany, is_sized
 from kiel.producing.sequence_numbers import SequenceNumbers, TransactionalSequenceNumbers
-from kiel.producing.spans import SpanFuture, future_to_produce
+from kiel.producing.spans import Traced, future_to_produce
 from kiel.producing.transaction_manager import TransactionManager
 from kiel.protocol import records
 from kiel.protocol.produce import ProduceRequest, newest_magic
@@ -458,8 +458,11 @@ class Producer(Client):
             self._transactor.check_open()
             self._slot.scope.check()
 
-    def _take(self, waiter, topic, message, key, partition, timestamp, headers, key_maker, cost):
-        """Serialize and validate a record, and pass it to the intake. An invalid record fails alone."""
+    def _take(self, waiter, topic, message, key, partition, timestamp, headers, key_maker, cost, put=None, refuse=None):
+        """Serialize and validate a record, and pass it to the intake. An invalid record fails alone.
+
+        Any thread may call this if `put` and `refuse` replace the methods of the intake and the outcomes.
+        """
         try:
             if key is None and key_maker is not None:
                 key = self._make_key(key_maker, message)
@@ -475,16 +478,19 @@ class Producer(Client):
                     headers = without_id_header(headers, self.key_serializer, True)
             if partition is not None or type(topic) is not str:
                 _check_partition(topic, partition)
-            if type(waiter) is SpanFuture or type(value) is Deferred or type(key) is Deferred:
+            if isinstance(waiter, Traced) or type(value) is Deferred or type(key) is Deferred:
                 headers, size, cost = self._measure(waiter, topic, placeholder(key), placeholder(value), headers, cost)
             else:
                 size = records.record_size(key, value, headers)
                 cost += size
         except Exception as error:  # serializer and key_maker are the application's: any error may come
             number = partition if isinstance(partition, numbers.Integral) else None
-            self._outcomes.refuse([waiter], topic, number, error, True)
+            (refuse or self._outcomes.refuse)([waiter], topic, number, error, True)
             return
-        self._intake.put(waiter, topic, key, partition, timestamp, value, headers, size, cost, partitioner_key)
+        if put is None:
+            self._intake.put(waiter, topic, key, partition, timestamp, value, headers, size, cost, partitioner_key)
+        else:
+            put(waiter, (topic, key, partition, timestamp, value, headers, size, cost, partitioner_key))
 
     def _make_key(self, key_maker, message):
         key = key_maker(message)
@@ -499,7 +505,7 @@ class Producer(Client):
         """
         traced = headers
         span_bytes = 0
-        if type(waiter) is SpanFuture:
+        if isinstance(waiter, Traced):
             traced = waiter.begin(self.client_id, topic, key, value, headers)
             span_bytes = waiter.span_bytes
         size = records.record_size(key, value, traced)

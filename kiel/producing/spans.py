@@ -18,8 +18,8 @@ if False:  # Python 2.7 has no typing module.
 SPAN_BYTES = 3500
 
 
-class SpanFuture(Future):  # type: ignore[type-arg]  # Future is generic at run time only from Python 3.9.
-    """The Future of a traced record.
+class Traced(object):
+    """A mixin for the Future of a traced record.
 
     ``are_headers_optional`` means that it has only trace headers, which are dropped for a message format without
     headers. ``span_bytes`` is the memory that its span uses.
@@ -54,7 +54,7 @@ class SpanFuture(Future):  # type: ignore[type-arg]  # Future is generic at run 
             links = [trace.Link(own)] if own.is_valid else []
             span = tracer.start_span("send %s" % topic, context, trace.SpanKind.PRODUCER, attributes, links)
             if span.is_recording():
-                self.add_done_callback(functools.partial(_end, span))
+                self.add_done_callback(functools.partial(_end, span))  # type: ignore[attr-defined]
                 self.span_bytes = SPAN_BYTES
             context = trace.set_span_in_context(span, context)
         if own.is_valid:
@@ -65,20 +65,29 @@ class SpanFuture(Future):  # type: ignore[type-arg]  # Future is generic at run 
         return given + [header for header in tracing.headers_of(context) if header[0] not in names]
 
 
+class SpanFuture(Traced, Future):  # type: ignore[type-arg]  # Future is generic at run time only from Python 3.9.
+    """The Future of a Producer's traced record."""
+
+
 def future_to_produce():
     # type: () -> Future[RecordMetadata]
     """Return a Future for a new record: a SpanFuture if the caller is inside a span."""
-    if tracing.API not in sys.modules:
-        # This check is the only cost for applications without OpenTelemetry.
-        return Future()
+    # The first check is the only cost for applications without OpenTelemetry.
+    return SpanFuture() if tracing.API in sys.modules and is_traced() else Future()
+
+
+def is_traced():
+    # type: () -> bool
+    """Whether the caller is inside a span."""
     trace = tracing.api()
+    if trace is None:
+        return False
     span = trace.get_current_span()
     try:
-        if span is not trace.INVALID_SPAN and span.get_span_context().is_valid and not tracing.is_suppressed():
-            return SpanFuture()
+        return span is not trace.INVALID_SPAN and span.get_span_context().is_valid and not tracing.is_suppressed()
     except Exception as error:  # OpenTelemetry may be misconfigured
         tracing.log_failure(error)
-    return Future()
+        return False
 
 
 def _end(span, sending):
