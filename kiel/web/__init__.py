@@ -1,7 +1,7 @@
 """Kafka integration for Tornado web applications (Python 3.8 and later)."""
 
 from kiel.web.backpressure import ProducingMixin
-from kiel.web.health import HealthHandler
+from kiel.web.health import HealthHandler, check_health
 from kiel.web.otel_metrics import instrument
 from kiel.web.prometheus import MetricsHandler
 from kiel.web.shutdown import RecordsLostError, run_until_stopped
@@ -15,6 +15,7 @@ __all__ = [
     "RecordsLostError",
     "TopicStream",
     "TopicStreamHandler",
+    "check_health",
     "instrument",
     "run_until_stopped",
 ]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Dict, Iterable, Iterator, List, Protocol, Union
 
 from kiel import settings
+from kiel.clients.blocking import BlockingProducer
 from kiel.clients.client import Client
 from kiel.clients.table import Table
 from kiel.exc import ConfigurationError
@@ -23,7 +24,15 @@ class ClientLike(Protocol):
 
 
 def client_list(clients: Iterable[Any], requirement: str = "clients must be a list of") -> List[ClientOrStream]:
-    """Return `clients` as a list, or raise a ConfigurationError that starts with `requirement`."""
+    """Return an exporter's `clients` as a list, or raise a ConfigurationError that starts with `requirement`."""
+    found = any_client_list(clients, requirement)
+    if any(isinstance(each, BlockingProducer) for each in found):
+        raise ConfigurationError("kiel's exporters do not support BlockingProducer; export its metrics() yourself")
+    return found
+
+
+def any_client_list(clients: Iterable[Any], requirement: str = "clients must be a list of") -> List[Any]:
+    """Like `client_list`, but also accept BlockingProducers."""
     text = "%s kiel clients and TopicStreams, " % requirement
     # Tornado passes the same object to every request, and the first one would exhaust an iterator.
     if isinstance(clients, Iterator) or not isinstance(clients, Iterable):

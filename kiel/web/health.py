@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import weakref
 from typing import Any, Dict, Iterable, List, MutableMapping, NamedTuple, Optional, Set, Tuple, Union
 
@@ -10,6 +9,8 @@ from tornado import web
 
 from kiel import clock, settings
 from kiel.clients import internal_api
+from kiel.clients.blocking import BlockingProducer
+from kiel.clients.broker_check import BrokerCheck
 from kiel.clients.client import Client
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.group import GroupConsumer
@@ -17,12 +18,12 @@ from kiel.clients.managed import ManagedConsumer
 from kiel.clients.producer import Producer
 from kiel.clients.share import ShareConsumer
 from kiel.clients.table import Table
-from kiel.exc import ConfigurationError
-from kiel.metrics.latency_histograms import REQUEST
+from kiel.exc import ConfigurationError, UsageError
 from kiel.processing.partition_state import RUNNING, WAITING
 from kiel.share.member import SESSION_SECONDS
 from kiel.type_aliases import TP
-from kiel.web.client_list_validation import ClientLike, ClientOrStream, client_list
+from kiel.web.client_list_validation import ClientLike, ClientOrStream, any_client_list
+from kiel.web.metric_collector import underlying_client
 from kiel.web.shutdown import is_shutting_down
 from kiel.web.stream.topic_stream import TopicStream
 
@@ -32,12 +33,9 @@ READY = "ready"
 
 STUCK_MS = 300000.0
 
-# Probes make an idle client contact a broker at this interval. It is not ready if no response arrives in the timeout.
-BROKER_CHECK_SECONDS = 5.0
-BROKER_TIMEOUT_SECONDS = 10.0
-
 MEMBERS = GroupConsumer, ShareConsumer
 Member = Union[GroupConsumer, ShareConsumer]
+Checked = Union[ClientOrStream, BlockingProducer]
 
 
 class Problem(NamedTuple):
@@ -45,6 +43,16 @@ class Problem(NamedTuple):
 
     text: str
     is_fatal: bool = False
+
+
+BUFFER_FULL = Problem("buffer full (buffer_bytes); the brokers are slow or unavailable")
+
+# {a BlockingProducer's state: its problem}. Each worker connects on first use, so that alone must not fail a probe.
+BLOCKING_PROBLEMS = {
+    "closed": Problem("closed"),
+    "disconnected": Problem("no broker is reachable or accepts the connection; see the log"),
+    "blocked": Problem("a partitioner or token provider blocks the producer's thread"),
+}
 
 
 class StallTracker:
@@ -62,42 +70,14 @@ class StallTracker:
         return {tp: now - since for tp, (_, since) in self._since.items()}
 
 
-class BrokerCheck:
-    """Detects an outage that an idle client would not notice. It never waits: a later probe gets the result."""
-
-    def __init__(self) -> None:
-        self._responses = 0
-        self._checked_at = float("-inf")
-        self._refreshing: Optional[asyncio.Future[None]] = None
-
-    def is_reachable(self, client: Client) -> bool:
-        """Return whether a broker responds, and refresh metadata unless other traffic shows that."""
-        cluster = client.cluster
-        now = clock.now()
-        responses = internal_api.durations(client).successes(REQUEST)
-        if responses != self._responses:
-            self._responses = responses
-            self._checked_at = now
-        if self._refreshing is not None and not self._refreshing.done():
-            # A consumer's request may be queued behind a long poll.
-            if now - self._checked_at > BROKER_TIMEOUT_SECONDS + getattr(client, "max_wait_time", 0) / 1000:
-                return False
-        elif (
-            cluster.is_out_of_reach
-            or now - self._checked_at >= BROKER_CHECK_SECONDS
-            or not any(map(cluster.connected, cluster.brokers))
-        ):
-            self._refreshing = cluster.heal()
-            self._checked_at = now
-        return not cluster.is_out_of_reach
-
-
 _broker_checks: MutableMapping[Client, BrokerCheck] = weakref.WeakKeyDictionary()
 _stall_trackers: MutableMapping[Client, StallTracker] = weakref.WeakKeyDictionary()
 
 
-def problems(client: ClientOrStream, stuck_ms: float = STUCK_MS) -> List[Problem]:
+def problems(client: Checked, stuck_ms: float = STUCK_MS) -> List[Problem]:
     """Return the current problems of a client, Table or TopicStream."""
+    if isinstance(client, BlockingProducer):
+        return _blocking_problems(client.health())
     if isinstance(client, Table):
         if not (client.health()["loaded"] or client.client.closing):
             return [Problem("topic %s is not loaded yet" % client.topic)]
@@ -133,8 +113,14 @@ def problems(client: ClientOrStream, stuck_ms: float = STUCK_MS) -> List[Problem
     if isinstance(client, Producer) and internal_api.is_fenced(client):
         return [Problem("fenced by another producer with the same transactional_id", is_fatal=True)]
     if isinstance(client, Producer) and internal_api.is_buffer_full(client):
-        return [Problem("buffer full (buffer_bytes); the brokers are slow or unavailable")]
+        return [BUFFER_FULL]
     return []
+
+
+def _blocking_problems(health: Dict[str, Any]) -> List[Problem]:
+    if health["state"] in BLOCKING_PROBLEMS:
+        return [BLOCKING_PROBLEMS[health["state"]]]
+    return [BUFFER_FULL] if health["is_buffer_full"] else []
 
 
 def _member_problems(consumer: Member, stuck_ms: float) -> Iterable[Problem]:
@@ -242,6 +228,45 @@ def _stall_limit(stuck_ms: Union[float, str, None]) -> float:
         raise ConfigurationError("stuck_ms must be a number or None, not %s" % settings.describe(stuck_ms)) from None
 
 
+def _report(clients: List[Checked], probe: str, stuck_ms: float, details: bool) -> Dict[str, Any]:
+    found = [
+        "%s: %s" % (type(client).__name__, problem.text)
+        for client in clients
+        for problem in problems(client, stuck_ms)
+        if problem.is_fatal or probe != ALIVE
+    ]
+    if probe != ALIVE and is_shutting_down():
+        found.append("shutting down")
+    report: Dict[str, Any] = {"status": "unavailable" if found else "ok", "problems": found}
+    if details:
+        consumers = [each for each in clients if isinstance(each, MEMBERS) and not each.closing]
+        report["consumers"] = [each.health() for each in consumers if internal_api.is_connected(each)]
+        tables = [each.health() for each in clients if isinstance(each, Table)]
+        if tables:
+            report["tables"] = tables
+    return report
+
+
+def check_health(
+    clients: Iterable[ClientLike], probe: str = READY, stuck_ms: Optional[float] = STUCK_MS, details: bool = False
+) -> Dict[str, Any]:
+    """Return the response of :class:`HealthHandler` as a dict, for the views of other web frameworks.
+
+    ``status`` is "ok" or "unavailable", and ``problems`` lists the reasons. Call it on the clients' event loop; any
+    thread may check a BlockingProducer.
+
+    :param probe: "ready" for readiness, or "alive" for liveness
+    :raises UsageError: a client belongs to another event loop or thread
+    """
+    checked = any_client_list(clients)
+    settings.one_of("probe", probe, (ALIVE, READY))
+    for client in [underlying_client(each) for each in checked if not isinstance(each, BlockingProducer)]:
+        if internal_api.is_connected(client) and not (client.closing or internal_api.is_on_loop(client)):
+            text = "check_health() must run on the event loop of its %s; call it from an async def view"
+            raise UsageError(text % type(client).__name__)
+    return _report(checked, probe, _stall_limit(stuck_ms), details)
+
+
 class HealthHandler(web.RequestHandler):
     """Serves liveness and readiness probes: 200 or 503, with a JSON object that lists the ``problems``.
 
@@ -259,28 +284,14 @@ class HealthHandler(web.RequestHandler):
     def initialize(
         self, clients: Iterable[ClientLike], stuck_ms: Optional[float] = STUCK_MS, details: bool = False
     ) -> None:
-        self._clients = client_list(clients)
+        self._clients = any_client_list(clients)
         self._stuck_ms = _stall_limit(stuck_ms)
         self._details = details
 
     def get(self, question: str = READY) -> None:
-        found = [
-            "%s: %s" % (type(client).__name__, problem.text)
-            for client in self._clients
-            for problem in problems(client, self._stuck_ms)
-            if problem.is_fatal or question != ALIVE
-        ]
-        if question != ALIVE and is_shutting_down():
-            found.append("shutting down")
-        self.set_status(503 if found else 200)
+        report = _report(self._clients, question, self._stuck_ms, self._details)
+        self.set_status(503 if report["problems"] else 200)
         self.set_header("Cache-Control", "no-store")
-        report: Dict[str, Any] = {"status": "unavailable" if found else "ok", "problems": found}
-        if self._details:
-            consumers = [each for each in self._clients if isinstance(each, MEMBERS) and not each.closing]
-            report["consumers"] = [each.health() for each in consumers if internal_api.is_connected(each)]
-            tables = [each.health() for each in self._clients if isinstance(each, Table)]
-            if tables:
-                report["tables"] = tables
         self.write(report)
 
     def head(self, question: str = READY) -> None:

@@ -1,58 +1,48 @@
-"""BlockingProducer in threads, across forks and at exit."""
+"""BlockingProducer's records, buffer, health and metrics."""
 
 import concurrent.futures
+import contextvars
+import gc
 import itertools
 import linecache
 import os
-import queue
-import subprocess
 import sys
-import textwrap
 import threading
+import time
+import weakref
 
 import pytest
 
 import kiel
-from tests.support.embedded import ROOT
+from kiel.clients import blocking
+from kiel.clients.blocking import producer_thread
+from kiel.web import check_health, instrument
+from tests.blocking.support_py3 import until
 
 pytestmark = pytest.mark.embedded
 
 
-@pytest.fixture(autouse=True)
-def allow_outage_warnings(logbook):
-    yield
-    logbook.allow("no broker could be reached")
+def own_threads():
+    return [each for each in threading.enumerate() if each.name.startswith("kiel-producer")]
 
 
-def run_script(brokers, source, prelude=""):
-    """Run `source` with a module-level producer that lingers until it is flushed. Returns (stdout, stderr)."""
-    header = "%s\nimport os, sys, kiel\nproducer = kiel.BlockingProducer(%r, linger_ms=100000)\n" % (prelude, brokers)
-    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", header + textwrap.dedent(source)]
-    result = subprocess.run(command, env=dict(os.environ, PYTHONPATH=ROOT), capture_output=True, text=True, timeout=60)
-    assert result.returncode == 0, result.stderr
-    return result.stdout, result.stderr
-
-
-def test_thread_starts_on_first_produce_and_stops_on_close(cluster):
-    def threads():
-        return [each for each in threading.enumerate() if each.name == "kiel-producer"]
-
+def test_threads_start_on_first_produce_and_stop_on_close(cluster):
     with kiel.BlockingProducer(cluster.brokers) as producer:
         producer.flush()
-        assert threads() == []
+        assert own_threads() == []
         sent = producer.produce("orders", 1)
         assert isinstance(sent, concurrent.futures.Future) and not sent.cancel()
         assert sent.result()[:3] == ("orders", 0, 0)
     producer.close()
-    assert threads() == []
+    assert own_threads() == []
     with pytest.raises(kiel.ClosedError):
         producer.produce("orders", 2)
 
 
 def produce_with_interrupt(producer, line, handler):
-    """Produce a record, and simulate a signal by calling `handler` before the `line`-th line that submit() executes.
+    """Produce a record and wait for it. Simulate a signal by calling `handler` before the package's `line`-th line.
 
-    Return whether submit() executed that many lines.
+    Return whether it executed that many lines.
     """
     lines = []
 
@@ -62,35 +52,42 @@ def produce_with_interrupt(producer, line, handler):
             # A tracer, unlike a signal, could also raise between a with block and the release of its lock.
             if len(lines) == line and "with " not in linecache.getline(frame.f_code.co_filename, frame.f_lineno):
                 handler()
-        return trace if frame.f_code.co_name == "submit" else None
+        is_traced = os.path.dirname(frame.f_code.co_filename) == os.path.dirname(blocking.__file__)
+        return trace if is_traced and frame.f_code.co_name != "__init__" else None
 
     sys.settrace(trace)
     try:
-        producer.produce("orders", line)
+        producer.produce("orders", line).result(60)
     finally:
         sys.settrace(None)
     return len(lines) >= line
 
 
+@pytest.mark.parametrize("is_started", [False, True])
 @pytest.mark.parametrize("action", ["close", "flush", "raise"])
-def test_signal_handler_may_interrupt_any_line_of_produce(cluster, action):
+def test_signal_handler_may_interrupt_any_line_of_produce_and_result(cluster, action, is_started):
     def stop():
         raise SystemExit
 
     expected = []
     for line in itertools.count(1):
-        with kiel.BlockingProducer(cluster.brokers) as producer:
-            producer.produce("orders", -line)
-            expected.append(-line)
+        # The first record fills this buffer.
+        with kiel.BlockingProducer(cluster.brokers, buffer_bytes=1024) as producer:
+            if is_started:
+                producer.produce("orders", -line)
+                expected.append(-line)
             try:
                 if not produce_with_interrupt(producer, line, getattr(producer, action, stop)):
                     break
                 expected.append(line)
             except (kiel.ClosedError, SystemExit):
                 assert action != "flush"
-            producer.flush()
+            if action != "close":
+                producer.produce("orders", "later").result(60)
+                expected.append("later")
     stored = cluster.values("orders")[:-1]
-    assert line > 8 and [each for each in stored if action != "raise" or each in expected] == expected
+    assert line > 30 and [each for each in stored if action != "raise" or each in expected] == expected
+    until(lambda: own_threads() == [])
 
 
 def test_records_of_each_thread_stay_in_order_with_a_small_buffer(cluster):
@@ -177,20 +174,6 @@ def test_close_timeout_raises_and_fails_unsent_records(cluster, logbook):
     logbook.expect("were not acknowledged")
 
 
-def test_flush_and_close_in_a_done_callback_raise_usage_error(cluster):
-    errors = queue.Queue()
-
-    def callback(_):
-        for call in producer.flush, producer.close:
-            with pytest.raises(kiel.UsageError) as raised:
-                call()
-            errors.put(str(raised.value))
-
-    with kiel.BlockingProducer(cluster.brokers, linger_ms=100000) as producer:
-        producer.produce("orders", 1).add_done_callback(callback)
-    assert "deadlock" in errors.get_nowait() and "deadlock" in errors.get_nowait()
-
-
 def test_invalid_settings_fail_in_the_constructor():
     with pytest.raises(kiel.ConfigurationError, match="no transactions"):
         kiel.BlockingProducer("localhost", transactional_id="id")
@@ -198,74 +181,160 @@ def test_invalid_settings_fail_in_the_constructor():
         kiel.BlockingProducer("localhost", acks=1)
 
 
-def test_forked_child_neither_duplicates_nor_loses_parent_records(cluster):
-    source = """
-        producer.produce("orders", "connected")
-        producer.flush()
-        pending = producer.produce("orders", "parent")
-        if os.fork() == 0:
-            try:
-                pending.result()
-            except kiel.UsageError as error:
-                producer.produce("orders", "child")
-            sys.exit()
-        os.wait()
-        producer.produce("orders", "parent again")
-    """
-    assert run_script(cluster.brokers, source) == ("", "")
-    assert cluster.values("orders") == ["connected", "child", "parent", "parent again"]
+def test_concurrent_close_neither_loses_nor_sends_a_refused_record(cluster):
+    def send(name):
+        accepted = []
+        with pytest.raises(kiel.ClosedError):
+            for number in itertools.count():
+                accepted.append((producer.produce("orders", [name, number]), [name, number]))
+        return accepted
 
-
-def test_fork_waits_until_the_producer_thread_holds_no_lock(cluster):
-    """The test's lock represents any lock that the producer thread acquires, such as the lock of a lazy import."""
-    source = """
-        import threading, time
-        lock, entered = threading.Lock(), threading.Event()
-
-        def partitioner(key, partitions):
-            with lock:
-                entered.set()
-                time.sleep(0.2)
-            return 0
-
-        producer = kiel.BlockingProducer(%r, partitioner=partitioner)
-        producer.produce("orders", "parent")
-        entered.wait()
-        if os.fork() == 0:
-            assert not lock.locked()
-            producer.produce("orders", "child")
-            sys.exit()
-        os.wait()
-    """
-    assert run_script(cluster.brokers, source % cluster.brokers) == ("", "")
-    assert sorted(cluster.values("orders")) == ["child", "parent"]
-
-
-def test_flush_at_exit_can_still_resolve_host_names(cluster):
-    """The connection attempt starts only after Python has shut its executors down."""
-    source = """
-        import atexit, threading
-        exiting, connect = threading.Event(), kiel.Producer.connect
-        kiel.Producer.connect = lambda self: exiting.wait() and connect(self)
-        atexit.register(exiting.set)
-        producer.produce("orders", 1)
-    """
-    assert run_script(cluster.bootstrap.replace("127.0.0.1", "localhost"), source) == ("", "")
-    assert cluster.values("orders") == [1]
-
-
-def test_exit_logs_unsent_records(refusing_address):
-    source = 'kiel.clients.blocking.EXIT_TIMEOUT_MS = 100; producer.produce("orders", 1)'
-    assert "exiting: 1 records were not acknowledged" in run_script(refusing_address, source)[1]
-
-
-def test_produce_raises_usage_error_under_gevent_monkey_patching(refusing_address):
-    pytest.importorskip("gevent")
-    source = """
+    producer = kiel.BlockingProducer(cluster.brokers, buffer_bytes=20000)
+    with concurrent.futures.ThreadPoolExecutor(50) as pool:
+        senders = [pool.submit(send, name) for name in range(50)]
         try:
-            producer.produce("orders", 1)
-        except kiel.UsageError as error:
-            print(error)
-    """
-    printed, logged = run_script(refusing_address, source, "from gevent import monkey; monkey.patch_all()")
-    assert "gevent" in printed and "Django" in printed and logged == ""
+            # Every waiting thread gets its turn.
+            until(lambda: len({name for name, _ in cluster.values("orders")}) == 50)
+        finally:
+            producer.close()
+    stored = cluster.values("orders")
+    accepted = [each for sender in senders for each in sender.result()]
+    assert len(stored) == len(accepted) and all(stored[sent.result(0).offset] == value for sent, value in accepted)
+
+
+def test_full_buffer_raises_from_try_produce_and_at_the_timeout_from_produce(cluster, monkeypatch):
+    with kiel.BlockingProducer(cluster.brokers, buffer_bytes=1024, linger_ms=100000) as producer:
+        producer.try_produce("orders", 1)
+        with pytest.raises(kiel.BufferFullError, match="1 records"):
+            producer.try_produce("orders", 2)
+        assert producer.health()["is_buffer_full"]
+        assert "buffer full" in check_health([producer])["problems"][0]
+        with monkeypatch.context() as patch, pytest.raises(kiel.BufferFullError):
+            patch.setattr(producer_thread.Latch, "wait", lambda *_: False)
+            producer.produce("orders", 3)
+        producer.flush()
+        producer.try_produce("orders", 4)
+        assert producer.metrics()["refused"] == {"BufferFullError": 2}
+    assert cluster.values("orders") == [1, 4]
+
+
+def test_record_keeps_its_timestamp_while_it_waits_for_the_first_connection(cluster):
+    cluster.broker_down()
+    with kiel.BlockingProducer(cluster.brokers) as producer:
+        sent = producer.produce("orders", 1)
+        returned_ms = time.time() * 1000
+        until(lambda: time.time() * 1000 > returned_ms + 5 and producer.health()["state"] == "disconnected")
+        cluster.broker_up()
+        assert sent.result().timestamp <= returned_ms
+
+
+def test_delivery_timeout_includes_the_wait_for_the_first_connection(cluster, logbook, monkeypatch):
+    cluster.broker_down()
+    cluster.set_leader("orders", 0, None)
+    with kiel.BlockingProducer(cluster.brokers, delivery_timeout_ms=100000) as producer:
+        now = kiel.clock.now
+        with monkeypatch.context() as patch:
+            # The call was made 99 seconds ago.
+            patch.setattr(producer_thread, "clock", type("Clock", (), dict(vars(kiel.clock), now=lambda: now() - 99)))
+            sent = producer.produce("orders", 1)
+        cluster.broker_up()
+        assert isinstance(sent.exception(50).cause, kiel.DeadlineError)
+    logbook.expect("delivery_timeout_ms")
+
+
+def test_invalid_records_fail_immediately_without_a_connection(refusing_address, logbook):
+    with kiel.BlockingProducer(refusing_address, max_request_bytes=1024) as producer:
+        assert isinstance(producer.produce("orders", "x" * 2000).exception(0).cause, kiel.RecordTooLargeError)
+        assert isinstance(producer.produce("orders", 1, timestamp="now").exception(0).cause, kiel.ConfigurationError)
+    assert producer.metrics()["refused"] == {"RecordTooLargeError": 1, "ConfigurationError": 1}
+    logbook.expect("cannot be sent")
+
+
+def test_producer_keeps_nothing_of_the_callers_context(cluster):
+    class Request:
+        pass
+
+    variable = contextvars.ContextVar("request")
+
+    def view():
+        variable.set(Request())
+        producer.produce("orders", 1)
+        return weakref.ref(variable.get())
+
+    cluster.broker_down()
+    with kiel.BlockingProducer(cluster.brokers) as producer:
+        request = contextvars.copy_context().run(view)
+        gc.collect()
+        assert request() is None
+        cluster.broker_up()
+
+
+def test_denied_topic_fails_only_its_own_records(cluster, logbook):
+    cluster.topic_error("secret", "TOPIC_AUTHORIZATION_FAILED")
+    with kiel.BlockingProducer(cluster.brokers) as producer:
+        assert producer.produce("secret", 1).exception().cause.name == "TOPIC_AUTHORIZATION_FAILED"
+        assert producer.produce("orders", 1).result().offset == 0
+    logbook.expect("secret")
+
+
+def test_health_follows_an_outage_without_any_record(cluster):
+    def wait_for_state(state):
+        until(lambda: producer.health()["state"] == state, producer.health)
+        assert check_health([producer], "alive") == {"status": "ok", "problems": []}
+
+    with kiel.BlockingProducer(cluster.brokers) as producer:
+        cluster.broker_down()
+        assert check_health([producer]) == {"status": "ok", "problems": []}
+        # Both before and after the first connection
+        for _ in range(2):
+            cluster.broker_down()
+            wait_for_state("disconnected")
+            assert "no broker" in producer.health()["error"]
+            assert check_health([producer])["status"] == "unavailable"
+            cluster.broker_up()
+            wait_for_state("connected")
+            assert check_health([producer])["status"] == "ok"
+    assert check_health([producer])["problems"] == ["BlockingProducer: closed"]
+
+
+def test_health_and_metrics_report_a_blocked_thread(cluster, monkeypatch):
+    entered = threading.Event()
+    released = threading.Event()
+
+    def partitioner(key, partitions):
+        entered.set()
+        released.wait(60)
+        return 0
+
+    monkeypatch.setattr(producer_thread, "ANSWER_SECONDS", 0.01)
+    with kiel.BlockingProducer(cluster.brokers, partitioner=partitioner) as producer:
+        producer.produce("orders", 1)
+        entered.wait(60)
+        assert "blocks" in check_health([producer])["problems"][0]
+        with pytest.raises(kiel.DeadlineError, match="partitioner"):
+            producer.metrics()
+        released.set()
+
+
+def test_metrics_count_pending_and_acknowledged_records(cluster):
+    with kiel.BlockingProducer(cluster.brokers) as producer:
+        assert producer.metrics()["produced"] == {} and own_threads() == []
+        cluster.broker_down()
+        producer.produce("orders", 1)
+        assert producer.metrics()["unsent_records"] == 1 and producer.metrics()["buffered_bytes"] > 1024
+        cluster.broker_up()
+        producer.flush()
+        assert producer.metrics()["unsent_records"] == producer.metrics()["buffered_bytes"] == 0
+    assert producer.metrics()["produced"]["orders"][0]["records"] == 1
+    with pytest.raises(kiel.ConfigurationError, match="do not support BlockingProducer"):
+        instrument(producer)
+
+
+def test_partitioner_that_exits_fails_the_records_and_closes_the_producer(cluster, logbook):
+    producer = kiel.BlockingProducer(cluster.brokers, partitioner=lambda *_: sys.exit())
+    assert isinstance(producer.produce("orders", 1).exception(60).cause, kiel.ClosedError)
+    with pytest.raises(kiel.ClosedError):
+        producer.produce("orders", 2)
+    with pytest.raises(kiel.DeadlineError, match="1 records"):
+        producer.close()
+    logbook.expect("stopped the producer's thread")

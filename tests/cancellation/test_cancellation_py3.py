@@ -189,5 +189,5 @@ def test_every_public_awaitable_has_a_cancellation_scenario():
     # finish() returns Tornado's own Future. abandon() is internal and synchronous.
     awaitables -= {("ProducingMixin", "finish"), ("PartitionAllocator", "abandon")}
     # Its concurrent.futures.Future cannot be cancelled, which tests/blocking checks.
-    awaitables.remove(("BlockingProducer", "produce"))
+    awaitables -= {("BlockingProducer", "produce"), ("BlockingProducer", "try_produce")}
     assert awaitables - {(each.kind, name) for each in SCENARIOS for name in each.covers} == set()

@@ -39,7 +39,8 @@ COVERED.update(("docs/tracing.rst", text) for text in blocks.TRACING)  # by test
 COVERED.update(("docs/integration.rst", text) for text in ("def store_next", "def poll"))  # by test_child_tasks_py3.py
 COVERED.add(("README.md", "run_until_stopped"))  # by test_readme_service_py3.py
 COVERED.add(("docs/share_groups.rst", ""))  # by test_share_groups_py3.py
-COVERED.add(("docs/blocking.rst", "Celery("))  # by tests/blocking/test_celery_and_gunicorn_py3.py
+COVERED.add(("docs/blocking.rst", "Celery("))  # by tests/blocking/test_servers_py3.py
+COVERED.update(("docs/blocking.rst", text) for text in ("BaseCommand", "JsonResponse"))  # by test_django_py3.py
 COVERED.add(("docs/testing.rst", ""))  # every block, by test_testing_py3.py
 COVERED.add(("docs/schemas.rst", ""))  # every block, by test_schemas_py3.py
 
@@ -270,7 +271,7 @@ def test_fastapi_example_produces_processes_and_reports_health(application, kiel
         async with app.router.lifespan_context(app):
             assert await request(app, "POST", "/orders", b"item=book") == (200, {"partition": 0, "offset": 0})
             assert await billed.get() == {"item": "book"}
-            assert (await request(app, "GET", "/health"))[0] == 200
+            assert await request(app, "GET", "/health") == (200, {"status": "ok", "problems": []})
         assert (await request(app, "GET", "/health"))[0] == 503
 
     asyncio.run(scenario())

@@ -6,6 +6,8 @@ Unlike ``slow`` tests, they still run on the other Python versions. An entry is 
 LENGTHY = frozenset(
     "tests/" + entry
     for entry in """
+    blocking/test_green_threads_py3.py
+    blocking/test_processes_py3.py
     blocking/test_producer_py3.py
     cancellation/test_cancellation_py3.py
     cli/test_admin_commands_py3.py

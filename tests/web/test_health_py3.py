@@ -9,7 +9,8 @@ from tornado.httpserver import HTTPServer
 from tornado.testing import bind_unused_port
 
 import kiel
-from kiel.web import HealthHandler, MetricsHandler, TopicStream, health
+from kiel.clients import broker_check
+from kiel.web import HealthHandler, MetricsHandler, TopicStream, check_health, health
 from tests.support import batches
 from tests.support.clients import grouped_consumer_of
 from tests.support.processing_helpers import member, produce_orders, until
@@ -314,8 +315,8 @@ def test_idle_producer_reports_unreachable_broker_and_recovers(on_scripted_clust
             await producer.produce("orders", 1)
             assert not health.problems(producer)
             if outage == "is silent":
-                monkeypatch.setattr(health, "BROKER_CHECK_SECONDS", 0.05)
-                monkeypatch.setattr(health, "BROKER_TIMEOUT_SECONDS", 0.05)
+                monkeypatch.setattr(broker_check, "BROKER_CHECK_SECONDS", 0.05)
+                monkeypatch.setattr(broker_check, "BROKER_TIMEOUT_SECONDS", 0.05)
                 broker.on("metadata", Never())
             else:
                 broker.down()
@@ -390,3 +391,25 @@ def test_stuck_ms_may_be_none_or_a_numeric_string(stuck_ms, limit):
     handler = object.__new__(HealthHandler)
     handler.initialize([], stuck_ms=stuck_ms)
     assert handler._stuck_ms == limit
+
+
+def test_check_health_returns_the_handlers_verdicts(brokers, logbook):
+    async def scenario():
+        producer = kiel.Producer(brokers)
+        with kiel.BlockingProducer(brokers) as blocking:
+            prober = HealthProber(producer, blocking)
+            assert await prober.probe("ready") == (503, ["Producer: not connected yet"])
+            assert check_health([producer]) == {"status": "unavailable", "problems": ["Producer: not connected yet"]}
+            assert check_health([producer], "alive") == {"status": "ok", "problems": []}
+            async with producer:
+                assert check_health([producer, blocking], details=True)["status"] == "ok"
+                with pytest.raises(kiel.UsageError, match="async def"):
+                    await asyncio.get_running_loop().run_in_executor(None, check_health, [producer])
+        prober.close()
+        with pytest.raises(kiel.ConfigurationError, match="probe"):
+            check_health([producer], "liveness")
+        with pytest.raises(kiel.ConfigurationError, match="list"):
+            check_health(producer)
+
+    asyncio.run(scenario())
+    logbook.expect("503 GET /health/ready")

@@ -1,0 +1,123 @@
+"""Pauses the producers' threads for a fork, and flushes them when the process ends."""
+
+from __future__ import annotations
+
+import atexit
+import os
+import sys
+import threading
+from typing import TYPE_CHECKING, List, Set
+
+from kiel import escaping
+from kiel.clients.blocking import green_threads
+from kiel.exc import DeadlineError, UsageError
+
+if TYPE_CHECKING:
+    from kiel.clients.blocking.producer_thread import ProducerThread
+
+log = escaping.logger(__package__)
+
+# How long a process that exits without close() waits for its records
+EXIT_TIMEOUT_MS = 5000
+
+# How long a fork waits for a thread to become idle
+FORK_TIMEOUT_SECONDS = 5.0
+
+# A forked child keeps its parent's entries: finalizing their event loops would disturb the parent's sockets.
+_open_threads: Set[ProducerThread] = set()
+_forking = threading.local()
+# The ids of the multiprocessing children that close their producers at exit
+_watched: Set[int] = set()
+_EXIT_THREAD = "kiel-producer-exit"
+
+
+def register(thread: ProducerThread) -> None:
+    """Call this before `thread` starts. Raise UsageError if it could not run."""
+    if not getattr(sys.modules.get("uwsgi"), "has_threads", True):
+        raise UsageError(
+            "BlockingProducer sends records from a thread, which this uWSGI does not run between requests; "
+            "start uWSGI with enable-threads"
+        )
+    multiprocessing = sys.modules.get("multiprocessing.process")
+    if multiprocessing is not None and multiprocessing.parent_process() is not None and os.getpid() not in _watched:
+        _register_in_multiprocessing_child()
+        _watched.add(os.getpid())
+    _open_threads.add(thread)
+
+
+def unregister(thread: ProducerThread) -> None:
+    _open_threads.discard(thread)
+
+
+def _own_threads() -> List[ProducerThread]:
+    return [each for each in list(_open_threads) if each.pid == os.getpid()]
+
+
+def _before_fork() -> None:
+    """Pause the threads while they are idle. A lock that one holds, such as an import's, stays locked in the child."""
+    _forking.paused = []
+    _forking.is_late = False
+    for owner in sorted(_own_threads(), key=id):
+        # The first two may be waiting for the last.
+        for thread in owner.callbacks.thread, owner.logs.worker.thread, owner.thread:
+            if thread.busy.acquire(timeout=FORK_TIMEOUT_SECONDS):
+                _forking.paused.append(thread)
+            else:
+                _forking.is_late = True
+
+
+def _after_fork_in_parent() -> None:
+    for thread in _forking.paused:
+        thread.busy.release()
+    if _forking.is_late:
+        log.warning("forked while a callback blocked a producer's thread; the child may be unable to produce")
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(before=_before_fork, after_in_parent=_after_fork_in_parent)
+
+
+def _register_in_multiprocessing_child() -> None:
+    """Such a child skips the ``atexit`` functions that it has inherited, but runs multiprocessing's finalizers."""
+    import multiprocessing.util
+
+    if multiprocessing.util.is_exiting():
+        _close_after_other_threads()
+    else:
+        multiprocessing.util.Finalize(None, _close_after_other_threads, exitpriority=-1)
+
+
+def _other_threads() -> List[threading.Thread]:
+    """Return the threads that the process waits for before it exits, except for the main thread and kiel's."""
+    found = [each for each in threading.enumerate() if not each.daemon and each.is_alive()]
+    return [each for each in found if each is not threading.main_thread() and each.name != _EXIT_THREAD]
+
+
+def _close_after_other_threads() -> None:
+    """Before Python 3.13, finalizers run while other threads may still produce, or wait for the main thread to end."""
+
+    def wait_and_close() -> None:
+        for others in iter(_other_threads, []):
+            others[0].join()
+        _close_at_exit()
+
+    # A child does not wait for eventlet's threads.
+    if _other_threads() and not green_threads.are_from_eventlet():
+        threading.Thread(target=wait_and_close, name=_EXIT_THREAD, daemon=False).start()
+    else:
+        _close_at_exit()
+
+
+@atexit.register
+def _close_at_exit() -> None:
+    threads = _own_threads()
+    errors = []
+    for thread in threads:
+        thread.begin_closing(EXIT_TIMEOUT_MS)
+    for thread in threads:
+        try:
+            thread.close(EXIT_TIMEOUT_MS)
+        except DeadlineError as error:
+            errors.append(error)
+    for each in errors:
+        log.warning("exiting: %s; call close() with a longer timeout_ms to wait for them", each)

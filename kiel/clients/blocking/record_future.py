@@ -1,0 +1,159 @@
+"""The Future that BlockingProducer.produce() returns."""
+
+from __future__ import annotations
+
+import concurrent.futures
+import functools
+import os
+import time
+from typing import TYPE_CHECKING, Any, Callable, List, Optional, Union
+
+from kiel import clock, escaping
+from kiel.clients.blocking.threads import Latch
+from kiel.clients.record import RecordMetadata
+from kiel.exc import UsageError
+from kiel.producing.spans import Traced
+
+if TYPE_CHECKING:
+    from kiel.clients.blocking.producer_thread import ProducerThread
+
+log = escaping.logger(__package__)
+
+# While this many callbacks are due, add_done_callback() slows its caller down. Its wait has to be short, because the
+# caller may hold a lock that the callbacks need.
+MAX_DUE_CALLBACKS = 10000
+MAX_CALLBACK_WAIT_SECONDS = 0.1
+
+
+class RecordFuture(concurrent.futures.Future):  # type: ignore[type-arg]  # generic at run time from Python 3.9
+    """Cannot be cancelled, runs its callbacks outside the producer's thread, and raises where a wait would never end.
+
+    It takes no lock. The base class's condition would cost more than the rest of a record, and a signal handler that
+    interrupted its holder could not flush. Only ``wait()`` and ``as_completed()`` make it initialize the base class.
+    """
+
+    def __init__(self, owner: ProducerThread, topic: str) -> None:
+        self.topic = topic
+        self._owner = owner
+        self._outcome: Union[RecordMetadata, BaseException, None] = None
+        # They are called in the thread that sets the outcome. Whoever removes one calls it.
+        self._listeners: List[Callable[[], object]] = []
+
+    def cancel(self) -> bool:
+        return False
+
+    def cancelled(self) -> bool:
+        return False
+
+    def running(self) -> bool:
+        return self._outcome is None
+
+    def done(self) -> bool:
+        return self._outcome is not None
+
+    def result(self, timeout: Optional[float] = None) -> RecordMetadata:
+        outcome = self._wait(timeout)
+        if isinstance(outcome, BaseException):
+            raise outcome
+        return outcome
+
+    def exception(self, timeout: Optional[float] = None) -> Optional[BaseException]:
+        outcome = self._wait(timeout)
+        return outcome if isinstance(outcome, BaseException) else None
+
+    def _wait(self, timeout: Optional[float]) -> Union[RecordMetadata, BaseException]:
+        if self._outcome is None:
+            if self._owner.pid != os.getpid():
+                raise UsageError("this record was produced before a fork; only the parent process gets its result")
+            self._owner.refuse_own_thread("waiting for a record")
+            latch = Latch()
+            self._listen(latch.set)
+            if not latch.wait(timeout):
+                self._remove(latch.set)
+        if self._outcome is None:
+            raise concurrent.futures.TimeoutError()
+        return self._outcome
+
+    def add_done_callback(self, fn: Callable[[Any], object]) -> None:
+        due = self._owner.callbacks.calls
+        if len(due) >= MAX_DUE_CALLBACKS and not self._owner.is_own_thread():
+            deadline = clock.now() + MAX_CALLBACK_WAIT_SECONDS
+            while len(due) >= MAX_DUE_CALLBACKS and clock.now() < deadline:
+                time.sleep(0.005)
+        self._listen(functools.partial(self._dispatch, fn))
+
+    def set_result(self, result: RecordMetadata) -> None:
+        self._owner.release(self)
+        self._outcome = result
+        if self._listeners:
+            self._notify()
+
+    def set_exception(self, exception: Optional[BaseException]) -> None:
+        self._owner.release(self, exception)
+        self._outcome = exception
+        self._notify()
+
+    def _listen(self, listener: Callable[[], object]) -> None:
+        self._listeners.append(listener)
+        if self._outcome is not None and self._remove(listener):
+            listener()
+
+    def _remove(self, listener: Callable[[], object]) -> bool:
+        try:
+            self._listeners.remove(listener)
+        except ValueError:
+            return False
+        return True
+
+    def _notify(self) -> None:
+        for listener in self._listeners.copy():
+            if self._remove(listener):
+                listener()
+
+    def _dispatch(self, callback: Callable[[Any], object]) -> None:
+        if self._owner.thread.is_current():
+            self._owner.callbacks.submit(functools.partial(self._call, callback))
+        else:
+            self._call(callback)
+
+    def _call(self, callback: Callable[[Any], object]) -> None:
+        try:
+            callback(self)
+        except Exception:  # the application's callback may raise anything
+            log.exception("a done-callback of a record failed")
+
+    def initialize_base(self) -> None:
+        """Create the attributes of the base class, and keep its state up to date. Threads may do this concurrently."""
+        template: concurrent.futures.Future[None] = concurrent.futures.Future()
+        template.set_running_or_notify_cancel()
+        for name, value in vars(template).items():
+            vars(self).setdefault(name, value)
+        if vars(self).setdefault("_template", template) is template:
+            self._listen(self._finish_base)
+
+    def _finish_base(self) -> None:
+        if isinstance(self._outcome, BaseException):
+            super().set_exception(self._outcome)
+        else:
+            super().set_result(self._outcome)
+
+
+class _BaseAttribute:
+    """Stands in for an instance attribute of the base class until its first use."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+
+    def __get__(self, future: Optional[RecordFuture], _: object = None) -> Any:
+        if future is None:
+            return self
+        future.initialize_base()
+        return vars(future)[self._name]
+
+
+for _name in vars(concurrent.futures.Future()):
+    setattr(RecordFuture, _name, _BaseAttribute(_name))
+
+
+class TracedRecordFuture(Traced, RecordFuture):
+    """Its span starts in the calling thread, so the producer's thread needs nothing of the caller's context."""

@@ -1,0 +1,152 @@
+"""The daemon threads of a BlockingProducer. None relies on Python's fork hooks, which uWSGI does not call."""
+
+from __future__ import annotations
+
+import collections
+import concurrent.futures
+import contextvars
+import os
+import threading
+import traceback
+from typing import Any, Callable, Deque, Optional
+
+from kiel.clients.blocking import green_threads
+
+
+class Latch:
+    """Like ``threading.Event`` without ``clear()``, but a signal handler can interrupt it anywhere."""
+
+    __slots__ = ("is_set", "_lock")
+
+    def __init__(self) -> None:
+        self.is_set = False
+        self._lock = threading.Lock()
+        self._lock.acquire()
+
+    def set(self) -> None:
+        """Release all waiters. Only one thread may call this."""
+        if not self.is_set:
+            self.is_set = True
+            self._lock.release()
+
+    def wait(self, seconds: Optional[float]) -> bool:
+        if not self.is_set:
+            if seconds is None or seconds > threading.TIMEOUT_MAX / 2:
+                is_acquired = self._lock.acquire()
+            else:
+                is_acquired = self._lock.acquire(timeout=max(0, seconds))
+            if is_acquired:
+                self._lock.release()
+        return self.is_set
+
+
+class DaemonThread:
+    """Runs a function once.
+
+    The thread holds ``busy`` whenever it runs code that may hold other locks.
+    """
+
+    def __init__(self, name: str) -> None:
+        self.busy = threading.RLock()
+        self._name = name
+        self._claim = threading.Lock()
+        self._ended = Latch()
+        self._thread: Optional[threading.Thread] = None
+        self._ident: Optional[int] = None
+
+    def start(self, function: Callable[[], None], if_started: Callable[[], None] = lambda: None) -> None:
+        """Call `function` in the thread. An interrupted call can be repeated; a surplus one calls `if_started`."""
+        threading.Thread(target=self._run, args=(function, if_started), name=self._name, daemon=True).start()
+
+    def _run(self, function: Callable[[], None], if_started: Callable[[], None]) -> None:
+        if not self._claim.acquire(blocking=False):
+            if_started()
+            return
+        self._thread = threading.current_thread()
+        self._ident = threading.get_ident()
+        try:
+            with self.busy:
+                function()
+        finally:
+            self._ident = None
+            self._ended.set()
+
+    def is_current(self) -> bool:
+        # After a fork by uWSGI, current_thread() can return an object that belongs to one of the parent's threads.
+        return threading.get_ident() == self._ident
+
+    def join(self, seconds: Optional[float]) -> bool:
+        """Return whether the thread has ended within `seconds`."""
+        if not self._ended.wait(seconds):
+            return False
+        assert self._thread is not None
+        self._thread.join(seconds)
+        return True
+
+
+class Worker:
+    """Makes calls in order, in its own thread."""
+
+    def __init__(self, name: str) -> None:
+        self.thread = DaemonThread(name)
+        self.calls: Deque[Optional[Callable[[], None]]] = collections.deque()
+        self._has_calls = threading.Event()
+        self._pid = os.getpid()
+
+    def start(self) -> None:
+        self.thread.start(self._run)
+
+    def submit(self, call: Optional[Callable[[], None]]) -> None:
+        """Queue `call`. None ends the thread."""
+        self.calls.append(call)
+        if not self._has_calls.is_set():
+            self._has_calls.set()
+
+    def _run(self) -> None:
+        while True:
+            self.thread.busy.release()
+            try:
+                if not self.calls:
+                    self._has_calls.wait()
+                    self._has_calls.clear()
+                green_threads.suspend_if_forked(self._pid)
+            finally:
+                self.thread.busy.acquire()
+            if self.calls:
+                call = self.calls.popleft()
+                if call is None:
+                    return
+                try:
+                    call()
+                except Exception:  # only a logging handler raises here, so the error cannot be logged
+                    traceback.print_exc()
+                except (KeyboardInterrupt, SystemExit) as error:
+                    # In an OS thread, these end only the call.
+                    green_threads.forward_to_main(error)
+                # An idle thread must not keep the application's objects alive.
+                del call
+
+
+class Executor(concurrent.futures.ThreadPoolExecutor):
+    """Runs each of an event loop's rare blocking calls, such as a DNS lookup, in a new daemon thread.
+
+    asyncio requires the base class, but its threads do not suit. Python stops them before ``atexit``, when the last
+    flush may need one, and a uWSGI worker would wait forever for those of its parent.
+    """
+
+    def submit(self, function: Callable[..., Any], *arguments: Any) -> concurrent.futures.Future[Any]:  # type: ignore[override]
+        future: concurrent.futures.Future[Any] = concurrent.futures.Future()
+        context = contextvars.copy_context()
+
+        def run() -> None:
+            if future.set_running_or_notify_cancel():
+                try:
+                    future.set_result(context.run(function, *arguments))
+                except BaseException as error:  # the caller raises it
+                    future.set_exception(error)
+
+        try:
+            threading.Thread(target=run, name="kiel-producer-executor", daemon=True).start()
+        except RuntimeError:  # Some Python versions start no thread at exit.
+            run()
+        return future

@@ -1,0 +1,78 @@
+"""The Django examples of docs/blocking.rst, in a real Django project."""
+
+import contextlib
+import pathlib
+import sqlite3
+import sys
+
+import pytest
+
+from tests.blocking.support_py3 import require, run_script, until
+from tests.docs import blocks
+from tests.support import process
+
+pytestmark = pytest.mark.embedded
+
+SETTINGS = """
+INSTALLED_APPS = ["shop"]
+DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.db"}}
+DEFAULT_AUTO_FIELD = "django.db.models.AutoField"
+"""
+
+MODELS = """
+from django.db import connection, models
+
+dropped = []
+
+
+class Order(models.Model):
+    item = models.TextField()
+
+    def save(self, **options):
+        if self.id == 2 and not dropped:
+            # As if the server had closed it
+            dropped.append(connection.connection.close())
+        super().save(**options)
+"""
+
+
+def example(text):
+    require("django")
+    (block,) = [each for each in blocks.python("docs/blocking.rst") if text in each]
+    return block
+
+
+def test_management_command_stores_every_order_after_a_dropped_connection(kiel_cluster):
+    kiel_cluster.create_topic("orders")
+    kiel_cluster.produce_many("orders", [{"id": number, "item": "book"} for number in range(1, 6)])
+    # With one thread, every later record needs the same connection.
+    command = example("BaseCommand").replace("localhost:9092", kiel_cluster.bootstrap).replace("(10)", "(1)")
+    with contextlib.closing(process.Server("kiel-django-")) as server:
+        project = pathlib.Path(server.directory)
+        (project / "shop/management/commands").mkdir(parents=True)
+        (project / "shop/management/commands/consume_orders.py").write_text(command)
+        (project / "shop/__init__.py").touch()
+        (project / "shop/models.py").write_text(MODELS)
+        (project / "settings.py").write_text(SETTINGS)
+        with contextlib.closing(sqlite3.connect(project / "shop.db", timeout=60)) as database:
+            database.execute("create table shop_order (id integer primary key, item text)")
+            python = "env", "PYTHONPATH=" + blocks.ROOT, sys.executable
+            server.start([*python, "-m", "django", "consume_orders", "--settings=settings"])
+            until(lambda: database.execute("select count(*) from shop_order").fetchall() == [(5,)], server.log)
+        assert server.stop() == 0 and "closed database" in server.log(), server.log()
+
+
+def test_readiness_view_answers_503_during_an_outage(kiel_cluster):
+    source = """
+from django.conf import settings
+import time
+
+settings.configure()
+print(ready(None).status_code)
+cluster("broker_down")
+while ready(None).status_code != 503:
+    time.sleep(0.01)
+print(ready(None).content.decode())
+"""
+    printed, _ = run_script(kiel_cluster.brokers, example("JsonResponse") + source, cluster=kiel_cluster)
+    assert printed.startswith("200\n") and "BlockingProducer: no broker is reachable" in printed
