@@ -17,7 +17,7 @@ from kiel import http_request, loop_affinity, tracing
 from kiel.clients import exit_hooks
 from kiel.clients.share import processing
 from kiel.log_once import LogOnce
-from kiel.schemas import cancellable_http
+from kiel.schemas import registry_transport
 from kiel.web import TopicStream, TopicStreamHandler
 from kiel.web.active_requests import ActiveRequests
 from tests.support.schemas import async_test
@@ -174,7 +174,7 @@ async def test_registry_request_works_whether_or_not_tcp_client_is_replaceable(
         streams = []
         handle_stream = server.handle_stream
         server.handle_stream = lambda stream, address: streams.append(stream) or handle_stream(stream, address)
-        assert (await cancellable_http.fetch(url, None, 30)).body == b"hello"
+        assert (await registry_transport.http_fetch(url, None, 30)).body == b"hello"
         await until(lambda: all(each.closed() for each in streams))
     assert len(streams) == connections
 

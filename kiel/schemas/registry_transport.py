@@ -8,20 +8,21 @@ import contextlib
 import json
 import logging
 import re
+import ssl
 import threading
 from typing import Any, Awaitable, Callable, Dict, Iterator, List, Mapping, Optional
 from urllib.parse import urlsplit
 
 from tornado.httpclient import HTTPResponse
 
-from kiel import awaitable_results, clock, escaping, settings
+from kiel import awaitable_results, clock, escaping, futures, settings
 from kiel.connection import tls
 from kiel.consuming.record_deserializer import RunningCallback
 from kiel.exc import ConfigurationError, SchemaError
+from kiel.http_request import HttpRequest
 from kiel.log_once import LogOnce
 from kiel.sasl.token_provider import TokenLease
 from kiel.sasl.token_sources import TokenError
-from kiel.schemas import cancellable_http
 from kiel.schemas.lookup_cache import NotRegistered, Operation, RegistryUnavailable, T
 
 log = escaping.logger(__name__)
@@ -30,6 +31,10 @@ CONTENT_TYPE = "application/vnd.schemaregistry.v1+json"
 TIMEOUT_SECONDS = 10.0
 MAX_CONCURRENT_REQUESTS = 4
 NOT_FOUND_CODES = (40401, 40402, 40403)  # subject, version, schema
+
+MAX_RESPONSE_BYTES = 16 * 1024 * 1024
+# An aborted step ends within a few event-loop iterations, or never if asyncio.run() has cancelled its tasks.
+CLEANUP_SECONDS = 0.1
 
 
 class RegistryTransport:
@@ -134,7 +139,7 @@ class RegistryTransport:
             headers["Authorization"] = authorization
         try:
             context = self._context and await tls.current(self._context)
-            return await cancellable_http.fetch(
+            return await http_fetch(
                 url + path,
                 context,
                 TIMEOUT_SECONDS,
@@ -150,7 +155,7 @@ class RegistryTransport:
         if awaitable_results.is_awaitable(token):
             with self._provider_errors(url):
                 running = RunningCallback(token, None)
-                token = await cancellable_http.result_by(clock.now() + TIMEOUT_SECONDS, running.future, running.cancel)
+                token = await result_by(clock.now() + TIMEOUT_SECONDS, running.future, running.cancel)
         if not isinstance(token, str) or not re.fullmatch(r"[!-~]+", token):
             text = f"needs a token without whitespace, but auth() returned {settings.describe(token)}"
             raise self._failed(url, text, logging.ERROR)
@@ -225,3 +230,25 @@ def _basic(auth: object) -> str:
         raise ConfigurationError("auth must be (user, password), a TokenProvider, or a function that returns a token")
     pair = settings.secret("the registry user", auth[0]) + ":" + settings.secret("the registry password", auth[1])
     return "Basic " + base64.b64encode(pair.encode()).decode()
+
+
+async def http_fetch(url: str, context: Optional[ssl.SSLContext], seconds: float, **options: Any) -> HTTPResponse:
+    """Return the response, whatever its status. No socket stays open after a timeout or a cancellation."""
+    request = HttpRequest(url, context, MAX_RESPONSE_BYTES)
+    return await result_by(clock.now() + seconds, request.send(**options), request.abort)
+
+
+async def result_by(deadline: float, future: asyncio.Future[T], abort: Callable[[], object]) -> T:
+    """Return the Future's result. On a timeout or a cancellation, call `abort`, and wait for the Future to end."""
+    try:
+        await asyncio.wait([futures.keep_quiet(future)], timeout=max(0, deadline - clock.now()))
+        if not future.done():
+            raise TimeoutError("no response")
+        if future.cancelled():
+            # A CancelledError would end the caller's attempt without backoff.
+            raise ConnectionAbortedError("cancelled")
+        return future.result()
+    finally:
+        if not future.done():
+            abort()
+            await asyncio.wait([future], timeout=CLEANUP_SECONDS)

@@ -3,8 +3,10 @@
 Requests go out by kazoo's asynchronous methods. What comes of them, its watches and the news of its connection are
 handed to the loop, where all else runs: no thread of kazoo's ever sees anything of kiel's or of the application's.
 """
+
 import collections
 import logging
+import re
 import threading
 
 from kazoo.client import KazooClient
@@ -14,7 +16,9 @@ from tornado import ioloop
 from tornado.concurrent import Future
 
 from kiel import escaping, futures
-from kiel.zookeeper.kazoo_log_parser import KazooLogParser
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Optional, Tuple  # noqa: F401
 
 log = escaping.logger(__name__)
 
@@ -24,6 +28,8 @@ MOST_PAUSE = 1.0
 # A server that is just starting may never answer an attempt to connect, and the session would end meanwhile. So that
 # many fit in its time-out, if each has so many seconds then.
 ATTEMPTS, LEAST_SECONDS = 3, 2.0
+
+SESSION_TIMEOUT = "negotiated session timeout"
 
 
 class _Watch(collections.namedtuple("_Watch", ("tell", "watch"))):
@@ -198,3 +204,39 @@ def _first_error(results):
     errors = [each for each in results if isinstance(each, Exception)]
     causes = [each for each in errors if not isinstance(each, (RolledBackError, RuntimeInconsistency))]
     return (causes or errors or [None])[0]
+
+
+class KazooLogParser(logging.LoggerAdapter):  # type: ignore[type-arg]  # generic at run time from Python 3.11
+    """The logger of one KazooClient, which extracts from its messages the facts that kazoo's API does not expose.
+
+    It runs on kazoo's threads, so an unexpected message must not raise.
+    ``session_seconds`` is the session timeout that ZooKeeper negotiated, or None if no message has reported it.
+    ``refusals`` counts the consecutive connection attempts that were refused.
+    """
+
+    session_seconds = None  # type: Optional[float]
+    refusals = 0
+
+    def log(self, level, text, *arguments, **options):  # type: ignore[override]
+        # type: (int, object, *Any, **Any) -> None
+        template = text if isinstance(text, str) else ""
+        if SESSION_TIMEOUT in template:
+            found = re.search(SESSION_TIMEOUT + r": (\d+)$", _format(template, arguments), re.MULTILINE)
+            self.session_seconds = int(found.group(1)) / 1000.0 if found else None
+        if level >= logging.WARNING:
+            is_refusal = template.startswith("Connection dropped") and "refused" in _format(template, arguments)
+            self.refusals = self.refusals + 1 if is_refusal else 0
+        self.logger.log(level, text, *arguments, **options)
+
+    def warning(self, text, *arguments, **options):  # type: ignore[override]
+        # type: (object, *Any, **Any) -> None
+        """Python 2.7's LoggerAdapter would bypass ``log``."""
+        self.log(logging.WARNING, text, *arguments, **options)
+
+
+def _format(template, arguments):
+    # type: (str, Tuple[Any, ...]) -> str
+    try:
+        return template % arguments
+    except (TypeError, ValueError):  # The log handler reports a malformed message.
+        return template

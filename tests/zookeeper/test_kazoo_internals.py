@@ -4,7 +4,7 @@ import logging
 
 import pytest
 
-from kiel.zookeeper import kazoo_log_parser, link
+from kiel.zookeeper import bridge, link
 from kiel.zookeeper.bridge import Bridge
 from tests.support.kafka import free_ports
 from tests.support.loop import on_loop
@@ -20,7 +20,7 @@ def ignore(*_):
 def log():
     logger = logging.Logger("kazoo.example")
     logger.addHandler(logging.NullHandler())
-    return kazoo_log_parser.KazooLogParser(logger, {})
+    return bridge.KazooLogParser(logger, {})
 
 
 @on_loop()
@@ -35,7 +35,7 @@ def test_kazoo_logs_the_negotiated_session_timeout(zookeeper):
 
 @on_loop()
 def test_unreported_session_timeout_falls_back_to_zookeepers_minimum(zookeeper, group, monkeypatch, logbook):
-    monkeypatch.setattr(kazoo_log_parser, "SESSION_TIMEOUT", "a text that kazoo does not log")
+    monkeypatch.setattr(bridge, "SESSION_TIMEOUT", "a text that kazoo does not log")
     member = yield joined(zookeeper.address, group, session_timeout_ms=90000)
     assert member.allocator.link.session.timeout == link.MIN_SESSION_SECONDS
     yield until(lambda: member.numbers == [0, 1, 2, 3], SOON)
