@@ -2,6 +2,7 @@
 import collections
 import datetime
 import functools
+import types
 
 import six
 from tornado import gen, ioloop
@@ -10,7 +11,7 @@ from tornado.concurrent import Future
 from kiel import clock, constants
 
 if False:  # for type checkers alone: Python 2.7 has no such module
-    from typing import Any, Callable, Deque, Iterable, List, TypeVar  # noqa: F401
+    from typing import Any, Callable, Deque, Generator, Iterable, List, Optional, TypeVar  # noqa: F401
 
     Asked = TypeVar("Asked")
 
@@ -88,6 +89,49 @@ def public_coroutine(function):
         return shielded(coroutine(*args, **kwargs))
 
     return call
+
+
+def delegating(function):
+    # type: (Callable[..., Generator[Any, Any, Any]]) -> Callable[..., Future[Any]]
+    """Like ``gen.coroutine``, but a yielded generator runs as part of this coroutine, as with ``yield from``.
+
+    Every nested ``gen.coroutine`` costs a Future and an event-loop iteration when it ends. A transaction's requests are
+    several calls deep, so that would cost more than the requests do.
+    """
+
+    @gen.coroutine
+    @functools.wraps(function)
+    def run(*arguments, **options):
+        # type: (*Any, **Any) -> Any
+        stack = [function(*arguments, **options)]
+        result = None  # type: Any
+        failure = None  # type: Optional[Exception]
+        while stack:
+            try:
+                yielded = stack[-1].send(result) if failure is None else stack[-1].throw(failure)
+            except (StopIteration, gen.Return) as end:
+                stack.pop()
+                result = getattr(end, "value", None)
+                failure = None
+                continue
+            except Exception as error:
+                stack.pop()
+                if not stack:
+                    raise
+                failure = error
+                continue
+            result = None
+            failure = None
+            if type(yielded) is types.GeneratorType:
+                stack.append(yielded)
+                continue
+            try:
+                result = yielded.result() if type(yielded) is Future and yielded.done() else (yield yielded)
+            except Exception as error:
+                failure = error
+        raise gen.Return(result)
+
+    return run
 
 
 def within(seconds, future):

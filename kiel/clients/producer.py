@@ -24,7 +24,6 @@ from kiel.cluster import coordinator
 from kiel.exc import BufferFullError, ConfigurationError, DeadlineError, KielError, UsageError
 from kiel.metrics.producer_counts import ProducerCounts
 from kiel.producing import batching, sender, transaction_requests
-from kiel.producing.coroutine_delegation import delegating
 from kiel.producing.intake import Intake
 from kiel.producing.outcomes import Outcomes, Tally
 from kiel.producing.partitioner import BUILT_IN, BrokerAvailability, StickyPartitioner, keyed
@@ -354,7 +353,7 @@ class Producer(Client):
         self.check_usable()
         yield self._flush(timeout_ms)
 
-    @delegating
+    @futures.delegating
     def _flush(self, timeout_ms):
         started, readings = clock.now(), self._pending_collections()
         if readings:
@@ -538,7 +537,7 @@ class Producer(Client):
 
     def handle_add_partitions_to_txn_response(self, response):
         """Return the most severe partition error, or None."""
-        return self._transactor.read_partitions(response)
+        return self._transactor.coordinator.read_partitions(response)
 
     def handle_add_offsets_to_txn_response(self, response):
         """Return the response, or the BrokerError."""

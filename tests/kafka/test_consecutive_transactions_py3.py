@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from kiel import Producer
-from kiel.producing import transaction_manager
+from kiel.producing import transaction_coordinator
 from kiel.protocol import errors
 from tests.support.clients import consumer_of
 from tests.support.consuming import gathered
@@ -40,7 +40,7 @@ class CheckCountingProducer(Producer):
 def test_next_transaction_checks_that_recent_previous_one_completed(
     kafka, monkeypatch, seconds, check_error, min_checks, max_checks
 ):
-    monkeypatch.setattr(transaction_manager, "COMPLETION_SECONDS", seconds)
+    monkeypatch.setattr(transaction_coordinator, "COMPLETION_SECONDS", seconds)
     topic = "in-a-row-%d-%d" % (seconds, max_checks)
     kafka.create_topic(topic)
 

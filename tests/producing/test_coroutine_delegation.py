@@ -5,7 +5,7 @@ from tornado import gen
 from tornado.concurrent import Future
 
 from kiel import futures
-from kiel.producing.coroutine_delegation import delegating
+from kiel.futures import delegating
 from tests.support.loop import on_loop
 from tests.support.waiting import failure
 

@@ -1,0 +1,297 @@
+"""A transactional producer's requests to its transaction coordinator and to group coordinators.
+
+The methods that send requests are generators for a ``delegating`` coroutine. They raise the errors that retrying cannot
+fix, and transaction_manager.py decides what those mean for the transaction.
+"""
+
+import random
+
+from tornado import gen
+
+from kiel import backoff, clock, escaping
+from kiel.cluster import coordinator
+from kiel.exc import BrokerConnectionError, BrokerError, DeadlineError, KielError, ProtocolError
+from kiel.producing import transaction_state
+from kiel.producing.batch import Identity
+from kiel.producing.transaction_requests import TransactionRequests, refused_partitions
+from kiel.protocol import errors
+from kiel.protocol.coordinator import GROUP, TRANSACTION
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Dict, Mapping, Optional, Set, Tuple, Union  # noqa: F401
+
+    from kiel.background_tasks import BackgroundTasks  # noqa: F401
+    from kiel.connection import Connection  # noqa: F401
+    from kiel.producing.producer_interface import Committed, Producer  # noqa: F401
+    from kiel.producing.sequence_numbers import TransactionalSequenceNumbers  # noqa: F401
+    from kiel.producing.transaction_requests import GroupMetadata  # noqa: F401
+    from kiel.protocol.add_partitions_to_txn import AddPartitionsToTxnResponse  # noqa: F401
+    from kiel.protocol.end_txn import EndTxnRequest, EndTxnResponse  # noqa: F401
+    from kiel.protocol.init_producer_id import InitProducerIdResponse  # noqa: F401
+    from kiel.protocol.produce import ProduceRequest  # noqa: F401
+    from kiel.protocol.schema import Request  # noqa: F401
+    from kiel.protocol.txn_offset_commit import TxnOffsetCommitRequest  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
+
+    MakeRequest = Callable[[Connection], Request]
+
+log = escaping.logger(__name__)
+
+# A dedicated connection, so that in-flight produce requests do not delay coordinator requests.
+LANE = "transactions"
+
+# The previous transaction is still completing, which takes a millisecond or more. The backoff starts here and doubles.
+_CONCURRENT = "CONCURRENT_TRANSACTIONS"
+_CONCURRENT_MS = 0.5
+
+# Seconds after EndTxn: the earliest that an idle broker completes a transaction, and when completion is assumed.
+QUICKEST_COMPLETION_SECONDS = 0.0012
+COMPLETION_SECONDS = 0.02
+
+
+class CoordinatorClient(object):
+    """Finds coordinators, and retries requests to them.
+
+    ``has_lost_request`` is set when a request gets no response. It may have been applied, or may still arrive.
+    """
+
+    def __init__(self, client, tasks):
+        # type: (Producer, BackgroundTasks) -> None
+        self._client = client
+        self._tasks = tasks
+        self.has_lost_request = False
+        # {(kind, key): broker id}
+        self._known = {}  # type: Dict[Tuple[int, str], int]
+
+    def connected(self, kind, key):
+        # type: (int, str) -> Optional[Connection]
+        """The Connection to the coordinator if it is ready now, else None."""
+        broker_id = self._known.get((kind, key))
+        return None if broker_id is None else self._client.cluster.connected(broker_id, LANE)
+
+    def ask(self, kind, key, make, seconds, is_wanted=lambda: True, may_retry=lambda error: False):
+        # type: (int, str, MakeRequest, float, Callable[[], bool], Callable[[Exception], bool]) -> Any
+        """Send ``make(connection)`` to the coordinator and return the response handler's result.
+
+        Non-retriable errors are raised. Others are retried until `seconds` pass or `is_wanted` returns False, which
+        raises DeadlineError. Its ``cause`` is a BrokerError only if every attempt received one. `may_retry` declares
+        further errors retriable.
+        """
+        deadline = clock.now() + seconds
+        attempt = 0
+        unanswered = None  # type: Optional[KielError]
+        while True:
+            try:
+                result = yield self._ask_once(kind, key, make)
+            except KielError as error:
+                result = error
+            if not isinstance(result, KielError):
+                raise gen.Return(result)
+            if not isinstance(result, BrokerError):
+                unanswered = result
+            action = transaction_state.verdict(result)
+            if action == transaction_state.LOOK_UP:
+                self._known.pop((kind, key), None)
+            elif action != transaction_state.RETRY and not may_retry(result):
+                raise result
+            pause = self._pause(result, attempt)
+            attempt += 1
+            if clock.now() + pause > deadline or self._client.cluster.stopped or not is_wanted():
+                text = "the request to the coordinator of %s %s timed out: %s"
+                raise DeadlineError(text % (coordinator.KINDS[kind], key, result), unanswered or result)
+            yield self._tasks.sleep_unless_closed(pause)
+
+    def _ask_once(self, kind, key, make):
+        # type: (int, str, MakeRequest) -> Any
+        client = self._client
+        broker_id = self._known.get((kind, key))
+        if broker_id is None:
+            broker_id = yield coordinator.find(client, kind, key, LANE, client.request_timeout_ms)
+            if isinstance(broker_id, KielError):
+                raise broker_id
+            self._known[kind, key] = broker_id
+        connection = client.cluster.connected(broker_id, LANE) or (yield client.cluster.connection(broker_id, LANE))
+        results = yield client.send({broker_id: make(connection)}, lane=LANE)
+        if isinstance(results[broker_id], (BrokerConnectionError, ProtocolError)):
+            self.has_lost_request = True
+        raise gen.Return(results[broker_id])
+
+    def _pause(self, error, attempt):
+        # type: (KielError, int) -> float
+        if isinstance(error, BrokerError) and error.name == _CONCURRENT:
+            return backoff.delay(attempt, _CONCURRENT_MS, self._client.retry_backoff_ms, random.random()) / 1000.0
+        return self._tasks.backoff(attempt)
+
+
+class TransactionCoordinator(object):
+    """What the coordinator knows of a producer and its transaction, and the requests that change it.
+
+    It knows a transaction only once a partition or group has been added; until then, ending it requires no request.
+    ``refused`` is {(topic, partition): its error in the latest AddPartitionsToTxn}, and ``end_attempts`` counts the
+    transaction's EndTxn requests.
+
+    :param may_send: returns whether the transaction still accepts partitions and offsets
+    """
+
+    def __init__(self, client, tasks, sequences, may_send, transactional_id, timeout_ms):
+        # type: (Producer, BackgroundTasks, TransactionalSequenceNumbers, Callable[[], bool], str, int) -> None
+        self.refused = {}  # type: Dict[TP, KielError]
+        self.end_attempts = 0
+        self._client = client
+        self._sequences = sequences
+        self._may_send = may_send
+        self._id = transactional_id
+        self._requests = TransactionRequests(transactional_id, timeout_ms)
+        self._coordinators = CoordinatorClient(client, tasks)
+        # Whether the coordinator may know of the transaction
+        self._is_known = False
+        self._groups = set()  # type: Set[str]
+        self._ended_at = 0.0
+
+    def _ask(self, make, is_wanted=lambda: True):
+        # type: (MakeRequest, Callable[[], bool]) -> Any
+        """Return a generator of the transaction coordinator's response."""
+        return self._coordinators.ask(TRANSACTION, self._id, make, self._seconds, is_wanted)
+
+    @property
+    def _seconds(self):
+        # type: () -> float
+        """The time limit for retries."""
+        return self._client.api_timeout_ms / 1000.0
+
+    # -- the producer epoch
+
+    @property
+    def needs_new_epoch(self):
+        # type: () -> bool
+        if self._sequences.identity is None or self._sequences.recreated or self.must_fence_lost_request:
+            return True
+        connection = self._coordinators.connected(TRANSACTION, self._id)
+        return connection is not None and self._requests.is_outdated(connection)
+
+    @property
+    def must_fence_lost_request(self):
+        # type: () -> bool
+        """A delayed EndTxn would end the next transaction, and a delayed TxnOffsetCommit would join it."""
+        return self._coordinators.has_lost_request and self._requests.can_bump_epoch
+
+    def get_epoch(self):
+        # type: () -> Any
+        """Obtain a producer id and epoch, or bump the epoch."""
+        response = yield self._ask(self._requests.epoch, lambda: not self._client.closing)
+        self._take_identity(response)
+
+    def _take_identity(self, response):
+        # type: (Union[InitProducerIdResponse, EndTxnResponse]) -> None
+        self._requests.identity = Identity(response.producer_id, response.producer_epoch)
+        self._sequences.identity = self._requests.identity
+        self._coordinators.has_lost_request = False
+        self._sequences.recreated = set()
+
+    # -- a transaction
+
+    def begin(self):
+        # type: () -> None
+        """Reset the state for a new transaction, without a request."""
+        self._is_known = False
+        self._groups = set()
+        self.end_attempts = 0
+        self._coordinators.has_lost_request = False
+        may_be_completing = clock.now() < self._ended_at + COMPLETION_SECONDS
+        is_explicit = self._requests.adds_partitions
+        self._sequences.begin(is_explicit, may_be_completing and not is_explicit)
+
+    def await_completion(self):
+        # type: () -> Any
+        """Wait until the previous transaction has completed.
+
+        A broker that receives the next transaction's requests sooner retries only after 20 ms by default
+        (add.partitions.to.txn.retry.backoff.ms).
+        """
+        since = clock.now() - self._ended_at
+        if 0 <= since < QUICKEST_COMPLETION_SECONDS:
+            yield gen.sleep(QUICKEST_COMPLETION_SECONDS - since)
+        try:
+            yield self._ask(lambda _: self._requests.completion(), self._may_send)
+        except KielError as error:
+            # If the error matters, the produce response reports it too.
+            log.debug("transactional id %s: cannot check whether the last transaction completed: %s", self._id, error)
+        self._sequences.resume()
+
+    def mark(self, request):
+        # type: (ProduceRequest) -> None
+        """Mark a ProduceRequest as part of the transaction."""
+        request.transactional_id = self._id
+        request.transaction_version = self._requests.version
+        self._is_known = True
+
+    def add_partitions(self):
+        # type: () -> Any
+        """Add the partitions that batches wait for."""
+        sequences = self._sequences
+        tps = sequences.unknown
+        sequences.unknown = set()
+        self.refused = {}
+        request = self._requests.partitions(tps)
+        yield self._register(lambda _: request)
+        if sequences.partitions is not None:
+            sequences.partitions.update(tps)
+        # The accumulator may have marked them unknown again meanwhile.
+        sequences.unknown -= tps
+
+    def read_partitions(self, response):
+        # type: (AddPartitionsToTxnResponse) -> Optional[KielError]
+        """Return the most severe error of an AddPartitionsToTxnResponse, or None."""
+        found = refused_partitions(response)
+        if any(errors.lookup(error.code).reaction == errors.REFRESH_METADATA for error in found.values()):
+            # No produce request went to these partitions, so nothing else would trigger a metadata refresh.
+            self._client.heal_cluster = True
+        self.refused = {tp: error for tp, error in found.items() if error.name in transaction_state.PARTITION_ERRORS}
+        return transaction_state.decisive(found.values())
+
+    def _register(self, make):
+        # type: (MakeRequest) -> Any
+        """Add partitions or a group. Unless the coordinator rejects the request, it now knows the transaction."""
+        try:
+            yield self._ask(make, self._may_send)
+        except KielError:
+            self._is_known = self._is_known or self._coordinators.has_lost_request
+            raise
+        self._is_known = True
+
+    def commit_offsets(self, group, committer, offsets, may_retry):
+        # type: (str, Callable[[], GroupMetadata], Mapping[TP, Committed], Callable[[Exception], bool]) -> Any
+        """Add the group if necessary, and send the offsets to its coordinator."""
+        if self._sequences.is_held:
+            yield self.await_completion()
+        if self._requests.adds_partitions and group not in self._groups:
+            yield self._register(lambda _: self._requests.group(group))
+            self._groups.add(group)
+        yield self._coordinators.ask(
+            GROUP,
+            group,
+            lambda connection: self._offsets_request(connection, group, committer(), offsets),
+            self._seconds,
+            self._may_send,
+            may_retry,
+        )
+
+    def _offsets_request(self, connection, group, member, offsets):
+        # type: (Connection, str, GroupMetadata, Mapping[TP, Committed]) -> TxnOffsetCommitRequest
+        request = self._requests.offsets(connection, group, member, offsets)
+        self._is_known = True
+        return request
+
+    def end(self, is_committed):
+        # type: (bool) -> Any
+        """Send EndTxn if the coordinator knows the transaction."""
+        if self._is_known:
+            response = yield self._ask(lambda _: self._end_request(is_committed))
+            if response.producer_id >= 0:
+                self._take_identity(response)
+            self._ended_at = clock.now()
+
+    def _end_request(self, is_committed):
+        # type: (bool) -> EndTxnRequest
+        self.end_attempts += 1
+        return self._requests.end(is_committed)
