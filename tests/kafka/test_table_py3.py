@@ -1,4 +1,4 @@
-"""A Table served by two Tornado processes, through log compaction and a broker restart."""
+"""Tables on real Kafka: compaction, retention, added partitions, ACLs and a broker restart."""
 
 import asyncio
 import contextlib
@@ -10,11 +10,11 @@ import pytest
 from tornado import httpclient
 
 import kiel
-from tests.support import needs, process
+from tests.support import needs, process, secured
+from tests.support.admin_waits import grant
 from tests.support.embedded import ROOT
 from tests.support.kafka import KafkaServers, free_ports
-
-pytestmark = pytest.mark.slow
+from tests.support.waiting import until
 
 TOPIC = "prices"
 COMPACTED = {"cleanup.policy": "compact", "segment.ms": "100", "min.cleanable.dirty.ratio": "0.01"}
@@ -100,8 +100,90 @@ async def scenario(servers, start_site):
         assert site.stop() == 0, site.log()
 
 
+@pytest.mark.slow
 def test_two_processes_read_their_writes_through_compaction_and_restart():
     needs.kafka()
     with KafkaServers() as servers, contextlib.ExitStack() as sites:
         servers.create_topic(TOPIC, partitions=2, config=COMPACTED)
         asyncio.run(scenario(servers, lambda: sites.enter_context(contextlib.closing(Site(*servers.bootstrap)))))
+
+
+def test_tables_agree_after_added_partitions_and_deleted_records(kafka, logbook):
+    topic = "table-of-moved-keys"
+    kafka.create_topic(topic, config={"cleanup.policy": "compact,delete"})
+
+    async def main():
+        async with kiel.Table(kafka.bootstrap, topic) as running, kiel.Admin(kafka.bootstrap) as admin:
+
+            async def check(**expected):
+                await running.catch_up()
+                assert running == expected
+                async with kiel.Table(kafka.bootstrap, topic) as new:
+                    assert new == expected
+
+            await admin.create_partitions({topic: 2})
+            now = int(1000 * time.time())
+            async with kiel.Producer(kafka.bootstrap) as producer:
+                for key, value in ("expires", 1), ("tea", 1), ("milk", 1):
+                    await producer.produce(topic, value, key=key, partition=1, timestamp=now)
+                for key, value in ("tea", 2), ("milk", None):
+                    await producer.produce(topic, value, key=key, partition=0, timestamp=now + 1)
+            await check(expires=1, tea=2)
+            await admin.delete_records({topic: {1: None}})
+            await check(tea=2)
+            # An idle fetch session reports the log start offset, too.
+            await admin.delete_records({topic: {0: None}})
+            await until(lambda: not running)
+
+    asyncio.run(asyncio.wait_for(main(), 100))
+    logbook.expect("keys in several partitions")
+
+
+@pytest.mark.slow
+def test_table_reloads_after_the_log_cleaner_removes_an_unread_tombstone(kafka, logbook):
+    topic = "table-of-expired-tombstones"
+    kafka.create_topic(topic, config=dict(COMPACTED, **{"delete.retention.ms": "3000"}))
+
+    async def main():
+        may_continue = asyncio.Event()
+        # The table prefetches only one batch while its callback waits.
+        settings = dict(on_change=lambda *_: may_continue.wait(), max_bytes=1, max_wait_time=200)
+        async with kiel.Producer(kafka.bootstrap) as producer, kiel.Table(kafka.bootstrap, topic, **settings) as table:
+
+            async def is_tombstone_removed():
+                await producer.produce(topic, 1, key="other")
+                async with kiel.SingleConsumer(kafka.bootstrap) as consumer:
+                    records = consumer.records(topic, consumer.BEGINNING, consumer.END)
+                    return b"revoked" not in [each.key async for each in records]
+
+            await table.wait_for(await producer.produce(topic, 1, key="revoked"))
+            for _ in range(3):
+                await producer.produce(topic, 1, key="other")
+            await producer.produce(topic, None, key="revoked")
+            await eventually(is_tombstone_removed)
+            may_continue.set()
+            await table.catch_up()
+            assert table == {"other": 1}
+
+    asyncio.run(asyncio.wait_for(main(), 100))
+    logbook.expect("may have expired unread")
+    logbook.allow("loads too slowly")
+
+
+@secured.ONLY_LATEST
+def test_read_permission_on_the_topic_suffices(secured_kafka):
+    topic = "table-without-describe-configs"
+    secured_kafka.create_topic(topic, config=COMPACTED)
+    settings = secured_kafka.security.options("SASL_SSL", secured.mechanism_of("PLAIN", secured.TENANT))
+
+    async def main():
+        with pytest.raises(kiel.AuthorizationError, match=topic):
+            await kiel.Table(topic=topic, **settings).__aenter__()
+        principal = "User:" + secured.TENANT
+        await grant(secured_kafka, [kiel.Acl(principal, each, "topic", topic) for each in ("read", "write")])
+        async with kiel.Table(topic=topic, **settings) as table, kiel.Producer(**settings) as producer:
+            await producer.produce(topic, 1, key="tea")
+            await table.catch_up()
+            assert (table, table.health()["error"]) == ({"tea": 1}, None)
+
+    asyncio.run(asyncio.wait_for(main(), 100))
