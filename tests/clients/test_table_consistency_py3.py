@@ -174,6 +174,20 @@ def test_waits_end_when_the_record_is_applied_and_name_a_stuck_callback(cluster)
     run(main())
 
 
+def test_catch_up_passes_a_skipped_record_that_follows_a_coroutine_callback(cluster, logbook):
+    async def main():
+        async with kiel.Table(cluster.brokers, "events", on_change=lambda *_: asyncio.sleep(0.2), max_wait_time=9000) as table:
+            cluster.produce_many("events", [b"1", b"{"], key=bytes, serializer=bytes)
+            await until(lambda: table)
+            # The first call ends during the callback, and the second one after it.
+            for _ in range(2):
+                await table.catch_up(timeout_ms=100)
+                await asyncio.sleep(1)
+
+    run(main())
+    logbook.expect("cannot be deserialized")
+
+
 def test_on_change_can_wait_for_its_own_update_and_close_the_table(cluster):
     async def main():
         async def on_change(*change):
