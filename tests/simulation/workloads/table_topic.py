@@ -43,6 +43,7 @@ class TableTopic:
         self._has_hidden_tombstone = False
         pick = self._random.choice
         self.expires_tombstones = self._random.random() < 0.25
+        self._has_retention = self._random.random() < 0.6
         if self.expires_tombstones:
             run.may_reload_at = 0
         self.events = [
@@ -53,7 +54,7 @@ class TableTopic:
             (self.compact, pick([0, 2])),
             (self.recreate, pick([0, 0, 1, 2])),
             (self.add_partition, pick([0, 2])),
-            (self.delete_records, pick([0, 2])),
+            (self.delete_records, pick([0, 2]) * self._has_retention),
             (self.hide_tombstone, 2 * self.expires_tombstones),
         ]
         self._fill({})
@@ -61,6 +62,14 @@ class TableTopic:
     async def change(self):
         (event,) = self._random.choices(*zip(*self.events))
         await event()
+
+    async def finish(self):
+        await self.end_transaction()
+        if self._has_retention:
+            # The tables read the records first, and no later write hides that their keys have expired.
+            await asyncio.sleep(0.5)
+            for _ in range(2):
+                await self.delete_records()
 
     def _fill(self, kept):
         """Give a new topic its first records. `kept` are values that it shares with its predecessor."""
@@ -147,6 +156,8 @@ class TableTopic:
             self._world.history.log("topic", "gets another partition")
             self._state.add_partitions(TOPIC, self._state.place_replicas(1))
             self.has_grown = True
+            # A table's metadata request for the new partition waits behind its fetch.
+            self._world.history.mark(FAULT, "added_partition")
 
     def _current_writes(self):
         return [each for each in self._run.writes if each.incarnation == len(self._run.created_at) - 1]

@@ -54,7 +54,7 @@ async def run(world):
         while not world.have_faults_ended:
             await world.sleep(random.expovariate(EVENTS / seconds))
             await topic.change()
-        await topic.end_transaction()
+        await topic.finish()
 
     async def serve(process):
         await Application(process, table_run, topic).run(seconds / WAITS, changing)
@@ -111,13 +111,16 @@ class Application:
     def _create_table(self, brokers, **settings):
         reader = self._reader
         callback = self._on_slow_change if self._callback_seconds else self._on_change
+        max_wait_time = SHORT_WAIT_MS if self._topic.expires_tombstones else 4000
+        # A request that is queued behind a long poll must not time out before that ends.
+        settings["request_timeout_ms"] += max_wait_time // 2
         self._table = kiel.Table(
             brokers,
             TOPIC,
             deserializer=self._deserialize,
             on_change=callback if reader.has_callback else None,
             isolation_level="read_committed" if reader.reads_committed else "read_uncommitted",
-            max_wait_time=SHORT_WAIT_MS if self._topic.expires_tombstones else 4000,
+            max_wait_time=max_wait_time,
             max_bytes=self._random.choice([100, 2**20]),
             **settings,
         )
