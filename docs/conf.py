@@ -9,7 +9,7 @@ import kiel  # noqa: E402
 project = "kiel"
 copyright = "kiel's authors"
 version = release = kiel.__version__
-extensions = ["sphinx.ext.autodoc", "transitions"]
+extensions = ["sphinx.ext.autodoc", "settings_table", "transitions"]
 html_theme = "furo"
 html_search_scorer = os.path.join(EXTENSIONS, "search_scorer.js")
 smartquotes = False  # quoted values and messages must survive copying

@@ -1,4 +1,4 @@
-"""Checks of what an application sets; each raises ConfigurationError with the setting's name and what it may be."""
+"""Declares and validates settings. A check raises ConfigurationError with the setting's name and its valid values."""
 import difflib
 import numbers
 import os
@@ -10,7 +10,7 @@ from kiel import constants
 from kiel.exc import ConfigurationError, UnknownSettingError
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Callable, TypeVar
+    from typing import Any, Callable, Dict, Iterable, Mapping, Optional, Sequence, Tuple, TypeVar  # noqa: F401
 
     Init = TypeVar("Init", bound=Callable[..., None])
 
@@ -30,37 +30,11 @@ _FILE_EXTENSION = re.compile(
 # Marks of credentials, PEM text and JSON Web Tokens.
 _NOT_A_HOST = re.compile(r"[/@=+]|^-|^eyJ")
 
-# What other clients call a setting of ours, where that is no near miss: docs/settings.rst has them as well.
-_ELSEWHERE = {
-    "acks": "required_acks",
-    "batch_num_messages": "batch_size",
-    "bootstrap_servers": "brokers",
-    "buffer_memory": "buffer_bytes",
-    "client_rack": "rack",
-    "compression_type": "compression",
-    "default_api_timeout_ms": "api_timeout_ms",
-    "enable_auto_commit": "autocommit",
-    "fetch_max_wait_ms": "max_wait_time",
-    "fetch_min_bytes": "min_bytes",
-    "fetch_wait_max_ms": "max_wait_time",
-    "group_id": "group",
-    "max_partition_fetch_bytes": "max_bytes",
-    "max_request_size": "max_request_bytes",
-    "message_max_bytes": "max_request_bytes",
-    "partition_assignment_strategy": "membership_protocol",
-    "partitioner_class": "partitioner",
-    "queue_buffering_max_kbytes": "buffer_bytes",
-    "queued_max_messages_kbytes": "prefetch_bytes",
-    "sasl_mechanism": "sasl",
-    "security_protocol": "ssl_options",
-    "socket_connection_setup_timeout_ms": "connect_timeout_ms",
-    "socket_timeout_ms": "request_timeout_ms",
-    "ssl": "ssl_options",
-    "ssl_context": "ssl_options",
-    "topic_metadata_refresh_interval_ms": "metadata_max_age_ms",
-    "value_deserializer": "deserializer",
-    "value_serializer": "serializer",
-}
+# About 25 days. This replaces a timeout or interval that a property disables.
+_FOREVER_MS = 2 ** 31 - 1
+
+# The declared settings, by name
+DECLARED = {}  # type: Dict[str, Setting]
 
 
 def describe(value):
@@ -118,6 +92,14 @@ def text(name, value, longest=LONGEST_TEXT):
         six.raise_from(ConfigurationError("%s cannot be encoded as UTF-8" % name), None)
     if longest is not None and count > longest:
         raise ConfigurationError("%s must be at most %d bytes, not %d" % (name, longest, count))
+    return value
+
+
+def identifier(name, value):
+    # type: (str, Any) -> str
+    """Return `value` if it is a non-empty string that a request can carry."""
+    if not text(name, value):
+        raise ConfigurationError("%s must not be empty" % name)
     return value
 
 
@@ -192,7 +174,7 @@ def refuse_unknown(kind, unknown, others=()):
     """
     name, known = sorted(unknown)[0], names(kind).union(others)
     sought = _normalized(name)
-    same = _ELSEWHERE.get(sought)
+    same = _kiel_name(sought)
     near = [same] if same in known else difflib.get_close_matches(sought, sorted(known), 1)
     hint = "; did you mean %s?" % near[0] if near else ""
     raise UnknownSettingError("%s has no setting %s%s" % (kind.__name__, name, hint))
@@ -201,6 +183,13 @@ def refuse_unknown(kind, unknown, others=()):
 def _normalized(name):
     # type: (str) -> str
     return name.replace(".", "_").lower()
+
+
+def _kiel_name(foreign):
+    # type: (str) -> Optional[str]
+    """Return the setting for which another client has this normalized name, or None."""
+    matches = [each.name for each in DECLARED.values() if foreign in map(_normalized, each.properties + each.also)]
+    return matches[0] if matches else None
 
 
 def hints_required(init):
@@ -215,7 +204,7 @@ def hints_required(init):
     @six.wraps(init)
     def checked(self, *arguments, **options):
         missing = set(required[len(arguments) :]).difference(options)
-        misnamed = [name for name in options if _ELSEWHERE.get(_normalized(name)) in missing]
+        misnamed = [name for name in options if missing and _kiel_name(_normalized(name)) in missing]
         if misnamed:
             refuse_unknown(type(self), misnamed)
         init(self, *arguments, **options)
@@ -290,3 +279,92 @@ def _address(name, text):
     if not host or not port.isdigit() or not 0 < int(port) < 65536:
         raise ConfigurationError('%s: use "host:port" with a port from 1 to 65535' % name)
     return host, int(port)
+
+
+# -- declarations
+
+
+class Setting(object):
+    """Declares a client setting: its validation, its properties and its row in the manual.
+
+    The constructor's signature holds the default, and ``apply`` stores the validated value in `attribute`.
+
+    :param kind: a Kind, or None if the constructor validates and stores the value itself
+    :param properties: the ``client.properties`` names that set it, in order of precedence
+    :param also: other clients' names that kiel does not read, but answers with a hint
+    """
+
+    def __init__(self, name, kind, meaning, properties=(), also=(), attribute=None):
+        # type: (str, Optional[Kind], str, Iterable[str], Iterable[str], Optional[str]) -> None
+        self.name = name
+        self.kind = kind
+        self.meaning = meaning
+        self.properties = tuple(properties)
+        self.also = tuple(also)
+        self.attribute = attribute or name
+        DECLARED[name] = self
+
+
+def apply(client, declared, arguments):
+    # type: (object, Iterable[Setting], Mapping[str, Any]) -> None
+    """Validate a constructor's `arguments`, and store them in the client's attributes."""
+    for setting in declared:
+        if setting.kind is not None:
+            setattr(client, setting.attribute, setting.kind.check(setting.name, arguments[setting.name]))
+
+
+class Kind(object):
+    """Validates a value with ``check(name, value)``, and reads it from a PropertyFile as text or one of `spellings`."""
+
+    def __init__(self, check=lambda name, value: value, spellings=None):
+        # type: (Callable[[str, Any], Any], Optional[Dict[str, Any]]) -> None
+        self.check = check
+        self._spellings = spellings
+
+    def read(self, source, properties):
+        # type: (Any, Sequence[str]) -> Any
+        if self._spellings is None:
+            return source.take(*properties)
+        return source.take_choice(self._spellings, *properties)
+
+
+class Number(Kind):
+    """A number from `least` to `most`.
+
+    Other clients accept smaller properties, which are raised to `floor`, and `disabled` ones, which mean never.
+    """
+
+    _validate = staticmethod(number)
+
+    def __init__(self, least=0, most=None, floor=0, disabled=()):
+        # type: (float, Optional[float], float, Tuple[int, ...]) -> None
+        super(Number, self).__init__(lambda name, value: self._validate(name, value, least, most))
+        self._floor = floor
+        self._disabled = disabled
+
+    def read(self, source, properties):
+        # type: (Any, Sequence[str]) -> Any
+        value = source.take_number(*properties)
+        if value in self._disabled:
+            return _FOREVER_MS
+        return self._floor if value is not None and 0 <= value < self._floor else value
+
+
+class Integer(Number):
+    _validate = staticmethod(whole)
+
+
+def choice(*values, **aliases):
+    # type: (*str, **str) -> Kind
+    """Return the Kind of a string with these values. A property may also have one of the `aliases`."""
+    return Kind(lambda name, value: one_of(name, value, values), dict(zip(values, values), **aliases))
+
+
+def optional(check):
+    # type: (Callable[[str, Any], Any]) -> Kind
+    return Kind(lambda name, value: None if value is None else check(name, value))
+
+
+BOOLEANS = {"true": True, "false": False}
+FLAG = Kind(flag, BOOLEANS)
+FUNCTION = Kind(function)

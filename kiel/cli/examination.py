@@ -146,7 +146,7 @@ class _ProbeMechanism(Mechanism):
 def _offer(host, port, settings):
     """What to say of a broker that hangs up on who doesn't authenticate; {} if it isn't that."""
     try:
-        yield attempts.connect(host, port, settings._replace(sasl=_ProbeMechanism()), set())
+        yield attempts.connect(host, port, settings.replace(sasl=_ProbeMechanism()), set())
     except KielError as error:
         if isinstance(error, AuthenticationError) and error.reason != handshake.NOT_WANTED:
             wanted = error.reason.partition(", ")[2] or error.reason

@@ -6,7 +6,7 @@ import os
 import re
 import sys
 
-from kiel import __version__, sasl, settings
+from kiel import sasl, settings
 from kiel.cli import config_file
 from kiel.connection import Settings, address_map, tls
 from kiel.exc import ConfigurationError
@@ -167,9 +167,13 @@ def settings_of(options):
     """Return the kiel.connection.Settings. This may prompt for a password."""
     seconds = options.timeout_ms / 1000.0
     return Settings(
-        options.properties.get("client_id", "kiel"), __version__, seconds, seconds, _ssl_of(options), _sasl_of(options),
+        client_id=options.properties.get("client_id", "kiel"),
+        request_timeout=seconds,
+        connect_timeout=seconds,
+        ssl=_ssl_of(options),
+        sasl=_sasl_of(options),
         address_map=address_map.parse("--address-map", _address_map_of(options)),
-    )  # fmt: skip
+    )
 
 
 def client_settings(options):

@@ -6,7 +6,7 @@ import six
 from tornado import gen
 from tornado.concurrent import Future
 
-from kiel import __version__, backoff, escaping, futures, loop_affinity, process, settings
+from kiel import backoff, escaping, futures, loop_affinity, process, settings
 from kiel.background_tasks import BackgroundTasks
 from kiel.clients import exit_hooks
 from kiel.clients.coordinator_router import CoordinatorRouter
@@ -20,6 +20,7 @@ from kiel.metrics import loop_delay
 from kiel.metrics.latency_histograms import REQUEST, LatencyHistograms
 from kiel.protocol.records import chosen
 from kiel.sasl import Mechanism
+from kiel.settings import Kind, Number, Setting
 
 log = escaping.logger(__name__)
 
@@ -28,6 +29,38 @@ LAST_CLOSE_SECONDS = 3.0
 
 # Once in a process is enough.
 _hinted = []
+
+SETTINGS = (
+    Setting("brokers", Kind(settings.addresses), "Bootstrap servers", ["bootstrap.servers", "metadata.broker.list"]),
+    Setting("client_id", Kind(), "Name in broker logs and quotas", ["client.id"]),
+    Setting(
+        "request_timeout_ms", Number(1), "Longest silence while a request is in flight",
+        ["socket.timeout.ms", "request.timeout.ms"],
+    ),
+    Setting("connect_timeout_ms", Number(1), "Timeout for connecting", ["socket.connection.setup.timeout.ms"]),
+    Setting("api_timeout_ms", Number(1), "Timeout for a call, including retries", ["default.api.timeout.ms"]),
+    Setting("reconnect_backoff_ms", Number(1, floor=1), "First reconnect delay", ["reconnect.backoff.ms"]),
+    Setting("reconnect_backoff_max_ms", Number(1, floor=1), "Longest reconnect delay", ["reconnect.backoff.max.ms"]),
+    Setting("retry_backoff_ms", Number(1, floor=1), "First retry delay", ["retry.backoff.ms"]),
+    Setting("retry_backoff_max_ms", Number(1, floor=1), "Longest retry delay", ["retry.backoff.max.ms"]),
+    Setting(
+        "metadata_max_age_ms", Number(1000, floor=1000, disabled=(-1,)), "Metadata refresh interval",
+        ["topic.metadata.refresh.interval.ms", "metadata.max.age.ms"],
+    ),
+    Setting(
+        "connections_max_idle_ms", Number(1, floor=1, disabled=(-1, 0)), "Idle connection timeout",
+        ["connections.max.idle.ms"],
+    ),
+    Setting("address_map", Kind(parse_address_map), "Redirects advertised addresses, for :doc:`tunnels <hosted>`"),
+    Setting(
+        "ssl_options", Kind(tls.context), ":doc:`TLS <security>`",
+        also=["ssl", "ssl_context", "security_protocol"], attribute="_ssl",
+    ),
+    Setting(
+        "sasl", Kind(functools.partial(settings.instance, kind=Mechanism)), ":doc:`Authentication <security>`",
+        also=["sasl_mechanism"], attribute="_sasl",
+    ),
+)
 
 
 class Client(object):
@@ -71,20 +104,7 @@ class Client(object):
     ):
         if unknown:
             settings.refuse_unknown(type(self), unknown)
-        self.brokers = settings.addresses("brokers", brokers)
-        self.client_id = client_id
-        self.request_timeout_ms = settings.number("request_timeout_ms", request_timeout_ms, 1)
-        self.connect_timeout_ms = settings.number("connect_timeout_ms", connect_timeout_ms, 1)
-        self.api_timeout_ms = settings.number("api_timeout_ms", api_timeout_ms, 1)
-        self.reconnect_backoff_ms = settings.number("reconnect_backoff_ms", reconnect_backoff_ms, 1)
-        self.reconnect_backoff_max_ms = settings.number("reconnect_backoff_max_ms", reconnect_backoff_max_ms, 1)
-        self.retry_backoff_ms = settings.number("retry_backoff_ms", retry_backoff_ms, 1)
-        self.retry_backoff_max_ms = settings.number("retry_backoff_max_ms", retry_backoff_max_ms, 1)
-        self.metadata_max_age_ms = settings.number("metadata_max_age_ms", metadata_max_age_ms, 1000)
-        self.connections_max_idle_ms = settings.number("connections_max_idle_ms", connections_max_idle_ms, 1)
-        self.address_map = parse_address_map("address_map", address_map)
-        self._ssl = tls.context("ssl_options", ssl_options)
-        self._sasl = settings.instance("sasl", sasl, Mechanism)
+        settings.apply(self, SETTINGS, locals())
         self.cluster = None
         self.loop = None
         self.closing = False
@@ -101,6 +121,14 @@ class Client(object):
         if chosen.is_fallback and not _hinted:
             _hinted.append(chosen.hint)
             log.warning("%s", chosen.hint)
+
+    if False:  # Type checkers cannot see the attributes that SETTINGS declares.
+
+        def __getattr__(self, name):
+            pass
+
+        def __setattr__(self, name, value):
+            pass
 
     def connect(self):
         """Connect to the cluster. A group consumer starts joining its consumer group.
@@ -155,14 +183,13 @@ class Client(object):
         cluster = Cluster(
             self.brokers,
             Settings(
-                self.client_id,
-                __version__,
-                self.request_timeout_ms / 1000.0,
-                self.connect_timeout_ms / 1000.0,
-                self._ssl,
-                self._sasl,
-                self.connections_max_idle_ms / 1000.0,
-                self.address_map,
+                client_id=self.client_id,
+                request_timeout=self.request_timeout_ms / 1000.0,
+                connect_timeout=self.connect_timeout_ms / 1000.0,
+                ssl=self._ssl,
+                sasl=self._sasl,
+                max_idle=self.connections_max_idle_ms / 1000.0,
+                address_map=self.address_map,
             ),
             reconnect_delay=self._reconnect_delay,
             retry_delay=self._tasks.backoff,

@@ -24,6 +24,7 @@ from kiel.coordination import arguments
 from kiel.exc import DeadlineError, UsageError
 from kiel.protocol.list_offsets import LATEST
 from kiel.protocol.records.batch import MAX_DECOMPRESSED_BYTES
+from kiel.settings import FUNCTION, Integer, Kind, Number, Setting
 
 log = escaping.logger(__name__)
 
@@ -33,6 +34,39 @@ PREFETCH_BYTES = 16 * 1024 * 1024
 
 # A response of this size, plus one oversized batch, still fits in a frame.
 MAX_FETCH_BYTES = constants.MAX_FRAME_BYTES // 2
+
+
+def check_on_error(name, value):
+    return value if callable(value) else settings.one_of(name, value, ("skip", "raise"))
+
+
+SETTINGS = (
+    Setting("deserializer", FUNCTION, "A function or :doc:`format <schemas>`, or JSON", also=["value.deserializer"]),
+    Setting("key_deserializer", FUNCTION, "The same for keys; None means bytes", also=["key.deserializer"]),
+    Setting("max_wait_time", Number(floor=1), "Poll timeout", ["fetch.max.wait.ms", "fetch.wait.max.ms"]),
+    Setting("min_bytes", Integer(floor=1), "Minimum fetch size", ["fetch.min.bytes"]),
+    Setting(
+        "max_bytes", Integer(1, 2 ** 31 - 1), "Fetch size per partition",
+        ["max.partition.fetch.bytes", "fetch.message.max.bytes"],
+    ),
+    Setting("prefetch_bytes", None, "Prefetch buffer size", also=["queued.max.messages.kbytes"]),
+    Setting("on_error", Kind(check_on_error), ":ref:`deserialization-errors`"),
+    Setting(
+        "auto_offset_reset",
+        settings.choice(
+            "earliest", "latest", "none",
+            smallest="earliest", beginning="earliest", largest="latest", end="latest", error="none",
+        ),
+        "Position without a valid offset. A SingleConsumer's first position is its :ref:`start <start-position>`",
+        ["auto.offset.reset"],
+    ),
+    Setting(
+        "isolation_level", settings.choice("read_uncommitted", "read_committed"), "Visibility of uncommitted records",
+        ["isolation.level"], attribute="_isolation_level",
+    ),
+    Setting("max_decompressed_bytes", Integer(1), "Largest decompressed batch"),
+    Setting("rack", settings.optional(settings.text), "Rack to fetch from", ["client.rack"]),
+)
 
 
 class BaseConsumer(OffsetLookup):
@@ -89,23 +123,16 @@ class BaseConsumer(OffsetLookup):
     ):
         super(BaseConsumer, self).__init__(brokers, **client_options)
         self.name = u"%s@%s:%d-%s" % (self.client_id, platform.node(), os.getpid(), uuid.uuid4().hex[:8])
-        self.deserializer = settings.function("deserializer", deserializer) or from_json
-        self.key_deserializer = settings.function("key_deserializer", key_deserializer)
+        settings.apply(self, SETTINGS, locals())
+        self.deserializer = self.deserializer or from_json
         self._deserializers = _RAW
-        self.max_wait_time = settings.number("max_wait_time", max_wait_time)
-        self.min_bytes = settings.whole("min_bytes", min_bytes)
-        self.max_bytes = min(settings.whole("max_bytes", max_bytes, 1, 2 ** 31 - 1), MAX_FETCH_BYTES)
+        self.max_bytes = min(max_bytes, MAX_FETCH_BYTES)
         if self.max_bytes < max_bytes:
             log.warning("max_bytes=%d is reduced to %d, the largest fetch size", max_bytes, self.max_bytes)
         if prefetch_bytes == PREFETCH_BYTES:
             prefetch_bytes = max(prefetch_bytes, self.max_bytes)
         self.prefetch_bytes = settings.whole("prefetch_bytes", prefetch_bytes, self.max_bytes)
-        self.on_error = on_error if callable(on_error) else settings.one_of("on_error", on_error, ("skip", "raise"))
-        self.auto_offset_reset = settings.one_of("auto_offset_reset", auto_offset_reset, ("earliest", "latest", "none"))
-        self.max_decompressed_bytes = settings.whole("max_decompressed_bytes", max_decompressed_bytes, 1)
-        settings.one_of("isolation_level", isolation_level, ("read_uncommitted", "read_committed"))
-        self.read_committed = isolation_level == "read_committed"
-        self.rack = None if rack is None else settings.text("rack", rack)
+        self.read_committed = self._isolation_level == "read_committed"
         self.skipped = collections.Counter()
         self._assignment = Assignment(self, self._tasks)
         self._fetcher = self._assignment.fetcher

@@ -20,6 +20,7 @@ from kiel.coordination.subscription import Subscription
 from kiel.coordination.transaction_input import TransactionInput
 from kiel.exc import ConfigurationError, NoOffsetsError, UsageError
 from kiel.metrics.latency_histograms import COMMIT, HANDLER
+from kiel.settings import FLAG, FUNCTION, Kind, Number, Setting
 
 log = escaping.logger(__name__)
 
@@ -29,6 +30,17 @@ PARTING_SECONDS = 3.0
 
 # Transactions of process() are open for so long at most: about half of what brokers allow by default.
 MOST_COMMIT_INTERVAL_MS = 30000
+
+SETTINGS = (
+    Setting("group", Kind(settings.identifier), "Consumer group id", ["group.id"], attribute="_group_name"),
+    Setting("topics", None, "List or compiled regex"),
+    Setting("autocommit", FLAG, "Commit acknowledged offsets", ["enable.auto.commit"]),
+    Setting("auto_commit_interval_ms", Number(), "Time between commits", ["auto.commit.interval.ms"]),
+    Setting("rebalance_drain_ms", Number(), "Longest wait for unfinished batches"),
+    Setting("pre_rebalance_callback", FUNCTION, "Runs before revocation"),
+    Setting("post_rebalance_callback", FUNCTION, "Runs after assignment"),
+    Setting("offset_refresh_ms", Number(1000), "Recommit interval against expiry"),
+)
 
 
 class GroupConsumer(BaseConsumer):
@@ -70,17 +82,11 @@ class GroupConsumer(BaseConsumer):
         **options
     ):
         super(GroupConsumer, self).__init__(brokers, **options)
-        self._group_name = check_name("group", group)
-        self.autocommit = settings.flag("autocommit", autocommit)
-        self.auto_commit_interval_ms = settings.number("auto_commit_interval_ms", auto_commit_interval_ms, 0)
-        self.rebalance_drain_ms = settings.number("rebalance_drain_ms", rebalance_drain_ms, 0)
-        self.offset_refresh_ms = settings.number("offset_refresh_ms", offset_refresh_ms, 1000)
+        settings.apply(self, SETTINGS, locals())
         self._subscription = Subscription(topics)
         self._events = collections.Counter()  # what has become of records in earlier calls of process()
         self._processing = None  # the running process() call
         self._processing_failed = None  # the error that the last call ended with, and when
-        self.post_rebalance_callback = settings.function("post_rebalance_callback", post_rebalance_callback)
-        self.pre_rebalance_callback = settings.function("pre_rebalance_callback", pre_rebalance_callback)
         self._source = self._group = GroupContext(
             self, self._tasks, self._assignment, self._subscription, self._find_offsets
         )
@@ -523,10 +529,3 @@ class GroupConsumer(BaseConsumer):
     def handle_offset_commit_response(self, response):
         """Return {(topic, partition): None or BrokerError}."""
         return self._group.offsets.read_commit(response)
-
-
-def check_name(setting, name):
-    """`name` if it is a text that isn't empty, and that a request can carry."""
-    if not settings.text(setting, name):
-        raise ConfigurationError("%s must not be empty" % setting)
-    return name

@@ -10,6 +10,7 @@ from kiel.coordination.group_offsets import LANE
 from kiel.coordination.zookeeper_member import ZookeeperMember
 from kiel.exc import ConfigurationError, DeadlineError, KielError, ZooKeeperError
 from kiel.groups.protocol import by_topic
+from kiel.settings import Number, Setting
 from kiel.zookeeper import PartitionAllocator, naive_allocator
 
 # What `topics` is where none are named
@@ -17,6 +18,15 @@ ALL = re.compile("")
 
 # How long Tornado's autoreload waits for the ZooKeeper session to end
 RELOAD_SECONDS = 2.0
+
+SETTINGS = (
+    Setting("zk_hosts", None, "ZooKeeper servers"),
+    Setting("partition_allocator", None, "None means round-robin"),
+    Setting("allocator_fn", None, "Alias of ``partition_allocator``; pass only one"),
+    Setting("zk_session_timeout_ms", Number(100), "ZooKeeper session timeout"),
+    Setting("zk_options", None, "Arguments for kazoo"),
+    Setting("offset_storage", settings.choice("kafka", "zookeeper"), "Where offsets are committed"),
+)
 
 
 class GroupedConsumer(GroupConsumer):
@@ -96,8 +106,7 @@ class GroupedConsumer(GroupConsumer):
             auto_offset_reset=auto_offset_reset,
             **options
         )
-        self.zk_session_timeout_ms = settings.number("zk_session_timeout_ms", zk_session_timeout_ms, 100)
-        self.offset_storage = settings.one_of("offset_storage", offset_storage, ("kafka", "zookeeper"))
+        settings.apply(self, SETTINGS, locals())
         self._wants_all = topics is None
         self._allocator = PartitionAllocator(
             zk_hosts,

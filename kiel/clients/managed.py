@@ -2,7 +2,7 @@
 from tornado import gen
 
 from kiel import escaping, settings
-from kiel.clients.group import GroupConsumer, check_name
+from kiel.clients.group import GroupConsumer
 from kiel.coordination.broker_member import MAX_TIMEOUT_MS
 from kiel.coordination.checked_assignor import CheckedAssignor
 from kiel.coordination.classic_member import ClassicMember
@@ -10,6 +10,7 @@ from kiel.coordination.consumer_protocol_member import ConsumerProtocolMember, r
 from kiel.coordination.watchdog import Watchdog
 from kiel.exc import ConfigurationError, UnsupportedVersionError
 from kiel.groups import CooperativeStickyProtocol, RangeProtocol, RoundRobinProtocol, StickyProtocol
+from kiel.settings import Integer, Kind, Number, Setting
 
 log = escaping.logger(__name__)
 
@@ -18,6 +19,27 @@ GROUP_PROTOCOLS = "classic", "consumer", "auto"
 _BUILT_IN_ASSIGNORS = CooperativeStickyProtocol, RangeProtocol, RoundRobinProtocol, StickyProtocol
 # aiokafka offers only round-robin by default.
 _DEFAULT_ASSIGNORS = RangeProtocol, RoundRobinProtocol
+
+_TIMEOUT = Integer(1, MAX_TIMEOUT_MS)
+_OPTIONAL_ID = settings.optional(settings.identifier)
+
+SETTINGS = (
+    Setting("membership_protocol", None, "Assignors, in order of preference", also=["partition.assignment.strategy"]),
+    Setting("heartbeat_interval_ms", Number(1), "Time between heartbeats", ["heartbeat.interval.ms"]),
+    Setting("session_timeout_ms", _TIMEOUT, "Longest time without a heartbeat", ["session.timeout.ms"]),
+    Setting("max_poll_interval_ms", _TIMEOUT, "Longest time between calls", ["max.poll.interval.ms"]),
+    Setting("rebalance_max_retries", Integer(1), "Attempts at the first join"),
+    Setting("rebalance_backoff_ms", Number(), "Delay after a failed join"),
+    Setting("rebalance_check_ms", Number(1), "Heartbeat interval after a rebalance"),
+    Setting("group_instance_id", _OPTIONAL_ID, "Static membership", ["group.instance.id"]),
+    Setting(
+        "group_protocol",
+        Kind(settings.choice(*GROUP_PROTOCOLS).check, {"classic": "classic", "consumer": "consumer"}),
+        'Or ``"consumer"`` (KIP-848) or ``"auto"``; see :doc:`group_protocols`',
+        ["group.protocol"],
+    ),
+    Setting("server_assignor", _OPTIONAL_ID, "Assignor for the consumer protocol", ["group.remote.assignor"]),
+)
 
 
 class ManagedConsumer(GroupConsumer):
@@ -108,20 +130,10 @@ class ManagedConsumer(GroupConsumer):
             auto_offset_reset=auto_offset_reset,
             **options
         )
-        if group_instance_id is not None:
-            check_name("group_instance_id", group_instance_id)
-        self.group_instance_id = group_instance_id
+        settings.apply(self, SETTINGS, locals())
         self._protocols = _check_protocols(membership_protocol)
-        self.session_timeout_ms = settings.whole("session_timeout_ms", session_timeout_ms, 1, MAX_TIMEOUT_MS)
-        self.heartbeat_interval_ms = settings.number("heartbeat_interval_ms", heartbeat_interval_ms, 1)
         if heartbeat_interval_ms >= session_timeout_ms:
             raise ConfigurationError("heartbeat_interval_ms must be less than session_timeout_ms")
-        self.max_poll_interval_ms = settings.whole("max_poll_interval_ms", max_poll_interval_ms, 1, MAX_TIMEOUT_MS)
-        self.rebalance_max_retries = settings.whole("rebalance_max_retries", rebalance_max_retries, 1)
-        self.rebalance_backoff_ms = settings.number("rebalance_backoff_ms", rebalance_backoff_ms, 0)
-        self.rebalance_check_ms = settings.number("rebalance_check_ms", rebalance_check_ms, 1)
-        self.group_protocol = settings.one_of("group_protocol", group_protocol, GROUP_PROTOCOLS)
-        self.server_assignor = None if server_assignor is None else check_name("server_assignor", server_assignor)
         _check_assignors(group_protocol, server_assignor, self._protocols)
         self._watchdog = None
 

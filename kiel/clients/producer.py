@@ -3,6 +3,7 @@
 An Intake (kiel.producing.intake) takes them to the accumulator (batching), a Sender sends what that has, and Outcomes
 tell those who wait what has become of them.
 """
+import functools
 import numbers
 import random
 import time
@@ -34,6 +35,7 @@ from kiel.producing.transaction_manager import TransactionManager
 from kiel.protocol import records
 from kiel.protocol.produce import ProduceRequest, newest_magic
 from kiel.serde_interface import Deferred, Serde, placeholder, without_id_header
+from kiel.settings import FUNCTION, Integer, Kind, Number, Setting
 
 log = escaping.logger(__name__)
 
@@ -49,6 +51,61 @@ LAST_MS = 5000
 _ACKS = {"all": -1, -1: -1, 0: 0, 1: 1}
 
 _PLAIN_KEYS = frozenset([bytes, six.text_type, int, type(None)])
+
+SETTINGS = (
+    Setting("serializer", FUNCTION, "A function or :doc:`format <schemas>`, or JSON", also=["value.serializer"]),
+    Setting("key_serializer", FUNCTION, "A function or format for keys", also=["key.serializer"]),
+    Setting("key_maker", FUNCTION, "Derives a key from a message"),
+    Setting(
+        "partitioner", Kind(spellings={"consistent_random": "consistent_random", "murmur2_random": None}),
+        """A callback, or ``"consistent_random"`` for librdkafka's key hashing""",
+        ["partitioner"], also=["partitioner.class"],
+    ),
+    Setting("batch_size", Integer(), "Records per batch", ["batch.num.messages"]),
+    Setting("batch_bytes", Integer(1, floor=1), "Bytes per batch", ["batch.size"]),
+    Setting("linger_ms", Number(), "Wait for a fuller batch", ["linger.ms", "queue.buffering.max.ms"]),
+    Setting(
+        "compression", Kind(spellings=dict(gzip="gzip", snappy="snappy", lz4="lz4", zstd="zstd", none=None)),
+        "gzip, snappy, lz4 or zstd", ["compression.type", "compression.codec"],
+    ),
+    Setting("compression_level", Kind(), "Codec level", also=["compression.level"]),
+    Setting(
+        "required_acks",
+        Kind(
+            lambda name, value: _ACKS[settings.one_of(name, value, ("all", -1, 0, 1))],
+            {str(spelling): acks for spelling, acks in _ACKS.items()},
+        ),
+        "0, 1 or -1 (all)", ["acks", "request.required.acks"],
+    ),
+    Setting("ack_timeout", Integer(), "The broker's wait for replicas, like librdkafka's ``request.timeout.ms``"),
+    Setting(
+        "delivery_timeout_ms", Number(1, floor=1, disabled=(0,)), "Timeout per record, including retries",
+        ["delivery.timeout.ms", "message.timeout.ms"],
+    ),
+    Setting(
+        "buffer_bytes", Integer(1024), "Buffer size before backpressure; missing topics are counted separately",
+        ["buffer.memory"], also=["queue.buffering.max.kbytes"],
+    ),
+    Setting(
+        "max_request_bytes", Integer(1024), "Maximum request and message size",
+        ["max.request.size", "message.max.bytes"],
+    ),
+    Setting(
+        "enable_idempotence", Kind(functools.partial(settings.one_of, choices=(None, True, False)), settings.BOOLEANS),
+        "None means on where possible", ["enable.idempotence"],
+    ),
+    Setting("metadata_max_idle_ms", Number(1), "Lifetime of unused topic metadata", ["metadata.max.idle.ms"]),
+    Setting(
+        "partitioner_availability_timeout_ms", Number(), "Keyless records avoid slower brokers",
+        also=["partitioner.availability.timeout.ms"],
+    ),
+    Setting("transactional_id", settings.optional(settings.identifier), "Enables transactions", ["transactional.id"]),
+    Setting("transaction_timeout_ms", Integer(1), "Longest open transaction", ["transaction.timeout.ms"]),
+    Setting(
+        "max_in_flight_requests", Integer(1), "Unacknowledged Produce requests per broker",
+        ["max.in.flight.requests.per.connection", "max.in.flight"],
+    ),
+)
 
 
 class Producer(Client):
@@ -117,37 +174,19 @@ class Producer(Client):
         **client_settings
     ):
         super(Producer, self).__init__(brokers, **client_settings)
-        self.serializer = settings.function("serializer", serializer) or to_json
-        self.key_serializer = settings.function("key_serializer", key_serializer)
-        self.key_maker = settings.function("key_maker", key_maker)
+        batch_size = 1 if batch_size is None else batch_size
+        settings.apply(self, SETTINGS, locals())
+        self.serializer = self.serializer or to_json
         by_key = keyed
         if isinstance(partitioner, six.string_types):
             by_key = BUILT_IN[settings.one_of("partitioner", partitioner, sorted(BUILT_IN))]
             partitioner = None
         self.partitioner = settings.function("partitioner", partitioner)
-        self.batch_size = 1 if batch_size is None else max(1, settings.whole("batch_size", batch_size))
-        self.batch_bytes = settings.whole("batch_bytes", batch_bytes, 1)
-        self.linger_ms = settings.number("linger_ms", linger_ms)
-        self.compression, self.compression_level = compression, compression_level
-        self.required_acks = _ACKS[settings.one_of("required_acks", required_acks, ("all", -1, 0, 1))]
-        self.ack_timeout = settings.whole("ack_timeout", ack_timeout)
-        self.delivery_timeout_ms = settings.number("delivery_timeout_ms", delivery_timeout_ms, 1)
-        self.buffer_bytes = settings.whole("buffer_bytes", buffer_bytes, 1024)
-        self.max_request_bytes = settings.whole("max_request_bytes", max_request_bytes, 1024)
-        self.enable_idempotence = settings.one_of(
-            "enable_idempotence", enable_idempotence, (None, True, False)
-        )
-        self.metadata_max_idle_ms = settings.number("metadata_max_idle_ms", metadata_max_idle_ms, 1)
-        self.partitioner_availability_timeout_ms = settings.number(
-            "partitioner_availability_timeout_ms", partitioner_availability_timeout_ms
-        )
-        self.max_in_flight_requests = settings.whole("max_in_flight_requests", max_in_flight_requests, 1)
+        self.batch_size = max(1, batch_size)
         if enable_idempotence and self.required_acks != -1:
             raise ConfigurationError(
                 'enable_idempotence=True requires required_acks "all", not %r' % (required_acks,)
             )
-        self.transactional_id = transactional_id
-        self.transaction_timeout_ms = settings.whole("transaction_timeout_ms", transaction_timeout_ms, 1)
         if transactional_id is not None:
             self._check_transactional(required_acks)
         self._prototype = records.BatchBuilder(codecs.number(compression), compression_level)
@@ -181,8 +220,6 @@ class Producer(Client):
             self._slot = TransactionLock(self, self._transactor, self._tasks)
 
     def _check_transactional(self, required_acks):
-        if not settings.text("transactional_id", self.transactional_id):
-            raise ConfigurationError("transactional_id must not be empty")
         if self.required_acks != -1:
             raise ConfigurationError('transactional_id requires required_acks "all", not %r' % (required_acks,))
         if self.enable_idempotence is False:

@@ -16,6 +16,7 @@ from kiel.consuming.standalone_assignment import StandaloneAssignment
 from kiel.consuming.stop_condition import StopAtOffsets
 from kiel.exc import ConfigurationError, UnknownTopicError, UsageError
 from kiel.protocol.list_offsets import EARLIEST, LATEST
+from kiel.settings import Setting
 
 log = escaping.logger(__name__)
 
@@ -49,6 +50,25 @@ def _accept_original_arguments(initialize):
     return accept
 
 
+def _check_partitions(_, given):
+    """{topic: [numbers]} in order."""
+    if not isinstance(given, dict) or not given:
+        raise ConfigurationError("partitions must be {topic: [numbers]}, not %s" % settings.describe(given))
+    chosen = {}
+    for topic, numbers in given.items():
+        settings.check_topic(topic)
+        if not isinstance(numbers, (list, tuple, set, frozenset)) or not numbers:
+            raise ConfigurationError(
+                "partitions must map each topic to a list of numbers, not %s to %s"
+                % (settings.describe(topic), settings.describe(numbers))
+            )
+        chosen[topic] = sorted({settings.whole("each number in partitions", number) for number in numbers})
+    return chosen
+
+
+SETTINGS = (Setting("partitions", settings.optional(_check_partitions), "Manual assignment"),)
+
+
 class SingleConsumer(BaseConsumer):
     """Consumes all partitions of a topic without a consumer group, and commits no offsets::
 
@@ -79,7 +99,7 @@ class SingleConsumer(BaseConsumer):
     @settings.hints_required
     def __init__(self, brokers, auto_offset_reset="earliest", partitions=None, **options):
         super(SingleConsumer, self).__init__(brokers, auto_offset_reset=auto_offset_reset, **options)
-        self.partitions = None if partitions is None else _check_partitions(partitions)
+        settings.apply(self, SETTINGS, locals())
         self._source = _SingleSource(self, self._tasks, self._assignment)
 
     def records(self, topic, start=None, until=None):
@@ -207,22 +227,6 @@ class _SingleSource(StandaloneAssignment):
         missing = sorted(set(listed[topic]).difference(partitions)) if listed and partitions else ()
         if missing:
             raise UsageError("topic %s has no partitions %r; choose from %r" % (topic, missing, sorted(partitions)))
-
-
-def _check_partitions(given):
-    """{topic: [numbers]} in order."""
-    if not isinstance(given, dict) or not given:
-        raise ConfigurationError("partitions must be {topic: [numbers]}, not %s" % settings.describe(given))
-    chosen = {}
-    for topic, numbers in given.items():
-        settings.check_topic(topic)
-        if not isinstance(numbers, (list, tuple, set, frozenset)) or not numbers:
-            raise ConfigurationError(
-                "partitions must map each topic to a list of numbers, not %s to %s"
-                % (settings.describe(topic), settings.describe(numbers))
-            )
-        chosen[topic] = sorted({settings.whole("each number in partitions", number) for number in numbers})
-    return chosen
 
 
 def _check_until(until):

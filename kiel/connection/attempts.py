@@ -54,12 +54,12 @@ def connect(host, port, settings, alive, addresses=None):
             # That may have been chance, too: a broker that goes down says as little.
             continue
         if isinstance(failure, AuthenticationError) and settings.sasl.otherwise is not None:
-            opened = yield connect(host, port, settings._replace(sasl=settings.sasl.otherwise), alive, addresses)
+            opened = yield connect(host, port, settings.replace(sasl=settings.sasl.otherwise), alive, addresses)
             raise gen.Return(opened)
         if failure.permanent or isinstance(failure, RequestTimeoutError) or failure.stage not in ("tls", "handshake"):
             raise failure
         if failure.stage == "tls":
-            plain = _begin(host, port, settings._replace(ssl=None, sasl=None), alive)
+            plain = _begin(host, port, settings.replace(ssl=None, sasl=None), alive)
             if (yield _opens(plain, deadline)):
                 failure = BrokerConnectionError(connection.address, "tls", tls.NOT_TLS, permanent=True)
             raise failure

@@ -4,7 +4,6 @@ A Connection lives as long as its socket. It starts in "new", ends in "broken" a
 the broker again makes another one. All that ends it goes through ``_fail``, which keeps the cause and gives it to
 everyone who waits; a response can thus never reach a request that it wasn't meant for.
 """
-import collections
 import functools
 import ssl
 
@@ -54,12 +53,27 @@ TRANSITIONS = {
 # The stages that errors name, by state
 STAGES = {"securing": "tls", "handshaking": "handshake", "authenticating": "sasl"}
 
-# ``ssl`` is an SSLContext, or None without TLS; ``sasl`` is a Mechanism, or None. Times are in seconds.
-Settings = collections.namedtuple(
-    "Settings",
-    ("client_id", "client_version", "request_timeout", "connect_timeout", "ssl", "sasl", "max_idle", "address_map"),
-)
-Settings.__new__.__defaults__ = ("kiel", "", 30.0, 10.0, None, None, 540.0, None)
+
+class Settings(object):
+    """A connection's settings, given by keyword. Times are in seconds."""
+
+    client_id = "kiel"
+    request_timeout = 30.0
+    connect_timeout = 10.0
+    ssl = None  # an SSLContext, or None without TLS
+    sasl = None  # a Mechanism, or None
+    max_idle = 540.0
+    address_map = None
+
+    def __init__(self, **values):
+        for name, value in values.items():
+            if not hasattr(Settings, name):
+                raise TypeError("a connection has no setting %s" % name)
+            setattr(self, name, value)
+
+    def replace(self, **values):
+        """Return a copy with these values."""
+        return Settings(**dict(vars(self), **values))
 
 
 class Connection(object):

@@ -4,7 +4,7 @@ import random
 import six
 from tornado import gen
 
-from kiel import clock, futures
+from kiel import __version__, clock, futures
 from kiel.exc import AuthenticationError, KielError
 from kiel.protocol import errors, old_brokers
 from kiel.protocol.api_versions import ApiVersionsRequest
@@ -43,7 +43,7 @@ NEVER = float("inf")
 def ask_versions(connection):
     """Ask the broker itself (ApiVersions API, KIP-35)."""
     request = ApiVersionsRequest(
-        client_software_name="kiel", client_software_version=connection.settings.client_version
+        client_software_name="kiel", client_software_version=__version__
     )
     version = ApiVersionsRequest.versions[1]
     asked = connection.transmit(request, version)

@@ -9,102 +9,19 @@ from kiel import constants, escaping, settings
 from kiel.clients.client import Client
 from kiel.exc import ConfigurationError, text_of
 from kiel.properties import oauth, security, tls
-from kiel.properties.property_file import BOOLEANS, PropertyFile
+from kiel.properties.property_file import PropertyFile
 from kiel.sasl.oauth import extension_names
 
 if False:  # Python 2.7 has no typing module.
     import os  # noqa: F401
-    from typing import Any, Callable, Dict, Optional, Set, Tuple, Union  # noqa: F401
+    from typing import Any, Dict, Optional, Set, Tuple, Union  # noqa: F401
 
 log = escaping.logger("kiel.properties")
-
-_TEXT = PropertyFile.take
-_NUMBER = PropertyFile.take_number
-
-# About 25 days. This replaces a disabled timeout or interval.
-_MAX_MS = 2**31 - 1
 
 # The consumers' default prefetch_bytes, which no property sets.
 _PREFETCH_BYTES = 16 * 1024 * 1024
 
-
-def _choice(*same, **others):
-    # type: (*str, **object) -> Callable[..., Any]
-    return lambda source, *names: source.take_choice(dict(zip(same, same), **others), *names)
-
-
-def _limit(minimum=1, disabled=()):
-    # type: (int, Tuple[int, ...]) -> Callable[..., Optional[float]]
-    """Return a reader of a number for which other clients accept less than `minimum`, or have `disabled` values."""
-
-    def read(source, *names):
-        # type: (PropertyFile, *str) -> Optional[float]
-        value = source.take_number(*names)
-        if value in disabled:
-            return _MAX_MS
-        return minimum if value is not None and 0 <= value < minimum else value
-
-    return read
-
-
-_RESETS = _choice(
-    "earliest",
-    "latest",
-    "none",
-    smallest="earliest",
-    beginning="earliest",
-    largest="latest",
-    end="latest",
-    error="none",
-)
-
-# {setting: (reader, property names...)}, for every client
-_COMMON = {
-    "brokers": (_TEXT, "bootstrap.servers", "metadata.broker.list"),
-    "client_id": (_TEXT, "client.id"),
-    "request_timeout_ms": (_NUMBER, "socket.timeout.ms", "request.timeout.ms"),
-    "connect_timeout_ms": (_NUMBER, "socket.connection.setup.timeout.ms"),
-    "api_timeout_ms": (_NUMBER, "default.api.timeout.ms"),
-    "reconnect_backoff_ms": (_limit(), "reconnect.backoff.ms"),
-    "reconnect_backoff_max_ms": (_limit(), "reconnect.backoff.max.ms"),
-    "retry_backoff_ms": (_limit(), "retry.backoff.ms"),
-    "retry_backoff_max_ms": (_limit(), "retry.backoff.max.ms"),
-    "metadata_max_age_ms": (_limit(1000, disabled=(-1,)), "topic.metadata.refresh.interval.ms", "metadata.max.age.ms"),
-    "connections_max_idle_ms": (_limit(disabled=(-1, 0)), "connections.max.idle.ms"),
-}  # type: Dict[str, Tuple[Any, ...]]
-
-# The same, for producers or consumers only
-_SPECIFIC = {
-    "required_acks": (_choice(**{"all": -1, "-1": -1, "0": 0, "1": 1}), "acks", "request.required.acks"),
-    "compression": (_choice("gzip", "snappy", "lz4", "zstd", none=None), "compression.type", "compression.codec"),
-    "partitioner": (_choice("consistent_random", murmur2_random=None), "partitioner"),
-    "linger_ms": (_NUMBER, "linger.ms", "queue.buffering.max.ms"),
-    "batch_bytes": (_limit(), "batch.size"),
-    "batch_size": (_NUMBER, "batch.num.messages"),
-    "buffer_bytes": (_NUMBER, "buffer.memory"),
-    "max_request_bytes": (_NUMBER, "max.request.size", "message.max.bytes"),
-    "max_in_flight_requests": (_NUMBER, "max.in.flight.requests.per.connection", "max.in.flight"),
-    "delivery_timeout_ms": (_limit(disabled=(0,)), "delivery.timeout.ms", "message.timeout.ms"),
-    "metadata_max_idle_ms": (_NUMBER, "metadata.max.idle.ms"),
-    "enable_idempotence": (_choice(**BOOLEANS), "enable.idempotence"),
-    "transactional_id": (_TEXT, "transactional.id"),
-    "transaction_timeout_ms": (_NUMBER, "transaction.timeout.ms"),
-    "group": (_TEXT, "group.id"),
-    "group_instance_id": (_TEXT, "group.instance.id"),
-    "group_protocol": (_choice("classic", "consumer"), "group.protocol"),
-    "server_assignor": (_TEXT, "group.remote.assignor"),
-    "session_timeout_ms": (_NUMBER, "session.timeout.ms"),
-    "heartbeat_interval_ms": (_NUMBER, "heartbeat.interval.ms"),
-    "max_poll_interval_ms": (_NUMBER, "max.poll.interval.ms"),
-    "autocommit": (_choice(**BOOLEANS), "enable.auto.commit"),
-    "auto_commit_interval_ms": (_NUMBER, "auto.commit.interval.ms"),
-    "auto_offset_reset": (_RESETS, "auto.offset.reset"),
-    "isolation_level": (_choice("read_committed", "read_uncommitted"), "isolation.level"),
-    "max_wait_time": (_limit(), "fetch.max.wait.ms", "fetch.wait.max.ms"),
-    "min_bytes": (_limit(), "fetch.min.bytes"),
-    "max_bytes": (_NUMBER, "max.partition.fetch.bytes", "fetch.message.max.bytes"),
-    "rack": (_TEXT, "client.rack"),
-}  # type: Dict[str, Tuple[Any, ...]]
+_PROTOCOLS = settings.choice("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
 
 # Values that describe what kiel always does.
 _BUILT_IN = {"client.dns.lookup": "use_all_dns_ips", "socket.keepalive.enable": "true", "api.version.request": "true"}
@@ -150,7 +67,7 @@ def _settings_of(client):
     The property of a refused setting stays unused, so the warning names it.
     """
     if client is None:
-        return set(_COMMON), set()
+        return settings.names(Client), set()
     if isinstance(client, type):
         if issubclass(client, Client):
             return settings.names(client), set()
@@ -168,14 +85,14 @@ def _convert(source, accepted, refused, overrides):
     source.take(*[name for name, value in _BUILT_IN.items() if source.unused.get(name) == value])
     wanted = accepted.difference(refused, overrides)
     found = {}
-    for setting, row in sorted(dict(_COMMON, **_SPECIFIC).items()):
-        if setting in wanted:
-            found[setting] = row[0](source, *row[1:])
-        elif setting not in refused and source.take(*row[1:]):
-            log.info("property %s is overridden or does not apply to this client", row[1])
+    for name, setting in sorted(settings.DECLARED.items()):
+        if name in wanted and setting.kind is not None and setting.properties:
+            found[name] = setting.kind.read(source, setting.properties)
+        elif name not in refused and source.take(*setting.properties):
+            log.info("property %s is overridden or does not apply to this client", setting.properties[0])
     if found.get("max_bytes"):
         found["max_bytes"] = _cap_fetch_size(found["max_bytes"], accepted, overrides)
-    protocol = _choice("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")(source, "security.protocol") or "PLAINTEXT"
+    protocol = _PROTOCOLS.read(source, ["security.protocol"]) or "PLAINTEXT"
     if found.get("brokers"):
         if any(each.upper() != protocol for each in _PROTOCOL_PREFIX.findall(found["brokers"])):
             raise ConfigurationError("the protocol in bootstrap.servers differs from security.protocol (%s)" % protocol)

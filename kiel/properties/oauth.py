@@ -9,8 +9,9 @@ from kiel import sasl
 from kiel.exc import ConfigurationError
 from kiel.properties import tls
 from kiel.properties.jaas import parse_options
-from kiel.properties.property_file import BOOLEANS, Properties
+from kiel.properties.property_file import Properties
 from kiel.sasl.token_sources import ASSERTION_TYPE
+from kiel.settings import BOOLEANS
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Dict, Optional, Set, Union  # noqa: F401

@@ -22,8 +22,6 @@ _LITERAL_LINE = re.compile(
 # Anything else may be part of a secret whose previous line lacks its backslash.
 _PROPERTY_NAME = re.compile(r"([a-z]+(\.[a-z0-9_]+)+|debug|retries)\Z")
 
-BOOLEANS = {"true": True, "false": False}
-
 
 class Properties(object):
     """Each ``take`` method marks its properties as used. An empty value counts as absent."""

@@ -9,7 +9,6 @@ from kiel import config_file_reader, settings
 from kiel.certificates import key_stores
 from kiel.certificates.loader import PEM_LIMIT_MIB, PEM_MARKER, decode_pem
 from kiel.exc import ConfigurationError
-from kiel.properties.property_file import BOOLEANS
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Dict, Optional, Tuple, Union  # noqa: F401
@@ -40,7 +39,7 @@ def ssl_options(source):
     name = "ssl.endpoint.identification.algorithm"
     if name in source.unused and not source.take_choice({"https": True, "none": False}, name):
         options["check_hostname"] = False
-    if source.take_choice(BOOLEANS, "enable.ssl.certificate.verification") is False:
+    if source.take_choice(settings.BOOLEANS, "enable.ssl.certificate.verification") is False:
         options["cert_reqs"] = ssl.CERT_NONE
     return {key: value for key, value in options.items() if value is not None} or True
 

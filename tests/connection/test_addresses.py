@@ -22,7 +22,7 @@ from tests.support.loop import on_loop
 from tests.support.scripted import HangUp, Never, ScriptedBroker
 from tests.support.waiting import failure, until
 
-SETTINGS = connection.Settings("kiel", "1.0", request_timeout=2.0, connect_timeout=2.0)
+SETTINGS = connection.Settings(request_timeout=2.0, connect_timeout=2.0)
 HOST_NAME = "broker.test"
 OTHER_HOST = "127.0.0.2"
 
@@ -111,7 +111,7 @@ def test_kafka_0_8_broker_is_detected_after_first_address_fails(monkeypatch, is_
         broker.on("api_versions", HangUp())
         if is_unresponsive:
             with FaultyPeer(broker.port, False) as peer:
-                opened = yield connect(broker, SETTINGS._replace(connect_timeout=4.0))
+                opened = yield connect(broker, SETTINGS.replace(connect_timeout=4.0))
                 assert len(peer.streams) == 1
         else:
             opened = yield connect(broker)
@@ -131,7 +131,7 @@ def test_stalled_tcp_connect_delays_next_address_only_briefly(monkeypatch):
             each.connect_ex((OTHER_HOST, broker.port))
         with resolving_to(monkeypatch, OTHER_HOST, broker.host):
             start = time.time()
-            opened = yield connect(broker, SETTINGS._replace(connect_timeout=20.0))
+            opened = yield connect(broker, SETTINGS.replace(connect_timeout=20.0))
             assert opened.peer[1][0] == broker.host and time.time() - start < 5
             opened.close()
         for each in backlog:
@@ -145,7 +145,7 @@ def test_all_addresses_share_one_connect_timeout(monkeypatch):
         with FaultyPeer(broker.port, False) as first, FaultyPeer(broker.port, False, "127.0.0.3") as second:
             with resolving_to(monkeypatch, OTHER_HOST, "127.0.0.3"):
                 start = time.time()
-                error = yield failure(connect(broker, SETTINGS._replace(connect_timeout=1.0)))
+                error = yield failure(connect(broker, SETTINGS.replace(connect_timeout=1.0)))
                 assert isinstance(error, BrokerConnectionError) and error.stage == "handshake"
                 assert 0.9 < time.time() - start < 3
                 assert len(first.streams) == len(second.streams) == 1
@@ -182,7 +182,7 @@ def test_authentication_failure_is_not_retried_at_next_address(monkeypatch):
             each.on("sasl_handshake", lambda call: SaslHandshakeResponse(mechanisms=["PLAIN"]))
             each.on("sasl_authenticate", lambda call: SaslAuthenticateResponse(error_code=58, error_message="no"))
         with resolving_to(monkeypatch, OTHER_HOST, broker.host):
-            error = yield failure(connect(broker, SETTINGS._replace(sasl=Plain("clerk", "wrong"))))
+            error = yield failure(connect(broker, SETTINGS.replace(sasl=Plain("clerk", "wrong"))))
         assert isinstance(error, AuthenticationError) and error.permanent
         assert len(other.connections) == 1 and not broker.connections
 

@@ -34,8 +34,8 @@ from tests.support.loop import on_loop
 from tests.support.scripted import Body, Frame, HangUp, Late, Never, ScriptedBroker, Skip, WrongId
 from tests.support.waiting import failure, until
 
-SETTINGS = connection.Settings("kiel", "1.0", request_timeout=0.3, connect_timeout=0.4)
-PATIENT = SETTINGS._replace(request_timeout=5.0, connect_timeout=5.0)
+SETTINGS = connection.Settings(request_timeout=0.3, connect_timeout=0.4)
+PATIENT = SETTINGS.replace(request_timeout=5.0, connect_timeout=5.0)
 
 
 def connect(broker, settings=SETTINGS):
@@ -81,7 +81,7 @@ def test_a_response_knows_its_request():
 @on_loop()
 def test_the_client_id_is_sent():
     with ScriptedBroker() as broker:
-        opened = yield connect(broker, SETTINGS._replace(client_id=u"caf\u00e9"))
+        opened = yield connect(broker, SETTINGS.replace(client_id=u"caf\u00e9"))
         yield opened.send(ask())
         opened.close()
         assert {call.client_id for call in broker.seen()} == {u"caf\u00e9"}

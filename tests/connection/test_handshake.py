@@ -35,7 +35,7 @@ def guarded(versions=scripted.KAFKA_4_4, session=None):
 
 def connect(broker, sasl=None, request_timeout=5.0):
     sasl = sasl or Plain("clerk", PASSWORD)
-    settings = connection.Settings("kiel", "1.0", request_timeout, 5.0, sasl=sasl)
+    settings = connection.Settings(request_timeout=request_timeout, connect_timeout=5.0, sasl=sasl)
     return attempts.connect(broker.host, broker.port, settings, set())
 
 
@@ -162,7 +162,7 @@ def failing():
 def test_a_mechanism_without_a_token(token, permanent, hint):
     with ScriptedBroker() as broker:
         broker.on("sasl_handshake", SaslHandshakeResponse(mechanisms=[u"OTHER"]))
-        settings = connection.Settings("kiel", "1.0", 5.0, 0.5, sasl=Other(token()))
+        settings = connection.Settings(request_timeout=5.0, connect_timeout=0.5, sasl=Other(token()))
         error = yield failure(attempts.connect(broker.host, broker.port, settings, set()))
         assert error.stage == "sasl" and hint in error.reason and error.permanent == permanent
         yield until(lambda: broker.open_connections == 0)

@@ -13,7 +13,7 @@ from tests.support.loop import on_loop
 from tests.support.scripted import Late, ScriptedBroker
 from tests.support.waiting import until
 
-SETTINGS = connection.Settings("kiel", "1.0", request_timeout=10.0, connect_timeout=10.0, max_idle=0.4)
+SETTINGS = connection.Settings(request_timeout=10.0, connect_timeout=10.0, max_idle=0.4)
 
 
 def connect(broker, settings=SETTINGS):

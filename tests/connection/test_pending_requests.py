@@ -14,7 +14,7 @@ from tests.support.loop import on_loop
 from tests.support.scripted import Late, Never, ScriptedBroker
 from tests.support.waiting import failure
 
-SETTINGS = connection.Settings("kiel", "1.0", request_timeout=0.5, connect_timeout=5.0)
+SETTINGS = connection.Settings(request_timeout=0.5, connect_timeout=5.0)
 
 
 def metadata_request():

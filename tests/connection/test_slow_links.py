@@ -88,7 +88,7 @@ def test_request_that_is_still_being_written_extends_its_timeout(use_tls, tmpdir
     if use_tls:
         authority = Authority(str(tmpdir))
         broker.ssl_context = server_context(authority.issue("server"), None)
-        settings = SETTINGS._replace(ssl=tls.context("ssl_options", {"ca_certs": authority.path}))
+        settings = SETTINGS.replace(ssl=tls.context("ssl_options", {"ca_certs": authority.path}))
     with broker:
         opened = yield connected(broker, settings)
         opened.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 65536)

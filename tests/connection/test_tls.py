@@ -45,7 +45,7 @@ def secured(path, clients=None):
 def connect(broker, options, host="localhost", connect_timeout=5.0):
     """Connect with these ssl_options; the broker's host has several names."""
     made = tls.context("ssl_options", options)
-    settings = connection.Settings("kiel", "1.0", 5.0, connect_timeout, ssl=made)
+    settings = connection.Settings(request_timeout=5.0, connect_timeout=connect_timeout, ssl=made)
     return attempts.connect(host, broker.port, settings, set())
 
 
@@ -67,7 +67,7 @@ def test_closing_at_any_time(authority):
     """Whatever a connection is at, who waits for it hears that it was closed, and nobody of anything else."""
     ended = set()
     made = tls.context("ssl_options", {"ca_certs": authority.path})
-    settings = connection.Settings("kiel", "1.0", 5.0, 5.0, made, Plain("clerk", PASSWORD))
+    settings = connection.Settings(request_timeout=5.0, connect_timeout=5.0, ssl=made, sasl=Plain("clerk", PASSWORD))
     with secured(authority.issue("server")) as broker:
         broker.accounts = Accounts({"clerk": PASSWORD})
         rounds = 0
@@ -304,7 +304,7 @@ def test_plain_text_to_a_port_that_answers_with_an_alert():
 def test_a_connection_that_is_closed_during_the_tls_handshake_leaves_no_socket():
     with ScriptedBroker() as broker:
         broker.on("connect", Never())
-        settings, alive = connection.Settings("kiel", "1.0", ssl=tls.context("ssl_options", True)), set()
+        settings, alive = connection.Settings(ssl=tls.context("ssl_options", True)), set()
         opening = attempts.connect(broker.host, broker.port, settings, alive)
         yield until(lambda: any(each.state == "securing" for each in alive))
         for each in list(alive):

@@ -11,7 +11,7 @@ from tornado import gen
 
 from kiel import clock, constants, escaping, settings
 from kiel.clients.client import Client
-from kiel.clients.group import PARTING_SECONDS, check_name
+from kiel.clients.group import PARTING_SECONDS
 from kiel.clients.json_values import from_json
 from kiel.clients.share import unsupported_settings
 from kiel.cluster import coordinator
@@ -84,7 +84,7 @@ class ShareConsumer(Client):
     ) -> None:
         unsupported_settings.refuse_consumer_group_settings(client_settings)
         super().__init__(brokers, **client_settings)
-        self.group_name: str = check_name("group", group)
+        self.group_name: str = settings.identifier("group", group)
         if not isinstance(topics, (list, tuple, set, frozenset)) or not topics:
             raise ConfigurationError("topics must be a non-empty list of names; share groups do not support patterns")
         self._subscription = Subscription(topics)

@@ -1,0 +1,67 @@
+"""``.. settings:: module class`` shows a module's ``SETTINGS``, with the defaults of a client class's constructor."""
+
+import importlib
+import inspect
+from typing import Any, Dict, Iterator, List
+
+from docutils import nodes
+from docutils.parsers.rst import Directive
+from docutils.statemachine import StringList
+
+import kiel
+
+HEADER = ("Setting", "Default", "Meaning", "Java and librdkafka")
+OTHER_MILLISECONDS = ("max_wait_time", "ack_timeout")
+
+
+def defaults_of(client_class: type) -> Dict[str, Any]:
+    """Return {setting: default}, including inherited settings."""
+    found: Dict[str, Any] = {}
+    for each in inspect.getmro(client_class)[:-1]:
+        for name, argument in inspect.signature(vars(each).get("__init__", lambda: None)).parameters.items():
+            if name != "self" and argument.kind is not argument.VAR_KEYWORD:
+                found.setdefault(name, argument.default)
+    return found
+
+
+def format_default(name: str, value: Any) -> str:
+    if value is inspect.Parameter.empty:
+        return "required"
+    if isinstance(value, tuple):
+        return ", ".join("``%s``" % each.__name__ for each in value)
+    if isinstance(value, str):
+        return '``"%s"``' % value
+    if value is None or isinstance(value, bool):
+        return "``%r``" % value
+    if name.endswith("_ms") or name in OTHER_MILLISECONDS:
+        return f"{value:,} ms"
+    for unit, size in ("MiB", 1 << 20), ("KiB", 1 << 10):
+        if name.endswith("_bytes") and value % size == 0:
+            return f"{value // size} {unit}"
+    return f"{value:,}"
+
+
+def rows(module_name: str, class_name: str) -> Iterator[List[str]]:
+    defaults = defaults_of(getattr(kiel, class_name.rpartition(".")[2]))
+    for setting in importlib.import_module(module_name).SETTINGS:
+        names = ["``%s``" % each for each in setting.properties]
+        names += ["``%s`` †" % each for each in setting.also if "." in each]
+        default = format_default(setting.name, defaults[setting.name])
+        yield ["``%s``" % setting.name, default, setting.meaning, ", ".join(names)]
+
+
+class SettingsTable(Directive):
+    required_arguments = 2
+
+    def run(self) -> List[nodes.Node]:
+        lines = [".. list-table::", "   :header-rows: 1", ""]
+        for row in [list(HEADER), *rows(*self.arguments)]:
+            lines += ["   %s - %s" % (" " if index else "*", cell) for index, cell in enumerate(row)]
+        parent = nodes.container()
+        self.state.nested_parse(StringList(lines), self.content_offset, parent)
+        return list(parent.children)
+
+
+def setup(app: Any) -> Dict[str, bool]:
+    app.add_directive("settings", SettingsTable)
+    return {"parallel_read_safe": True}
