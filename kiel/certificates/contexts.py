@@ -4,6 +4,7 @@ import re
 import ssl
 import weakref
 
+import six
 from tornado import gen, ioloop
 
 from kiel import settings
@@ -51,6 +52,10 @@ def context(name, value, password=None):
         raise ConfigurationError("%s does not support %s; use %s" % (name, ", ".join(shown), ", ".join(OPTIONS)))
     if "keyfile" in value and "certfile" not in value:
         raise ConfigurationError("%s has a keyfile but no certfile; set both" % name)
+    if not isinstance(value.get("ca_password"), (type(None), bytes, six.text_type)):
+        raise ConfigurationError(
+            "%s: ca_password must be a string, not %s" % (name, type(value["ca_password"]).__name__)
+        )
     loader = CertificateLoader(name, value, password)
     built = loader.load()
     _loaders[built] = loader

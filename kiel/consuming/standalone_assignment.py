@@ -30,6 +30,9 @@ MIN_METADATA_WAIT_MS = 1000
 # A failed attempt to start a topic is repeated after this long.
 REFUSED_SECONDS = 1.0
 
+# The interval between metadata requests for allocated partitions that are not known.
+LOOKUP_SECONDS = 1.0
+
 
 class StandaloneAssignment(PartitionSource):
     """Starts a topic in its first call, and later partitions in the background.
@@ -49,6 +52,7 @@ class StandaloneAssignment(PartitionSource):
         self._requested = set()  # type: Set[str]
         self._starts = {}  # type: Dict[Optional[str], Start]
         self._backoff_until = {}  # type: Dict[str, float]
+        self._next_lookup_at = {}  # type: Dict[str, float]
         self._unsynced = set()  # type: Set[str]  # the topics whose partitions must restart
         self._outdated_steps = {}  # type: Dict[str, Optional[Set[PartitionReader]]]
         self._is_allocation_overridden = False
@@ -104,9 +108,17 @@ class StandaloneAssignment(PartitionSource):
         allocation = callback_errors.call("allocation", getattr, self._consumer, "allocation")
         listed = set(allocation[topic] if topic in allocation else ())
         if existing and not listed <= existing:
-            text = "allocation lists partitions %r, which topic %s does not have; they are read once they exist"
-            self.assignment.overrides.warn_once(text % (sorted(listed - existing), topic))
+            self._look_for(topic, listed - existing)
         return sorted(listed & existing)
+
+    def _look_for(self, topic, partitions):
+        # type: (str, Set[int]) -> None
+        """Refresh the metadata, because whoever allocated these partitions may have seen them first."""
+        if clock.now() >= self._next_lookup_at.get(topic, 0.0) and not self._consumer.closing:
+            self._next_lookup_at[topic] = clock.now() + LOOKUP_SECONDS
+            self._tasks.spawn(self._consumer.cluster.learn_of([topic]))
+        text = "allocation lists partitions %r, which topic %s does not have; they are read once they exist"
+        self.assignment.overrides.warn_once(text % (sorted(partitions), topic))
 
     def follow(self, topic):
         # type: (str) -> None

@@ -10,6 +10,7 @@ from kiel.protocol import errors, offset_commit, offset_fetch
 from kiel.testing import EmbeddedCluster
 from tests.clients.test_standalone_overrides import Store
 from tests.docs import blocks
+from tests.support import admin
 from tests.support.clients import connected
 from tests.support.loop import on_loop
 from tests.support.own_group import OwnOffsetsConsumer
@@ -229,6 +230,18 @@ def test_check_topic_sees_the_topics_metadata(cluster, logbook):
     cluster.create_topic("secret")
     cluster.topic_error("secret", "TOPIC_AUTHORIZATION_FAILED")
     assert isinstance((yield failure(consumer.consume("secret"))), exc.AuthorizationError)
+    yield consumer.close()
+
+
+@on_loop()
+def test_allocated_partition_is_read_before_the_periodic_metadata_refresh(cluster, logbook):
+    consumer = yield own_consumer(cluster)
+    yield take(consumer, 5)
+    admin.create_partitions(int(cluster.brokers[0].rpartition(":")[2]), "t", 3)
+    cluster.produce("t", 20, partition=2)
+    consumer.assigned = {"t": [0, 2]}
+    assert (yield take(consumer, 1)) == [20]
+    logbook.expect("does not have")
     yield consumer.close()
 
 
