@@ -91,6 +91,11 @@ clients = pytest.mark.parametrize("client", [Librdkafka, KafkaPython])
 all_codecs = pytest.mark.parametrize("codec", ("none",) + codecs.NAMES)
 
 
+def skip_unless_supported(client, codec):
+    if client is KafkaPython and codec == "lz4":
+        pytest.importorskip("lz4", reason="kafka-python needs the lz4 package, which has no wheel for Python 3.15")
+
+
 def run(main):
     return asyncio.run(asyncio.wait_for(main, 60))
 
@@ -108,6 +113,8 @@ def codecs_in(kafka, topic):
 @clients
 @all_codecs
 def test_they_read_what_kiel_writes(kafka, topic, client, codec):
+    skip_unless_supported(client, codec)
+
     async def main():
         producer = Producer(kafka.bootstrap, compression=codec, serializer=lambda value: value, linger_ms=50)
         await producer.connect()
@@ -125,6 +132,8 @@ def test_they_read_what_kiel_writes(kafka, topic, client, codec):
 @clients
 @all_codecs
 def test_kiel_reads_what_they_write(kafka, topic, client, codec):
+    skip_unless_supported(client, codec)
+
     async def main():
         await in_thread(client.write, kafka, topic, client.rows, codec)
         assert codec in codecs_in(kafka, topic)
