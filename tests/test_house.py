@@ -18,7 +18,7 @@ PURE = ("protocol", "compression", "groups", os.path.join("metrics", "producer_c
 )
 if six.PY3:
     names = "handler_batches", "record_tracker", "key_queues", "circuit_breaker", "partition_state", "commit_metadata"
-    names += "key_backlog_overflow", "backoff_scheduler", "buffer_usage", "tracked_partitions", "delay_queue"
+    names += "backoff_scheduler", "buffer_usage", "tracked_partitions", "delay_queue"
     PURE += tuple(os.path.join("processing", name + ".py") for name in names)
     PURE += os.path.join("share", "lock_tracker.py"), os.path.join("share", "session.py")
 # From top to bottom: what is imported stands further down, or in the same room.

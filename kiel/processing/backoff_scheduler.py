@@ -9,29 +9,30 @@ import collections
 import heapq
 import itertools
 import math
-from typing import Callable, List, Optional, Tuple
+from typing import Callable, Iterator, List, Optional, Tuple
 
 from kiel.processing.circuit_breaker import CircuitBreaker
-from kiel.processing.partition_state import BACKOFF, Task
+from kiel.processing.partition_state import Task
 
 # Timers fire late. The rate limit makes up for this much lost time.
 BURST_SECONDS = 0.02
 
 
 class RateLimit:
-    """Spaces records evenly at `rate` per second. None may start before ``next_start``."""
+    """Spaces records evenly at `rate` per second, unless that is None. None may start before ``next_start``."""
 
-    def __init__(self, rate: float) -> None:
-        self._rate = rate
+    def __init__(self, rate: Optional[float]) -> None:
+        self.rate = rate
         self.next_start = -math.inf
 
     def charge(self, count: int, now: float) -> None:
         """Account for `count` records that start now."""
-        self.next_start = max(self.next_start, now - BURST_SECONDS) + count / self._rate
+        if self.rate is not None:
+            self.next_start = max(self.next_start, now - BURST_SECONDS) + count / self.rate
 
 
 class BackoffScheduler:
-    """Holds the records in retry backoff; its length is their number. No record may start before ``next_start``.
+    """Holds the records in retry backoff; its length is their number.
 
     :param backoff: number of failed attempts (from 1) -> seconds until the next one
     :param rate: maximum number of starts per second, or None
@@ -45,12 +46,10 @@ class BackoffScheduler:
         rate: Optional[float] = None,
         to_wall_time: Callable[[float], float] = float,
     ) -> None:
-        self._backoff = backoff
-        self._to_wall_time = to_wall_time
+        self.backoff = backoff
+        self.to_wall_time = to_wall_time
         self.breaker = breaker or CircuitBreaker(backoff)
-        self.rate = rate
-        self.next_start = -math.inf
-        self._limit = None if rate is None else RateLimit(rate)
+        self.limit = RateLimit(rate)
         # The UNDECIDED records, with the minimum delay of another attempt
         self.undecided: collections.OrderedDict[Task, float] = collections.OrderedDict()
         self._heap: List[Tuple[float, int, Task]] = []
@@ -59,61 +58,32 @@ class BackoffScheduler:
     def __len__(self) -> int:
         return len(self._heap) + len(self.breaker.suspended) + len(self.undecided)
 
-    def add(self, task: Task, due: float, backoff: float = 0.0) -> None:
-        """Retry the record at `due`. Given the `backoff` in seconds, the partition's next owner waits too."""
-        task.state = BACKOFF
-        task.backoff = backoff
-        task.not_before = self._to_wall_time(due) if backoff else 0.0
+    def add(self, task: Task, due: float) -> None:
         heapq.heappush(self._heap, (due, next(self._numbers), task))
 
-    def back_off(self, task: Task, now: float, after: float) -> None:
-        """Retry a failed record after its backoff, and at least `after` seconds."""
-        backoff = max(after, self._backoff(max(1, task.attempts + task.outages)))
-        self.add(task, now + backoff, backoff if after or not self.breaker.is_open else 0.0)
-
-    def inherit(self, task: Task, now: float) -> bool:
-        """Continue the backoff that a previous owner began. Return False if it has ended."""
-        left = min(task.backoff, task.not_before - self._to_wall_time(now))
-        task.not_before = 0.0
-        if left > 0:
-            self.add(task, now + left, left)
-        return left > 0
-
-    def take(self, now: float, slots: int) -> List[Task]:
-        """Return the records to retry now, given the number of free concurrency slots."""
-        breaker = self.breaker
-        due = []
+    def take_due(self, now: float) -> Iterator[Task]:
+        """Remove and yield the records whose backoff has ended."""
         while self._heap and self._heap[0][0] <= now:
-            task = heapq.heappop(self._heap)[2]
-            task.not_before = 0.0
-            hold = task.partition.hold
-            # A whole partition waits for the record of a deserializer outage.
-            if (hold is not None and hold.task is task) or not breaker.suspend(task):
-                due.append(task)
-        if (breaker.is_open or breaker.suspended) and now >= self.next_start:
-            due += breaker.release(now, slots if self.rate is None else min(1, slots))
-        return due
+            yield heapq.heappop(self._heap)[2]
 
-    def started(self, count: int, now: float = -math.inf) -> None:
-        """Charge `count` records to the rate limit."""
-        if self._limit is not None:
-            self._limit.charge(count, now)
-            self.next_start = self._limit.next_start
+    def take_suspended(self, now: float, slots: int) -> List[Task]:
+        """Return the suspended records to retry now, given the number of free concurrency slots."""
+        if not (self.breaker.is_open or self.breaker.suspended) or now < self.limit.next_start:
+            return []
+        return self.breaker.release(now, slots if self.limit.rate is None else min(1, slots))
 
     def next_due(self, has_slot: bool, has_ready: bool) -> Optional[float]:
         """Return when another record may start, or None if that does not depend on time."""
         due = self._heap[0][0] if self._heap else math.inf
-        if has_slot and has_ready and self.rate is not None:
-            due = min(due, self.next_start)
+        if has_slot and has_ready and self.limit.rate is not None:
+            due = min(due, self.limit.next_start)
         elif has_slot and (self.breaker.is_open or self.breaker.suspended):
-            due = min(due, max(self.next_start, self.breaker.next_due()))
+            due = min(due, max(self.limit.next_start, self.breaker.next_due()))
         return None if due == math.inf else due
 
-    def prune(self) -> None:
-        """Forget the records of dropped partitions."""
-        self._heap = [entry for entry in self._heap if not entry[2].partition.is_over]
+    def prune(self, is_kept: Callable[[Task], bool]) -> None:
+        """Forget the other records, whose partitions were dropped."""
+        self._heap = [entry for entry in self._heap if is_kept(entry[2])]
         heapq.heapify(self._heap)
-        for task in [task for task in self.undecided if task.partition.is_over]:
-            del self.undecided[task]
-        breaker = self.breaker
-        breaker.suspended = collections.deque(task for task in breaker.suspended if not task.partition.is_over)
+        self.undecided = collections.OrderedDict(each for each in self.undecided.items() if is_kept(each[0]))
+        self.breaker.prune(is_kept)

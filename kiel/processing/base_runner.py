@@ -4,157 +4,82 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-import time
 from functools import partial
-from typing import TYPE_CHECKING, Any, Awaitable, Callable, Dict, List, Optional
+from typing import Any, Awaitable, Callable, Dict, List, Optional
 
 from tornado.ioloop import IOLoop
 
-from kiel import clock, escaping, futures
-from kiel.consuming.deserializer_holds import DeserializerHolds
+from kiel import clock, escaping
 from kiel.consuming.rate_limited_warnings import RateLimitedWarnings
-from kiel.consuming.record_deserializer import RecordDeserializer
 from kiel.exc import HandlerTimeoutError, KielError, Retry, SchemaError
-from kiel.metrics.latency_histograms import LatencyHistograms
 from kiel.processing import events
-from kiel.processing.backoff_scheduler import BackoffScheduler
 from kiel.processing.callback_results import RefusedResultError
-from kiel.processing.circuit_breaker import CircuitBreaker
-from kiel.processing.dead_letters import DeadLetters
-from kiel.processing.deserialization import Deserialization
+from kiel.processing.context import ProcessingContext
 from kiel.processing.events import describe, summarize
 from kiel.processing.failure_policy import FailurePolicy
 from kiel.processing.handler_batches import HandlerBatches
-from kiel.processing.handler_calls import HandlerCalls
-from kiel.processing.options import Options
+from kiel.processing.handler_calls import HandlerCalls, Job
 from kiel.processing.output_records import NotSentError
 from kiel.processing.partition_state import RUNNING, TO_FOLLOW, UNDECIDED, Task
-from kiel.processing.record_tracker import RecordTracker
-from kiel.processing.retry_topics import RetryTopics
-from kiel.processing.spans import Spans, in_trace_of
-
-if TYPE_CHECKING:
-    from kiel.processing.client_interfaces import GroupClient
+from kiel.processing.spans import in_trace_of
 
 log = escaping.logger(__name__)
 
 # These are not the record's fault, so they stop process() instead of failing the record.
 FATAL_ERRORS = (NotSentError, RefusedResultError, SchemaError)
 
-# How often handler timeouts are checked
-CHECK_SECONDS = 0.5
-
-
-def new_schedule(options: Options) -> BackoffScheduler:
-    breaker = CircuitBreaker(options.backoff, options.breaker_threshold, options.breaker_max_open)
-    return BackoffScheduler(options.backoff, breaker, options.rate, lambda when: time.time() + when - clock.now())
-
 
 class BaseRunner:
-    """A subclass feeds records to `tracker`, and reports the finished ones to Kafka.
+    """A subclass feeds records to the tracker, and reports the finished ones to Kafka.
 
-    :param dead_letters: None unless `on_failure` is "dead-letter"
     :param send: produces a handler's result; None without transactions
     """
 
     def __init__(
         self,
-        consumer: GroupClient,
-        durations: LatencyHistograms,
-        tracker: RecordTracker,
-        deserialize: RecordDeserializer,
-        holds: DeserializerHolds,
+        context: ProcessingContext,
         handler: Callable[..., Any],
-        options: Options,
-        dead_letters: Optional[DeadLetters],
-        retries: RetryTopics,
         send: Optional[Callable[[List[Task], Any], Awaitable[None]]] = None,
     ) -> None:
-        self._consumer = consumer
-        self._tracker = tracker
+        options = context.options
+        self._context = context
+        self._tracker = context.tracker
         self._options = options
-        self._retries = retries
-        self._group_name = consumer.group_name
-        self._breaker_log = events.BreakerLog(self._group_name, tracker.breaker)
+        self._reporter = context.reporter
+        self._breaker_log = events.BreakerLog(context.group_name, self._tracker.breaker)
         self._outage_warnings = RateLimitedWarnings(log)
         self._batches = None
         if options.batch_size is not None:
             is_by_partition = options.ordering == "partition"
-            self._batches = HandlerBatches(tracker, options.batch_size, options.batch_wait, is_by_partition)
-        self._reporter = events.EventReporter(options.on_event, durations, self._start_soon)
-        self._deserialization = Deserialization(deserialize, holds, tracker, self._start_soon)
-        self._handlers = HandlerCalls(
-            handler,
-            self._batches is not None,
-            self._deserialization,
-            options.timeout,
-            Spans(self._group_name, consumer.client_id, self._batches is not None),
-            self._succeeded,
-            self._ended,
-            tracker.breaker,
-            send,
-            options.executor,
-            options.rate,
-        )
-        self._failure_policy = FailurePolicy(
-            self._group_name,
-            options.on_failure,
-            dead_letters,
-            retries,
-            options.backoff,
-            self._reporter,
-            self._failure_handled,
-            self._note_retry,
-            self._stop,
-        )
-        self._loop = asyncio.get_running_loop()
-        self._context = contextvars.copy_context()
-        # It may fail before `run` awaits it.
-        self._stopped: asyncio.Future[None] = futures.keep_quiet(self._loop.create_future())
-        self._alarm = clock.Alarm(IOLoop.current(), self._start)
-        self._is_start_scheduled = False
-        self._is_over = False
+            self._batches = HandlerBatches(self._tracker, options.batch_size, options.batch_wait, is_by_partition)
+        self._handlers = HandlerCalls(context, handler, self._succeeded, self._ended, send)
+        self._failure_policy = FailurePolicy(context)
+        self._alarm = clock.Alarm(IOLoop.current(), context.start_soon)
+        context.on_start = self._start
 
     async def _until_stopped(self, jobs: List[asyncio.Future[None]]) -> None:
         """Wait until a background job ends or processing is stopped, and raise its error."""
-        ended, _ = await asyncio.wait([self._stopped, *jobs], return_when=asyncio.FIRST_COMPLETED)
+        ended, _ = await asyncio.wait([self._context.stopped, *jobs], return_when=asyncio.FIRST_COMPLETED)
         for each in ended:
             each.result()
 
     def _halt(self, jobs: List[asyncio.Future[None]]) -> None:
         """Start no more handlers, and cancel the background jobs."""
-        self._is_over = True
+        self._context.is_halted = True
         for job in jobs:
             job.cancel()
         self._alarm.stop()
 
-    def _stop(self, error: BaseException) -> None:
-        """Make ``run`` raise `error`."""
-        if not self._stopped.done():
-            # A Future cannot hold a StopIteration.
-            is_taken = not isinstance(error, StopIteration)
-            self._stopped.set_exception(error if is_taken else RuntimeError("the handler raised %r" % error))
-
-    def _start_soon(self) -> None:
-        """Schedule one `_start` call for everything that finishes in this event-loop iteration."""
-        if not self._is_start_scheduled:
-            self._is_start_scheduled = True
-            # One handler's context variables must not leak into the next handler.
-            self._loop.call_soon(self._start, context=self._context)
-
     def _start(self) -> None:
-        self._is_start_scheduled = False
-        if not (self._is_over or self._reporter.is_backlogged):
-            self._start_runnable()
-
-    def _start_runnable(self) -> None:
+        if self._reporter.is_backlogged:
+            return
         now = clock.now()
         calls = []
         for task in self._tracker.take(now):
             if task.state != RUNNING:
                 self._bypass_handler(task)
             elif self._batches is not None:
-                self._batches.add(task, now)
+                self._batches.add(task)
             else:
                 calls.append([task])
         due = self._tracker.next_due()
@@ -163,8 +88,8 @@ class BaseRunner:
             calls = self._batches.take(now, slots)
             full_at = self._batches.next_due() if slots > len(calls) else None
             due = min((each for each in (due, full_at) if each is not None), default=None)
-        self._handlers.start(calls)
         self._alarm.set(due)
+        self._handlers.start(calls)
 
     def _bypass_handler(self, task: Task) -> None:
         """Pass a record directly to the failure policy."""
@@ -172,97 +97,65 @@ class BaseRunner:
             delay = task.partition.queues.delay_to_follow(task)
             in_trace_of(task.record, self._failure_policy.begin, task, None, delay)
         elif task.on_exhausted is not None:
-            on_exhausted = task.on_exhausted
-            task.on_exhausted = None
-            on_exhausted()
+            task.on_exhausted()
         else:
             error = KielError("retries exhausted: the record failed %d times before this assignment" % task.attempts)
             in_trace_of(task.record, self._handle_failure, task, error)
 
     def _succeeded(self, tasks: List[Task], seconds: float) -> None:
-        self._reporter.time(tasks, seconds, None)
+        if len(tasks) > 1 or tasks[0].partition.is_over:
+            tasks = self._tracker.owned(tasks)
+        if tasks:
+            self._reporter.time(tasks, seconds, None)
         for task in tasks:
-            if not task.partition.is_over:
-                self._reporter.emit(events.DONE, task, None, seconds)
+            self._reporter.emit(events.DONE, task, None, seconds)
             self._tracker.done(task)
         if self._breaker_log.reported is not None:
             self._breaker_log.succeeded()
-        if not self._is_start_scheduled:
-            self._start_soon()
+        self._context.start_soon()
 
-    def _ended(self, tasks: List[Task], error: BaseException, seconds: float) -> None:
-        if not isinstance(error, (*FATAL_ERRORS, asyncio.CancelledError)):
-            self._reporter.time(tasks, seconds, error)
+    def _ended(self, job: Job, error: BaseException) -> None:
+        self._context.start_soon()
+        tasks = self._tracker.owned(job.tasks)
         if isinstance(error, FATAL_ERRORS):
-            self._tracker.cancelled(tasks)
-            self._stop(error)
-        elif isinstance(error, asyncio.CancelledError):
-            self._tracker.cancelled(tasks)
-        elif len(tasks) > 1:
-            text = "group %s: the handler failed for a batch of %d records; retrying them one by one: %s"
-            log.warning(text, self._group_name, len(tasks), describe(error))
-            summary = summarize(error)
-            for task in tasks:
-                task.error = summary
-            backoff = self._options.backoff(1) if self._options.is_outage(error) else 0.0
-            self._tracker.split(tasks, clock.now(), max(backoff, _retry_delay(error)))
-        else:
-            self._failed(tasks[0], error, seconds)
-        self._start_soon()
+            self._context.stop(error)
+        if isinstance(error, (*FATAL_ERRORS, asyncio.CancelledError)) or not tasks:
+            return self._tracker.cancelled(tasks)
+        now = clock.now()
+        self._reporter.time(tasks, now - job.since, error)
+        self._tracker.note_error(tasks, summarize(error))
+        if len(job.tasks) == 1:
+            return self._failed(job, error, now)
+        text = "group %s: the handler failed for a batch of %d records; retrying them one by one: %s"
+        log.warning(text, self._context.group_name, len(job.tasks), describe(error))
+        backoff = self._options.backoff(1) if self._options.is_outage(error) else 0.0
+        self._tracker.split(tasks, now, max(backoff, _retry_delay(error)))
 
-    def _failed(self, task: Task, error: BaseException, seconds: float) -> None:
-        if task.partition.is_over:
-            return
+    def _failed(self, job: Job, error: BaseException, now: float) -> None:
+        (task,) = job.tasks
         is_outage = self._options.is_outage(error)
         is_final = not is_outage and isinstance(error, self._options.dont_retry)
-        record = task.record
-        task.error = summarize(error)
-        is_exhausted = self._tracker.failed(task, clock.now(), _retry_delay(error), is_final, is_outage)
-        self._reporter.emit(
-            events.TIMED_OUT if isinstance(error, HandlerTimeoutError) else events.FAILED, task, error, seconds
-        )
+        # The handler's context has its trace.
+        later = partial(contextvars.copy_context().run, self._handle_failure, task, error)
+        is_exhausted = self._tracker.failed(task, now, _retry_delay(error), is_final, is_outage, later)
+        if not job.is_stuck:
+            kind = events.TIMED_OUT if isinstance(error, HandlerTimeoutError) else events.FAILED
+            self._reporter.emit(kind, task, error, now - job.since)
         if is_exhausted:
             self._handle_failure(task, error, is_final)
-        elif task.state == UNDECIDED:
-            # The handler's context has its trace.
-            task.on_exhausted = partial(contextvars.copy_context().run, self._handle_failure, task, error)
-        elif not self._tracker.breaker.is_open:
-            what = "group %s: the handler failed for %s[%d] at offset %d"
-            what %= self._group_name, record.topic, record.partition, record.offset
+        elif task.state != UNDECIDED and not self._tracker.breaker.is_open:
+            what = "group %s: the handler failed for %s" % (self._context.group_name, events.origin(task))
             if is_outage:
                 text = "%s with one of the outage_errors; retrying without using an attempt: %s"
-                self._outage_warnings.warn(record.topic, text, what, describe(error))
+                self._outage_warnings.warn(task.record.topic, text, what, describe(error))
             else:
                 log.warning("%s; retrying: %s", what, describe(error))
         self._breaker_log.failed(error)
 
     def _handle_failure(self, task: Task, error: BaseException, is_final: bool = False) -> None:
         """Send the record to its next retry topic. Apply `on_failure` if there is none or the error `is_final`."""
-        delay = None if is_final else self._retries.next_delay(task.partition.delay)
+        delay = None if is_final else self._context.retries.next_delay(task.partition.delay)
         self._failure_policy.begin(task, error, delay)
-
-    def _failure_handled(self, task: Task) -> None:
-        self._tracker.done(task)
-        self._start_soon()
-
-    async def _enforce_timeouts(self) -> None:
-        """Cancel overdue handlers. Raise KielError if stuck handlers occupy every concurrency slot."""
-        while True:
-            await asyncio.sleep(CHECK_SECONDS)
-            self._handlers.check_timeouts()
-            stuck = self._handlers.stuck
-            for job in stuck:
-                for task in job.tasks:
-                    self._tracker.breaker.end_probe(task, clock.now())
-                self._start_soon()
-            if len(stuck) >= self._options.concurrency:
-                text = "all %d handlers exceeded timeout_ms (%g s) and are still running after cancellation; "
-                text += "give the calls they make a timeout, or raise timeout_ms"
-                raise KielError(text % (len(stuck), self._options.timeout))
-
-    def _note_retry(self, task: Task, delay: int, offset: int) -> None:
-        if not task.partition.is_over:
-            self._tracker.note_retry(task.partition.source, task.key, delay, offset)
 
     def health(self) -> Dict[str, Any]:
         """Return the status that docs/processing.rst describes, with the keys of INITIAL_HEALTH."""
@@ -277,7 +170,7 @@ class BaseRunner:
             stuck_at=["%s[%d] at %d" % (each.topic, each.partition, each.offset) for each in stuck if each is not None],
             given_up=len(self._failure_policy),
             is_outage=self._tracker.breaker.is_open,
-            held=self._deserialization.health(),
+            held=self._handlers.deserialization.health(),
             events=self._reporter.counts(),
             partitions=events.partitions(self._tracker),
         )

@@ -17,7 +17,9 @@ suspended records mean:
 from __future__ import annotations
 
 import collections
+import dataclasses
 import math
+import weakref
 from typing import Callable, Deque, List, NamedTuple, Optional, Set, Tuple
 
 from kiel.processing.partition_state import DONE, EXHAUSTED, RUNNING, Task
@@ -28,6 +30,14 @@ MAX_PROBE_SECONDS = 1.0
 
 # Its multiples, modulo 1, spread evenly.
 _GOLDEN_RATIO = 0.6180339887
+
+
+@dataclasses.dataclass
+class _History:
+    """What the breaker knows about a record that has failed on this member."""
+
+    failed_at: int = 0  # the ``sequence`` of its last failure that indicated an outage
+    open_period: int = 0  # the open period in which it last failed or was suspended, or 0
 
 
 class _Unproven(NamedTuple):
@@ -64,6 +74,7 @@ class CircuitBreaker:
         self._opened = 0
         self._closed = 0
         self._proven = 0  # the latest beginning of a successful call
+        self._history: weakref.WeakKeyDictionary[Task, _History] = weakref.WeakKeyDictionary()
         # Records are identified by source partition and offset. `_unproven` is in the order of their last failures.
         self._unproven: collections.OrderedDict[Tuple[TP, int], _Unproven] = collections.OrderedDict()
         self._suspected: Set[Tuple[TP, int]] = set()  # those of them that indicate an outage
@@ -81,8 +92,9 @@ class CircuitBreaker:
         # A call that began before the breaker closed may have hit the outage.
         is_outage = self.is_open or task.began < self._closed
         is_new = self._is_new(task)
+        history = self._history.setdefault(task, _History())
         if is_new:
-            task.failed_at = self.sequence
+            history.failed_at = self.sequence
         if not (is_outage or self.is_expired or self._threshold == math.inf):
             record = task.partition.source, task.origin
             earlier = self._unproven.pop(record, None)
@@ -92,19 +104,19 @@ class CircuitBreaker:
                 self._suspected.add(record)
                 self._consecutive.add(record)
         self.end_probe(task, now)
-        task.has_failed = True
-        task.open_period = self._period if is_outage else 0
+        history.open_period = self._period if is_outage else 0
         return uses_attempt and not is_outage
 
     def _is_new(self, task: Task) -> bool:
         """Whether a failure indicates an outage. It does not if a call has begun and succeeded since an earlier one."""
-        if task.has_failed:
-            return task.failed_at > self._proven or 0 < task.open_period <= self._last_outage
+        history = self._history.get(task)
+        if history is not None:
+            return history.failed_at > self._proven or 0 < history.open_period <= self._last_outage
         # The record may have used attempts before a rebalance or in another topic.
         return task.all_attempts <= task.is_counted or not self._has_succeeded
 
-    def open_if_due(self, now: float, is_idle: bool) -> List[Task]:
-        """Open if enough records have failed, and return those that get attempts back.
+    def open_if_due(self, now: float, is_idle: bool) -> List[Tuple[Task, int]]:
+        """Open if enough records have failed, and return the attempts to refund to each.
 
         While calls that began earlier are succeeding, it waits for a newer call's outcome, unless it `is_idle`.
         """
@@ -117,13 +129,12 @@ class CircuitBreaker:
         self._period += 1
         self._back_off(now)
         refunded = [each for each in self._unproven.values() if each.task.state not in (DONE, EXHAUSTED)]
-        for task, _, attempts in refunded:
-            task.attempts = task.attempts - attempts
-            task.open_period = self._period
+        for each in refunded:
+            self._history[each.task].open_period = self._period
         self._unproven.clear()
         self._suspected.clear()
         self._consecutive.clear()
-        return [each.task for each in refunded]
+        return [(each.task, each.attempts) for each in refunded]
 
     def is_unproven(self, task: Task) -> bool:
         """Whether the record's last failure may still turn out to belong to an outage."""
@@ -144,8 +155,8 @@ class CircuitBreaker:
                 self._closed = self.sequence
             self.is_open = False
             self.is_expired = False
-        if task.open_period > self._last_outage:
-            self._last_outage = task.open_period
+        if task.has_failed:
+            self._last_outage = max(self._last_outage, self._history[task].open_period)
         if task.began > self._proven:
             self._proven = task.began
         if self._unproven:
@@ -157,7 +168,7 @@ class CircuitBreaker:
         """Keep a record whose backoff has ended if the breaker is open. Return whether it was kept."""
         if not (self.is_open and task.has_failed):
             return False
-        task.open_period = self._period
+        self._history[task].open_period = self._period
         self.suspended.append(task)
         return True
 
@@ -187,13 +198,19 @@ class CircuitBreaker:
         can_probe = self.suspended and not self._is_probing()
         return min(self._next_probe if can_probe else math.inf, self.opened_at + self._max_open)
 
+    def prune(self, is_kept: Callable[[Task], bool]) -> None:
+        """Forget the other records, whose partitions were dropped."""
+        self.suspended = collections.deque(filter(is_kept, self.suspended))
+        if self._probe is not None and not is_kept(self._probe):
+            self._probe = None
+
     def end_probe(self, task: Task, now: float) -> None:
         """Allow another probe if this one has failed, or its handler ignores cancellation."""
         if task is self._probe:
             self._back_off(now)
 
     def _is_probing(self) -> bool:
-        return self._probe is not None and self._probe.state == RUNNING and not self._probe.partition.is_over
+        return self._probe is not None and self._probe.state == RUNNING
 
     def _back_off(self, now: float) -> None:
         self._probe = None

@@ -14,6 +14,10 @@ class GroupClient(Client, Protocol):
     """A member of a consumer group or a share group."""
 
     group_name: str
+    deserializer: Any
+    key_deserializer: Any
+    @property
+    def subscribed(self) -> List[str]: ...
 
 class Consumer(Client, Protocol):
     prefetch_bytes: int

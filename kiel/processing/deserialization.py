@@ -10,16 +10,11 @@ import asyncio
 from typing import TYPE_CHECKING, Any, Callable, Dict, List, Optional, Tuple
 
 from kiel import clock, futures
-from kiel.consuming.deserializer_holds import OUTAGE, UNUSABLE_SCHEMA, DeserializerHolds, HoldStatus, classify, report
-from kiel.consuming.record_deserializer import (
-    RecordDeserializer,
-    RunningCallback,
-    deserialize,
-    is_shared,
-)
+from kiel.consuming.deserializer_holds import OUTAGE, UNUSABLE_SCHEMA, HoldStatus, classify, report
+from kiel.consuming.record_deserializer import RecordDeserializer, RunningCallback, deserialize, is_shared
 from kiel.exc import DeserializationError
+from kiel.processing.context import ProcessingContext
 from kiel.processing.partition_state import PartitionHold, Task
-from kiel.processing.record_tracker import RecordTracker
 from kiel.protocol.records import with_content
 
 if TYPE_CHECKING:
@@ -27,22 +22,12 @@ if TYPE_CHECKING:
 
 
 class Deserialization:
-    """:param deserializer: the application's deserializer
-    :param holds: the consumer's DeserializerHolds
-    :param changed: called when a hold begins or ends, which may let other records start
-    """
-
-    def __init__(
-        self,
-        deserializer: RecordDeserializer,
-        holds: DeserializerHolds,
-        tracker: RecordTracker,
-        changed: Callable[[], None],
-    ) -> None:
+    def __init__(self, context: ProcessingContext) -> None:
+        deserializer = RecordDeserializer(context.consumer.deserializer, context.consumer.key_deserializer)
         self._deserializer = deserializer
-        self._holds = holds
-        self._tracker = tracker
-        self._changed = changed
+        self._holds = context.holds
+        self._tracker = context.tracker
+        self._changed = context.start_soon
         self._function = deserializer.deserializer if deserializer.is_plain else deserializer.record
 
     def decode(self, tasks: List[Task], records: List[Record]) -> Any:

@@ -7,7 +7,8 @@ import logging
 import os
 import sysconfig
 from traceback import walk_tb
-from typing import Any, Callable, Dict, List, NamedTuple, Optional, Set
+from types import FrameType
+from typing import Any, Callable, Dict, Iterable, List, NamedTuple, Optional, Set, Tuple
 
 from tornado import gen
 
@@ -85,21 +86,26 @@ class EventReporter:
 
     def time(self, tasks: List[Task], seconds: float, error: Optional[BaseException]) -> None:
         """Record one handler call's duration. A batch from several topics counts under the topic ""."""
-        if tasks[0].partition.is_over and all(task.partition.is_over for task in tasks):
-            return
         topic = tasks[0].record.topic
         if len(tasks) > 1 and any(task.record.topic != topic for task in tasks):
             topic = ""
         self._durations.add(HANDLER, topic, seconds, error)
 
     def emit(
-        self, kind: str, task: Task, error: Optional[BaseException] = None, seconds: Optional[float] = None
+        self,
+        kind: str,
+        task: Task,
+        error: Optional[BaseException] = None,
+        seconds: Optional[float] = None,
+        more: int = 0,
     ) -> None:
+        """Report an event. `more` is the number of failed attempts that the task does not count yet."""
         self._counts[kind] += 1
         if self._on_event is None:
             return
         record = task.record
-        event = ProcessingEvent(kind, record.topic, record.partition, record.offset, task.all_attempts, seconds, error)
+        attempts = task.all_attempts + more
+        event = ProcessingEvent(kind, record.topic, record.partition, record.offset, attempts, seconds, error)
         try:
             result = self._on_event(event)
             if result is not None and awaitable_results.is_awaitable(
@@ -205,13 +211,20 @@ def summarize(error: BaseException) -> str:
 
 def describe(error: BaseException) -> str:
     """Return the error's summary and the line of application code that raised it."""
-    frames = [(frame.f_code.co_filename, line, frame.f_code.co_name) for frame, line in walk_tb(error.__traceback__)]
+    return summarize(error) + location(walk_tb(error.__traceback__), " (%s)")
+
+
+def location(stack: Iterable[Tuple[FrameType, int]], template: str) -> str:
+    """Fill `template` with the last line of application code among (frame, line number). Return "" if there is none."""
+    frames = [(frame.f_code.co_filename, line, frame.f_code.co_name) for frame, line in stack]
     outside = [each for each in frames if not each[0].startswith(_KIEL)]
     own = [each for each in outside if not each[0].startswith(_LIBRARIES)] or outside
-    if not own:
-        return summarize(error)
-    path, line, name = own[-1]
-    return "%s (%s:%d, in %s)" % (summarize(error), os.path.basename(path), line, name)
+    return template % ("%s:%d, in %s" % (os.path.basename(own[-1][0]), *own[-1][1:])) if own else ""
+
+
+def origin(task: Task) -> str:
+    """Return the topic, partition and offset of an unfinished record, for messages."""
+    return "%s[%d] at offset %d" % (task.record.topic, task.record.partition, task.record.offset)
 
 
 def partitions(tracker: RecordTracker) -> Dict[str, Dict[int, Dict[str, Any]]]:

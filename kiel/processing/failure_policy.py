@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any, Awaitable, Callable, Collection, Dict, List, Optional, Union
+from typing import TYPE_CHECKING, Any, Awaitable, Callable, Collection, Dict, List, Optional
 
 from kiel import escaping, futures
 from kiel.exc import AuthorizationError, ConfigurationError, KielError, UnsupportedVersionError
 from kiel.processing import events
 from kiel.processing.callback_results import RefusedResultError, resolve
-from kiel.processing.dead_letters import DeadLetters, is_too_large
+from kiel.processing.context import ProcessingContext
+from kiel.processing.dead_letters import is_too_large
 from kiel.processing.events import describe
 from kiel.processing.partition_state import Task
-from kiel.processing.retry_topics import RetryTopics
 from kiel.processing.transactional_output import RECORD_ERRORS
 from kiel.type_aliases import TP
 
 if TYPE_CHECKING:
+    from kiel.producing.producer_interface import RecordMetadata
     from kiel.protocol.records.record_interface import Record
 
 log = escaping.logger(__name__)
@@ -28,36 +29,14 @@ MAX_REFUSALS = 3
 class FailurePolicy:
     """Sends records to retry topics or applies `on_failure`. Its length is the number of records in flight.
 
-    :param group: the consumer group's name
-    :param on_failure: as for ``process()``
-    :param dead_letters: None unless `on_failure` is "dead-letter"
-    :param backoff: number of failures (from 1) -> seconds until the next attempt
-    :param done: called with the Task once its failure is handled; only then is the record finished
-    :param note_retry: called before `done` with the Task, delay and offset of a record stored in a retry topic
-    :param stop: called with the error that ends ``process()``
+    ``on_retry_stored`` is called with the retry partition and the offset of each record that it stores there.
     """
 
-    def __init__(
-        self,
-        group: str,
-        on_failure: Union[str, Callable[..., Any]],
-        dead_letters: Optional[DeadLetters],
-        retries: RetryTopics,
-        backoff: Callable[[int], float],
-        reporter: events.EventReporter,
-        done: Callable[[Task], None],
-        note_retry: Callable[[Task, int, int], None],
-        stop: Callable[[BaseException], None],
-    ) -> None:
-        self._group = group
-        self._on_failure = on_failure
-        self._dead_letters = dead_letters
-        self._retries = retries
-        self._backoff = backoff
-        self._reporter = reporter
-        self._done = done
-        self._note_retry = note_retry
-        self._stop = stop
+    def __init__(self, context: ProcessingContext) -> None:
+        self._context = context
+        self._tracker = context.tracker
+        self._on_failure = context.options.on_failure
+        self.on_retry_stored: Callable[[TP, int], None] = lambda tp, offset: None
         self._in_flight: Dict[asyncio.Future[None], Task] = {}
 
     def __len__(self) -> int:
@@ -76,9 +55,8 @@ class FailurePolicy:
         job.add_done_callback(self._in_flight.pop)
 
     def _end_with(self, task: Task, error: BaseException) -> None:
-        # The handler must receive the record again after a restart.
-        task.attempts = 0
-        self._stop(error)
+        self._tracker.reset_attempts(task)
+        self._context.stop(error)
 
     def of(self, tps: Collection[TP]) -> List[asyncio.Future[None]]:
         """Return the jobs in flight for these partitions."""
@@ -92,10 +70,9 @@ class FailurePolicy:
         return jobs
 
     async def _handle(self, task: Task, error: Optional[BaseException], delay: Optional[int]) -> None:
-        record = task.record
         attempt = 0
         refusals = 0
-        what = "group %s: %s[%d] at offset %d" % (self._group, record.topic, record.partition, record.offset)
+        what = "group %s: %s" % (self._context.group_name, events.origin(task))
         while not task.partition.is_over:
             try:
                 if delay is not None:
@@ -107,12 +84,11 @@ class FailurePolicy:
                 cause = getattr(failure, "cause", failure)
                 if isinstance(cause, (UnsupportedVersionError, RefusedResultError)):
                     # Retrying cannot help: headers require Kafka 0.11, and a generator never runs.
-                    self._stop(failure)
-                    return
+                    return self._context.stop(failure)
                 if is_too_large(cause) and delay is not None:
                     # The retry topic cannot store it, so it fails permanently.
                     return self.begin(task, error or cause)
-                is_write = delay is not None or self._dead_letters is not None
+                is_write = delay is not None or self._context.dead_letters is not None
                 fatal = _refusal(failure, what) if is_write else None
                 attempt = attempt + 1
                 refusals = refusals + (fatal is not None)
@@ -120,27 +96,40 @@ class FailurePolicy:
                     return self._end_with(task, fatal)
                 text = "%s: failure handling (dead-letter topic, retry topic or on_failure) failed; retrying: %s"
                 log.warning(text, what, describe(failure))
-                await asyncio.sleep(self._backoff(attempt))
-        self._done(task)
+                await asyncio.sleep(self._context.options.backoff(attempt))
+        self._tracker.done(task)
+        self._context.start_soon()
 
     async def _put(self, task: Task, delay: int, error: Optional[BaseException], what: str) -> None:
-        await self._retries.put(task, delay, lambda metadata: self._note_retry(task, delay, metadata.offset))
+        def stored(metadata: RecordMetadata) -> None:
+            if not task.partition.is_over:
+                topic, number = task.partition.source
+                self._tracker.note_retry((topic, number), task.key, delay, metadata.offset)
+                self.on_retry_stored((self._context.options.names.retry(topic, delay), number), metadata.offset)
+
+        await self._context.retries.put(task, delay, stored)
         if error is not None:
             text = "%s failed and was sent to the retry topic (delay %g s): %s"
             log.warning(text, what, delay / 1000.0, describe(error))
-        self._reporter.emit(events.PUT_OFF, task, error)
+        self._context.reporter.emit(events.PUT_OFF, task, error)
+
+    async def dead_letter(self, task: Task, error: BaseException) -> None:
+        """Make one attempt to write the record to the dead-letter topic. Raises KielError on failure."""
+        context = self._context
+        assert context.dead_letters is not None
+        await context.dead_letters.put(task.record, task.all_attempts, error, task.partition)
+        text = "group %s: %s failed and was sent to the dead-letter topic: %s"
+        log.warning(text, context.group_name, events.origin(task), describe(error))
+        context.reporter.emit(events.DEAD_LETTERED, task, error)
 
     async def _fail_permanently(self, task: Task, error: BaseException, what: str) -> None:
-        if self._dead_letters is not None:
-            await self._dead_letters.put(task.record, task.all_attempts, error, task.partition)
-            log.warning("%s failed and was sent to the dead-letter topic: %s", what, describe(error))
-            self._reporter.emit(events.DEAD_LETTERED, task, error)
-            return
+        if self._context.dead_letters is not None:
+            return await self.dead_letter(task, error)
         if callable(self._on_failure):
             await _ended(_call_on_failure(self._on_failure, task.record, error))
         else:
             log.warning("%s failed and was skipped: %s", what, describe(error))
-        self._reporter.emit(events.SKIPPED, task, error)
+        self._context.reporter.emit(events.SKIPPED, task, error)
 
 
 def _refusal(failure: Exception, what: str) -> Optional[Exception]:

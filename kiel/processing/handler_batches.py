@@ -6,6 +6,8 @@ Like the RecordTracker, it has no clock: callers pass `now` in seconds.
 from __future__ import annotations
 
 import collections
+import heapq
+import itertools
 from typing import Callable, Deque, List, Optional, Tuple
 
 from kiel.processing.partition_state import Task
@@ -16,7 +18,8 @@ class HandlerBatches:
     """Collects started tasks until a batch is full or due.
 
     :param size: maximum number of records in a batch
-    :param wait: seconds that a record waits for its batch to fill
+    :param wait: seconds from a record's arrival until its batch is due. A record that has waited for its key is
+        usually due at once: otherwise the wait would limit each key's throughput
     :param is_by_partition: whether a batch holds consecutive records of one partition
     """
 
@@ -26,19 +29,20 @@ class HandlerBatches:
         self._wait = wait
         self._gather: Callable[[float], List[Task]] = self._partition_batch if is_by_partition else self._mixed_batch
         self._alone: Deque[Task] = collections.deque()
-        self._waiting: Deque[Tuple[float, Task]] = collections.deque()
+        self._waiting: List[Tuple[float, int, Task]] = []  # a heap by arrival
+        self._numbers = itertools.count()
 
     def __len__(self) -> int:
         """The number of records that are not in a batch yet."""
         return len(self._alone) + len(self._waiting)
 
-    def add(self, task: Task, now: float) -> None:
+    def add(self, task: Task) -> None:
         """Queue a record that is ready for its handler."""
         # A possible poison pill or failing record must not make other records fail with it.
         if task.is_alone or task.is_counted or self._tracker.breaker.is_open:
             self._alone.append(task)
         else:
-            self._waiting.append((now, task))
+            heapq.heappush(self._waiting, (task.since, next(self._numbers), task))
 
     def take(self, now: float, slots: int) -> List[List[Task]]:
         """Return at most `slots` batches to handle now."""
@@ -48,7 +52,7 @@ class HandlerBatches:
             if not tasks:
                 break
             # No handler starts for a partition that is being revoked.
-            tasks = [task for task in tasks if not (task.partition.is_closing or task.partition.is_over)]
+            tasks = [task for task in tasks if not task.partition.is_closing]
             if tasks:
                 found.append(tasks)
         return found
@@ -60,13 +64,14 @@ class HandlerBatches:
         """Return a batch of the oldest records if it is full or due."""
         if len(self._waiting) < self._size and not self._is_due(now):
             return []
-        return [self._waiting.popleft()[1] for _ in range(min(self._size, len(self._waiting)))]
+        return [heapq.heappop(self._waiting)[2] for _ in range(min(self._size, len(self._waiting)))]
 
     def _partition_batch(self, now: float) -> List[Task]:
         """Return a full or due batch of one partition. Only each partition's first record is queued here."""
-        for index, (_, first) in enumerate(self._waiting):
+        for index, (_, _, first) in enumerate(self._waiting):
             if (index == 0 and self._is_due(now)) or first.partition.queues.count(first) >= self._size - 1:
                 del self._waiting[index]
+                heapq.heapify(self._waiting)
                 return [first, *self._tracker.follow(first, self._size - 1)]
         return []
 

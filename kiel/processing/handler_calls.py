@@ -5,121 +5,111 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import contextvars
+import sys
+import threading
+import traceback
 from functools import partial
-from types import CoroutineType
-from typing import TYPE_CHECKING, Any, Awaitable, Callable, Dict, Iterable, List, Optional, Union
+from types import CoroutineType, FrameType
+from typing import TYPE_CHECKING, Any, Awaitable, Callable, Collection, Dict, Iterable, List, Optional, Tuple, Union
 
-from kiel import clock, futures
+from kiel import clock, escaping, futures
 from kiel.exc import DeserializationError, HandlerTimeoutError, KielError
+from kiel.processing import events
+from kiel.processing.call_pacing import SLICE_SECONDS, HandlerRateLimiter, TimeSlices
 from kiel.processing.callback_results import RefusedResultError, is_work, resolve
-from kiel.processing.circuit_breaker import CircuitBreaker
+from kiel.processing.context import ProcessingContext
 from kiel.processing.current_attempt import CURRENT_TASKS
 from kiel.processing.deserialization import Deserialization
-from kiel.processing.handler_rate_limiter import HandlerRateLimiter
 from kiel.processing.output_records import NotSentError, has_messages
 from kiel.processing.partition_state import Task
 from kiel.processing.spans import Spans
-from kiel.processing.time_slices import SLICE_SECONDS, TimeSlices
 
 if TYPE_CHECKING:
     from kiel.protocol.records.record_interface import Record
+
+log = escaping.logger(__name__)
+
+# How often timeouts are checked, and whether close() has shortened a drain
+CHECK_SECONDS = 0.5
 
 # How long to wait for a cancelled handler before continuing without it
 CANCELLED_SECONDS = 1.0
 
 
 class Job:
-    """One handler call.
+    """One handler call. Most calls keep the defaults below, so they are not set for each one."""
 
-    - ``is_called``: the handler has been called, and the timeout runs from ``since``
-    - ``has_returned``: the handler's result is being produced
-    - ``is_overdue``: it has exceeded the timeout
-    - ``is_cancelled``: kiel has cancelled it for a rebalance or shutdown
-    - ``span``: its tracing span, or None
-    - ``submitted``: its Future in the executor, or None
-    """
-
-    __slots__ = (
-        "tasks",
-        "handling",
-        "since",
-        "has_begun",
-        "is_called",
-        "has_returned",
-        "is_overdue",
-        "is_cancelled",
-        "span",
-        "submitted",
-    )
+    handling: asyncio.Future[None]
+    has_returned = False  # the handler's result is being produced
+    is_cancelled = False  # kiel has cancelled it for a rebalance or shutdown
+    timeout: Optional[HandlerTimeoutError] = None  # set once it has exceeded the timeout
+    is_stuck = False  # it has ignored the timeout's cancellation, and the timeout has been reported
+    span: Any = None
+    submitted: Optional[concurrent.futures.Future[Any]] = None  # its Future in the executor
+    thread = 0  # the identifier of the executor's thread
 
     def __init__(self, tasks: List[Task], now: float) -> None:
         self.tasks = tasks
         self.since = now
         self.has_begun = False
-        self.is_called = False
-        self.has_returned = False
-        self.is_overdue = False
-        self.is_cancelled = False
-        self.handling: asyncio.Future[None]
-        self.span: Any = None
-        self.submitted: Optional[concurrent.futures.Future[Any]] = None
+        self.is_called = False  # the handler has been called, and the timeout runs from `since`
 
     @property
-    def counts(self) -> bool:
-        """Whether its outcome matters: at least one of its partitions is still owned."""
-        return any(not task.partition.is_over for task in self.tasks)
+    def holds_thread(self) -> bool:
+        return self.submitted is not None and self.submitted.running()
+
+    def location(self) -> str:
+        """Return a phrase that says where the handler is waiting, or "" if that is unknown."""
+        stack: List[Tuple[FrameType, int]] = []
+        if self.holds_thread:
+            top = sys._current_frames().get(self.thread)  # noqa: SLF001  (a documented function)
+            stack = list(traceback.walk_stack(top))[::-1] if top is not None else []
+        elif isinstance(self.handling, asyncio.Task):
+            awaited: Any = self.handling.get_coro()
+            while getattr(awaited, "cr_frame", None) is not None:
+                stack.append((awaited.cr_frame, awaited.cr_frame.f_lineno))
+                awaited = awaited.cr_await
+            stack = [each for each in stack if not each[0].f_globals.get("__name__", "").startswith("asyncio.")]
+        return events.location(stack, ", waiting at %s")
 
 
 class HandlerCalls:
-    """The running handler calls. ``stuck`` lists the Jobs that timed out and ignore cancellation.
+    """The running handler calls. ``stuck`` lists the Jobs of owned partitions that timed out and ignore cancellation.
 
     :param handler: the application's callback
-    :param takes_batches: whether it takes a list of Records instead of one
-    :param deserialization: provides its Records
-    :param timeout: seconds that one call may take
-    :param spans: traces the calls
-    :param send: produces a handler's result; None without transactions
-    :param executor: runs the handler; None for the event loop
-    :param rate: maximum number of records per second, or None
-    :param breaker: needs to know when each call began
     :param succeeded: called with the Tasks and the duration in seconds
-    :param ended: called instead with the Tasks, the error and the duration. The error is CancelledError if kiel
-        cancelled the call
+    :param ended: called instead with the Job and the error, which is CancelledError if kiel cancelled the call
+    :param send: produces a handler's result; None without transactions
     """
 
     def __init__(
         self,
+        context: ProcessingContext,
         handler: Callable[..., Any],
-        takes_batches: bool,
-        deserialization: Deserialization,
-        timeout: float,
-        spans: Spans,
         succeeded: Callable[[List[Task], float], None],
-        ended: Callable[[List[Task], BaseException, float], None],
-        breaker: CircuitBreaker,
-        send: Optional[Callable[[List[Task], Any], Awaitable[None]]] = None,
-        executor: Optional[concurrent.futures.Executor] = None,
-        rate: Optional[float] = None,
+        ended: Callable[[Job, BaseException], None],
+        send: Optional[Callable[[List[Task], Any], Awaitable[None]]],
     ) -> None:
+        options = context.options
+        self._context = context
+        self._tracker = context.tracker
         self._handler = handler
-        self._takes_batches = takes_batches
-        self._deserialization = deserialization
-        self._timeout = timeout
-        self._spans = spans
+        self._succeeded = succeeded
         self._ended = ended
         self._send = send
-        self._succeeded = succeeded
-        self._loop = asyncio.get_running_loop()
-        self._executor = executor
+        self._takes_batches = options.batch_size is not None
+        self._executor = options.executor
+        self.deserialization = Deserialization(context)
+        self._spans = Spans(context.group_name, context.consumer.client_id, self._takes_batches)
         self._slices = TimeSlices()
-        self._breaker = breaker
-        self._pacer = None if rate is None else HandlerRateLimiter(rate)
+        self._pacer = None if options.rate is None else HandlerRateLimiter(options.rate)
         self._active: Dict[Job, None] = {}
+        self._abandoned: List[Job] = []  # cancelled calls that still hold a thread
         self.stuck: List[Job] = []
 
     def __len__(self) -> int:
         """The number of running calls for partitions that are still owned."""
-        return sum(job.counts for job in self._active)
+        return sum(not all(task.partition.is_over for task in job.tasks) for job in self._active)
 
     def start(self, calls: Iterable[List[Task]]) -> None:
         """Start one handler call for each list of Tasks.
@@ -128,7 +118,7 @@ class HandlerCalls:
         """
         now = clock.now()
         is_traced = self._spans.is_enabled
-        create_task = self._loop.create_task
+        create_task = _task_starter(self._context.loop)
         for tasks in calls:
             job = Job(tasks, now)
             self._active[job] = None
@@ -143,9 +133,9 @@ class HandlerCalls:
                 await self._slices.wait()
                 job.since = clock.now()
             records: List[Record] = []
-            obstacle = self._deserialization.decode(tasks, records)
+            obstacle = self.deserialization.decode(tasks, records)
             if obstacle is not None:
-                await self._deserialization.settle(tasks, records, obstacle, self._reject)
+                await self.deserialization.settle(tasks, records, obstacle, self._reject)
             if records:
                 now = clock.now()
                 if now - job.since > SLICE_SECONDS:
@@ -158,8 +148,8 @@ class HandlerCalls:
                         now = clock.now()
                     job.is_called = True
                     job.since = now
-                    if tasks[0].began != self._breaker.sequence:
-                        self._note_beginning(tasks)
+                    if tasks[0].began != self._tracker.breaker.sequence:
+                        self._tracker.called(tasks)
                 if is_traced:
                     job.span = await self._spans.begin([task.record for task in tasks])
                 CURRENT_TASKS.set(tasks)
@@ -176,25 +166,23 @@ class HandlerCalls:
                         self._slices.pause(seconds)
                 if not is_final:
                     result = await resolve("the handler", result, partial(self._await_uncancellable, job))
-                if result is not None and not job.is_overdue:
+                if result is not None and job.timeout is None:
                     await self._send_result(job, result)
         except (GeneratorExit, KeyboardInterrupt, SystemExit) as end:
             if job.span is not None:
                 self._spans.end(job.span, end)
+            # An eager task raises before `start` has stored it.
+            self._active.pop(job, None)
             raise
         except BaseException as raised:  # the handler may raise anything
             error = raised
-        if error is not None and isinstance(error, asyncio.CancelledError) and not (job.is_cancelled or job.is_overdue):
+        if error is not None and isinstance(error, asyncio.CancelledError) and not (job.is_cancelled or job.timeout):
             # The program may be exiting and cancelling all tasks. If so, `end` marks the job in this event-loop
             # iteration.
-            self._loop.call_soon(self._handled, job, error)
+            self._context.loop.call_soon(self._handled, job, error)
         else:
             # A done callback would delay the key's next record by one event-loop iteration.
             self._handled(job, error)
-
-    def _note_beginning(self, tasks: List[Task]) -> None:
-        for task in tasks:
-            task.began = self._breaker.sequence
 
     async def _submit(self, job: Job, argument: Union[Record, List[Record]]) -> Any:
         """Return the handler's result from the executor."""
@@ -221,7 +209,8 @@ class HandlerCalls:
     def _call_in_thread(self, job: Job, argument: Union[Record, List[Record]]) -> Any:
         if self._pacer is not None and not self._pacer.wait_in_thread(len(job.tasks), lambda: job.is_cancelled):
             return None
-        self._note_beginning(job.tasks)
+        self._tracker.called(job.tasks)
+        job.thread = threading.get_ident()
         # The wait for a free thread does not count towards the timeout.
         job.since = clock.now()
         job.is_called = True
@@ -242,23 +231,24 @@ class HandlerCalls:
     def _reject(self, task: Task, error: DeserializationError) -> None:
         """The record's value is undecodable, so no handler runs."""
         self._spans.unreadable(task.record, error)
-        self._ended([task], error, 0.0)
+        self._ended(Job([task], clock.now()), error)
 
     async def _await_uncancellable(self, job: Job, result: asyncio.Future[Any]) -> Any:
         """Await work that cannot be cancelled. After a timeout, its key and concurrency slot still wait for it."""
         try:
             return await futures.shielded(result)
         except asyncio.CancelledError:
-            if job.is_overdue and not result.done():
+            if job.timeout is not None and not result.done():
                 await asyncio.wait([result])
             raise
 
     def _handled(self, job: Job, error: Optional[BaseException]) -> None:
         del self._active[job]
-        if job.is_overdue:
-            error = HandlerTimeoutError("the handler took longer than %g s (timeout_ms)" % self._timeout)
+        if job.timeout is not None:
+            error = job.timeout
         elif error is not None and isinstance(error, asyncio.CancelledError):
-            if not (job.is_cancelled or _are_revoked(job.tasks)):
+            # A shutdown may cancel what the handlers of its revoked partitions await.
+            if not (job.is_cancelled or all(task.partition.is_closing for task in job.tasks)):
                 error = KielError("a Future or task that the handler awaited was cancelled")
         if job.span is not None:
             self._spans.end(job.span, error)
@@ -267,7 +257,9 @@ class HandlerCalls:
         if error is None:
             self._succeeded(job.tasks, clock.now() - job.since)
         else:
-            self._ended(job.tasks, error, clock.now() - job.since)
+            if job.holds_thread:
+                self._abandoned.append(job)
+            self._ended(job, error)
 
     def of(self, tasks: Iterable[Task]) -> List[Job]:
         """Return the jobs that contain any of these tasks."""
@@ -278,9 +270,18 @@ class HandlerCalls:
         """Return the Futures of these tasks' jobs that match `has_returned`."""
         return [job.handling for job in self.of(tasks) if job.has_returned == has_returned]
 
-    def cancel(self, tasks: Iterable[Task]) -> List[asyncio.Future[None]]:
+    def cancel(self, tasks: List[Task], reason: str) -> List[asyncio.Future[None]]:
         """Cancel these tasks' jobs and return their Futures."""
+        self.warn_of_cancellation(tasks, reason)
         return self._cancel(self.of(tasks))
+
+    def warn_of_cancellation(self, tasks: List[Task], reason: str) -> None:
+        """Log one warning if any of these tasks is still in its handler."""
+        running = [job for job in self.of(tasks) if job.is_called and not (job.is_cancelled or job.has_returned)]
+        if running:
+            text = "group %s: cancelling %d running handlers (the first for %s), whose records will be redelivered: %s"
+            first = events.origin(running[0].tasks[0]) + running[0].location()
+            log.warning(text, self._context.group_name, len(running), first, reason)
 
     def cancel_waiting(self, tasks: Iterable[Task]) -> None:
         """Cancel the jobs of these tasks whose handler has not been called yet."""
@@ -296,30 +297,72 @@ class HandlerCalls:
                 self._handled(job, asyncio.CancelledError())
         return [job.handling for job in jobs]
 
-    async def end(self, tasks: Optional[Iterable[Task]] = None) -> None:
-        """Cancel these tasks' jobs, by default all, and wait up to CANCELLED_SECONDS for them."""
-        handling = self._cancel(list(self._active)) if tasks is None else self.cancel(tasks)
-        if handling:
-            await asyncio.wait(handling, timeout=CANCELLED_SECONDS)
+    async def end(self) -> None:
+        """Cancel all jobs, and wait briefly for them."""
+        await wait_for_cancelled(self._cancel(list(self._active)))
 
-    def check_timeouts(self) -> None:
-        """Cancel overdue jobs and update ``stuck``."""
-        before = clock.now() - self._timeout
-        self.stuck = []
-        for job in self._active:
-            if job.has_returned or not job.is_called:
-                continue
-            if job.since < before and not job.is_overdue:
-                job.is_overdue = True
-                job.handling.cancel()
-            elif job.since < before - CANCELLED_SECONDS and job.counts:
-                self.stuck.append(job)
+    async def enforce_timeouts(self) -> None:
+        """Cancel overdue handlers. Raise KielError if stuck ones occupy every concurrency slot or thread."""
+        options = self._context.options
+        while True:
+            await asyncio.sleep(CHECK_SECONDS)
+            before = clock.now() - options.timeout
+            overdue = [job for job in self._active if job.is_called and job.since < before and not job.has_returned]
+            for job in overdue:
+                if job.timeout is None:
+                    text = "the handler took longer than %g s (timeout_ms)%s" % (options.timeout, job.location())
+                    job.timeout = HandlerTimeoutError(text)
+                    job.handling.cancel()
+                elif job.since < before - CANCELLED_SECONDS:
+                    self._report_stuck(job)
+            self.stuck = [job for job in overdue if job.is_stuck and self._tracker.owned(job.tasks)]
+            self._abandoned = [job for job in self._abandoned if job.holds_thread]
+            hung = [job for job in overdue if job.is_stuck and job.holds_thread]
+            hung += [job for job in self._abandoned if job.since < before - CANCELLED_SECONDS]
+            for jobs, limit in (self.stuck, options.concurrency), (hung, options.threads):
+                if len(jobs) >= limit:
+                    text = "all %d handlers exceeded timeout_ms (%g s) and are still running after cancellation%s; "
+                    text += "give the calls they make a timeout, or raise timeout_ms"
+                    raise KielError(text % (len(jobs), options.timeout, jobs[0].location()))
+
+    def _report_stuck(self, job: Job) -> None:
+        """Report the timeout now, because the call may never return. Its attempt is counted when it does."""
+        tasks = self._tracker.owned(job.tasks)
+        for task in tasks:
+            self._tracker.breaker.end_probe(task, clock.now())
+        self._context.start_soon()
+        was_stuck = job.is_stuck
+        job.is_stuck = True
+        if was_stuck or not tasks:
+            return
+        self._tracker.note_error(tasks, "HandlerTimeoutError: %s" % job.timeout)
+        text = "group %s: the handler for %s is still running after cancellation, and blocks its key and slot: %s"
+        log.warning(text, self._context.group_name, events.origin(tasks[0]), tasks[0].error)
+        if len(job.tasks) == 1:
+            seconds = clock.now() - job.since
+            self._context.reporter.emit(events.TIMED_OUT, tasks[0], job.timeout, seconds, not tasks[0].is_counted)
+
+
+async def drain(find: Callable[[], Collection[asyncio.Future[None]]], deadline: Callable[[], float]) -> None:
+    """Wait until `find` returns no jobs, or until the `deadline`, which close() may bring forward meanwhile."""
+    while clock.now() < deadline():
+        jobs = find()
+        if not jobs:
+            return
+        await asyncio.wait(jobs, timeout=min(CHECK_SECONDS, deadline() - clock.now()))
+
+
+async def wait_for_cancelled(handling: List[asyncio.Future[None]]) -> None:
+    if handling:
+        await asyncio.wait(handling, timeout=CANCELLED_SECONDS)
+
+
+def _task_starter(loop: asyncio.AbstractEventLoop) -> Callable[..., asyncio.Future[None]]:
+    """An eager task saves an event-loop callback per call, but would bypass the application's task factory."""
+    if sys.version_info >= (3, 12) and loop.get_task_factory() is None:
+        return partial(asyncio.Task, loop=loop, eager_start=True)
+    return loop.create_task
 
 
 def _executor_error(reason: str) -> RefusedResultError:
     return RefusedResultError("the executor cannot run the handler (%s); keep it running while process() runs" % reason)
-
-
-def _are_revoked(tasks: List[Task]) -> bool:
-    """Whether all their partitions are being revoked. A shutdown may cancel what their handlers await."""
-    return all(task.partition.is_closing or task.partition.is_over for task in tasks)

@@ -5,13 +5,17 @@ from __future__ import annotations
 import concurrent.futures
 import inspect
 import random
+import sys
+import time
 from typing import TYPE_CHECKING, Any, Callable, List, NamedTuple, Optional, Sequence, Tuple, Type, Union
 
 from tornado import gen
 
-from kiel import backoff, settings
+from kiel import backoff, clock, settings
 from kiel.exc import ConfigurationError, DeserializationError, Reject
 from kiel.processing import events
+from kiel.processing.backoff_scheduler import BackoffScheduler
+from kiel.processing.circuit_breaker import CircuitBreaker
 from kiel.processing.failure_topic_names import FailureTopicNames, check_template
 
 if TYPE_CHECKING:
@@ -44,6 +48,20 @@ class Options(NamedTuple):
     breaker_threshold: Optional[int]
     breaker_max_open: Optional[float]
     outage_errors: ErrorClasses
+
+    @property
+    def slots(self) -> int:
+        """The number of records that can be in handlers at once."""
+        return self.concurrency * (self.batch_size or 1)
+
+    @property
+    def threads(self) -> int:
+        """The executor's size, for which there is no public attribute. Where that is unknown, it is unlimited."""
+        return getattr(self.executor, "_max_workers", sys.maxsize)
+
+    def new_schedule(self) -> BackoffScheduler:
+        breaker = CircuitBreaker(self.backoff, self.breaker_threshold, self.breaker_max_open)
+        return BackoffScheduler(self.backoff, breaker, self.rate, lambda when: time.time() + when - clock.now())
 
     def is_outage(self, error: BaseException) -> bool:
         """Whether the error matches ``outage_errors``, and no more specific class in ``dont_retry``."""

@@ -6,19 +6,7 @@ import asyncio
 import itertools
 import operator
 import time
-from typing import (
-    TYPE_CHECKING,
-    Callable,
-    Collection,
-    Dict,
-    Hashable,
-    List,
-    Mapping,
-    NamedTuple,
-    Optional,
-    Set,
-    Tuple,
-)
+from typing import TYPE_CHECKING, Callable, Collection, Dict, List, Mapping, Optional, Set, Tuple
 
 from tornado.ioloop import IOLoop
 
@@ -26,18 +14,16 @@ from kiel import clock, escaping, futures
 from kiel.coordination import stranded_retry_warning
 from kiel.exc import KielError
 from kiel.processing import commit_metadata
+from kiel.processing.context import GroupProcessingContext
 from kiel.processing.delay_queue import DelayQueue, DueTimes
 from kiel.processing.failure_topic_admin import needs_permission
-from kiel.processing.pending_retry_scan import PendingRetryScan
 from kiel.processing.record_feeder import next_records
-from kiel.processing.record_tracker import RecordTracker
-from kiel.processing.retry_topics import Original, RetryTopics, is_follower, original
+from kiel.processing.retry_topics import PendingRetryScan, is_follower, original
 from kiel.protocol.records import content_size
 from kiel.type_aliases import TP
 
 if TYPE_CHECKING:
     from kiel.coordination.commits import Committed
-    from kiel.coordination.group_context import GroupContext
     from kiel.processing.client_interfaces import RetryTopicReader
     from kiel.protocol.records.record_interface import Record
 
@@ -59,54 +45,25 @@ PARTITIONS_PER_ITERATION = 50
 CHECK_SECONDS = 10.0
 
 
-class _Source(NamedTuple):
-    """A retry partition's source partition and delay."""
-
-    tp: TP
-    delay: int
-
-
 class RetryConsumer:
     """Scans each new retry partition for pending keys, then reads it again to deliver its records.
 
     :param reader: an unconnected RetryTopicReader
-    :param group: the consumer's GroupContext
-    :param capacity: the buffer size, as for ``RecordTracker.is_full``
-    :param is_owned: returns whether a partition is owned and not being revoked
-    :param put: called with a retry partition, the offset in it, and the Original
     :param on_deleted: called with deleted or recreated retry partitions, whose state must be discarded
-    :param key_of: returns a record's ordering key, or None
-    :param start: called when more records may be able to start
     """
 
     def __init__(
-        self,
-        topics: RetryTopics,
-        reader: RetryTopicReader,
-        group: GroupContext,
-        tracker: RecordTracker,
-        capacity: int,
-        is_owned: Callable[[TP], bool],
-        put: Callable[[TP, int, Original], None],
-        on_deleted: Callable[[Collection[TP]], object],
-        key_of: Callable[[Record], Optional[Hashable]],
-        start: Callable[[], None],
+        self, context: GroupProcessingContext, reader: RetryTopicReader, on_deleted: Callable[[Collection[TP]], object]
     ) -> None:
-        self._topics = topics
+        self._context = context
+        self._group = context.group
+        self._tracker = context.tracker
+        self._loop = context.loop
         self._reader = reader
-        self._group = group
-        self._tracker = tracker
-        self._capacity = capacity
-        self._is_owned = is_owned
-        self._put = put
         self._on_deleted = on_deleted
-        self._key_of = key_of
-        self._start = start
-        self._loop = asyncio.get_running_loop()
-        self._sources: Dict[TP, _Source] = {}
         self._reading: Dict[str, asyncio.Future[None]] = {}
         self._due = DelayQueue()
-        self._due_times: Dict[TP, DueTimes] = {}
+        self._due_times: Dict[TP, DueTimes] = {}  # for every retry partition that is being read
         self._alarm = clock.Alarm(IOLoop.current(), self.deliver_due)
         self._scans: Dict[TP, PendingRetryScan] = {}
         self._scanned: asyncio.Future[None] = self._loop.create_future()
@@ -128,16 +85,16 @@ class RetryConsumer:
             self._wakeup = self._loop.create_future()
             if self._failed.done():
                 self._failed.result()
-            self._discard([tp for tp in self._sources if self._reader.vanished(tp[0])])
+            self._discard([tp for tp in self._due_times if self._reader.vanished(tp[0])])
             try:
-                started = [tp for tp in self._tracker.sources() if self._tracker.has(tp) and self._is_owned(tp)]
+                started = [tp for tp in self._tracker.sources() if self._tracker.has(tp) and self._context.is_owned(tp)]
                 await self._discover(dict.fromkeys(started))
             except KielError as error:
                 log.warning("group %s: cannot look up the retry topics; retrying: %s", self._group.name, error)
             if clock.now() > committed_at + self._group.client.offset_refresh_ms / 1000.0:
                 # Kafka expires the offsets of unsubscribed topics even while the group has members.
                 committed_at = clock.now()
-                self._tracker.commit_again(self._sources)
+                self._tracker.commit_again(self._due_times)
 
     def _discard(self, tps: List[TP]) -> None:
         """Discard the state of partitions whose topic was deleted."""
@@ -149,8 +106,8 @@ class RetryConsumer:
 
     def _topic_recreated(self, name: str) -> None:
         """Discover the topic again now, and ignore its committed offsets: a retried commit may carry the old ones."""
-        tps = [tp for tp in self._sources if tp[0] == name]
-        self._recreated.update({tp: self._sources[tp].tp for tp in tps})
+        tps = [tp for tp in self._due_times if tp[0] == name]
+        self._recreated.update({tp: self._tracker.source_of(tp) for tp in tps})
         self._discard(tps)
         futures.resolve(self._wakeup, None)
 
@@ -168,7 +125,7 @@ class RetryConsumer:
         return unready | self._unscanned().intersection(committed)
 
     def _unscanned(self) -> Set[TP]:
-        return {self._sources[tp].tp for tp in self._scans}
+        return set(map(self._tracker.source_of, self._scans))
 
     async def wait_for_scan(self, seconds: float) -> None:
         """Wait until the next scan ends, for at most `seconds`."""
@@ -181,12 +138,12 @@ class RetryConsumer:
         highest: Dict[str, int] = {}
         for topic, partition in committed:
             highest[topic] = max(partition, highest.get(topic, 0))
-        existing = await self._topics.find(highest, is_new)
+        existing = await self._context.retries.find(highest, is_new)
         new = {
-            (name, tp[1]): _Source(tp, delay)
+            (name, tp[1]): (tp, delay)
             for tp in sorted(committed)
             for name, (delay, partitions) in existing[tp[0]].items()
-            if tp[1] < partitions and (name, tp[1]) not in self._sources
+            if tp[1] < partitions and (name, tp[1]) not in self._due_times
         }
         if not new:
             return set()
@@ -195,21 +152,21 @@ class RetryConsumer:
         with needs_permission("Read", ", ".join(sorted({name for name, _ in new}))):
             extents = await self._reader.extents(new)
             known = await futures.shielded(self._group.offsets.fetch(extents, self._reader.api_timeout_ms / 1000.0))
-        redelivered = await self._redelivered({source.tp: committed[source.tp] for source in new.values()})
+        redelivered = await self._redelivered({source: committed[source] for source, _ in new.values()})
         for count, (tp, (first, end)) in enumerate(extents.items()):
             if count % PARTITIONS_PER_ITERATION == 0:
                 await asyncio.sleep(0)
             source, delay = new[tp]
-            if self._is_owned(source) and source in redelivered and tp not in self._sources:
+            if self._context.is_owned(source) and source in redelivered and tp not in self._due_times:
                 offset, text = self._start_of(tp, None if self._recreated.pop(tp, None) else known[tp], first, end)
-                self._begin(tp, new[tp], offset, text, end)
+                self._begin(tp, source, delay, offset, text, end)
                 if offset < end and (delay or redelivered[source]):
                     source_commit = committed[source]
                     start = source_commit.offset if source_commit else 0
                     self._scans[tp] = PendingRetryScan(
-                        source[0], self._group.name, end, start, redelivered[source], self._key_of
+                        source[0], self._group.name, end, start, redelivered[source], self._context.key_of
                     )
-        return {source.tp for tp, source in new.items() if tp not in extents or source.tp not in redelivered}
+        return {source for tp, (source, _) in new.items() if tp not in extents or source not in redelivered}
 
     async def _redelivered(self, committed: Mapping[TP, Optional[Committed]]) -> Dict[TP, range]:
         """Return the offsets that each source partition redelivers after a reset. Omit it if that is not known yet."""
@@ -234,16 +191,15 @@ class RetryConsumer:
     def warn_if_stranded(self) -> None:
         """Warn about the records that remain in the retry partitions."""
         offsets = self._tracker.offsets()
-        ends = {tp: self._reader.end(tp) for tp in self._sources}
+        ends = {tp: self._reader.end(tp) for tp in self._due_times}
         lags = {tp: end - offsets[tp] for tp, end in ends.items() if end is not None}
         stranded_retry_warning.warn(self._group.name, lags)
 
-    def _begin(self, tp: TP, source: _Source, offset: int, text: str, end: int) -> None:
-        self._sources[tp] = source
-        self._due_times[tp] = DueTimes(source.delay / 1000.0)
+    def _begin(self, tp: TP, source: TP, delay: int, offset: int, text: str, end: int) -> None:
+        self._due_times[tp] = DueTimes(delay / 1000.0)
         self._due_times[tp].note_written(end, clock.now())
         self._group.offsets.commits.hold([tp])
-        self._tracker.begin(tp, offset, text, end, source.tp, source.delay)
+        self._tracker.begin(tp, offset, text, end, source, delay)
         self._reader.assign(tp, offset)
         if tp[0] not in self._reading:
             reading = asyncio.ensure_future(self._read(tp[0]))
@@ -252,14 +208,14 @@ class RetryConsumer:
 
     def drop(self, tps: Collection[TP]) -> None:
         """Forget these partitions and stop reading the retry partitions among them."""
-        gone = [tp for tp in tps if tp in self._sources]
+        gone = [tp for tp in tps if tp in self._due_times]
         if gone:
             # Otherwise the consumer may never have connected.
             self._group.offsets.commits.drop(gone)
             self._reader.unassign(gone)
         self._due.drop(gone)
         for tp in gone:
-            del self._sources[tp], self._due_times[tp]
+            del self._due_times[tp]
             self._scans.pop(tp, None)
         for tp in tps:
             # The feeder may be reading it.
@@ -303,10 +259,10 @@ class RetryConsumer:
         for number, found in runs.items():
             if (name, number) in self._scans:
                 self._scans[name, number].add(found)
-            elif (name, number) in self._sources:
+            elif (name, number) in self._due_times:
                 self._enqueue((name, number), found)
         # An empty read may still have advanced past offsets without records.
-        for tp in [tp for tp in self._sources if tp[0] == name and (tp[1] in runs or not records)]:
+        for tp in [tp for tp in self._due_times if tp[0] == name and (tp[1] in runs or not records)]:
             self._follow(tp)
         self.deliver_due()
 
@@ -333,16 +289,15 @@ class RetryConsumer:
 
     def _end_scan(self, tp: TP) -> None:
         scan = self._scans.pop(tp)
-        source = self._sources[tp]
         partition = self._tracker.partition(tp)
         # No record follows a replayed one.
-        if source.delay:
-            partition.queues.note_scanned(source.delay, scan.keys)
+        if partition.delay:
+            partition.queues.note_scanned(partition.delay, scan.keys)
             if scan.forwarded:
-                self._forwarded.setdefault(source.tp, {}).update(scan.forwarded)
+                self._forwarded.setdefault(partition.source, {}).update(scan.forwarded)
         if scan.stale:
             text = "group %s: %s[%d] was reset; skipping the copies of its redelivered records in %s"
-            log.info(text, self._group.name, *source.tp, tp[0])
+            log.info(text, self._group.name, *partition.source, tp[0])
             partition.skip(scan.stale)
             self._tracker.passed(tp, partition.offset)
             self._tracker.commit_again([tp])
@@ -364,7 +319,7 @@ class RetryConsumer:
             self._reader.pause(tp[0], [tp[1]])
         elif position is not None:
             self._tracker.passed(tp, position)
-            self._start()
+            self._context.start_soon()
 
     def resume_ready(self) -> None:
         """Deliver due records that were waiting for buffer space or for ``resume()``."""
@@ -378,29 +333,33 @@ class RetryConsumer:
         paused = self._group.assignment.fetcher.paused
 
         def has_space(tp: TP) -> bool:
-            source = self._sources[tp].tp
+            source = self._tracker.source_of(tp)
             # An unscanned retry partition may hold older records of the same key.
-            return source not in unscanned and source not in paused and not self._tracker.is_full(tp, self._capacity)
+            is_held = source in unscanned or source in paused
+            return not (is_held or self._tracker.is_full(tp, self._context.capacity, now))
 
         for tp in self._due.take(now, has_space, self._deliver):
-            if tp in self._sources:
+            if tp in self._due_times:
                 self._reader.resume(tp[0], [tp[1]])
         self._alarm.set(self._due.next_due())
 
     def _deliver(self, tp: TP, record: Record) -> None:
-        found = original(record, self._sources[tp].tp[0], self._group.name)
+        found = original(record, self._tracker.source_of(tp)[0], self._group.name)
         if found is None:
             self._tracker.passed(tp, record.offset + 1)
         else:
-            self._put(tp, record.offset, found)
-        self._start()
+            restored, attempts, error = found
+            key = self._context.key_of(restored)
+            (weight,) = self._context.weights([restored])
+            self._tracker.add(tp, record.offset, key, restored, weight, clock.now(), attempts, error, restored.offset)
+        self._context.start_soon()
 
     async def close(self) -> None:
         self._alarm.stop()
         jobs: List[asyncio.Future[None]] = list(self._reading.values())
         for job in jobs:
             job.cancel()
-        self.drop(list(self._sources))
+        self.drop(list(self._due_times))
         try:
             await asyncio.gather(*jobs, return_exceptions=True)
         finally:

@@ -1,4 +1,4 @@
-"""Headers and creation of retry topics. There is one per delay, such as ``retry.GROUP.TOPIC.60s``.
+"""Headers, creation and scanning of retry topics. There is one per delay, such as ``retry.GROUP.TOPIC.60s``.
 
 A record keeps its partition number, key, value and headers. Additional headers identify the original record, and are
 removed before a handler receives it. All failed records in a topic have the same delay, so they become due in order.
@@ -9,13 +9,24 @@ A record that only follows an older one of its key has no delay of its own.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Callable, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Tuple
+from typing import (
+    TYPE_CHECKING,
+    Callable,
+    Dict,
+    Hashable,
+    Iterable,
+    List,
+    Mapping,
+    NamedTuple,
+    Optional,
+    Sequence,
+    Tuple,
+)
 
 from kiel.processing.failure_producer import FailureProducer
 from kiel.processing.failure_topic_admin import TopicSpec
 from kiel.processing.failure_topic_names import REPLAY_DELAY, FailureTopicNames, check_distinct
 from kiel.processing.partition_state import Task
-from kiel.type_aliases import TP
 
 if TYPE_CHECKING:
     from kiel.producing.producer_interface import RecordMetadata
@@ -173,11 +184,6 @@ class RetryTopics:
         """Return the next longer delay, or None if `delay` was the last."""
         return next((each for each in self._delays if each > delay), None)
 
-    def partition_for(self, task: Task, delay: int) -> TP:
-        """Return the retry partition to which ``put`` sends the record."""
-        topic, number = task.partition.source
-        return self._names.retry(topic, delay), number
-
     async def put(self, task: Task, delay: int, stored: Callable[[RecordMetadata], None]) -> None:
         """Produce a record to a retry topic and pass its RecordMetadata to `stored`. Raises KielError on failure."""
         record = task.record
@@ -185,3 +191,49 @@ class RetryTopics:
         await self._topics.admin.prepare([TopicSpec(name, record.topic, delay, record.partition + 1)])
         headers = headers_of(record, task.all_attempts, self._names.group, task.error)
         await self._topics.put(name, record, headers, origin=task.partition, partition=record.partition, stored=stored)
+
+
+class PendingRetryScan:
+    """Scans a newly assigned retry partition up to the offset ``end``, to learn which records are waiting in it.
+
+    - ``keys``: {key: offset of its last record}. Later records of these keys must follow them.
+    - ``forwarded``: {source offset: timestamp} of uncommitted source records, which must not be handled twice.
+    - ``stale``: half-open offset ranges of copies whose source records an offset reset redelivers. They are discarded,
+      because they would overtake older records of their key.
+
+    :param topic: the source topic
+    :param committed: the source partition's committed offset
+    :param redelivered: the source offsets that are read again after an offset reset
+    :param key_of: returns a record's ordering key. The members that wrote the records may have used another ordering
+    """
+
+    def __init__(
+        self, topic: str, group: str, end: int, committed: int, redelivered: range, key_of: Callable[[Record], Hashable]
+    ) -> None:
+        self._topic = topic.encode()
+        self._group = group.encode()
+        self._key_of = key_of
+        self.end = end
+        self._committed = committed
+        self._redelivered = redelivered
+        self.keys: Dict[Hashable, int] = {}
+        self.forwarded: Dict[int, Optional[int]] = {}
+        self.stale: List[Tuple[int, int]] = []
+        self._is_in_stale_range = False
+
+    def add(self, records: Iterable[Record]) -> None:
+        """Scan the partition's next records."""
+        for record in records:
+            headers = dict(record.headers)
+            if not is_for(headers, self._topic, self._group):
+                continue
+            offset = header_number(headers.get(OFFSET))
+            if offset is not None and offset >= self._committed:
+                if offset in self._redelivered:
+                    first = self.stale.pop()[0] if self._is_in_stale_range else record.offset
+                    self.stale.append((first, record.offset + 1))
+                    self._is_in_stale_range = True
+                    continue
+                self.forwarded[offset] = header_number(headers.get(TIMESTAMP))
+            self.keys[self._key_of(record)] = record.offset
+            self._is_in_stale_range = False

@@ -81,6 +81,7 @@ class TrackedPartitions:
         """Stop tracking these partitions, free their concurrency slots, and ignore their handlers' outcomes."""
         dropped = [self._partitions.pop(tp) for tp in tps]
         for partition in dropped:
+            partition.is_closing = True
             partition.is_over = True
             self.running -= partition.running
             self.buffer.load -= partition.load
@@ -89,10 +90,16 @@ class TrackedPartitions:
             self._dirty.pop(partition, None)
         for partition in dropped:
             for task in partition.queues.drop(partition):
-                self._make_ready(task)
+                if not task.partition.is_over:
+                    self._make_ready(task)
             if not partition.queues.partitions:
                 del self._queues[partition.source]
-        self._schedule.prune()
+        self._schedule.prune(lambda task: not task.partition.is_over)
+
+    @staticmethod
+    def owned(tasks: Iterable[Task]) -> List[Task]:
+        """Return the Tasks whose partitions have not been dropped. The outcomes of the others must be ignored."""
+        return [task for task in tasks if not task.partition.is_over]
 
     def has(self, tp: TP) -> bool:
         """Whether the partition is tracked."""
@@ -195,8 +202,9 @@ class TrackedPartitions:
                 self._dirty[partition] = None
                 continue
             count += 1
-            if (buffer.parked or partition.overflow is not None) and buffer.defer(partition, key, offset):
-                continue
+            if buffer.parked >= buffer.defer_from or partition.overflow is not None:
+                if buffer.defer(partition, key, offset, now):
+                    continue
             task = Task(partition, offset, key, record, weight, now, attempts, before, error)
             tasks[offset] = task
             if is_reread:
@@ -211,14 +219,24 @@ class TrackedPartitions:
             if holder is task:
                 partition.ready.append(task)
                 continue
-            if holder.is_parked and holder.is_failing:
-                buffer.park(task)
+            if buffer.can_park(task, holder):
+                self._set_parked(task, True)
             # This record goes first if a newer one holds its key and has no metadata budget to start.
             if is_retry and holder.state == WAITING and holder.partition is not partition:
                 holder.partition.may_block_older = True
                 self._give_turn(holder.partition)
         self._give_turn(partition)
         return count
+
+    def _set_parked(self, task: Task, is_parked: bool) -> None:
+        if task.is_parked != is_parked:
+            task.is_parked = is_parked
+            self.buffer.move(task, 1 if is_parked else -1)
+
+    def _park_key(self, head: Task) -> None:
+        """Park a record that cannot run now, and those that wait for it."""
+        for task in [head, *(each for each in head.partition.queues.behind(head) if not each.is_parked)]:
+            self._set_parked(task, True)
 
     def _make_ready(self, task: Task) -> None:
         task.state = WAITING
@@ -238,9 +256,9 @@ class TrackedPartitions:
         if partition.ready and not (partition.is_closing or partition.is_held):
             self._turns[partition] = None
 
-    def is_full(self, tp: TP, capacity: int) -> bool:
+    def is_full(self, tp: TP, capacity: int, now: float) -> bool:
         """Whether the partition has used its part of a buffer with a total weight of `capacity`."""
-        return self.buffer.is_full(self._partitions[tp], capacity, len(self._partitions))
+        return self.buffer.is_full(self._partitions[tp], capacity, len(self._partitions), now)
 
     def blocked(self) -> List[TP]:
         """Return the partitions in which failing records have filled the commit metadata or their buffer."""

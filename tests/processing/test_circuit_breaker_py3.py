@@ -12,8 +12,9 @@ import random
 import pytest
 
 from kiel import backoff
+from kiel.processing import commit_metadata
 from kiel.processing.backoff_scheduler import BackoffScheduler
-from kiel.processing.buffer_usage import BufferUsage
+from kiel.processing.buffer_usage import BUSY_SECONDS, BufferUsage
 from kiel.processing.circuit_breaker import CircuitBreaker
 from kiel.processing.partition_state import DONE, EXHAUSTED
 from kiel.processing.record_tracker import RecordTracker
@@ -26,7 +27,7 @@ seeds = pytest.mark.parametrize("seed", range(6))
 class Simulation:
     """Simulates the processing of one partition. ``fails(offset, time)`` returns whether a handler call fails."""
 
-    def __init__(self, seed, keys, fails, rate=None, parked_weight=1 / 32, **breaker):
+    def __init__(self, seed, keys, fails, rate=None, parked_weight=1 / 32, seconds=0.002, **breaker):
         rng = random.Random(seed)
         self.rng = rng
 
@@ -35,12 +36,13 @@ class Simulation:
 
         self.breaker = CircuitBreaker(delay, **breaker)
         schedule = BackoffScheduler(delay, self.breaker, rate)
-        buffer = BufferUsage(BUFFER, parked_weight, can_defer=True)
+        buffer = BufferUsage(BUFFER, parked_weight, can_defer=True, has_keys=True)
         self.tracker = RecordTracker([1, 10, 100][seed % 3], 5, schedule, buffer=buffer)
         self.tracker.begin(TP, 0, "", 0)
         self.tracker.confirm(TP, self.tracker.commits()[TP])
         self.keys = list(keys)
         self.fails = fails
+        self.seconds = seconds
         self.now = 0.0
         self.reads = 0
         self.running = []
@@ -54,8 +56,8 @@ class Simulation:
         end = self.now + seconds
         while self.now < end:
             tracker.buffer.next_seek(tracker.partition(TP))
-            while tracker.position(TP) < len(self.keys) and not tracker.is_full(TP, BUFFER):
-                tracker.add(TP, tracker.position(TP), self.keys[tracker.position(TP)], "record")
+            while tracker.position(TP) < len(self.keys) and not tracker.is_full(TP, BUFFER, self.now):
+                tracker.add(TP, tracker.position(TP), self.keys[tracker.position(TP)], "record", now=self.now)
                 self.reads += 1
                 if self.reads % 50 == 0:
                     tracker.buffer.next_seek(tracker.partition(TP))
@@ -66,7 +68,7 @@ class Simulation:
                     self.done(task)
                     continue
                 self.starts.append(self.now)
-                heapq.heappush(self.running, (self.now + 0.002, len(self.starts), task))
+                heapq.heappush(self.running, (self.now + self.seconds, len(self.starts), task))
             if any(task.state == DONE for task in tasks):
                 continue
             due = tracker.next_due()
@@ -176,6 +178,32 @@ def test_occasional_failures_reread_a_backlog_a_bounded_number_of_times():
     while len(simulation.succeeded) < count:
         assert simulation.run(5).now < 1000
     assert simulation.reads <= 5 * count
+
+
+@pytest.mark.parametrize("count", [2000, 20000])
+def test_other_keys_overtake_a_busy_key(count):
+    keys = ["busy"] * count + list(range(50))
+    simulation = Simulation(2, keys, lambda *_: False, seconds=0.02).run(BUSY_SECONDS + 1)
+    assert simulation.succeeded >= set(range(count, count + 50)) and len(simulation.succeeded) < 500
+    partition = simulation.tracker.partition(TP)
+    assert partition.unfinished == len(keys) - len(simulation.succeeded) and len(partition.tasks) <= 32 * BUFFER
+    assert len(simulation.run(0.021 * count).succeeded) == len(keys) and simulation.reads <= 2 * len(keys)
+    assert simulation.tracker.buffer.load == simulation.tracker.buffer.parked == 0
+
+
+def test_fast_busy_key_is_not_reread():
+    assert Simulation(2, ["busy"] * 10000, lambda *_: False, seconds=0.001).run(11).reads == 10000
+
+
+@pytest.mark.parametrize("share", [0.1, 0.5, 0.98])
+def test_commit_metadata_lists_every_record_that_overtakes_a_busy_key(share):
+    rng = random.Random(1)
+    keys = ["busy" if rng.random() < share else offset for offset in range(30000 if share < 0.9 else 100000)]
+    simulation = Simulation(2, keys, lambda *_: False, seconds=0.1).run(15)
+    commit = simulation.tracker.commits()[TP]
+    metadata = commit_metadata.read(commit.text, commit.offset, len(keys))
+    assert set(range(commit.offset)).union(*[range(*each) for each in metadata.done]) == simulation.succeeded
+    assert len(metadata.done) > 400
 
 
 def test_deferred_records_removed_by_compaction_are_skipped():

@@ -6,6 +6,7 @@ import collections
 import pytest
 
 import kiel
+from kiel import clock
 from tests.support.processing_helpers import (
     REAL_CONSUMER_DEFAULTS,
     SHORT_BACKOFF,
@@ -184,3 +185,19 @@ def test_batch_cancelled_by_rebalance_does_not_count_as_an_attempt(kafka, logboo
 
     asyncio.run(scenario())
     logbook.allow("commit failed; retrying")
+
+
+def test_batch_wait_is_not_repeated_for_a_backlog(brokers):
+    async def scenario():
+        await produce_orders(brokers, 105, keys=1)
+        times = []
+        consumer = member(brokers)
+        processing = consumer.process(
+            lambda records: times.extend([clock.now()] * len(records)), batch_size=50, batch_wait_ms=5000
+        )
+        await until(lambda: len(times) == 105)
+        await consumer.close()
+        await processing
+        assert times[-1] - times[0] < 6
+
+    asyncio.run(scenario())

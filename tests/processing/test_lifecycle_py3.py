@@ -73,8 +73,37 @@ def test_partitions_resume_only_while_consumer_is_open(closing):
     """Handlers may still finish between close() and the revocation."""
     consumer = mock.Mock(closing=False)
     group = mock.Mock()
-    feeder = RecordFeeder(consumer, group, None, None, 1000, None, None, None, None)
+    feeder = RecordFeeder(mock.Mock(consumer=consumer, group=group, sources={}), None, None, None)
+    feeder._tracker.has.return_value = False
     feeder._throttle(("orders", 0))
     consumer.closing = closing
     feeder.resume_ready()
     group.assignment.throttle.assert_called_with(("orders", 0), closing)
+
+
+@pytest.mark.parametrize("has_factory", [False, True])
+def test_handlers_start_in_order_in_tasks_of_their_own(orders, has_factory):
+    """Python 3.12 starts them eagerly, unless that would bypass the application's task factory."""
+    created = set()
+    calls = []
+
+    def factory(loop, coroutine, **options):
+        task = asyncio.Task(coroutine, loop=loop, **options)
+        created.add(task)
+        return task
+
+    async def scenario():
+        await produce_orders(orders, 30, keys=None)
+        asyncio.get_running_loop().set_task_factory(factory if has_factory else None)
+        consumer = member(orders)
+        processing = consumer.process(lambda record: calls.append((record, asyncio.current_task())))
+        await until(lambda: len(calls) == 30)
+        await consumer.close()
+        await processing
+
+    asyncio.run(scenario())
+    tasks = {task for _, task in calls}
+    assert len(tasks) == 30 and (tasks <= created) == has_factory
+    for partition in 0, 1:
+        offsets = [record.offset for record, _ in calls if record.partition == partition]
+        assert offsets == sorted(offsets)

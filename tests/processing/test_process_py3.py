@@ -151,7 +151,9 @@ def test_handler_timeout_fails_the_attempt(brokers):
             **SHORT_BACKOFF,
         )
         await until(lambda: len(done) == 2 and exhausted)
-        assert exhausted == [(b"1", "the handler took longer than 0.2 s (timeout_ms)")]
+        ((value, text),) = exhausted
+        assert value == b"1" and text.startswith("the handler took longer than 0.2 s (timeout_ms), waiting at test_")
+        assert text.endswith("in handle")
         await consumer.close()
         await processing
         assert await total_committed(brokers) == 3
@@ -284,7 +286,7 @@ def test_close_waits_for_handlers_and_cancelling_does_not(brokers):
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_record_cancelled_by_close_is_not_committed(brokers):
+def test_record_cancelled_by_close_is_not_committed(brokers, logbook):
     async def scenario():
         await produce_orders(brokers, 20, keys=None)
 
@@ -304,6 +306,7 @@ def test_record_cancelled_by_close_is_not_committed(brokers):
         assert await total_committed(brokers) <= 3
 
     asyncio.run(scenario())
+    assert len(logbook.expect("raise rebalance_drain_ms and the timeout_ms of close()")) == 1
 
 
 @pytest.mark.usefixtures("both_group_protocols")
@@ -437,7 +440,7 @@ def test_cancelled_future_awaited_by_handler_fails_the_attempt(brokers):
     asyncio.run(scenario())
 
 
-def test_process_raises_when_stuck_handlers_fill_all_concurrency_slots(brokers):
+def test_process_raises_when_stuck_handlers_fill_all_concurrency_slots(brokers, logbook):
     async def scenario():
         await produce_orders(brokers, 3, keys=None)
         started = []
@@ -453,6 +456,7 @@ def test_process_raises_when_stuck_handlers_fill_all_concurrency_slots(brokers):
             assert len(started) == 2 and await total_committed(brokers) == 0
 
     asyncio.run(scenario())
+    assert len(logbook.expect("blocks its key and slot")) == 2
 
 
 @pytest.mark.parametrize(

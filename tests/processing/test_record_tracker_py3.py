@@ -1,13 +1,15 @@
 """Which records RecordTracker starts and which offsets it commits, across failures, lost commits and rebalances."""
 
+import ast
 import collections
+import pathlib
 import random
 
 import pytest
 
 from kiel.processing import commit_metadata
 from kiel.processing.backoff_scheduler import BackoffScheduler
-from kiel.processing.partition_state import EXHAUSTED, MAX_STARTS, Commit, PartitionState
+from kiel.processing.partition_state import EXHAUSTED, MAX_STARTS, Commit, PartitionState, Task
 from kiel.processing.record_tracker import RecordTracker
 
 TP = ("orders", 0)
@@ -408,3 +410,13 @@ def test_failed_batch_frees_metadata_budget():
     # The batch's records do not run during the 15 s backoff, so they need less of the metadata budget.
     others = tracker.take(0.0)
     assert others and not set(offsets(others)) & set(offsets(running))
+
+
+def test_only_the_tracker_changes_a_task():
+    writers = set()
+    for path in pathlib.Path(commit_metadata.__file__).parent.glob("*.py"):
+        for node in ast.walk(ast.parse(path.read_text())):
+            if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store) and node.attr in Task.__slots__:
+                if getattr(node.value, "id", None) not in ("self", "job", "source", "overflow", "status"):
+                    writers.add(path.stem)
+    assert writers == {"tracked_partitions", "record_tracker", "share_record_tracker"}

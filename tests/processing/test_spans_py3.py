@@ -282,6 +282,7 @@ def test_span_records_deserialization_error_timeout_and_cancellation(brokers, sp
         assert cancelled.status.status_code is StatusCode.UNSET and cancelled.events[0].name == "cancelled"
 
     asyncio.run(scenario())
+    logbook.expect("cancelling 1 running handlers")
     logbook.expect("failed and was")
 
 

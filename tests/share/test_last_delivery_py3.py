@@ -131,8 +131,9 @@ async def test_last_delivery_is_dead_lettered_when_process_ends(queue, state, en
     dead_letter = await first_dead_letter(queue)
     assert dead_letter.value == 7 and b"last delivery (2)" in dict(dead_letter.headers)["__dlq.errors.message"]
     assert outcomes(consumer) == {"accepted": 1} and events[-1].kind == "dead_lettered"
-    logbook.expect("at offset 0 was sent to the dead-letter topic")
+    logbook.expect("at offset 0 failed and was sent to the dead-letter topic")
     logbook.allow("circuit breaker")
+    logbook.allow("close() could not wait")
 
 
 @scenario(ALL_BACKENDS, delivery_count_limit=2)
@@ -199,6 +200,7 @@ async def test_last_delivery_that_cannot_be_dead_lettered_is_logged(queue, on_fa
     assert logbook.records[-1].levelname == "ERROR"
     assert len(logbook.expect("the last delivery (2) of %s[0] at offset 0 ended unfinished" % queue.topic)) == 1
     logbook.allow("TOPIC_AUTHORIZATION_FAILED")
+    logbook.expect("close() could not wait")
 
 
 @pytest.mark.parametrize("response, limit", [("denied", 5), ("broker config", 3), ("disconnect", 8)])

@@ -238,13 +238,14 @@ async def test_job_of_a_recreated_topic_that_arrives_while_process_ends_is_relea
 
 
 @scenario()
-async def test_close_drains_handlers_and_releases_records_that_time_out(queue):
+async def test_close_drains_handlers_and_releases_records_that_time_out(queue, logbook):
     await queue.put([2, 1000, 3])
     consumer = await queue.consumer()
     processing = consumer.process(lambda record: asyncio.sleep(record.value), concurrency=2)
     await until(lambda: locked_count(consumer) == 2)
     await asyncio.gather(consumer.close(timeout_ms=10000), processing)
     assert await collect(await queue.consumer(), 2) == [(3, 1), (1000, 2)]
+    logbook.expect("cancelling 1 running handlers")
 
 
 @pytest.mark.parametrize("name", ["ordering", "retry_later_ms", "transactional_id", "serializer", "unknown"])

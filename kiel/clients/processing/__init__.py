@@ -13,7 +13,6 @@ from kiel.clients.processing.retry_topic_reader import RetryTopicReader
 from kiel.clients.producer import Producer
 from kiel.clients.record_serialization import serialized
 from kiel.consuming.assignment import Processor
-from kiel.consuming.record_deserializer import RecordDeserializer
 from kiel.coordination.transaction_input import TransactionInput
 from kiel.exc import (
     BrokerConnectionError,
@@ -28,13 +27,13 @@ from kiel.exc import (
 from kiel.processing.base_runner import INITIAL_HEALTH, metrics_of
 from kiel.processing.callback_results import resolve
 from kiel.processing.consumer_group_runner import ConsumerGroupRunner, wait_or_close
+from kiel.processing.context import GroupProcessingContext
 from kiel.processing.dead_letters import DeadLetters
 from kiel.processing.failure_producer import FailureProducer
-from kiel.processing.options import DEAD_LETTER, Options
+from kiel.processing.options import Options
 from kiel.processing.output_records import Message
 from kiel.processing.partition_state import Commit
 from kiel.processing.record_feeder import RETRY_SECONDS
-from kiel.processing.retry_topics import RetryTopics
 from kiel.processing.transactional_output import TransactionalOutput
 from kiel.protocol.records import BatchBuilder
 from kiel.protocol.txn_offset_commit import KNOWS_MEMBERS, TxnOffsetCommitRequest
@@ -161,29 +160,18 @@ class Processing(Processor):
         transactions = None
         if self._transactional_id is not None:
             transactions = TransactionalOutput(topics, self._send_offsets, self._serialize)
-        retries = RetryTopics(options.names, topics, options.retry_later, lambda: consumer.subscribed)
-        dead_letters = DeadLetters(options.names, topics) if options.on_failure == DEAD_LETTER else None
+        durations = internal_api.durations(consumer)
+        context = GroupProcessingContext(consumer, options, topics, durations, self._group, transactions is not None)
+        dead_letters = context.dead_letters
         self._group.subscription.exclude(options.names.is_excluded)
-        deserializer = RecordDeserializer(consumer.deserializer, consumer.key_deserializer)
-        runner = ConsumerGroupRunner(
-            consumer,
-            internal_api.durations(consumer),
-            self._group,
-            self._take,
-            deserializer,
-            self._handler,
-            options,
-            dead_letters,
-            retries,
-            RetryTopicReader(**client_settings),
-            transactions,
-        )
+        reader = RetryTopicReader(**client_settings)
+        runner = ConsumerGroupRunner(context, self._handler, self._take, reader, transactions)
         self._runner = runner
         assignment.processor = self
         assignment.on_start.append(runner.feeder.started)
         assignment.on_topic_recreated.append(runner.rebalancer.topic_recreated)
         try:
-            retries.check_names()
+            context.retries.check_names()
             # Output derived from aborted input would break exactly-once processing.
             assignment.fetcher.set_read_committed(transactions is not None)
             await unless_closed(consumer, with_retries(consumer, topics, lambda: self._prepare(topics, dead_letters)))

@@ -15,10 +15,9 @@ from kiel.consuming.deserializer_holds import DeserializerHolds
 from kiel.exc import UnknownSettingError
 from kiel.processing import options
 from kiel.processing.base_runner import INITIAL_HEALTH, metrics_of
-from kiel.processing.dead_letters import DeadLetters
-from kiel.processing.failure_producer import FailureProducer
-from kiel.processing.retry_topics import RetryTopics
+from kiel.processing.context import ProcessingContext
 from kiel.processing.share_group_runner import ShareGroupRunner
+from kiel.processing.share_record_tracker import ShareRecordTracker
 from kiel.share.fetcher import ShareFetcher
 
 if TYPE_CHECKING:
@@ -35,9 +34,8 @@ def _validate(consumer: ShareConsumer, given: Dict[str, Any]) -> options.Options
         raise UnknownSettingError("a share group's process() has no argument %s; %s" % (name, advice))
     del values["transactional_id"], values["serializer"], values["key_serializer"]
     chosen = options.validate(consumer, **{**values, **given, "ordering": "unordered"})
-    # A record that waits for a thread is locked, so an idle member cannot take it. Executors have no public size.
-    threads = getattr(chosen.executor, "_max_workers", chosen.concurrency)
-    return chosen._replace(concurrency=min(chosen.concurrency, threads))
+    # A record that waits for a thread is locked, so an idle member cannot take it.
+    return chosen._replace(concurrency=min(chosen.concurrency, chosen.threads))
 
 
 class ShareProcessing:
@@ -61,31 +59,29 @@ class ShareProcessing:
     async def run(self, client_settings: Dict[str, Any]) -> None:
         """Process records until the consumer closes or a fatal error is raised."""
         consumer = self._consumer
-        names = self._options.names
         topics = failure_topics(client_settings)
-        dead_letters = DeadLetters(names, topics) if self._options.on_failure == options.DEAD_LETTER else None
+        tracker = ShareRecordTracker(self._options, self._fetcher)
+        durations = internal_api.durations(consumer)
+        context = ProcessingContext(consumer, self._options, topics, durations, self._holds, tracker)
         try:
-            await unless_closed(consumer, with_retries(consumer, topics, lambda: self._prepare(topics, dead_letters)))
+            await unless_closed(consumer, with_retries(consumer, topics, lambda: self._prepare(context)))
             if not consumer.closing:
-                await self._run(RetryTopics(names, topics, (), list), dead_letters)
+                await self._run(context)
         finally:
             await topics.close()
 
-    async def _prepare(self, topics: FailureProducer, dead_letters: Optional[DeadLetters]) -> None:
+    async def _prepare(self, context: ProcessingContext) -> None:
         await self._consumer.connect()
-        if dead_letters is not None:
-            await topics.connect()
-            await topics.check_other_groups(self._options.names, self._consumer.subscribed, (), True)
-            await dead_letters.prepare_existing(self._consumer.subscribed)
+        if context.dead_letters is not None:
+            await context.topics.connect()
+            await context.topics.check_other_groups(self._options.names, self._consumer.subscribed, (), True)
+            await context.dead_letters.prepare_existing(self._consumer.subscribed)
 
-    async def _run(self, retries: RetryTopics, dead_letters: Optional[DeadLetters]) -> None:
+    async def _run(self, context: ProcessingContext) -> None:
         fetcher = self._fetcher
         delivery = internal_api.share_delivery(self._consumer)
         member = delivery.member
-        durations = internal_api.durations(self._consumer)
-        runner = ShareGroupRunner(
-            fetcher, durations, member, self._holds, self._handler, self._options, dead_letters, retries
-        )
+        runner = ShareGroupRunner(context, self._handler, fetcher, member)
         self._runner = runner
         fetcher.receiver = runner
         try:

@@ -1,12 +1,17 @@
-"""Spreads handler calls over event-loop iterations, so that blocking ones do not starve heartbeats and commits."""
+"""Delays handler calls, so that blocking ones do not starve heartbeats and commits, and to apply the rate limit."""
 
 from __future__ import annotations
 
 import asyncio
 import collections
-from typing import Deque
+import threading
+import time
+from typing import Callable, Deque, Tuple
+
+from tornado.ioloop import IOLoop
 
 from kiel import clock
+from kiel.processing.backoff_scheduler import RateLimit
 
 # Calls that were scheduled together run back to back for at most this long.
 SLICE_SECONDS = 0.02
@@ -15,6 +20,9 @@ SLICE_SECONDS = 0.02
 # this fraction of the blocked time, up to a limit.
 PAUSE_RATIO = 0.05
 MAX_PAUSE_SECONDS = 0.01
+
+# A waiting thread notices a cancellation within this time.
+THREAD_SLEEP_SECONDS = 0.1
 
 
 class TimeSlices:
@@ -75,3 +83,54 @@ class TimeSlices:
         if self._waiting or blocked > SLICE_SECONDS:
             self.pause(blocked)
         self.is_congested = blocked > SLICE_SECONDS
+
+
+class HandlerRateLimiter:
+    """Lets calls pass in order, at `rate` records per second. Use either ``wait`` or ``wait_in_thread``.
+
+    The RecordTracker already admits records at that rate, which keeps batches small. But they can pile up behind a busy
+    executor, a slow deserializer or a full set of batches, and would then start all at once.
+    """
+
+    def __init__(self, rate: float) -> None:
+        self._limit = RateLimit(rate)
+        self._loop = asyncio.get_running_loop()
+        self._waiting: Deque[Tuple[asyncio.Future[None], int]] = collections.deque()
+        self._alarm = clock.Alarm(IOLoop.current(), self._release)
+        self._thread_turn = threading.Lock()
+
+    async def wait(self, count: int) -> None:
+        """Return when a call with `count` records may start."""
+        turn = self._loop.create_future()
+        self._waiting.append((turn, count))
+        self._release()
+        try:
+            await turn
+        except asyncio.CancelledError:
+            # The last waiter must not leave the timer behind.
+            self._release()
+            raise
+
+    def _release(self) -> None:
+        now = clock.now()
+        waiting = self._waiting
+        while waiting and (waiting[0][0].cancelled() or now >= self._limit.next_start):
+            turn, count = waiting.popleft()
+            if not turn.cancelled():
+                self._limit.charge(count, now)
+                turn.set_result(None)
+        if waiting:
+            self._alarm.set(self._limit.next_start)
+        else:
+            self._alarm.stop()
+
+    def wait_in_thread(self, count: int, is_cancelled: Callable[[], bool]) -> bool:
+        """Block until a call with `count` records may start. Return False if it was cancelled first."""
+        with self._thread_turn:
+            while not is_cancelled():
+                now = clock.now()
+                if now >= self._limit.next_start:
+                    self._limit.charge(count, now)
+                    return True
+                time.sleep(min(THREAD_SLEEP_SECONDS, self._limit.next_start - now))
+        return False

@@ -1,0 +1,147 @@
+"""The objects that the components of one ``process()`` call share."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import dataclasses
+import operator
+from typing import TYPE_CHECKING, Any, Callable, Dict, Hashable, List, Optional
+
+from kiel import futures
+from kiel.consuming.deserializer_holds import DeserializerHolds
+from kiel.metrics.latency_histograms import LatencyHistograms
+from kiel.processing.buffer_usage import BufferUsage
+from kiel.processing.dead_letters import DeadLetters
+from kiel.processing.events import EventReporter
+from kiel.processing.failure_producer import FailureProducer
+from kiel.processing.options import DEAD_LETTER, Options
+from kiel.processing.record_tracker import RecordTracker
+from kiel.processing.retry_topics import RetryTopics
+from kiel.protocol.records import content_size
+from kiel.type_aliases import TP
+
+if TYPE_CHECKING:
+    from kiel.coordination.commits import Committed
+    from kiel.coordination.group_context import GroupContext
+    from kiel.processing.client_interfaces import GroupClient, GroupConsumer
+    from kiel.protocol.records.record_interface import Record
+
+# The buffer holds this many records, or twice as many as can run if that is more. One partition gets at most half.
+MIN_BUFFERED_RECORDS = 1000
+
+# Parked records are limited by `prefetch_bytes` instead. Each takes about this much memory besides its contents.
+PARKED_RECORD_BYTES = 512
+
+# A record's ordering key, by `ordering`
+_KEY_FUNCTIONS: Dict[str, Callable[[Record], Optional[Hashable]]] = {
+    "key": operator.attrgetter("key"),
+    "partition": lambda _: True,
+    "unordered": lambda _: None,
+}
+
+# An assigned partition is LOADING its committed offset and pending retries, then LOADED, and STARTED once the
+# RecordTracker has begun it.
+LOADING = "loading"
+LOADED = "loaded"
+STARTED = "started"
+
+
+class ProcessingContext:
+    """``dead_letters`` is None unless `on_failure` is "dead-letter". The runner sets ``on_start`` and ``is_halted``."""
+
+    def __init__(
+        self,
+        consumer: GroupClient,
+        options: Options,
+        topics: FailureProducer,
+        durations: LatencyHistograms,
+        holds: DeserializerHolds,
+        tracker: RecordTracker,
+    ) -> None:
+        self.consumer = consumer
+        self.group_name = consumer.group_name
+        self.options = options
+        self.topics = topics
+        self.holds = holds
+        self.tracker = tracker
+        self.retries = RetryTopics(options.names, topics, options.retry_later, lambda: consumer.subscribed)
+        self.dead_letters = DeadLetters(options.names, topics) if options.on_failure == DEAD_LETTER else None
+        self.reporter = EventReporter(options.on_event, durations, self.start_soon)
+        self.loop = asyncio.get_running_loop()
+        # It may fail before the runner awaits it.
+        self.stopped: asyncio.Future[None] = futures.keep_quiet(self.loop.create_future())
+        self.on_start: Callable[[], Any]
+        self.is_halted = False
+        self._variables = contextvars.copy_context()
+        self._is_start_scheduled = False
+
+    def stop(self, error: BaseException) -> None:
+        """Make ``process()`` raise `error`."""
+        if not self.stopped.done():
+            # A Future cannot hold a StopIteration.
+            is_taken = not isinstance(error, StopIteration)
+            self.stopped.set_exception(error if is_taken else RuntimeError("the handler raised %r" % error))
+
+    def start_soon(self) -> None:
+        """Signal that more records may be able to start. ``on_start`` runs once per event-loop iteration."""
+        if not self._is_start_scheduled:
+            self._is_start_scheduled = True
+            # One handler's context variables must not leak into the next handler.
+            self.loop.call_soon(self._start, context=self._variables)
+
+    def _start(self) -> None:
+        self._is_start_scheduled = False
+        if not self.is_halted:
+            self.on_start()
+
+
+@dataclasses.dataclass(eq=False)
+class Source:
+    """One assignment of a source partition. ``committed`` is its committed offset while it is LOADED, if it has one."""
+
+    state: str = LOADING
+    committed: Optional[Committed] = None
+    is_revoked: bool = False
+
+
+class GroupProcessingContext(ProcessingContext):
+    """The context in a consumer group.
+
+    ``sources`` is the ownership table. A background step compares a Source by identity to detect a reassignment.
+    ``capacity`` is the buffer size in records, and ``key_of`` returns a record's ordering key.
+    """
+
+    consumer: GroupConsumer
+
+    def __init__(
+        self,
+        consumer: GroupConsumer,
+        options: Options,
+        topics: FailureProducer,
+        durations: LatencyHistograms,
+        group: GroupContext,
+        is_transactional: bool,
+    ) -> None:
+        self.group = group
+        self.sources: Dict[TP, Source] = {}
+        self.key_of = _KEY_FUNCTIONS[options.ordering]
+        self.capacity = max(MIN_BUFFERED_RECORDS, 2 * options.slots)
+        # A partition that is one key has no others to let pass, and transactions must commit every finished record.
+        has_keys = options.ordering == "key"
+        parked_weight = min(1.0, PARKED_RECORD_BYTES * self.capacity / consumer.prefetch_bytes)
+        buffer = BufferUsage(self.capacity, parked_weight, has_keys and not is_transactional, has_keys)
+        tracker = RecordTracker(
+            options.slots, options.max_attempts, options.new_schedule(), is_exact=is_transactional, buffer=buffer
+        )
+        super().__init__(consumer, options, topics, durations, group.assignment.fetcher.holds, tracker)
+
+    def is_owned(self, tp: TP) -> bool:
+        """Whether a source partition is assigned, and neither being revoked nor lost."""
+        source = self.sources.get(tp)
+        return source is not None and not (source.is_revoked or self.is_halted) and tp in self.group.ownership.tps
+
+    def weights(self, records: List[Record]) -> List[float]:
+        """Return the buffer space that each record takes: 1, plus its share of `prefetch_bytes`."""
+        per_byte = self.capacity / int(self.consumer.prefetch_bytes)
+        return [1.0 + size * per_byte for size in map(content_size, records)]
