@@ -103,7 +103,8 @@ class Job:
 class HandlerCall:
     """`options` are the arguments of process(). `assignment` counts the process's rebalances.
 
-    `is_breaker_open` is the circuit breaker's state when the call began.
+    `is_breaker_open` is the circuit breaker's state when the call began. `has_outage_error` means that it failed with
+    one of the ``outage_errors``.
     """
 
     process: str
@@ -115,6 +116,7 @@ class HandlerCall:
     ended_at: float = math.inf
     outcome: str = PENDING
     is_breaker_open: bool = False
+    has_outage_error: bool = False
 
 
 @dataclasses.dataclass

@@ -64,6 +64,16 @@ def test_handling_records_of_one_key_out_of_order_is_a_violation():
     assert not violations([call(1, 1), call(0, 2)], keys=[None, None])
 
 
+@pytest.mark.parametrize("has_outage_error", [False, True])
+def test_outage_error_that_uses_an_attempt_is_a_violation(has_outage_error):
+    failed = dataclasses.replace(call(0, 1, FAILED), has_outage_error=has_outage_error)
+    assert not violations([failed, call(0, 2), call(1, 3)])
+    counted = violations([failed, call(0, 2, attempt=2), call(1, 3)])
+    exhausted = violations([failed, call(1, 3)], dead=[(0, 2)])
+    assert counted == ({"outage error used an attempt"} if has_outage_error else set())
+    assert exhausted == ({"outage error exhausted a record"} if has_outage_error else set())
+
+
 @pytest.mark.parametrize("threshold, found", [(2, {"outage exhausted a record"}), (3, set())])
 def test_dead_letter_after_circuit_breaker_opens_is_a_violation(threshold, found):
     calls = [call(each, 11 + each, FAILED, circuit_breaker_threshold=threshold) for each in (0, 1)]

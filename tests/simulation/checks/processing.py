@@ -126,6 +126,31 @@ def outage_uses_no_attempts(history):
                     yield Violation("outage used an attempt", f"r{call.record_ids[0]} is at attempt {call.attempt}")
 
 
+def outage_errors_use_no_attempts(history):
+    """After one of the ``outage_errors``, a record repeats its attempt, whatever else has succeeded or failed."""
+    # A fault may leave a second copy in a retry topic, which has attempts of its own.
+    copied = {job_id for job_id, _, copy in committed_writes(history) if is_retry_topic(copy.topic)}
+    by_record = collections.defaultdict(list)
+    for call in history.calls:
+        for job_id in call.record_ids:
+            by_record[job_id].append(call)
+    for job_id, calls in by_record.items():
+        for call, following in zip(calls, [*calls[1:], None]):
+            if not call.has_outage_error or len(call.record_ids) > 1:
+                continue
+            end = math.inf if following is None else following.began_at
+            for each in history.routings:
+                if (each.process, each.record_id) == (call.process, job_id) and call.ended_at <= each.time < end:
+                    if not is_disturbed(history, call.process, calls[0].began_at, each.time):
+                        yield Violation("outage error exhausted a record", f"r{job_id} was {each.kind}")
+            if following is None or job_id in copied or len(following.record_ids) > 1:
+                continue
+            if (following.process, following.assignment) == (call.process, call.assignment):
+                yield APPLIED
+                if following.attempt > call.attempt:
+                    yield Violation("outage error used an attempt", f"r{job_id} is at attempt {following.attempt}")
+
+
 def only_new_failures_open_the_breaker(history):
     """Once a member has handled a record, records that failed before it received them do not open its breaker.
 
@@ -233,6 +258,7 @@ CHECKS = (
     keys_keep_their_order,
     outage_exhausts_no_record,
     outage_uses_no_attempts,
+    outage_errors_use_no_attempts,
     only_new_failures_open_the_breaker,
     dead_letters_have_failed,
     busy_key_recovers,

@@ -35,12 +35,14 @@ from tests.simulation.workloads.groups import GROUP, INPUT, OUTPUT, connect_cons
 from tests.simulation.workloads.transactions import record_fencing
 
 # Kinds of job. FLAKY fails until it reaches a retry topic, and THROTTLED until it has asked for a long backoff.
+# The handler returns early for IGNORED, even during an outage, which misleads the circuit breaker.
 HEALTHY = "healthy"
 SLOW = "slow"
 FLAKY = "flaky"
 THROTTLED = "throttled"
 POISON = "poison"
 CRASHING = "crashing"
+IGNORED = "ignored"
 
 # Each crash costs a session timeout.
 CATCH_UP_SECONDS = 110
@@ -57,6 +59,10 @@ FAVOURED_FAULTS = ("eviction_in_commit", "freeze")
 CONSUMER_SETTINGS = ("autocommit", "auto_commit_interval_ms", "max_bytes", "max_wait_time", "prefetch_bytes")
 
 _is_in_handler = contextvars.ContextVar("is_in_handler", default=False)
+
+
+class DependencyDown(ConnectionError):
+    """Some services list this in ``outage_errors``."""
 
 
 async def run(world):
@@ -79,6 +85,7 @@ class Service:
         wants_transactions = random.random() < 0.3 or "eviction_in_commit" in world.settings.faults
         self._is_transactional = wants_transactions and world.settings.kafka != "2.4"
         self._crashes = random.choice([0] * 6 + [1, 6])
+        self._outage_errors = world.random("outage errors").choice([(), (), (DependencyDown,)])
         self._failures = collections.Counter()
         # {member: the arguments of its latest process() call}
         self._options = {}
@@ -130,6 +137,7 @@ class Service:
             for _ in range(3):
                 await self._world.sleep(seconds / 3)
                 self._append(b"during an outage %d" % len(self._history.jobs))
+                self._append_ignored()
 
     async def _abort(self, random):
         await rejected_offsets(self._world, random)
@@ -167,6 +175,10 @@ class Service:
         self._history.jobs[record.id] = Job(record.id, partition, key, kind, world.now(), is_prompt)
         offset = world.cluster.append(INPUT, partition, [record_value(record, bytes(100))], key=key)
         self._history.log("feed", f"{kind} {record} with key {key} at {INPUT}[{partition}] offset {offset}")
+
+    def _append_ignored(self):
+        if self._outage_errors:
+            self._append(b"ignored %d" % len(self._history.jobs), IGNORED)
 
     async def _feed(self):
         world = self._world
@@ -220,6 +232,7 @@ class Service:
             for _ in range(3):
                 await asyncio.sleep(0.7)
                 self._append(next(keys))
+                self._append_ignored()
             await asyncio.sleep(0.7)
         self._append(next(keys), POISON)
 
@@ -263,6 +276,7 @@ class Service:
             circuit_breaker_threshold=pick([4, 4, 20]),
             batch_size=pick([None, None, None, 3]),
             batch_wait_ms=20,
+            outage_errors=self._outage_errors,
             max_records_per_second=pick([None, None, 40]),
             transactional_id=name if self._is_transactional else None,
             serializer=bytes if self._is_transactional else None,
@@ -362,7 +376,8 @@ class Service:
             self._history.calls.append(call)
         try:
             await self._work(process, [self._history.jobs[each] for each in ids], options)
-        except (ConnectionError, ValueError, kiel.Retry):
+        except (ConnectionError, ValueError, kiel.Retry) as error:
+            call.has_outage_error = isinstance(error, self._outage_errors)
             self._end(process, call, FAILED)
             raise
         self._end(process, call, SUCCEEDED)
@@ -377,11 +392,11 @@ class Service:
     async def _work(self, process, jobs, options):
         """The dependency is called first, so a slow call may succeed well into an outage."""
         random = process.random
-        if process.has_crashed:
+        if process.has_crashed or all(job.kind == IGNORED for job in jobs):
             return
         if self._is_down:
             await asyncio.sleep(random.choice([0, 0, 0.01, 0.3]))
-            raise ConnectionError("the dependency is down")
+            raise DependencyDown("the dependency is down")
         for job in jobs:
             if job.kind == SLOW:
                 await asyncio.sleep(random.uniform(0.1, 2))

@@ -56,8 +56,8 @@ class JobQueue:
             batch_size=pick([None, None, None, 3]),
             max_records_per_second=pick([None] * 5 + [50]),
             on_failure=pick(["dead-letter", "dead-letter", "skip"]),
-            # Too few failures to open the circuit breaker would exhaust the attempts of healthy jobs.
-            max_attempts=10**6 if self.has_outages else pick([1, 3, 3, 4]),
+            max_attempts=1 if self.has_outages else pick([1, 3, 3, 4]),
+            outage_errors=ConnectionError,
             backoff_ms=pick([100, 300, 1000]),
             backoff_max_ms=1000,
             circuit_breaker_threshold=pick([2, 5, 20]),

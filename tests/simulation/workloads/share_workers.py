@@ -122,7 +122,7 @@ class ProcessApplication(Application):
                 for each in deliveries:
                     await self._run_job(each)
             except PoisonJob as error:
-                # With outages, attempts are unlimited.
+                # Runs with outages also cover Reject.
                 raise kiel.Reject("poison job") if self._queue.has_outages else error from None
         self._finish(records, ACCEPT)
 
