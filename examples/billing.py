@@ -45,7 +45,7 @@ async def charge(url, record):
     if response.code == 422:
         # Reject sends the record to the dead-letter topic without a retry. %a escapes terminal control characters.
         raise kiel.Reject("refused: %a" % escape.json_decode(response.body)["error"])
-    # process() also retries the record after any other exception.
+    # process() also retries the record after any other exception. A ConnectionError uses no attempt.
     response.rethrow()
 
 
@@ -60,7 +60,10 @@ async def run_worker(brokers, topic, payments):
         progress = asyncio.ensure_future(print_progress(consumer, payments))
         try:
             await consumer.process(
-                lambda record: charge(payments.url, record), concurrency=CONCURRENCY, max_attempts=ATTEMPTS
+                lambda record: charge(payments.url, record),
+                concurrency=CONCURRENCY,
+                max_attempts=ATTEMPTS,
+                outage_errors=ConnectionError,
             )
         finally:
             progress.cancel()
