@@ -168,16 +168,35 @@ class Client(object):
         """Connect, unless an attempt `before` that was given up has succeeded after all."""
         if before is not None:
             yield futures.ended([before])
-        if before is None or before.exception() is not None:
-            if self._has_given_up:
-                raise UsageError("connect() was cancelled; call it again to connect")
-            yield self._connect()
+            if before.exception() is None:
+                return
+        if self._has_given_up:
+            raise UsageError("connect() was cancelled; call it again to connect")
+        if self.closing:
+            raise ClosedError("this %s is closed" % type(self).__name__)
+        cluster = self._create_cluster()
+        closed = "this %s was closed while it was connecting" % type(self).__name__
+        try:
+            yield cluster.start()
+            if self.closing or cluster.stopped:
+                raise ClosedError(closed)
+            self._after_first_metadata()
+        except KielError:
+            cluster.stop()
+            if self.closing:
+                raise ClosedError(closed)
+            self.cluster = None
+            raise
+        self._is_connected = True
+        self._exit_hooks.register()
+        yield self._connect()
 
     @gen.coroutine
     def _connect(self):
-        """All that it takes until the client can be used."""
-        if self.closing:
-            raise ClosedError("this %s is closed" % type(self).__name__)
+        """Start a subclass's components. A broker has responded, so bootstrap errors never pass through overrides."""
+
+    def _create_cluster(self):
+        """Bind this client to the current event loop and process, and return its new ``cluster``."""
         self._home, self._process = loop_affinity.LoopAffinity(), process.current_id()
         self.loop = self._home.loop
         cluster = Cluster(
@@ -198,20 +217,7 @@ class Client(object):
         self.cluster = cluster
         cluster.on_change.append(self._note_brokers)
         self._before_first_metadata()
-        closed = "this %s was closed while it was connecting" % type(self).__name__
-        try:
-            yield cluster.start()
-            if self.closing or cluster.stopped:
-                raise ClosedError(closed)
-            self._after_first_metadata()
-        except KielError:
-            cluster.stop()
-            if self.closing:
-                raise ClosedError(closed)
-            self.cluster = None
-            raise
-        self._is_connected = True
-        self._exit_hooks.register()
+        return cluster
 
     @gen.coroutine
     def _disconnect(self):

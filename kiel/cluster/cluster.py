@@ -87,10 +87,9 @@ class Cluster(ConnectionPool):
         self._first_lookups = LookupQueue(self._look_up, 0, self._sleep)
         self._repeated_lookups = LookupQueue(self._look_up, 1.0 / REFRESHES_PER_SECOND, self._sleep)
 
-    @gen.coroutine
     def start(self):
         """Reach one of the brokers and learn of the others; errors as of refresh."""
-        yield self.refresh()
+        return self.refresh()
 
     def stop(self):
         """Close every connection; whatever waits on one fails. A Future of the end of all that was under way here."""
@@ -172,7 +171,9 @@ class Cluster(ConnectionPool):
         creatable = {name for name in names if self.auto_create and name in self._awaited}
         for group, creates in (sorted(creatable), True), ([name for name in names if name not in creatable], False):
             if group:
-                yield self._learn(group, creates=creates)
+                failure = yield self._learn(group, creates=creates)
+                if failure is not None:
+                    raise failure
 
     def timeout_error(self, name, timeout_ms):
         """Return the error for a caller that has waited `timeout_ms` for the topic, and stops waiting."""
@@ -264,11 +265,15 @@ class Cluster(ConnectionPool):
         self._check_running()
         asked = chosen or self._all_topics()
         self._refreshes.append(clock.now())
-        yield self._learn(asked, is_about_all=not chosen)
+        failure = yield self._learn(asked, is_about_all=not chosen)
+        if failure is not None:
+            raise failure
         missing = self._to_create(asked) if self.auto_create and asked and not self.stopped else ()
         if missing:
             self._refreshes.append(clock.now())
-            yield self._learn(missing, creates=True)
+            failure = yield self._learn(missing, creates=True)
+            if failure is not None:
+                raise failure
 
     def _all_topics(self):
         """Return the topics of a full refresh; None means every topic in the cluster."""
@@ -281,8 +286,13 @@ class Cluster(ConnectionPool):
 
     @gen.coroutine
     def _learn(self, asked, is_about_all=False, creates=False):
-        """Take in an answer about the topics `asked` for (None: all), which brokers may create if it `creates` them."""
-        answer = yield self._ask_anyone(asked, self._candidates(), creates)
+        """Request and apply the metadata of the topics `asked` (None: all). With `creates`, brokers may create them.
+
+        If no broker responds, this returns the error: each coroutine that raised it would add three traceback frames.
+        """
+        answer, failure = yield self._ask_anyone(asked, self._candidates(), creates)
+        if failure is not None:
+            raise gen.Return(failure)
         starts_over = answer.response.error_code == REBOOTSTRAP
         if starts_over:
             log.info("broker at %s asked this client to bootstrap again", answer.connection.address)
@@ -290,7 +300,9 @@ class Cluster(ConnectionPool):
             # All cached metadata is about to be discarded, so the response must cover every topic.
             answer.connection.close()
             asked, is_about_all = self._all_topics(), True
-            answer = yield self._ask_anyone(asked, self._addresses, False)
+            answer, failure = yield self._ask_anyone(asked, self._addresses, False)
+            if failure is not None:
+                raise gen.Return(failure)
         yield futures.in_slices(read_partitions(answer.response, self._is_followed))
         self._check_running(answer.connection if answer.broker_id is None else None)
         self._take(answer, starts_over or self._is_foreign(answer.response))
@@ -310,7 +322,7 @@ class Cluster(ConnectionPool):
 
     @gen.coroutine
     def _ask_anyone(self, names, candidates, creates):
-        """The first _Answer of any of them about topics of these names (None: all); slow ones hold up no others."""
+        """Return (the first _Answer about these topics, None) or (None, error). A slow broker delays no other."""
         answer, failures = yield futures.first_answer(
             candidates,
             lambda candidate: futures.keep_quiet(self._ask(candidate, names, creates)),
@@ -324,8 +336,8 @@ class Cluster(ConnectionPool):
             if not self._unreachable:
                 self._unreachable = True
                 log.warning("%s", error)
-            raise told
-        raise gen.Return(answer)
+            raise gen.Return((None, told))
+        raise gen.Return((answer, None))
 
     @gen.coroutine
     def _ask(self, candidate, names, creates):
