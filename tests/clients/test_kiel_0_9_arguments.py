@@ -125,4 +125,5 @@ def test_every_response_handler_is_documented():
     clients = [kiel.Producer, kiel.GroupedConsumer, kiel.ManagedConsumer]
     clients += [kiel.Admin, kiel.ShareConsumer] if six.PY3 else []
     apis = {name[7:-9] for client in clients for name in dir(client) if name.startswith("handle_")}
-    assert len(apis) > 15 and not [api for api in apis if "``%s``" % api not in blocks.page("docs/extending.rst")]
+    page = blocks.page("docs/extending_reference.rst")
+    assert len(apis) > 15 and not [api for api in apis if "``%s``" % api not in page]

@@ -30,7 +30,7 @@ def python(name):
 
 
 # For each of these pages, one string per code block that identifies it.
-TRANSACTIONS = '"shop-1"', '"sums", ["numbers"]', "async def convert", "gen.coroutine", "async def add_up"
+TRANSACTIONS = '"shop-1"', '"sums", ["numbers"]', "async def convert", "gen.coroutine"
 WEB = "class Orders", "HealthHandler, health"
 STREAMS = "PAGE", "class MyFlights", "def routing_keys", "def log_out"
 METRICS = "MetricsHandler", "set_meter_provider"

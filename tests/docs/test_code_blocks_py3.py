@@ -32,6 +32,7 @@ PAGES = ["README.md"] + sorted(
 # (page, identifying string) for each code block that a test runs.
 COVERED = {("README.md", "EmbeddedCluster"), ("docs/quickstart.rst", "asyncio.run")}  # by test_quickstart_py3.py
 COVERED.update(("docs/transactions.rst", text) for text in blocks.TRANSACTIONS)  # by test_transactions_py3.py
+COVERED.add(("docs/transaction_reference.rst", "async def add_up"))  # by test_transactions_py3.py
 COVERED.update(("docs/web.rst", text) for text in blocks.WEB)  # by test_web_py3.py
 COVERED.update(("docs/streams.rst", text) for text in blocks.STREAMS)  # by test_web_py3.py
 COVERED.update(("docs/metrics.rst", text) for text in blocks.METRICS)  # by test_metrics_py3.py

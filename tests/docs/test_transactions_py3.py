@@ -1,4 +1,4 @@
-"""Runs the examples of docs/transactions.rst against real Kafka."""
+"""Runs the examples of docs/transactions.rst and docs/transaction_reference.rst against real Kafka."""
 
 import asyncio
 import collections
@@ -21,7 +21,8 @@ class StoppableApplication(Application):
 
 
 def code(text):
-    (found,) = [block for block in blocks.python("docs/transactions.rst") if text in block]
+    examples = blocks.python("docs/transactions.rst") + blocks.python("docs/transaction_reference.rst")
+    (found,) = [block for block in examples if text in block]
     return found
 
 
