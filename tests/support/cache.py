@@ -1,7 +1,6 @@
 """Files that test runs build once and share, in $KIEL_CACHE (default: .cache in the repository)."""
 
 import contextlib
-import fcntl
 import hashlib
 import os
 import shutil
@@ -45,6 +44,8 @@ def locked(lock_path):
     except OSError:
         if not os.path.isdir(os.path.dirname(lock_path)):
             raise
+    import fcntl  # Windows lacks it, and runs no tests that need the cache.
+
     with open(lock_path, "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         yield

@@ -1,6 +1,5 @@
 """Real Kafka servers on this machine, from the jars that Maven brings."""
 import base64
-import fcntl
 import itertools
 import os
 import random
@@ -288,9 +287,12 @@ def random_id():
 # Below the range that outgoing connections use.
 _ports = itertools.cycle(random.SystemRandom().sample(range(20000, 32000), 12000))
 # A process reserves port N by locking byte N of this file.
-_reservations = os.open(
-    os.path.join(tempfile.gettempdir(), "kiel-test-ports-%d" % os.getuid()), os.O_RDWR | os.O_CREAT, 0o600
-)
+if hasattr(os, "getuid"):  # Windows runs no tests that start servers.
+    import fcntl
+
+    _reservations = os.open(
+        os.path.join(tempfile.gettempdir(), "kiel-test-ports-%d" % os.getuid()), os.O_RDWR | os.O_CREAT, 0o600
+    )
 
 
 def free_ports(count):
