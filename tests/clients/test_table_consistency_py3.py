@@ -176,7 +176,9 @@ def test_waits_end_when_the_record_is_applied_and_name_a_stuck_callback(cluster)
 
 def test_catch_up_passes_a_skipped_record_that_follows_a_coroutine_callback(cluster, logbook):
     async def main():
-        async with kiel.Table(cluster.brokers, "events", on_change=lambda *_: asyncio.sleep(0.2), max_wait_time=9000) as table:
+        async with kiel.Table(
+            cluster.brokers, "events", on_change=lambda *_: asyncio.sleep(0.2), max_wait_time=9000
+        ) as table:
             cluster.produce_many("events", [b"1", b"{"], key=bytes, serializer=bytes)
             await until(lambda: table)
             # The first call ends during the callback, and the second one after it.
