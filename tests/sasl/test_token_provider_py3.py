@@ -56,9 +56,9 @@ def test_threads_and_later_event_loops_share_the_token():
     with token_issuer.in_thread() as issuer, ThreadPoolExecutor(4) as threads:
         provider = TokenProvider(issuer.url, CLIENT_ID, PASSWORD)
         assert set(threads.map(get_token, [provider] * 4)) <= set(issuer.tokens)
-        before = len(issuer.requests)
         assert len(set(threads.map(get_token, [provider] * 8)) | {get_token(provider)}) == 1
-        assert len(issuer.requests) == before
+        # Only the first four calls may have sent a request, which can arrive after its caller has another's token.
+        assert len(issuer.requests) <= 4
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
@@ -76,6 +76,9 @@ def test_forked_child_and_another_loop_do_not_wait_for_a_pending_request():
         async def cancel(lease):
             lease.cancel()
             await until(lambda: not issuer.streams)
+            # The aborted request fails through several coroutines, each in its own iteration.
+            for _ in range(50):
+                await asyncio.sleep(0)
 
         loop = asyncio.new_event_loop()
         (pending,) = loop.run_until_complete(start())
