@@ -64,6 +64,9 @@ class PendingRequests(object):
 
     def add(self, correlation_id, pending):
         # type: (int, PendingRequest) -> None
+        if self.sent and self.unread_until > clock.now():
+            # The broker's silence during a long poll must not count against the requests behind it.
+            pending.deadline = max(pending.deadline, self.unread_until + pending.timeout)
         self.sent[correlation_id] = pending
         self._alarm.set_by(pending.deadline)
         if hasattr(pending.request, "max_wait_ms"):

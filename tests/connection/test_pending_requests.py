@@ -9,6 +9,7 @@ from tornado.ioloop import IOLoop
 from kiel import clock, connection
 from kiel.connection import attempts, pending_requests
 from kiel.exc import RequestTimeoutError
+from kiel.protocol.fetch import FetchRequest
 from kiel.protocol.metadata import MetadataRequest
 from tests.support.loop import on_loop
 from tests.support.scripted import Late, Never, ScriptedBroker
@@ -85,3 +86,13 @@ def test_excessive_throttle_time_is_capped():
     assert limit <= requests.held_until < limit + 5
     assert requests.sent[1].deadline == now + 1 + pending_requests.MAX_THROTTLE_SECONDS
     assert len(requests.take_all()) == 1 and len(requests) == 0
+
+
+@on_loop()
+def test_long_poll_does_not_use_the_timeout_of_a_request_behind_it():
+    with ScriptedBroker() as broker:
+        opened = yield connected(broker)
+        broker.on("fetch", [Late(1.0)])
+        yield [opened.send(FetchRequest(max_wait_ms=1000), 1500), opened.send(metadata_request())]
+        assert opened.state == "ready"
+        opened.close()

@@ -112,8 +112,6 @@ class Application:
         reader = self._reader
         callback = self._on_slow_change if self._callback_seconds else self._on_change
         max_wait_time = SHORT_WAIT_MS if self._topic.expires_tombstones else 4000
-        # A request that is queued behind a long poll must not time out before that ends.
-        settings["request_timeout_ms"] += max_wait_time // 2
         self._table = kiel.Table(
             brokers,
             TOPIC,
