@@ -12,7 +12,7 @@ from typing import Any, Callable, Dict, List, NamedTuple
 
 import kiel
 from benchmarks.ticker import Ticker
-from kiel.clients.json_values import from_json, to_json
+from kiel.clients.record_serialization import from_json, to_json
 from kiel.schemas import Avro, JsonSchema, Protobuf, Registry
 from kiel.testing import EmbeddedRegistry
 

@@ -10,8 +10,8 @@ from tornado import gen
 
 from kiel import constants, escaping, futures, settings
 from kiel.clients.attribute_snapshots import Allocation, OffsetsAttribute, SyncedOffsets
-from kiel.clients.json_values import from_json
 from kiel.clients.lookup import OffsetLookup
+from kiel.clients.record_serialization import from_json
 from kiel.consuming import subclass_overrides
 from kiel.consuming.assignment import Assignment
 from kiel.consuming.consume_call import ConsumeCall

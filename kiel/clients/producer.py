@@ -15,9 +15,8 @@ from tornado.concurrent import Future
 from kiel import awaitable_results, clock, escaping, futures, settings
 from kiel import compression as codecs
 from kiel.clients.client import Client
-from kiel.clients.json_values import to_json
 from kiel.clients.record import RecordMetadata
-from kiel.clients.record_serialization import serialized, serialized_key
+from kiel.clients.record_serialization import serialized, serialized_key, to_json
 from kiel.clients.times import milliseconds
 from kiel.clients.transaction import Transaction
 from kiel.clients.transaction.transaction_lock import TransactionLock

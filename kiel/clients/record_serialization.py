@@ -1,17 +1,47 @@
-"""Serializes record values and keys."""
+"""Serializes record keys and values, and provides the default JSON serializer and deserializer.
 
+orjson, if it is installed, only makes the deserializer faster: every result and every error is that of ``json.loads``.
+"""
+
+import collections
+import json
 import numbers
+import sys
 
 import six
 
 from kiel import awaitable_results, callback_errors
-from kiel.clients.json_values import to_json
 from kiel.producing.partitioner import encode_key
 from kiel.protocol.records import to_bytes
 from kiel.serde_interface import Deferred, Serde
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Optional, Tuple, Union  # noqa: F401
+    from typing import Any, Callable, List, Optional, Tuple, Union  # noqa: F401
+
+try:
+    import orjson
+
+    # Before 3.9.15 a value of very many levels could bring the whole process down (CVE-2024-27454).
+    if [int(part) for part in orjson.__version__.split(".")[:2]] < [3, 10]:
+        orjson = None
+except ImportError:
+    orjson = None
+
+_sorting = json.JSONEncoder(sort_keys=True)
+_encode, _encode_as_it_is = _sorting.encode, json.JSONEncoder().encode
+# Reusing json's C encoders saves a third of the time for small values. On Python 2.7 they cannot sort keys.
+_make_encoder = getattr(json.encoder, "c_make_encoder", None) if six.PY3 else None
+_idle_encoders = []  # type: List[Any]
+_refuse, _quote = _sorting.default, json.encoder.encode_basestring_ascii
+_scan = json.JSONDecoder().scan_once  # type: ignore[attr-defined]
+
+# Whole numbers that need more than 64 bits, which orjson makes floats of, have 20 characters or more with their sign.
+_ZERO_FOR_DIGITS = bytes(bytearray(ord("0") if chr(byte) in "-0123456789" else byte for byte in range(256)))
+_LONG_NUMBER = b"0" * 20
+
+# Up to Python 3.11 json follows fewer levels than the 1,024 that orjson reads: 1,000, less the frames that are called
+# already. A shorter value has no more than 750.
+_MAY_BE_DEEP_BYTES = 1500 if sys.version_info < (3, 12) else sys.maxsize
 
 # bytes() turns an integer into that many zeros and rejects strings. On Python 2 it is str(), which writes digits.
 _NOT_FOR_BYTES = (six.text_type,) if six.PY2 else (six.text_type, numbers.Integral)
@@ -57,3 +87,63 @@ def serialized_key(key, serializer, topic):
     elif type(key) is six.text_type:
         key = key.encode("utf-8")
     return (key, key) if key is None or type(key) is bytes or type(key) is Deferred else encode_key(key)
+
+
+def to_json(message):
+    # type: (Any) -> bytes
+    """The default serializer: JSON with sorted keys, as UTF-8."""
+    try:
+        if _make_encoder is None:
+            return _encode(message).encode("utf-8")
+        try:
+            encoder = _idle_encoders.pop()
+        except IndexError:
+            # (markers, default, string encoder, indent, separators, sort_keys, skipkeys, allow_nan)
+            encoder = _make_encoder({}, _refuse, _quote, None, ": ", ", ", True, False, True)
+        value = "".join(encoder(message, 0)).encode()
+        # An encoder that raised is dropped, because its cycle detection still holds parts of the message.
+        _idle_encoders.append(encoder)
+        return value
+    except TypeError:
+        # Keys can't be compared if they are numbers and texts, say. (What can't be JSON at all fails again.)
+        return _encode_as_it_is(_sorted_by_text(message)).encode("utf-8")
+
+
+def _sorted_by_text(message):
+    # type: (Any) -> Any
+    if isinstance(message, dict):
+        keys = sorted(message, key=lambda key: key if isinstance(key, six.string_types) else _encode(key))
+        return collections.OrderedDict((key, _sorted_by_text(message[key])) for key in keys)
+    return [_sorted_by_text(each) for each in message] if isinstance(message, (list, tuple)) else message
+
+
+def read_with_json(value):
+    # type: (bytes) -> Any
+    """What ``json.loads`` gives; that itself is only asked about what doesn't begin and end with its JSON, in UTF-8."""
+    try:
+        text = value.decode("utf-8")
+        found, end = _scan(text, 0)
+        if end == len(text):
+            return found
+    except (ValueError, StopIteration):
+        pass
+    return json.loads(value)
+
+
+def read_with_orjson(value):
+    # type: (bytes) -> Any
+    """The same by orjson, but for what it refuses or would read in another way."""
+    # (``in`` takes three times as long as ``partition`` to search bytes.)
+    if not value.translate(_ZERO_FOR_DIGITS).partition(_LONG_NUMBER)[1]:
+        try:
+            found = orjson.loads(value)
+            if len(value) >= _MAY_BE_DEEP_BYTES:
+                # It refuses to write more than 254 levels, and writes faster than anything could count them.
+                orjson.dumps(found)
+            return found
+        except (orjson.JSONDecodeError, orjson.JSONEncodeError):
+            pass
+    return read_with_json(value)
+
+
+from_json = read_with_json if orjson is None else read_with_orjson

@@ -22,7 +22,7 @@ from kiel.exc import (
     RequestTimeoutError,
     UnsupportedVersionError,
 )
-from kiel.protocol import old_brokers
+from kiel.protocol import releases
 from kiel.protocol.conversation import HTTP, TLS, Conversation
 from kiel.protocol.sasl_authenticate import SaslAuthenticateRequest
 from kiel.sasl.mechanism import LastToken
@@ -118,7 +118,7 @@ class Connection(object):
     @property
     def is_old(self):
         """Whether the broker has no ApiVersions request."""
-        return self.state == "ready" and self.versions in (old_brokers.KAFKA_0_8_2, old_brokers.KAFKA_0_9)
+        return self.state == "ready" and self.versions in (releases.KAFKA_0_8_2, releases.KAFKA_0_9)
 
     @property
     def round_trip(self):

@@ -6,7 +6,7 @@ from tornado import gen
 
 from kiel import __version__, clock, futures
 from kiel.exc import AuthenticationError, KielError
-from kiel.protocol import errors, old_brokers
+from kiel.protocol import errors, releases
 from kiel.protocol.api_versions import ApiVersionsRequest
 from kiel.protocol.heartbeat import HeartbeatRequest
 from kiel.protocol.metadata import MetadataRequest
@@ -55,7 +55,7 @@ def ask_versions(connection):
             futures.keep_quiet(connection.transmit(HeartbeatRequest(), 0))
     response = yield asked
     if response is None:
-        raise gen.Return(old_brokers.KAFKA_0_9)
+        raise gen.Return(releases.KAFKA_0_9)
     if response.error_code == errors.named("UNSUPPORTED_VERSION").code:
         offered = {api.api_key: (api.min_version, api.max_version) for api in response.api_keys}
         low, high = offered.get(ApiVersionsRequest.key, (0, 0))
@@ -67,10 +67,10 @@ def ask_versions(connection):
 
 
 @gen.coroutine
-def ask_metadata(connection, versions=old_brokers.KAFKA_0_8_2):
+def ask_metadata(connection, versions=releases.KAFKA_0_8_2):
     """See whether it answers what Kafka 0.8 does; then it has `versions`."""
     request = MetadataRequest(topics=[])
-    if versions == old_brokers.KAFKA_0_8_2:
+    if versions == releases.KAFKA_0_8_2:
         # A disconnect after ApiVersions can be a network fault, and a newer broker would then lose idempotence.
         # A response to this request is proof: Kafka 0.8 ignores the version, and 0.10 and later reject it.
         request.header_version = UNKNOWN_VERSION
@@ -79,7 +79,7 @@ def ask_metadata(connection, versions=old_brokers.KAFKA_0_8_2):
 
 
 @gen.coroutine
-def tell_tokens(connection, versions=old_brokers.KAFKA_0_9):
+def tell_tokens(connection, versions=releases.KAFKA_0_9):
     """See whether it takes the tokens of GSSAPI alone, before any request; then it has `versions`."""
     yield _talk(connection, is_alone=True)
     raise gen.Return(versions)
@@ -112,7 +112,7 @@ def authenticate(connection, deadline=None):
     AuthenticationError says what it refuses, the mechanism (and which ones it has) or the credentials. `deadline` is
     for the first answer. (SaslHandshake and SaslAuthenticate APIs: KIP-43, KIP-152.)
     """
-    if connection.versions in ({}, old_brokers.KAFKA_0_9):
+    if connection.versions in ({}, releases.KAFKA_0_9):
         # It has taken tokens already.
         raise gen.Return(0)
     request = SaslHandshakeRequest(mechanism=connection.settings.sasl.name)

@@ -1,13 +1,20 @@
-"""Which Kafka a broker is, by the versions of the APIs that it speaks: it doesn't tell its own."""
+"""The API versions of Kafka releases: a broker does not report its release, and before 0.10 not even its versions."""
+from kiel.protocol.coordinator import GroupCoordinatorRequest
 from kiel.protocol.delete_groups import DeleteGroupsRequest
 from kiel.protocol.describe_acls import DescribeAclsRequest
+from kiel.protocol.describe_groups import DescribeGroupsRequest
 from kiel.protocol.describe_log_dirs import DescribeLogDirsRequest
 from kiel.protocol.fetch import FetchRequest
+from kiel.protocol.heartbeat import HeartbeatRequest
 from kiel.protocol.join_group import JoinGroupRequest
+from kiel.protocol.leave_group import LeaveGroupRequest
 from kiel.protocol.list_groups import ListGroupsRequest
 from kiel.protocol.list_offsets import OffsetRequest
+from kiel.protocol.metadata import MetadataRequest
+from kiel.protocol.offset_commit import OffsetCommitRequest
 from kiel.protocol.offset_fetch import OffsetFetchRequest
 from kiel.protocol.produce import ProduceRequest
+from kiel.protocol.sync_group import SyncGroupRequest
 
 # Of an API that kiel doesn't use, by the name in Apache's definitions
 ADD_PARTITIONS_TO_TXN = 24
@@ -45,6 +52,35 @@ RELEASES = (
     ("0.10.1", FetchRequest.key, 3),
     ("0.10.0", FetchRequest.key, 2),
     ("0.9", JoinGroupRequest.key, 0),
+)
+
+# Releases without ApiVersions: {API key: (lowest version, highest version)}
+KAFKA_0_8_2 = {
+    request.key: (0, highest)
+    for request, highest in (
+        (ProduceRequest, 0),
+        (FetchRequest, 0),
+        (OffsetRequest, 0),
+        (MetadataRequest, 0),
+        (OffsetCommitRequest, 1),
+        (OffsetFetchRequest, 1),
+        (GroupCoordinatorRequest, 0),
+    )
+}
+KAFKA_0_9 = dict(KAFKA_0_8_2)
+KAFKA_0_9.update(
+    (request.key, (0, highest))
+    for request, highest in (
+        (ProduceRequest, 1),
+        (FetchRequest, 1),
+        (OffsetCommitRequest, 2),
+        (JoinGroupRequest, 0),
+        (HeartbeatRequest, 0),
+        (LeaveGroupRequest, 0),
+        (SyncGroupRequest, 0),
+        (DescribeGroupsRequest, 0),
+        (ListGroupsRequest, 0),
+    )
 )
 
 

@@ -9,7 +9,7 @@ from typing import Any, Callable, Iterable, List, Optional, Tuple, Type, overloa
 from urllib.parse import unquote
 
 from kiel import escaping, libraries
-from kiel.clients.json_values import from_json
+from kiel.clients.record_serialization import from_json
 from kiel.schemas import model_adapters
 from kiel.schemas.base_format import (
     Format,

@@ -6,7 +6,7 @@ import contextlib
 import re
 from typing import Any, Mapping, Optional
 
-from kiel.clients.json_values import from_json
+from kiel.clients.record_serialization import from_json
 from kiel.exc import SchemaError
 from kiel.schemas import exact_json, json_comments, json_formats, model_adapters
 from kiel.schemas.avro import json_representation, reading, value_checks

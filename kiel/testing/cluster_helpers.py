@@ -11,8 +11,7 @@ from tornado import gen
 from tornado.concurrent import Future
 
 from kiel import awaitable_results, clock, futures, serde_interface, settings
-from kiel.clients.json_values import from_json, to_json
-from kiel.clients.record_serialization import serialized
+from kiel.clients.record_serialization import from_json, serialized, to_json
 from kiel.clients.times import milliseconds
 from kiel.exc import ConfigurationError, DeadlineError, DeserializationError, SchemaError, UsageError
 from kiel.producing import partitioner

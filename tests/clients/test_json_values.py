@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kiel.clients import json_values
+from kiel.clients.record_serialization import read_with_json, read_with_orjson, to_json
 
 try:
     import orjson
@@ -17,8 +17,8 @@ HAS_ORJSON = orjson is not None
 both = pytest.mark.parametrize(
     "read",
     [
-        json_values.read_with_json,
-        pytest.param(json_values.read_with_orjson, marks=pytest.mark.skipif(not HAS_ORJSON, reason="needs orjson")),
+        read_with_json,
+        pytest.param(read_with_orjson, marks=pytest.mark.skipif(not HAS_ORJSON, reason="needs orjson")),
     ],
 )
 
@@ -170,24 +170,24 @@ def around_itself():
     ids=repr,
 )
 def test_a_message_is_written_as_the_standard_library_does(message):
-    assert outcome(json_values.to_json, message) == outcome(dumped, message)
+    assert outcome(to_json, message) == outcome(dumped, message)
 
 
 def test_keys_that_are_numbers_and_texts():
     message = {"b": [{"1": 0, 3: (1, None)}], 10: 1, 9.5: 2, None: 3}
-    written = json_values.to_json(message)
+    written = to_json(message)
     assert json.loads(written) == json.loads(json.dumps(message))
-    assert written == json_values.to_json(dict(reversed(list(message.items()))))
+    assert written == to_json(dict(reversed(list(message.items()))))
     with pytest.raises(TypeError, match="keys must be"):
-        json_values.to_json({"a": 1, (1, 2): 2})
+        to_json({"a": 1, (1, 2): 2})
 
 
 def test_message_can_be_serialized_after_a_failed_attempt():
     message = {"a": [Unknown()]}
     with pytest.raises(TypeError):
-        json_values.to_json(message)
+        to_json(message)
     message["a"][0] = 1
-    assert json_values.to_json(message) == b'{"a": [1]}'
+    assert to_json(message) == b'{"a": [1]}'
 
 
 def dumped(message):
@@ -197,7 +197,7 @@ def dumped(message):
 @given(message=structures)
 def test_any_message_is_written_as_the_standard_library_does(message):
     """Invariant: the bytes are those of json.dumps with sorted keys; so equal messages have equal bytes, everywhere."""
-    assert json_values.to_json(message) == dumped(message)
+    assert to_json(message) == dumped(message)
 
 
 @both

@@ -13,7 +13,7 @@ from kiel.connection import attempts
 from kiel.connection.reaching import Addresses
 from kiel.connection.stream import BrokerStream
 from kiel.exc import AuthenticationError, BrokerConnectionError, RequestTimeoutError
-from kiel.protocol import old_brokers
+from kiel.protocol import releases
 from kiel.protocol.metadata import MetadataRequest
 from kiel.protocol.sasl_authenticate import SaslAuthenticateResponse
 from kiel.protocol.sasl_handshake import SaslHandshakeResponse
@@ -115,7 +115,7 @@ def test_kafka_0_8_broker_is_detected_after_first_address_fails(monkeypatch, is_
                 assert len(peer.streams) == 1
         else:
             opened = yield connect(broker)
-        assert opened.versions == old_brokers.KAFKA_0_8_2
+        assert opened.versions == releases.KAFKA_0_8_2
         opened.close()
 
 

@@ -19,7 +19,7 @@ from kiel.exc import (
     RequestTimeoutError,
     UnsupportedVersionError,
 )
-from kiel.protocol import old_brokers
+from kiel.protocol import releases
 from kiel.protocol.init_producer_id import InitProducerIdRequest
 from kiel.protocol.metadata import (
     MetadataRequest,
@@ -545,7 +545,7 @@ def test_a_broker_that_leaves_api_versions_out_is_known_by_its_next_answer():
         broker.on("api_versions", Skip())
         began = time.time()
         opened = yield connect(broker, PATIENT)
-        assert time.time() - began < 1.5 and opened.versions == old_brokers.KAFKA_0_9 and opened.pending == 0
+        assert time.time() - began < 1.5 and opened.versions == releases.KAFKA_0_9 and opened.pending == 0
         assert named((yield opened.send(ask()))) == ["t"]
         opened.close()
 
@@ -569,7 +569,7 @@ def test_while_one_connection_to_a_very_old_broker_is_there_others_need_not_find
         first = yield attempts.connect(broker.host, broker.port, SETTINGS, alive)
         sockets = len(broker.connections)
         second = yield attempts.connect(broker.host, broker.port, SETTINGS, alive)
-        assert second.versions == old_brokers.KAFKA_0_8_2 and len(broker.connections) == sockets + 1
+        assert second.versions == releases.KAFKA_0_8_2 and len(broker.connections) == sockets + 1
         # After an upgrade it answers.
         first.close()
         second.close()

@@ -7,7 +7,7 @@ from tornado.concurrent import Future
 from kiel import connection
 from kiel.connection import attempts
 from kiel.exc import AuthenticationError, BrokerConnectionError
-from kiel.protocol import old_brokers
+from kiel.protocol import releases
 from kiel.protocol.fetch import FetchRequest
 from kiel.protocol.metadata import MetadataRequest
 from kiel.protocol.sasl_authenticate import SaslAuthenticateResponse
@@ -201,7 +201,7 @@ def test_tokens_before_any_request():
         broker.accounts = Accounts({"clerk": PASSWORD}, tokens_first=True)
         broker.versions["metadata"] = (0, 0)
         opened = yield connect(broker, Kerberos("clerk", PASSWORD))
-        assert opened.versions == old_brokers.KAFKA_0_9
+        assert opened.versions == releases.KAFKA_0_9
         yield opened.send(ask())
         opened.close()
         error = yield failure(connect(broker))

@@ -8,10 +8,9 @@ from typing import TYPE_CHECKING, Any, Awaitable, Callable, Collection, Dict, Op
 from kiel import compression, constants, escaping, futures
 from kiel.clients import internal_api
 from kiel.clients.admin import Admin
-from kiel.clients.json_values import to_json
 from kiel.clients.processing.retry_topic_reader import RetryTopicReader
 from kiel.clients.producer import Producer
-from kiel.clients.record_serialization import serialized
+from kiel.clients.record_serialization import serialized, to_json
 from kiel.consuming.assignment import Processor
 from kiel.coordination.transaction_input import TransactionInput
 from kiel.exc import (

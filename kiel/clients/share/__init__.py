@@ -12,7 +12,7 @@ from tornado import gen
 from kiel import clock, constants, escaping, settings
 from kiel.clients.client import Client
 from kiel.clients.group import PARTING_SECONDS
-from kiel.clients.json_values import from_json
+from kiel.clients.record_serialization import from_json
 from kiel.clients.share import unsupported_settings
 from kiel.cluster import coordinator
 from kiel.consuming.consume_call import closed_error

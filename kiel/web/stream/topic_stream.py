@@ -9,7 +9,7 @@ from typing import Any, Callable, Dict, Iterable, List, Optional, Sequence, Tupl
 
 from kiel import Record, awaitable_results, clock, escaping, futures, settings
 from kiel.clients import internal_api
-from kiel.clients.json_values import from_json, to_json
+from kiel.clients.record_serialization import from_json, to_json
 from kiel.clients.single import SingleConsumer
 from kiel.constants import SLICE_SECONDS
 from kiel.exc import ClosedError, KielError, UsageError

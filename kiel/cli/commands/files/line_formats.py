@@ -6,7 +6,7 @@ import json
 from typing import Any, Callable, Dict, Iterable, List, NamedTuple, Optional, Sequence, Tuple, TypeVar
 
 from kiel.cli.commands.files.text_decoder import BINARY, unreadable
-from kiel.clients.json_values import from_json
+from kiel.clients.record_serialization import from_json
 
 T = TypeVar("T")
 
