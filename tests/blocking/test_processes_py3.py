@@ -116,8 +116,9 @@ def test_child_of_a_fork_without_hooks_flushes_and_exits(cluster):
         producer.produce("orders", "connected")
         producer.flush()
         producer.produce("orders", "parent")
+        # A thread that is waiting for the GIL makes any such child hang, so none may wake up during the fork.
+        kiel.metrics.loop_delay.LOOK_SECONDS = 3600
         producer.metrics()
-        # Another thread that is waiting for the GIL would make any such child hang.
         while time.sleep(0.1) or not all(map(is_idle, sys._current_frames().values())):
             pass
         if ctypes.PyDLL(None).fork() == 0:

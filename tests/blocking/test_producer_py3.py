@@ -269,6 +269,14 @@ def test_producer_keeps_nothing_of_the_callers_context(cluster):
         cluster.broker_up()
 
 
+def test_non_retriable_connection_error_fails_the_record_and_shows_in_health(cluster, logbook):
+    with kiel.BlockingProducer(cluster.brokers, address_map=lambda address: "not an address") as producer:
+        cause = producer.produce("orders", 1).exception(20).cause
+        assert isinstance(cause, kiel.BrokerConnectionError) and cause.permanent
+        assert producer.health()["state"] == "disconnected" and "address_map" in producer.health()["error"]
+    logbook.expect("address_map")
+
+
 def test_denied_topic_fails_only_its_own_records(cluster, logbook):
     cluster.topic_error("secret", "TOPIC_AUTHORIZATION_FAILED")
     with kiel.BlockingProducer(cluster.brokers) as producer:

@@ -54,13 +54,12 @@ class DaemonThread:
         self._thread: Optional[threading.Thread] = None
         self._ident: Optional[int] = None
 
-    def start(self, function: Callable[[], None], if_started: Callable[[], None] = lambda: None) -> None:
-        """Call `function` in the thread. An interrupted call can be repeated; a surplus one calls `if_started`."""
-        threading.Thread(target=self._run, args=(function, if_started), name=self._name, daemon=True).start()
+    def start(self, function: Callable[[], None]) -> None:
+        """Call `function` in the thread. It runs only once, so an interrupted call can be repeated."""
+        threading.Thread(target=self._run, args=(function,), name=self._name, daemon=True).start()
 
-    def _run(self, function: Callable[[], None], if_started: Callable[[], None]) -> None:
+    def _run(self, function: Callable[[], None]) -> None:
         if not self._claim.acquire(blocking=False):
-            if_started()
             return
         self._thread = threading.current_thread()
         self._ident = threading.get_ident()
