@@ -79,7 +79,7 @@ class BaseRunner:
             if task.state != RUNNING:
                 self._bypass_handler(task)
             elif self._batches is not None:
-                self._batches.add(task)
+                self._batches.add(task, now)
             else:
                 calls.append([task])
         due = self._tracker.next_due()

@@ -18,8 +18,7 @@ class HandlerBatches:
     """Collects started tasks until a batch is full or due.
 
     :param size: maximum number of records in a batch
-    :param wait: seconds from a record's arrival until its batch is due. A record that has waited for its key is
-        usually due at once: otherwise the wait would limit each key's throughput
+    :param wait: seconds that a record waits for its batch to fill
     :param is_by_partition: whether a batch holds consecutive records of one partition
     """
 
@@ -31,17 +30,19 @@ class HandlerBatches:
         self._alone: Deque[Task] = collections.deque()
         self._waiting: List[Tuple[float, int, Task]] = []  # a heap by arrival
         self._numbers = itertools.count()
+        self._opened_at = 0.0  # when the first of them was added
 
     def __len__(self) -> int:
         """The number of records that are not in a batch yet."""
         return len(self._alone) + len(self._waiting)
 
-    def add(self, task: Task) -> None:
+    def add(self, task: Task, now: float) -> None:
         """Queue a record that is ready for its handler."""
         # A possible poison pill or failing record must not make other records fail with it.
         if task.is_alone or task.is_counted or self._tracker.breaker.is_open:
             self._alone.append(task)
         else:
+            self._opened_at = self._opened_at if self._waiting else now
             heapq.heappush(self._waiting, (task.since, next(self._numbers), task))
 
     def take(self, now: float, slots: int) -> List[List[Task]]:
@@ -58,7 +59,8 @@ class HandlerBatches:
         return found
 
     def _is_due(self, now: float) -> bool:
-        return bool(self._waiting) and now >= self._waiting[0][0] + self._wait
+        due = self.next_due()
+        return due is not None and now >= due
 
     def _mixed_batch(self, now: float) -> List[Task]:
         """Return a batch of the oldest records if it is full or due."""
@@ -76,5 +78,11 @@ class HandlerBatches:
         return []
 
     def next_due(self) -> Optional[float]:
-        """Return the time at which an incomplete batch is due."""
-        return self._waiting[0][0] + self._wait if self._waiting else None
+        """Return the time at which an incomplete batch is due.
+
+        The time that a record has waited for its key counts, or else the wait would limit each key's throughput. It
+        does not while ready records can still join, as they do one by one under a rate limit.
+        """
+        if not self._waiting:
+            return None
+        return (self._opened_at if self._tracker.has_ready else self._waiting[0][0]) + self._wait

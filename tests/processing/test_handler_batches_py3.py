@@ -201,3 +201,19 @@ def test_batch_wait_is_not_repeated_for_a_backlog(brokers):
         assert times[-1] - times[0] < 6
 
     asyncio.run(scenario())
+
+
+def test_rate_limited_backlog_still_fills_batches(brokers):
+    async def scenario():
+        await produce_orders(brokers, 200, keys=50)
+        sizes = []
+        consumer = member(brokers)
+        processing = consumer.process(
+            lambda records: sizes.append(len(records)), batch_size=20, batch_wait_ms=300, max_records_per_second=100
+        )
+        await until(lambda: sum(sizes) == 200)
+        await consumer.close()
+        await processing
+        assert len(sizes) < 20
+
+    asyncio.run(scenario())
