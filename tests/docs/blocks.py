@@ -29,6 +29,22 @@ def python(name):
     return [textwrap.dedent(block).strip("\n") + "\n" for block in found]
 
 
+def with_languages(name):
+    """Return (language, text) for each code block of a reStructuredText page."""
+    found = re.findall(RST.replace("python", r"(\w+)"), page(name))
+    return [(language, textwrap.dedent(block).strip("\n") + "\n") for language, block in found]
+
+
+def file_name(block):
+    """Return the file name in a block's first line, such as "# app.py"."""
+    return re.match(r"# (\w+\.py)\n", block).group(1)
+
+
+def files(name):
+    """Return {file name: its last version} for a page whose Python blocks are whole files."""
+    return {file_name(block): block for block in python(name)}
+
+
 # For each of these pages, one string per code block that identifies it.
 TRANSACTIONS = '"shop-1"', '"sums", ["numbers"]', "async def convert", "gen.coroutine"
 WEB = "class Orders", "HealthHandler, health"

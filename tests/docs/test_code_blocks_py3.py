@@ -44,6 +44,8 @@ COVERED.add(("docs/blocking.rst", "Celery("))  # by tests/blocking/test_servers_
 COVERED.update(("docs/blocking.rst", text) for text in ("BaseCommand", "JsonResponse"))  # by test_django_py3.py
 COVERED.add(("docs/testing.rst", ""))  # every block, by test_testing_py3.py
 COVERED.add(("docs/schemas.rst", ""))  # every block, by test_schemas_py3.py
+COVERED.add(("docs/tutorial.rst", ""))  # every block, by test_tutorial_py3.py
+COVERED.add(("docs/recipes.rst", ""))  # every block, by test_recipes_py3.py
 
 # Run by tests/kafka/test_kiel_0_9_api.py and tests/clients/test_kiel_0_9_arguments.py
 COVERED.update(("docs/extending.rst", text) for text in ("Locating", "ThrottleAware", "copartition", "Failover"))
