@@ -20,18 +20,21 @@ DEFAULT_AUTO_FIELD = "django.db.models.AutoField"
 """
 
 MODELS = """
-from django.db import connection, models
+from django.db import connection, models, transaction
 
-dropped = []
+
+def drop_connection():
+    connection.connection.close()
+    print("dropped", flush=True)
 
 
 class Order(models.Model):
     item = models.TextField()
 
     def save(self, **options):
-        if self.id == 2 and not dropped:
-            # As if the server had closed it
-            dropped.append(connection.connection.close())
+        if self.id == 2:
+            # Between two transactions, Django does not notice it.
+            transaction.on_commit(drop_connection)
         super().save(**options)
 """
 
@@ -59,7 +62,7 @@ def test_management_command_stores_every_order_after_a_dropped_connection(kiel_c
             python = "env", "PYTHONPATH=" + blocks.ROOT, sys.executable
             server.start([*python, "-m", "django", "consume_orders", "--settings=settings"])
             until(lambda: database.execute("select count(*) from shop_order").fetchall() == [(5,)], server.log)
-        assert server.stop() == 0 and "closed database" in server.log(), server.log()
+        assert server.stop() == 0 and "dropped" in server.log(), server.log()
 
 
 def test_readiness_view_answers_503_during_an_outage(kiel_cluster):
