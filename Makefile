@@ -56,9 +56,10 @@ lint: $(TOOLS)/stamp
 docs: $(VENV)/docs.stamp
 	$(VENV)/bin/python -m sphinx -W --keep-going -b html docs docs/_build/html
 
-# Needs an idle machine for about 8 minutes. ONLY=name,... reruns some scenarios and keeps the other results.
+# Needs an idle machine for about 11 minutes. ONLY=name,... reruns some scenarios and keeps the other results.
+# ROUNDS=N sets the number of runs per figure.
 bench: $(VENV)/bench.stamp $(VENV)/demo.stamp
-	$(VENV)/bin/python -m benchmarks --save benchmarks/results.json --publish $(if $(ONLY),--only $(ONLY))
+	$(VENV)/bin/python -m benchmarks --save benchmarks/results.json --publish $(if $(ONLY),--only $(ONLY)) $(if $(ROUNDS),--rounds $(ROUNDS))
 
 # Builds the release files that are the same on every platform: the sdist, and the pure-Python wheel for Python 2.7.
 # pip prefers any wheel to an sdist, so a pure wheel for Python 3 would keep it from compiling the extension.

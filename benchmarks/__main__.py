@@ -12,9 +12,9 @@ import argparse
 import sys
 import time
 
-from benchmarks import benchmark_broker, goals, report, suites
+from benchmarks import benchmark_broker, goals, python_build, report, suites
 from benchmarks.runner import Runner
-from benchmarks.scenarios import CLIENTS, SCENARIOS, SERVICE
+from benchmarks.scenarios import ALWAYS_REPEATED, CLIENTS, SCENARIOS
 
 NAMES = list(SCENARIOS) + suites.NAMES
 DEFAULT = list(SCENARIOS) + suites.PUBLISHED
@@ -28,7 +28,7 @@ def main(arguments=None):
     parser.add_argument("--clients", metavar="NAME,...", type=_clients, default=list(CLIENTS), help="clients to run")
     parser.add_argument("--rounds", type=int, default=3, metavar="N")
     parser.add_argument("--seconds", type=float, default=0.8, metavar="S", help="time limit per measurement")
-    parser.add_argument("--minutes", type=float, default=6.5, metavar="M", help="then repeat only service scenarios")
+    parser.add_argument("--minutes", type=float, default=9, metavar="M", help="then repeat only the main scenarios")
     parser.add_argument("--records", type=int, metavar="N", help="maximum number of records per topic")
     parser.add_argument("--smoke", action="store_true", help="one tiny round, to check that the scenarios run")
     parser.add_argument("--port", type=int, help="port of a running local broker; benchmark topics are kept")
@@ -65,11 +65,12 @@ def measure(options, kafka, deadline):
     """Run the first round of everything before any repetition, and save after each scenario."""
     runner, machine = Runner(kafka, options.seconds, options.records, options.smoke), report.machine()
     print(report.about(machine), flush=True)
+    if not python_build.is_optimized():
+        print(python_build.WARNING, file=sys.stderr)
     for number in range(1 if options.smoke else options.rounds):
         for name in options.only:
             began = time.monotonic()
-            # The README's figures get every round: the first one runs on a cold broker.
-            if number and (name not in SCENARIOS or began > deadline and SCENARIOS[name] not in SERVICE):
+            if number and (name not in SCENARIOS or began > deadline and name not in ALWAYS_REPEATED):
                 continue
             if name in SCENARIOS:
                 runner.run(SCENARIOS[name], options.clients, number)

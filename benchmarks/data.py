@@ -1,5 +1,6 @@
-"""The topics that are read: filled once, all batches of one alike, and left as they are."""
+"""The topics that are read: filled once with repeating batches, and left as they are."""
 import collections
+import itertools
 import json
 import os
 import random
@@ -51,11 +52,12 @@ def in_order(data, handler_ms):
     return 1000 / handler_ms * data.partitions * data.batch / most
 
 
-def batch(data):
+def batch(data, first=0):
     """A record batch for `data` (kiel's own bytes: a broker checks each of them)."""
     builder = records.builder(2, compression.number(data.codec))
     if data.orders:
-        content = [(key, json.dumps(value, separators=(",", ":")).encode()) for key, value in orders.orders(data.batch)]
+        chosen = orders.orders(data.batch, first)
+        content = [(key, json.dumps(value, separators=(",", ":")).encode()) for key, value in chosen]
     else:
         content = zip(keys(data.batch, data.keys) if data.keys else [None] * data.batch, values(data.batch, data.size))
     for number, (key, value) in enumerate(content):
@@ -70,18 +72,21 @@ def preload(log_directory, topic, data):
 
     Producing these small batches would take one request each, and a marker takes a whole transaction.
     """
-    cycle = [(0, batch(data))]
-    if data.markers:
-        cycle.append((data.batch, _commit_marker()))
+    # Orders cycle through all customers, because process() handles the records of one key sequentially.
+    firsts = range(0, orders.CUSTOMERS, data.batch) if data.orders else [0]
+    markers = [(data.batch, _commit_marker())] if data.markers else []
     # A batch starts with its offset, length and leader epoch, which the checksum does not cover.
-    tails = [(delta, whole[8:12] + bytes(4) + whole[16:]) for delta, whole in cycle]
+    cycle = [
+        [(delta, whole[8:12] + bytes(4) + whole[16:]) for delta, whole in [(0, batch(data, first))] + markers]
+        for first in firsts
+    ]
     step = data.batch + data.markers
     for partition in range(data.partitions):
         directory = os.path.join(log_directory, "%s-%d" % (topic, partition))
         os.mkdir(directory)
         with open(os.path.join(directory, "%020d.log" % 0), "wb") as segment:
-            offsets = range(0, step * data.batches, step)
-            segment.writelines(struct.pack(">q", offset + delta) + tail for offset in offsets for delta, tail in tails)
+            for offset, tails in zip(range(0, step * data.batches, step), itertools.cycle(cycle)):
+                segment.writelines(struct.pack(">q", offset + delta) + tail for delta, tail in tails)
 
 
 def _commit_marker():

@@ -2,12 +2,13 @@
 
 from typing import Any, Dict, List, Tuple
 
+CUSTOMERS = 5000
 HEADERS = [("traceparent", b"00-%s-%s-01" % (b"4bf92f35" * 4, b"00f067aa" * 2)), ("event-type", b"order.placed")]
 
 
 def order(number: int) -> Tuple[bytes, Dict[str, Any]]:
     """Return an order's (key, value)."""
-    customer = "customer-%04d" % (number * 7919 % 5000)
+    customer = "customer-%04d" % (number * 7919 % CUSTOMERS)
     items = [{"sku": "SKU-%05d" % (number * 31 % 9973 + at), "quantity": at + 1, "price": 12.5 + at} for at in range(3)]
     value = {
         "id": 1000000 + number,
@@ -21,5 +22,5 @@ def order(number: int) -> Tuple[bytes, Dict[str, Any]]:
     return customer.encode("ascii"), value
 
 
-def orders(count: int) -> List[Tuple[bytes, Dict[str, Any]]]:
-    return [order(number) for number in range(count)]
+def orders(count: int, first: int = 0) -> List[Tuple[bytes, Dict[str, Any]]]:
+    return [order(number) for number in range(first, first + count)]

@@ -12,14 +12,27 @@ import textwrap
 import time
 
 import kiel
-from benchmarks import goals, suites
-from benchmarks.scenarios import AIOKAFKA, BULK, CONFLUENT, CONFLUENT_AIO, KAFKA_PYTHON, KIEL, PURE, SCENARIOS, SERVICE
+from benchmarks import goals, python_build, suites
+from benchmarks.scenarios import (
+    AIOKAFKA,
+    BULK,
+    CONFLUENT,
+    CONFLUENT_AIO,
+    CONFLUENT_THREAD,
+    KAFKA_PYTHON,
+    KIEL,
+    ORDERS,
+    OUTPUT,
+    PURE,
+    SCENARIOS,
+    SERVICE,
+    YIELDING,
+)
 from kiel.protocol import records
 from tests.support import maven
 
 DOCS = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "docs")
 README = os.path.join(os.path.dirname(DOCS), "README.md")
-README_FIGURES = re.compile("(?<=<!-- benchmark figures -->).*(?=<!-- end of benchmark figures -->)", re.DOTALL)
 OTHERS = ("confluent-kafka", "aiokafka", "kafka-python", "tornado", "orjson")
 
 # (figure, heading, format)
@@ -42,7 +55,11 @@ COLUMNS = (
 FORMS = {figure: form for figure, _, form in COLUMNS}
 
 # The columns of the performance page. The other clients are baselines for the goals.
-PUBLISHED_CLIENTS = (KIEL, PURE, CONFLUENT, AIOKAFKA, KAFKA_PYTHON)
+PUBLISHED_CLIENTS = {
+    KIEL: "kiel", PURE: "kiel-pure", AIOKAFKA: "aiokafka", YIELDING: "aiokafka (yielding)",
+    CONFLUENT_AIO: "confluent-kafka (asyncio)", CONFLUENT_THREAD: "confluent-kafka (thread)",
+    CONFLUENT: "confluent-kafka (blocking)", KAFKA_PYTHON: "kafka-python",
+}  # fmt: skip
 # Its tables: {name of the marker in measured.inc: [(scenario, figure, unit or None)]}
 TABLES = {
     "service-cpu": [(each.name, "cpu_us", None) for each in SERVICE],
@@ -60,9 +77,6 @@ TABLES = {
         ("trace-unsampled", "cpu_us", "CPU µs/record"), ("trace-sampled", "cpu_us", "CPU µs/record"),
     ],
 }  # fmt: skip
-# The README's rows, all in CPU time per record: (scenario, label)
-HEADLINES = [(each.name, each.title) for each in SERVICE]
-HEADLINES.append(("consume-6", "Best case: consume bare 100-byte values, 1,000 per batch"))
 
 
 def machine():
@@ -72,13 +86,31 @@ def machine():
     return {
         "date": time.strftime("%Y-%m-%d"), "python": platform.python_version(), "cores": os.cpu_count(),
         "kafka": maven.KAFKA, "kiel": kiel.__version__, "records": records.implementation, "others": others,
+        "build": python_build.describe(),
     }  # fmt: skip
 
 
 def about(machine):
     others = ", ".join("%s %s" % item for item in machine["others"].items())
-    text = "kiel %(kiel)s (%(records)s record codec); {}; Python %(python)s; Kafka %(kafka)s; %(cores)d cores"
-    return text.format(others) % machine
+    text = "kiel %(kiel)s (%(records)s record codec); {}; Python %(python)s ({}); Kafka %(kafka)s; %(cores)d cores"
+    return (text % machine).format(others, machine.get("build", "build not recorded"))
+
+
+def _machine_of(saved, name):
+    """Return the machine that measured a scenario or suite."""
+    return saved["earlier"].get(name, saved["machine"])
+
+
+def _provenance(saved, names):
+    """Return ({name: mark for its rows}, sentences that say when and with what these names were measured)."""
+    measured = [_machine_of(saved, name) for name in names]
+    machines = [each for at, each in enumerate(measured) if each not in measured[:at]]
+    marks = [" [%d]" % number if number else "" for number in range(len(machines))]
+    sentences = [
+        "%s on %s with %s." % ("Rows marked%s were measured" % mark if mark else "Measured", each["date"], about(each))
+        for mark, each in zip(marks, machines)
+    ]
+    return {name: marks[machines.index(each)] for name, each in zip(names, measured)}, sentences
 
 
 def text(scenario, clients):
@@ -118,15 +150,13 @@ def _lines(rows):
         yield "  ".join([row[0].ljust(widths[0])] + cells).rstrip()
 
 
-def _comparison(results, chosen):
-    """Return the rows of an entry of TABLES, with a column for each client that has a figure."""
-    rows = [["\\", *PUBLISHED_CLIENTS]]
+def _comparison(results, chosen, marks, clients=PUBLISHED_CLIENTS):
+    """Return the rows of an entry of TABLES, without the rows and columns that have no figure."""
+    rows = [["\\"] + [PUBLISHED_CLIENTS[client] for client in clients]]
     for scenario, figure, unit in chosen:
-        # Its asyncio clients stand in for confluent-kafka where a scenario needs them.
-        confluent = CONFLUENT_AIO if CONFLUENT_AIO in results.get(scenario, ()) else CONFLUENT
-        clients = [confluent if client == CONFLUENT else client for client in PUBLISHED_CLIENTS]
-        title = SCENARIOS[scenario].title + (" (%s)" % unit if unit else "")
-        rows.append([title] + _cells(results, [(scenario, client, figure, FORMS[figure]) for client in clients]))
+        cells = _cells(results, [(scenario, client, figure, FORMS[figure]) for client in clients])
+        if any(cells):
+            rows.append([SCENARIOS[scenario].title + (" (%s)" % unit if unit else "") + marks[scenario]] + cells)
     columns = [column for at, column in enumerate(zip(*rows)) if at < 2 or any(column[1:])]
     return [list(row) for row in zip(*columns)]
 
@@ -144,13 +174,14 @@ def _cells(results, wanted):
     return ["" if value is None else form.format(value) for value, (_, _, _, form) in zip(values, wanted)]
 
 
-def rst(machine, results, suite_results):
+def rst(saved):
     """Yield the parts of measured.inc. docs/performance.rst includes each by its markers."""
-    parts = {"machine": "Measured on %s with %s." % (machine["date"], about(machine))}
-    parts.update((name, _rst_table(_comparison(results, chosen))) for name, chosen in TABLES.items())
+    marks, sentences = _provenance(saved, [*saved["results"], *saved["suites"]])
+    parts = {"machine": "\n\n".join(sentences)}
+    parts.update((name, _rst_table(_comparison(saved["results"], chosen, marks))) for name, chosen in TABLES.items())
     for name in suites.PUBLISHED:
-        rows = [row for row in (suite_results.get(name) or {}).get("rows", ()) if row.get("is_published")]
-        table = [["\\", "measured"]] + [[row["label"], _suite_value(row)] for row in rows]
+        rows = [row for row in (saved["suites"].get(name) or {}).get("rows", ()) if row.get("is_published")]
+        table = [["\\", "measured"]] + [[row["label"] + marks[name], _suite_value(row)] for row in rows]
         parts[name] = _rst_table(table) if rows else "The latest run produced no result."
     for name, part in parts.items():
         yield ".. begin %s\n\n%s\n\n.. end %s\n" % (name, part, name)
@@ -165,16 +196,57 @@ def _rst_table(rows):
 def write(saved, folder=DOCS):
     """Write the tables of the performance page from saved results."""
     with open(os.path.join(folder, "measured.inc"), "w", encoding="utf-8") as target:
-        target.write("\n".join(rst(saved["machine"], saved["results"], saved["suites"])))
+        target.write("\n".join(rst(saved)))
 
 
-def headlines(results):
-    """The README's table, in Markdown."""
-    clients = [KIEL, CONFLUENT, AIOKAFKA]
-    rows = [["CPU time per record (µs)"] + clients, ["---"] + ["---:"] * len(clients)]
-    for scenario, label in HEADLINES:
-        rows.append([label] + _cells(results, [(scenario, client, "cpu_us", FORMS["cpu_us"]) for client in clients]))
-    return "".join("| %s |\n" % " | ".join(row) for row in rows)
+def _lag(results):
+    """The README's sentence on event-loop lag. It has no line break, because it is part of a list item."""
+    clients = {
+        KIEL: "kiel", AIOKAFKA: "aiokafka", YIELDING: "aiokafka plus a `sleep(0)` after each batch",
+        CONFLUENT_AIO: "confluent-kafka's asyncio consumer",
+    }  # fmt: skip
+    cells = _cells(results, [("loop", client, "delay_p99_ms", FORMS["delay_p99_ms"]) for client in clients])
+    lags = ["%s ms with %s" % (cell, name) for cell, name in zip(cells, clients.values()) if cell]
+    if not lags:
+        return ""
+    listed = " and ".join(filter(None, [", ".join(lags[:-1]), lags[-1]]))
+    return "While a web server consumes a backlog at full speed, its p99 lag is %s." % listed
+
+
+def _span(values, form):
+    return " to ".join(dict.fromkeys(form.format(value) for value in (min(values), max(values))))
+
+
+def _fallback(results):
+    """Yield the README's sentence on the CPU time of the pure-Python fallback, if it was measured."""
+    costs = []
+    for verb, shape in (("consume", ORDERS), ("produce", OUTPUT)):
+        pairs = [
+            [goals.over_rounds(results, (each.name, client), "cpu_us") for client in (PURE, KIEL)]
+            for each in SERVICE
+            if each.data == shape
+        ]
+        ratios = [pure / compiled for pure, compiled in pairs if pure and compiled]
+        if ratios:
+            costs.append("%s times as much CPU time to %s" % (_span(ratios, "{:.1f}"), verb))
+    if costs:
+        yield "Without its compiled extension, kiel's pure-Python fallback takes %s." % ", and ".join(costs)
+
+
+def headlines(saved):
+    """The README's table and its notes, in Markdown."""
+    results, clients = saved["results"], [KIEL, AIOKAFKA, CONFLUENT_AIO, CONFLUENT_THREAD, CONFLUENT]
+    names = [name for name in [each.name for each in SERVICE] + ["loop"] if name in results]
+    marks, sentences = _provenance(saved, names)
+    if marks.get("loop"):
+        sentences.append("The event-loop lag above is from run%s." % marks["loop"])
+    (_, *headings), *rows = _comparison(results, TABLES["service-cpu"], marks, clients)
+    rows = [["CPU time per record (µs)"] + headings, ["---"] + ["---:"] * len(headings)] + rows
+    counts = [len(runs) for name in names for runs in results[name].values() if runs]
+    if counts:
+        sentences.insert(0, "Runs per figure: %s (the median is shown)." % _span(counts, "{}"))
+    table = "\n".join("| %s |" % " | ".join(row) for row in rows)
+    return "\n\n".join([table, *_fallback(results), " ".join(sentences)])
 
 
 def publish(path, folder=DOCS, readme=README):
@@ -182,15 +254,21 @@ def publish(path, folder=DOCS, readme=README):
     saved = load(path)
     write(saved, folder)
     with open(readme, encoding="utf-8") as source:
-        updated, count = README_FIGURES.subn("\n\n%s\n" % headlines(saved["results"]), source.read())
-    if not count:
-        raise ValueError("%s lacks the comments that mark the benchmark figures" % readme)
+        page = source.read()
+    for name, part in (("lag", _lag(saved["results"])), ("figures", "\n\n%s\n\n" % headlines(saved))):
+        marked = "(?<=<!-- benchmark {0} -->).*(?=<!-- end of benchmark {0} -->)".format(name)
+        page, count = re.subn(marked, part, page, flags=re.DOTALL)
+        if not count:
+            raise ValueError("%s lacks the comments that mark the benchmark %s" % (readme, name))
     with open(readme, "w", encoding="utf-8") as target:
-        target.write(updated)
+        target.write(page)
 
 
 def load(path):
-    """Return the saved results of the scenarios, clients and suites that still exist."""
+    """Return the saved results of the scenarios, clients and suites that still exist.
+
+    "machine" describes the latest run, and "earlier" is {name: machine} for the results that it did not replace.
+    """
     with open(path) as source:
         saved = json.load(source)
     results = {
@@ -199,17 +277,22 @@ def load(path):
         if name in saved["results"]
     }
     kept = {name: suite for name, suite in saved.get("suites", {}).items() if name in suites.PUBLISHED}
-    return dict(saved, results=results, suites=kept)
+    return dict(saved, results=results, suites=kept, earlier=saved.get("earlier", {}))
 
 
 def save(path, machine, results, suite_results):
     """Merge results into a file. A failed measurement replaces the earlier one too, so no stale figure remains."""
     saved = load(path) if os.path.exists(path) else {"results": {}, "suites": {}}
+    machines = {name: _machine_of(saved, name) for name in [*saved["results"], *saved["suites"]]}
     for name, clients in results.items():
-        saved["results"].setdefault(name, {}).update(clients)
+        # A row never compares clients that were measured on different days or builds.
+        comparable = saved["results"][name] if machines.get(name) == machine else {}
+        saved["results"][name] = {**comparable, **clients}
     saved["suites"].update((name, suite) for name, suite in suite_results.items() if name in suites.PUBLISHED)
+    replaced = {*results, *suite_results}
+    earlier = {name: each for name, each in machines.items() if each != machine and name not in replaced}
     with open(path + ".new", "w") as target:
-        json.dump(dict(saved, machine=machine), target, indent=1)
+        json.dump(dict(saved, machine=machine, earlier=earlier), target, indent=1)
         target.write("\n")
     os.replace(path + ".new", path)
 

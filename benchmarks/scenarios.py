@@ -15,14 +15,15 @@ The job that a process gets (benchmarks/measure.py) is made of JOB, the client's
 - ``link``: "plain", "tls" or "delayed"; ``ca_file``: the certificate to trust, or None without TLS
 - ``json``: whether values take the client's usual JSON path; ``sampled``: whether a tracer records spans
 - ``idempotent``: whether the peers enable idempotence, as kiel always does; ``isolation_level``: the consumer's
+- ``yields``: whether aiokafka's consume loop yields to the event loop after each batch
 """
 import collections
 
 KIEL, PURE = "kiel", "kiel-pure"
 CONFLUENT, INSTALLED = "confluent-kafka", "confluent-kafka-untuned"
-AIOKAFKA, KAFKA_PYTHON = "aiokafka", "kafka-python"
-FLOOR, CONFLUENT_AIO = "floor", "confluent-kafka-aio"
-BARE_LOOP = "bare-loop"
+AIOKAFKA, YIELDING, KAFKA_PYTHON = "aiokafka", "aiokafka-yielding", "kafka-python"
+CONFLUENT_AIO, CONFLUENT_THREAD = "confluent-kafka-aio", "confluent-kafka-thread"
+FLOOR, BARE_LOOP = "floor", "bare-loop"
 
 Client = collections.namedtuple("Client", ("name", "job", "environment"))
 CLIENTS = collections.OrderedDict(
@@ -33,8 +34,10 @@ CLIENTS = collections.OrderedDict(
         Client(CONFLUENT, {"module": "with_confluent", "tuned": True}, {}),
         Client(INSTALLED, {"module": "with_confluent"}, {}),
         Client(AIOKAFKA, {"module": "with_aiokafka"}, {}),
+        Client(YIELDING, {"module": "with_aiokafka", "yields": True}, {}),
         Client(KAFKA_PYTHON, {"module": "with_kafka_python"}, {}),
         Client(CONFLUENT_AIO, {"module": "with_confluent_aio"}, {}),
+        Client(CONFLUENT_THREAD, {"module": "with_confluent_thread"}, {}),
         Client(FLOOR, {"module": "with_preencoded_requests"}, {}),
         Client(BARE_LOOP, {"module": "with_consume_loop"}, {}),
     )
@@ -42,12 +45,13 @@ CLIENTS = collections.OrderedDict(
 PAIR = (KIEL, CONFLUENT)
 THREE = PAIR + (AIOKAFKA,)
 OTHERS = (PURE, AIOKAFKA, KAFKA_PYTHON)
+ON_LOOP = (KIEL, PURE, AIOKAFKA, CONFLUENT_AIO)
 
 JOB = {
     "work": "consume", "group": None, "loads": None, "tasks": 1, "tuned": False, "beside_web": False,
     "value": "x" * 100, "handler_ms": 0, "at_once": 1000, "warm_up": 0.1,
     "transactional_id": "benchmark", "transaction_size": None, "link": "plain", "json": False, "sampled": False,
-    "idempotent": False, "isolation_level": "read_uncommitted", "package": "benchmarks.clients",
+    "idempotent": False, "isolation_level": "read_uncommitted", "package": "benchmarks.clients", "yields": False,
 }  # fmt: skip
 
 
@@ -95,19 +99,23 @@ def _service():
     producing = {"package": "benchmarks.clients.service", "seconds": 1}
     # Reading the whole topic from its first batch counts what a client prefetches exactly once.
     consuming = dict(producing, group="service", seconds=4, warm_up=0.001)
-    for name, title, clients, once, job in (
-        ("batches", "Consume batches", PAIR, (AIOKAFKA,), {"work": "batches"}),
-        ("iterate", "Consume single records", (KIEL, AIOKAFKA), (CONFLUENT,), {"work": "iterate"}),
-        ("process", "Run a handler per record", PAIR, (), {"work": "process"}),
+    handling = {"work": "process", "at_once": 100}
+    for name, title, clients, job in (
+        ("batches", "Consume batches", ON_LOOP + (CONFLUENT,), {"work": "batches"}),
+        ("iterate", "Consume single records", ON_LOOP + (CONFLUENT,), {"work": "iterate"}),
+        ("process", "Run a handler per record", ON_LOOP + (CONFLUENT,), handling),
+        ("io", "Run 100 handlers that each await 1 ms", ON_LOOP, dict(handling, handler_ms=1, seconds=5)),
     ):
-        yield Scenario("service-" + name, title, ORDERS, clients, dict(consuming, **job), once + (PURE,))
-    for name, title, clients, once, job in (
-        ("produce", "Produce bursts of 1,000", PAIR, (AIOKAFKA,), {"work": "bursts"}),
-        ("handlers", "Produce from 50 tasks that each await", (KIEL, AIOKAFKA), (), {"work": "awaited", "tasks": 50}),
-        ("awaited", "Produce and await one at a time", (KIEL, AIOKAFKA), (CONFLUENT,), {"work": "awaited"}),
-        ("txn", "Produce transactions of ten", (KIEL, AIOKAFKA), (CONFLUENT,), {"work": "transactions"}),
+        yield Scenario("service-" + name, title, ORDERS, clients, dict(consuming, **job))
+    # confluent-kafka's asyncio producer sends on a flush, a full batch or a timer, which suits no independent tasks.
+    every, concurrent = ON_LOOP + (CONFLUENT_THREAD, CONFLUENT), (KIEL, PURE, AIOKAFKA, CONFLUENT_THREAD)
+    for name, title, clients, job in (
+        ("produce", "Produce bursts of 1,000", every, {"work": "bursts"}),
+        ("handlers", "Produce from 50 tasks that each await", concurrent, {"work": "awaited", "tasks": 50}),
+        ("awaited", "Produce and await one at a time", every, {"work": "awaited"}),
+        ("txn", "Produce transactions of ten", ON_LOOP + (CONFLUENT,), {"work": "transactions"}),
     ):
-        yield Scenario("service-" + name, title, OUTPUT, clients, dict(producing, **job), once + (PURE,))
+        yield Scenario("service-" + name, title, OUTPUT, clients, dict(producing, **job))
 
 
 def _bulk(name, title, data, once=(AIOKAFKA,), **job):
@@ -115,7 +123,7 @@ def _bulk(name, title, data, once=(AIOKAFKA,), **job):
 
 
 def _consuming():
-    yield _bulk("consume-6", "Consume", SIX_PARTITIONS, OTHERS + (INSTALLED,))
+    yield Scenario("consume-6", "Consume", SIX_PARTITIONS, ON_LOOP + (CONFLUENT,), {}, (KAFKA_PYTHON, INSTALLED))
     yield _bulk("consume-kib", "Consume 1 KiB values", Data(6, 600000, size=1024))
     yield _bulk("batch-1", "Consume batches of one", Data(1, 600000, batch=1), (PURE, AIOKAFKA))
     markers = Data(1, 200000, batch=1, markers=True)
@@ -148,15 +156,17 @@ def _others():
     # Rare keys run concurrently at first. The hot keys set the pace only after the warm-up.
     by_zipf, job = Data(6, 600000, batch=10000, keys=10000), dict(job, seconds=3, warm_up=0.5)
     yield Scenario("zipf-waiting", "1,000 handlers of 100 ms, Zipf keys", by_zipf, (), job, (KIEL,))
-    yield Scenario("loop", "Consume in a web server", SIX_PARTITIONS, (KIEL,), {"beside_web": True}, (PURE, AIOKAFKA))
+    yield Scenario("loop", "Consume in a web server", SIX_PARTITIONS, ON_LOOP + (YIELDING,), {"beside_web": True})
     yield Scenario("import", "Import the client", ONE, THREE, {"work": None})
     for count in (10, 1000):
         title = "Consume {:,} partitions".format(count)
         yield Scenario("partitions-%d" % count, title, Data(count, 1000000, batch=500), (KIEL,), {})
     for name, sampled in (("unsampled", False), ("sampled", True)):
         job = {"package": "benchmarks.clients.service", "work": "traced_bursts", "sampled": sampled}
-        yield Scenario("trace-" + name, "Produce bursts, %s trace" % name, OUTPUT, (), job, (KIEL,))
+        yield Scenario("trace-" + name, "Produce bursts, %s trace" % name, OUTPUT, (KIEL,), job)
 
 
 SERVICE, BULK = list(_service()), list(_consuming()) + list(_producing())
 SCENARIOS = collections.OrderedDict((scenario.name, scenario) for scenario in SERVICE + BULK + list(_others()))
+# These run in every round, however long that takes: the first round runs on a cold broker.
+ALWAYS_REPEATED = [each.name for each in SERVICE] + ["loop", "trace-unsampled", "trace-sampled"]

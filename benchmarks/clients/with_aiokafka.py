@@ -29,6 +29,8 @@ async def consume(job, meter):
         batches = await consumer.getmany(timeout_ms=1000, max_records=BATCH)
         if not meter.add(len(flat(batches))):
             break
+        if job.yields:
+            await asyncio.sleep(0)
     await consumer.stop()
 
 

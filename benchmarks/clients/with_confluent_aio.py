@@ -2,12 +2,28 @@
 
 import asyncio
 
-from confluent_kafka import aio
+from confluent_kafka import OFFSET_BEGINNING, KafkaException, TopicPartition, aio
 
 from benchmarks.clients import single_records
+from benchmarks.clients.with_confluent import BATCH, TUNED_CONSUMER
 
 # With the default settings, a record is buffered for one second.
 TUNED = {"batch_size": 1, "buffer_timeout": 0.01}
+
+
+async def consume(job, meter):
+    (topic,) = job.topics
+    settings = {"bootstrap.servers": job.brokers, "group.id": "none", "enable.auto.commit": False, **TUNED_CONSUMER}
+    async with aio.AIOConsumer(settings) as consumer:
+        await consumer.assign([TopicPartition(topic, number, OFFSET_BEGINNING) for number in range(job.partitions)])
+        while True:
+            messages = await consumer.consume(BATCH, 1)
+            for message in messages:
+                if message.error():
+                    raise KafkaException(message.error())
+                message.value()
+            if not meter.add(len(messages)):
+                return
 
 
 async def _producer(job):

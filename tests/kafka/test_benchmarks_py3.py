@@ -1,7 +1,10 @@
 """benchmarks/ still measures, and shows what it has measured."""
+
+import sysconfig
+
 import pytest
 
-from benchmarks import goals, report, runner
+from benchmarks import goals, python_build, report, runner
 from benchmarks.__main__ import main
 from benchmarks.scenarios import SCENARIOS
 from tests.support import needs
@@ -35,7 +38,7 @@ RESULTS = {
 def test_failed_scenario_keeps_the_other_results(tmpdir, monkeypatch, capsys):
     needs.kafka()
     monkeypatch.setitem(SCENARIOS, "consume-6", SCENARIOS["consume-6"]._replace(job={"work": "missing"}))
-    path, working = str(tmpdir.join("results.json")), ["service-process", "service-txn", "produce-many"]
+    path, working = str(tmpdir.join("results.json")), ["service-io", "service-txn", "produce-many"]
     options = ["--smoke", "--clients", "kiel", "--only", ",".join(["consume-6"] + working), "--save", path]
     assert main(options) == 1
     assert capsys.readouterr().out.endswith("no result: consume-6, kiel\n")
@@ -59,16 +62,55 @@ def test_rerun_replaces_only_its_own_results(tmpdir):
     assert report.load(path)["results"] == dict(RESULTS, quiet=quiet)
 
 
-def test_publish_rewrites_the_readme_figures(tmpdir):
+def publish(tmpdir, *runs):
+    """Save each (machine, results) and return the published README and tables."""
     path, readme = str(tmpdir.join("results.json")), tmpdir.join("README.md")
-    readme.write("Before\n<!-- benchmark figures -->\nstale\n<!-- end of benchmark figures -->\nAfter")
-    report.save(path, MACHINE, RESULTS, {})
+    parts = ["<!-- benchmark {0} -->stale<!-- end of benchmark {0} -->".format(name) for name in ("lag", "figures")]
+    readme.write("Before\n%s\nBetween\n%s\nAfter" % tuple(parts))
+    for machine, results in runs:
+        report.save(path, machine, results, {})
     report.publish(path, str(tmpdir), str(readme))
-    text = readme.read()
-    assert text.startswith("Before") and text.endswith("After") and "stale" not in text
-    rows = [line for line in text.splitlines() if line.startswith("|")][2:]
-    assert len(rows) == 8 and rows[3] == "| Produce bursts of 1,000 | 8.00 | 4.00 |  |"
-    assert rows[7].startswith("| Best case") and rows[7].endswith("| 0.50 | 2.00 | 5.00 |")
+    return readme.read_text("utf-8"), " ".join(tmpdir.join("measured.inc").read_text("utf-8").split())
+
+
+def test_publish_rewrites_the_readme_figures(tmpdir):
+    results = dict(RESULTS, loop={"kiel": measured(1, delay_p99_ms=4), "aiokafka": [{"delay_p99_ms": 80}]})
+    for name, rate in (("service-batches", 50000), ("service-io", 100000)):
+        results[name] = {"kiel": measured(200000), "kiel-pure": measured(rate)}
+    text, _ = publish(tmpdir, (MACHINE, results))
+    assert text.startswith("Before") and "Between" in text and text.endswith("After") and "stale" not in text
+    assert [line for line in text.splitlines() if line.startswith("|")] == [
+        "| CPU time per record (µs) | kiel | confluent-kafka (blocking) |",
+        "| --- | ---: | ---: |",
+        "| Consume batches | 5.00 |  |",
+        "| Run 100 handlers that each await 1 ms | 5.00 |  |",
+        "| Produce bursts of 1,000 | 8.00 | 4.00 |",
+    ]
+    assert "p99 lag is 4.0 ms with kiel and 80.0 ms with aiokafka." in text
+    assert "takes 2.0 to 4.0 times as much CPU time to consume." in text
+    assert "Runs per figure: 1 to 3 " in text
+
+
+def test_older_rows_are_not_attributed_to_a_later_run(tmpdir):
+    later = dict(MACHINE, date="2026-12-02", python="3.14.0", build="PGO")
+    reruns = [(later, {name: {"kiel": measured(100000)}}) for name in ("service-batches", "service-produce")]
+    readme, tables = publish(tmpdir, (MACHINE, RESULTS), *reruns)
+    for text in (readme, tables):
+        new, old = text.split("Measured on 2026-12-02")[1].split("Rows marked [1] were measured on 2026-12-01")
+        assert "Python 3.14.0 (PGO)" in new and "Python 3.13.0 (build not recorded)" in old
+    assert "The event-loop lag above is from run [1]." in readme
+    assert "Consume [1] 2,000,000" in tables
+    # The rerun also removed this row's older confluent-kafka figure.
+    assert "| Produce bursts of 1,000 | 10.00 |\n" in readme
+
+
+@pytest.mark.parametrize(
+    "arguments, ending", [("'--with-lto' '--enable-optimizations'", ", PGO, LTO"), ("", ", no PGO"), (None, ", no PGO")]
+)
+def test_python_build_is_recorded(monkeypatch, arguments, ending):
+    monkeypatch.setitem(sysconfig.get_config_vars(), "CONFIG_ARGS", arguments)
+    assert report.machine()["build"].endswith(ending)
+    assert python_build.is_optimized() == bool(arguments)
 
 
 def test_goals():
@@ -83,10 +125,11 @@ def test_goals():
 def test_tables_have_figures_but_no_goals(tmpdir):
     row = {"label": "join", "value": 2, "unit": "s", "at_most": 1}
     suite = {"title": "Stalls", "description": "", "rows": [dict(row, is_published=True), dict(row, label="internal")]}
-    report.write({"machine": MACHINE, "results": RESULTS, "suites": {"share_group": suite}}, str(tmpdir))
+    saved = {"machine": MACHINE, "earlier": {}, "results": RESULTS, "suites": {"share_group": suite}}
+    report.write(saved, str(tmpdir))
     text = tmpdir.join("measured.inc").read_text("utf-8")
     rows = [" ".join(line.split()) for line in text.splitlines()]
-    assert "Consume 2,000,000 600,000 500,000 200,000" in rows
+    assert "Consume 2,000,000 600,000 200,000 500,000" in rows
     assert "Produce bursts of 1,000 8.00 4.00" in rows
     assert "Idle group member (CPU ms/s) 2.00 2.50" in rows
     assert "join 2 s" in rows and "internal" not in text and "MET" not in text

@@ -7,7 +7,7 @@ Producers are idempotent and compress with lz4.
 import asyncio
 import itertools
 import time
-from typing import Any, AsyncIterable, Awaitable, Callable
+from typing import Any, AsyncIterable, Awaitable, Callable, Iterable, Set
 
 from benchmarks.meter import CHUNK, Meter
 from benchmarks.orders import HEADERS, orders
@@ -24,6 +24,50 @@ async def iterate(records: AsyncIterable[Any], meter: Meter) -> None:
         count += 1
         if count % CHUNK == 0 and not meter.add(CHUNK):
             return
+
+
+def read(record: Any) -> None:
+    record.key, record.value["id"], record.headers[1], record.offset
+
+
+class Handler:
+    """``handle`` reads a record and awaits ``job.handler_ms``. ``enough`` resolves when the measurement is complete."""
+
+    def __init__(self, read: Callable[[Any], None], job: Any, meter: Meter) -> None:
+        self.enough = asyncio.get_running_loop().create_future()
+        self._read, self._seconds, self._meter, self._count = read, job.handler_ms / 1000, meter, 0
+
+    async def handle(self, record: Any) -> None:
+        self._read(record)
+        if self._seconds:
+            await asyncio.sleep(self._seconds)
+        self._count += 1
+        if self._count % CHUNK == 0 and not (self.enough.done() or self._meter.add(CHUNK)):
+            self.enough.set_result(None)
+
+
+async def task_per_record(
+    next_batch: Callable[[], Awaitable[Iterable[Any]]], read: Callable[[Any], None], job: Any, meter: Meter
+) -> None:
+    """Run ``job.at_once`` handlers concurrently. Unlike ``process()``, this ignores key order and tracks no offsets."""
+    handler, slots = Handler(read, job, meter), asyncio.Semaphore(job.at_once)
+    running: Set[Any] = set()
+
+    async def run(record: Any) -> None:
+        try:
+            await handler.handle(record)
+        except Exception as error:
+            handler.enough.set_exception(error)
+        finally:
+            slots.release()
+
+    while not handler.enough.done():
+        for record in await next_batch():
+            await slots.acquire()
+            task = asyncio.create_task(run(record))
+            running.add(task)
+            task.add_done_callback(running.discard)
+    await asyncio.gather(handler.enough, *running)
 
 
 async def await_each(produce: Callable[..., Awaitable[Any]], job: Any, meter: Meter) -> None:

@@ -1,7 +1,8 @@
 """The service scenarios with aiokafka."""
 
 import asyncio
-from typing import Any
+import itertools
+from typing import Any, Iterable
 
 import aiokafka
 import orjson
@@ -36,6 +37,15 @@ async def batches(job: Any, meter: Meter) -> None:
 async def iterate(job: Any, meter: Meter) -> None:
     async with _member(job) as consumer:
         await service.iterate(consumer, meter)
+
+
+async def process(job: Any, meter: Meter) -> None:
+    async def next_batch() -> Iterable[Any]:
+        by_partition = await consumer.getmany(timeout_ms=100, max_records=BATCH)
+        return itertools.chain.from_iterable(by_partition.values())
+
+    async with _member(job) as consumer:
+        await service.task_per_record(next_batch, service.read, job, meter)
 
 
 def _producer(job: Any, **settings: Any) -> Any:

@@ -3,7 +3,7 @@
 import contextlib
 import itertools
 import time
-from typing import Any
+from typing import Any, Dict
 
 import confluent_kafka
 import orjson
@@ -14,9 +14,17 @@ from benchmarks.meter import CHUNK, Meter
 from benchmarks.orders import HEADERS
 
 
-def _member(job: Any, **settings: Any) -> Any:
+def consumer_settings(job: Any, **settings: Any) -> Dict[str, Any]:
     group = {"bootstrap.servers": job.brokers, "group.id": job.group, "auto.offset.reset": "earliest"}
-    consumer = confluent_kafka.Consumer({**group, **TUNED_CONSUMER, **settings})
+    return {**group, **TUNED_CONSUMER, **settings}
+
+
+def producer_settings(job: Any, **settings: Any) -> Dict[str, Any]:
+    return {"bootstrap.servers": job.brokers, "enable.idempotence": True, "compression.type": "lz4", **settings}
+
+
+def _member(job: Any, **settings: Any) -> Any:
+    consumer = confluent_kafka.Consumer(consumer_settings(job, **settings))
     consumer.subscribe(job.topics)
     return contextlib.closing(consumer)
 
@@ -56,8 +64,7 @@ def process(job: Any, meter: Meter) -> None:
 
 
 def _producer(job: Any, **settings: Any) -> Any:
-    defaults = {"bootstrap.servers": job.brokers, "enable.idempotence": True, "compression.type": "lz4"}
-    return confluent_kafka.Producer({**defaults, **settings})
+    return confluent_kafka.Producer(producer_settings(job, **settings))
 
 
 def _delivered(error: Any, _: Any) -> None:

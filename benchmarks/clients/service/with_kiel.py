@@ -7,7 +7,7 @@ import orjson
 
 import kiel
 from benchmarks.clients import service
-from benchmarks.meter import CHUNK, Meter
+from benchmarks.meter import Meter
 from benchmarks.orders import HEADERS
 
 
@@ -33,19 +33,10 @@ async def iterate(job: Any, meter: Meter) -> None:
 
 
 async def process(job: Any, meter: Meter) -> None:
-    count = 0
-    enough = asyncio.get_running_loop().create_future()
-
-    async def handle(record: Any) -> None:
-        nonlocal count
-        record.key, record.value["id"], record.headers[1], record.offset
-        count += 1
-        if count % CHUNK == 0 and not (enough.done() or meter.add(CHUNK)):
-            enough.set_result(None)
-
+    handler = service.Handler(service.read, job, meter)
     async with _member(job) as consumer:
-        processing = consumer.process(handle, on_failure="raise")
-        await asyncio.wait([processing, enough], return_when=asyncio.FIRST_COMPLETED)
+        processing = consumer.process(handler.handle, concurrency=job.at_once, on_failure="raise")
+        await asyncio.wait([processing, handler.enough], return_when=asyncio.FIRST_COMPLETED)
     await processing
 
 
