@@ -24,7 +24,9 @@ URL = os.environ.get("KIEL_URL", "").rstrip("/")
 
 def description():
     """The README with links that work anywhere; without an address what they name is still there."""
-    return re.sub(r"\[([^]]+)\]\((?!https?:)([^)]+)\)", r"[\1](%s/\2)" % URL if URL else r"\1", read("README.md"))
+    # A package index cannot show an image of the repository.
+    text = re.sub(r"(?m)^!\[.*\n", "", read("README.md"))
+    return re.sub(r"\[([^]]+)\]\((?!https?:)([^)]+)\)", r"[\1](%s/\2)" % URL if URL else r"\1", text)
 
 
 def extensions():
