@@ -6,13 +6,14 @@ tell those who wait what has become of them.
 import functools
 import numbers
 import random
+import sys
 import time
 
 import six
 from tornado import gen
 from tornado.concurrent import Future
 
-from kiel import awaitable_results, clock, escaping, futures, settings
+from kiel import awaitable_results, clock, escaping, futures, settings, tracing
 from kiel import compression as codecs
 from kiel.clients.client import Client
 from kiel.clients.record import RecordMetadata
@@ -24,12 +25,13 @@ from kiel.cluster import coordinator
 from kiel.exc import BufferFullError, ConfigurationError, DeadlineError, KielError, UsageError
 from kiel.metrics.producer_counts import ProducerCounts
 from kiel.producing import batching, sender, transaction_requests
+from kiel.producing.batch import PendingRecord
 from kiel.producing.intake import Intake
 from kiel.producing.outcomes import Outcomes, Tally
 from kiel.producing.partitioner import BUILT_IN, BrokerAvailability, StickyPartitioner, keyed
 from kiel.producing.produce_many import ProduceMany, is_sized
 from kiel.producing.sequence_numbers import SequenceNumbers, TransactionalSequenceNumbers
-from kiel.producing.spans import Traced, future_to_produce
+from kiel.producing.spans import SpanFuture, Traced, is_traced
 from kiel.producing.transaction_manager import TransactionManager
 from kiel.protocol import records
 from kiel.protocol.produce import ProduceRequest, newest_magic
@@ -284,7 +286,8 @@ class Producer(Client):
         if self._transactor is not None:
             self._transactor.check_open()
             self._slot.scope.check()
-        future = future_to_produce()
+        # The first check is the only cost for applications without OpenTelemetry.
+        future = SpanFuture() if tracing.API in sys.modules and is_traced() else Future()
         self._take(future, topic, message, key, partition, timestamp, headers, self.key_maker, FUTURE_BYTES)
         return future
 
@@ -500,10 +503,15 @@ class Producer(Client):
         """
         try:
             if key is None and key_maker is not None:
-                key = self._make_key(key_maker, message)
+                key = key_maker(message)
+                if type(key) not in _PLAIN_KEYS:
+                    awaitable_results.refuse_awaitable("key_maker" if key_maker is self.key_maker else "key", key)
             value = None if message is None else serialized(message, self.serializer, topic)
-            partitioner_key = key
-            if key is not None and (type(key) is not bytes or self.key_serializer is not None):
+            if type(key) is six.text_type and self.key_serializer is None:
+                key = partitioner_key = key.encode("utf-8")
+            elif key is None or type(key) is bytes and self.key_serializer is None:
+                partitioner_key = key
+            else:
                 key, partitioner_key = serialized_key(key, self.key_serializer, topic)
             timestamp = int(time.time() * 1000) if timestamp is None else milliseconds(timestamp)
             if headers is not None:
@@ -523,15 +531,11 @@ class Producer(Client):
             (refuse or self._outcomes.refuse)([waiter], topic, number, error, True)
             return
         if put is None:
-            self._intake.put(waiter, topic, key, partition, timestamp, value, headers, size, cost, partitioner_key)
+            self._intake.add(
+                PendingRecord(waiter, topic, partition, timestamp, key, value, headers, size, cost, partitioner_key)
+            )
         else:
             put(waiter, (topic, key, partition, timestamp, value, headers, size, cost, partitioner_key))
-
-    def _make_key(self, key_maker, message):
-        key = key_maker(message)
-        if type(key) not in _PLAIN_KEYS:
-            awaitable_results.refuse_awaitable("key_maker" if key_maker is self.key_maker else "key", key)
-        return key
 
     def _measure(self, waiter, topic, key, value, headers, cost):
         """Return a record's (headers, size, cost), after starting its span if it is traced.

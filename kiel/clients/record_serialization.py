@@ -84,8 +84,6 @@ def serialized_key(key, serializer, topic):
     """Return (the key's bytes, Deferred or None, the key to pass to a custom partitioner)."""
     if serializer is not None:
         key = serialized(key, serializer, topic, True)
-    elif type(key) is six.text_type:
-        key = key.encode("utf-8")
     return (key, key) if key is None or type(key) is bytes or type(key) is Deferred else encode_key(key)
 
 

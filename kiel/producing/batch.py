@@ -1,4 +1,4 @@
-"""Record batches and the per-partition batch queue."""
+"""Records on their way to a batch, record batches, and the per-partition batch queue."""
 
 import collections
 import itertools
@@ -15,9 +15,11 @@ if False:  # Python 2.7 has no typing module.
     from kiel.exc import KielError  # noqa: F401
     from kiel.producing.batch_completion import Result  # noqa: F401
     from kiel.producing.producer_interface import Waiter  # noqa: F401
+    from kiel.serde_interface import Deferred  # noqa: F401
 
     Builder = Union[records.BatchBuilder, records.MessageSetBuilder]
     Headers = Optional[Sequence[Tuple[str, Optional[bytes]]]]
+    Data = Union[bytes, Deferred, None]
     # A record's timestamp, key, value and headers
     Content = Tuple[int, Optional[bytes], Optional[bytes], Headers]
 
@@ -45,6 +47,47 @@ class UnsupportedRecords(Exception):
         # type: (Dict[int, KielError]) -> None
         super(UnsupportedRecords, self).__init__(errors)
         self.errors = errors
+
+
+class PendingRecord(object):
+    """A serialized record that is not in a batch yet.
+
+    ``waiter`` receives its outcome. ``partition`` is None until one is chosen. ``key`` and ``value`` are Deferred while
+    they wait for a schema id. ``size`` is from ``records.record_size``, and ``cost`` is the buffer space that the
+    record needs. ``partitioner_key`` is the key that a custom partitioner receives.
+
+    The Intake sets the others when it accepts the record: its ``topic_state``, the ``deadline`` at which it fails,
+    and the accumulator's ``generation`` at that time.
+    """
+
+    __slots__ = (
+        "waiter",
+        "topic",
+        "partition",
+        "timestamp",
+        "key",
+        "value",
+        "headers",
+        "size",
+        "cost",
+        "partitioner_key",
+        "topic_state",
+        "deadline",
+        "generation",
+    )
+
+    def __init__(self, waiter, topic, partition, timestamp, key, value, headers, size, cost, partitioner_key=None):
+        # type: (Waiter, str, Optional[int], int, Data, Data, Headers, int, int, object) -> None
+        self.waiter = waiter
+        self.topic = topic
+        self.partition = partition
+        self.timestamp = timestamp
+        self.key = key
+        self.value = value
+        self.headers = headers
+        self.size = size
+        self.cost = cost
+        self.partitioner_key = partitioner_key
 
 
 class Batch(object):

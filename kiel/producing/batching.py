@@ -18,7 +18,7 @@ from kiel.exc import (
     UnsupportedVersionError,
 )
 from kiel.producing import batch_completion, pipelining, size_limits
-from kiel.producing.batch import Batch, Queue, needed
+from kiel.producing.batch import Batch, PendingRecord, Queue, needed
 from kiel.protocol import errors, records
 
 # When nothing is due.
@@ -88,33 +88,30 @@ class Accumulator(object):
     def _most_bytes(self, topic):
         return self._limits[topic].most_bytes if topic in self._limits else self._batch_bytes
 
-    def append(
-        self, topic, partition, timestamp, key, value, headers, size, cost, waiter, now, deadline, generation
-    ):  # fmt: skip
-        """Add a record; gives whether that makes something to do (`ready`, or another time to wake up).
+    def append(self, record, now):
+        """Add a PendingRecord with a partition; return whether there is work for `ready`, or another time to wake up.
 
-        `size` is records.record_size's, `cost` what the record takes in memory, `waiter` is for the Outcome,
-        `deadline` is when it fails, and `generation` that at the time of the caller's call.
-        ProtocolError for what can't be encoded, with nothing changed.
+        Raises ProtocolError, and changes nothing, if the record cannot be encoded.
         """
+        topic, partition, deadline = record.topic, record.partition, record.deadline
         queue = self._queues.get((topic, partition)) or self._new_queue(topic, partition)
         batch = queue.waiting[-1] if queue.waiting else None
         # This repeats Batch.takes, because it runs for every record.
         is_new = (
-            batch is None or batch.is_full or batch.generation != generation or deadline > batch.max_deadline
-            or batch.builder.size + size > batch.most_bytes
+            batch is None or batch.is_full or batch.generation != record.generation or deadline > batch.max_deadline
+            or batch.builder.size + record.size > batch.most_bytes
         )  # fmt: skip
         if is_new:
             builder = self._new_builder(topic, partition)
-            batch = Batch(topic, partition, builder, generation, now, deadline, self._most_bytes(topic))
-        builder = batch.builder
+            batch = Batch(topic, partition, builder, record.generation, now, deadline, self._most_bytes(topic))
+        builder, headers = batch.builder, record.headers
         if headers and builder.magic < 2:
-            headers = needed(headers, waiter)
-        builder.append(timestamp, key, value, headers)
-        batch.waiters.append(waiter)
-        batch.timestamps.append(timestamp)
-        batch.cost += cost
-        self.used_bytes += cost
+            headers = needed(headers, record.waiter)
+        builder.append(record.timestamp, record.key, record.value, headers)
+        batch.waiters.append(record.waiter)
+        batch.timestamps.append(record.timestamp)
+        batch.cost += record.cost
+        self.used_bytes += record.cost
         if is_new:
             self._enqueue(queue, batch)
         elif deadline > batch.deadline:
@@ -135,9 +132,9 @@ class Accumulator(object):
 
         No more than `room` has said: else the batch is larger than it should be.
         """
-        needs_wakeup = self.append(
-            topic, partition, timestamp, None, values[0], None, cost, cost, waiter, now, deadline, generation
-        )  # fmt: skip
+        first = PendingRecord(waiter, topic, partition, timestamp, None, values[0], None, cost, cost)
+        first.deadline, first.generation = deadline, generation
+        needs_wakeup = self.append(first, now)
         queue = self._queues[topic, partition]
         batch = queue.waiting[-1]
         add = batch.builder.append

@@ -7,6 +7,7 @@ import six
 from tornado import gen
 
 from kiel import clock, constants
+from kiel.producing.batch import PendingRecord
 from kiel.protocol import records
 from kiel.serde_interface import Deferred, placeholder
 
@@ -124,6 +125,6 @@ class ProduceMany(object):
                 self._intake.put_run(topic, tally, chosen, partition is None, timestamp, values, cost, generation)
             if last is not None:
                 value, size = last
-                self._intake.put(tally, topic.name, None, partition, timestamp, value, None, size, size)
+                self._intake.add(PendingRecord(tally, topic.name, partition, timestamp, None, value, None, size, size))
         return tally.taken > before
 

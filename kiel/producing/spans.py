@@ -1,7 +1,6 @@
 """Trace headers and an OpenTelemetry span for each record that is produced inside an application span."""
 
 import functools
-import sys
 
 from tornado.concurrent import Future
 
@@ -67,13 +66,6 @@ class Traced(object):
 
 class SpanFuture(Traced, Future):  # type: ignore[type-arg]  # Future is generic at run time only from Python 3.9.
     """The Future of a Producer's traced record."""
-
-
-def future_to_produce():
-    # type: () -> Future[RecordMetadata]
-    """Return a Future for a new record: a SpanFuture if the caller is inside a span."""
-    # The first check is the only cost for applications without OpenTelemetry.
-    return SpanFuture() if tracing.API in sys.modules and is_traced() else Future()
 
 
 def is_traced():

@@ -8,7 +8,7 @@ from kiel.exc import (
     UncertainError,
     UnsupportedVersionError,
 )
-from kiel.producing.batch import Identity
+from kiel.producing.batch import Identity, PendingRecord
 from kiel.producing.batching import Accumulator
 from kiel.producing.sequence_numbers import SequenceNumbers
 from kiel.protocol import errors, records
@@ -33,14 +33,12 @@ def accumulator(**changes):
 def put(box, *values, **where):
     topic, partition = where.get("topic", "t"), where.get("partition", 0)
     now, deadline = where.get("now", 0), where.get("deadline", 100)
-    added = [
-        box.append(
-            topic, partition, 1000 + int(now), where.get("key"), value, where.get("headers"),
-            records.record_size(where.get("key"), value, where.get("headers")), 100, value, now, deadline,
-            where.get("generation", box.generation),
-        )  # fmt: skip
-        for value in values
-    ]
+    key, headers, added = where.get("key"), where.get("headers"), []
+    for value in values:
+        size = records.record_size(key, value, headers)
+        record = PendingRecord(value, topic, partition, 1000 + int(now), key, value, headers, size, 100)
+        record.deadline, record.generation = deadline, where.get("generation", box.generation)
+        added.append(box.append(record, now))
     return added
 
 
