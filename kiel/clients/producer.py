@@ -530,12 +530,11 @@ class Producer(Client):
             number = partition if isinstance(partition, numbers.Integral) else None
             (refuse or self._outcomes.refuse)([waiter], topic, number, error, True)
             return
+        record = PendingRecord(waiter, topic, partition, timestamp, key, value, headers, size, cost, partitioner_key)
         if put is None:
-            self._intake.add(
-                PendingRecord(waiter, topic, partition, timestamp, key, value, headers, size, cost, partitioner_key)
-            )
+            self._intake.add(record)
         else:
-            put(waiter, (topic, key, partition, timestamp, value, headers, size, cost, partitioner_key))
+            put(waiter, record)
 
     def _measure(self, waiter, topic, key, value, headers, cost):
         """Return a record's (headers, size, cost), after starting its span if it is traced.
