@@ -1,5 +1,6 @@
-"""Identifies the event loop running in this thread. Every client call checks this, so it must be fast."""
+"""Identifies this process and the event loop running in this thread. Every client call checks both, so it is fast."""
 
+import os
 import threading
 
 import six
@@ -12,6 +13,31 @@ if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, TypeVar  # noqa: F401
 
     T = TypeVar("T")
+
+_process_ids = [os.getpid(), os.getppid()]
+
+
+def _note_fork():
+    # type: () -> None
+    _process_ids[:] = os.getpid(), _process_ids[0]
+
+
+def original_parent_id():
+    # type: () -> int
+    """Return the id of the process that forked this one, even if it has exited since (Python 3.7 and later)."""
+    return _process_ids[1]
+
+
+def _cached_process_id():
+    # type: () -> int
+    return _process_ids[0]
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_note_fork)
+    process_id = _cached_process_id
+else:
+    process_id = os.getpid
 
 if six.PY3:
     import asyncio

@@ -6,7 +6,7 @@ import six
 from tornado import gen
 from tornado.concurrent import Future
 
-from kiel import backoff, escaping, futures, loop_affinity, process, settings
+from kiel import backoff, escaping, futures, loop_affinity, settings
 from kiel.background_tasks import BackgroundTasks
 from kiel.clients import exit_hooks
 from kiel.clients.coordinator_router import CoordinatorRouter
@@ -197,7 +197,7 @@ class Client(object):
 
     def _create_cluster(self):
         """Bind this client to the current event loop and process, and return its new ``cluster``."""
-        self._home, self._process = loop_affinity.LoopAffinity(), process.current_id()
+        self._home, self._process = loop_affinity.LoopAffinity(), loop_affinity.process_id()
         self.loop = self._home.loop
         cluster = Cluster(
             self.brokers,
@@ -245,7 +245,7 @@ class Client(object):
     if six.PY3:
         # (On Python 2 nothing could be collected that has such a method, and refers to itself.)
         def __del__(self):
-            if self.__dict__.get("_is_connected") and not self.closing and self._process == process.current_id():
+            if self.__dict__.get("_is_connected") and not self.closing and self._process == loop_affinity.process_id():
                 exit_hooks.warn(self)
 
     def _before_first_metadata(self):
@@ -290,7 +290,7 @@ class Client(object):
     def _at_home(self, call):
         """A Future of what `call` gives on the loop of this client."""
         loop_affinity.ensure_current()
-        if self._process is not None and self._process != process.current_id():
+        if self._process is not None and self._process != loop_affinity.process_id():
             # The sockets are copies; all else belongs to the parent.
             Client._abandon(self)
             return futures.resolved(None)
@@ -350,7 +350,7 @@ class Client(object):
     def check_usable(self):
         """Raise UsageError unless the client is open and was connected in this process, on this event loop."""
         is_open = self._is_connected and not self.closing and not self.cluster.stopped
-        if is_open and self._process == process.current_id() and self._home.is_here():
+        if is_open and self._process == loop_affinity.process_id() and self._home.is_here():
             return
         if self.closing:
             self._check_process()
@@ -358,7 +358,7 @@ class Client(object):
         self._check_connected()
 
     def _check_process(self):
-        if self._process is not None and self._process != process.current_id():
+        if self._process is not None and self._process != loop_affinity.process_id():
             raise UsageError(
                 "this %s was connected before a fork; create a separate client in each process" % type(self).__name__
             )

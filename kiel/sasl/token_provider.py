@@ -16,7 +16,7 @@ import time
 from tornado import ioloop
 from tornado.concurrent import Future
 
-from kiel import backoff, clock, escaping, futures, process, settings
+from kiel import backoff, clock, escaping, futures, loop_affinity, settings
 from kiel.exc import ConfigurationError, text_of
 from kiel.sasl.token_sources import TokenEndpoint, TokenError, TokenFile, parse_object
 
@@ -220,7 +220,7 @@ class _TokenRequest(object):
         # type: (_TokenCache) -> None
         self._cache = cache
         self._loop = ioloop.IOLoop.current()
-        self._process = process.current_id()
+        self._process = loop_affinity.process_id()
         self._started_at = clock.now()
         self._leases = set()  # type: Set[TokenLease]
         self._has_ended = False
@@ -236,7 +236,11 @@ class _TokenRequest(object):
     @property
     def is_pending_here(self):
         # type: () -> bool
-        return not self._has_ended and self._loop is ioloop.IOLoop.current() and self._process == process.current_id()
+        return (
+            not self._has_ended
+            and self._loop is ioloop.IOLoop.current()
+            and self._process == loop_affinity.process_id()
+        )
 
     def join(self, lease):
         # type: (TokenLease) -> None

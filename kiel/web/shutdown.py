@@ -19,7 +19,7 @@ from kiel.clients.producer import Producer
 from kiel.clients.share import ShareConsumer
 from kiel.clients.table import Table
 from kiel.exc import ClosedError, ConfigurationError, KielError
-from kiel.process import original_parent_id
+from kiel.loop_affinity import original_parent_id
 from kiel.web.active_requests import ActiveRequests
 from kiel.web.client_list_validation import ClientLike, ClientOrStream
 from kiel.web.stream.topic_stream import TopicStream

@@ -82,6 +82,8 @@ def test_signal_handler_may_interrupt_any_line_of_produce_and_result(cluster, ac
                 expected.append(line)
             except (kiel.ClosedError, SystemExit):
                 assert action != "flush"
+            except kiel.ProduceError as error:
+                assert action == "close" and isinstance(error.cause, kiel.ClosedError)
             if action != "close":
                 producer.produce("orders", "later").result(60)
                 expected.append("later")
