@@ -4,7 +4,8 @@ import logging
 
 import pytest
 
-from kiel.log_once import LogOnce
+from kiel import clock
+from kiel.log_once import MAX_KEYS, LogOnce
 
 
 @pytest.fixture
@@ -45,3 +46,22 @@ def test_exception_is_logged_once_with_its_traceback(log_once, caplog, logbook):
             log_once.exception("callback failed")
     assert [(record.levelno, record.exc_info[0]) for record in caplog.records] == [(logging.ERROR, ValueError)]
     logbook.expect("callback failed")
+
+
+def test_interval_counts_suppressed_warnings_per_key(logbook, monkeypatch):
+    now = [0]
+    monkeypatch.setattr(clock, "now", lambda: now[0])
+    log_once = LogOnce(logging.getLogger("kiel.example"), 10)
+    assert [log_once.warning("invalid in %s", key, key=key) for key in "aaabb"] == [True, False, False, True, False]
+    now[0] += 10
+    log_once.warning("invalid in %s", "a", key="a")
+    first, other, summary = logbook.expect("invalid in")
+    assert (first, other) == ("invalid in a", "invalid in b") and "2 similar" in summary
+    assert log_once.take_suppressed() == [("b", 1)] and log_once.take_suppressed() == []
+
+
+def test_interval_remembers_a_bounded_number_of_keys():
+    log_once = LogOnce(logging.getLogger("kiel.example"), 3600)
+    for key in range(MAX_KEYS + 1):
+        log_once.admit(key)
+    assert 0 not in log_once and 1 in log_once

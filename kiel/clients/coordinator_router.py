@@ -10,8 +10,8 @@ from tornado import gen, locks
 
 from kiel import clock, escaping
 from kiel.cluster.coordinator import QUESTION
-from kiel.consuming.rate_limited_warnings import RateLimitedWarnings
 from kiel.exc import BrokerConnectionError, ClosedError, KielError
+from kiel.log_once import INTERVAL_SECONDS, LogOnce
 from kiel.protocol import errors
 from kiel.protocol.coordinator import GROUP, GroupCoordinatorRequest
 
@@ -55,7 +55,7 @@ class CoordinatorRouter(object):
         self._tasks = tasks
         self._coordinators = {}  # type: Dict[str, int]
         self._lock = locks.Lock()
-        self._warnings = RateLimitedWarnings(log)
+        self._warnings = LogOnce(log, INTERVAL_SECONDS)
 
     @gen.coroutine
     def send(self, pending, timeout_ms):
@@ -101,7 +101,7 @@ class CoordinatorRouter(object):
             waited = clock.now() - began
             if waited >= SLOW_SECONDS and not client.cluster.stopped:
                 text = "group %s: the coordinator has not accepted %s for %d s; retrying: %s"
-                self._warnings.warn(group, text, group, type(request).__name__, waited, failure)
+                self._warnings.warning(text, group, type(request).__name__, waited, failure, key=group)
             broker_id = NO_BROKER
             yield [client.cluster.heal(), self._tasks.sleep_unless_closed(self._tasks.backoff(attempt))]
 

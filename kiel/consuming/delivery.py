@@ -248,7 +248,7 @@ class Delivery(object):
             return ()
         reader.hold.end()
         if on_error == "skip":
-            self._fetcher.skip_warnings.warn(record.topic, '%s; the record is skipped (on_error="skip")', error)
+            self._fetcher.skip_warnings.warning('%s; the record is skipped (on_error="skip")', error, key=record.topic)
             self._skipped[record.topic] += 1
         if on_error == "skip" or not self.values:
             # Otherwise this call returns the preceding records, and the next one raises.

@@ -10,9 +10,9 @@ import random
 from tornado.concurrent import Future
 
 from kiel import backoff, clock, escaping, futures
-from kiel.consuming.rate_limited_warnings import RateLimitedWarnings
 from kiel.consuming.record_deserializer import RecordDeserializer, RunningCallback, is_transient  # noqa: F401
 from kiel.exc import Retry, SchemaError, text_of
+from kiel.log_once import INTERVAL_SECONDS, LogOnce
 from kiel.serde_interface import NotReady
 
 if False:  # Python 2.7 has no typing module.
@@ -83,7 +83,7 @@ class HoldStatus(object):
         # type: (str) -> None
         (topic, partition) = self.tp
         text = "%s[%d] is held at offset %d: the deserializer %s"
-        self._is_logged |= self._holds.warnings.warn(topic, text, topic, partition, self.offset, what)
+        self._is_logged |= self._holds.warnings.warning(text, topic, partition, self.offset, what, key=topic)
 
     def ended(self):
         # type: () -> None
@@ -117,7 +117,7 @@ class DeserializerHolds(object):
         self.fetcher = fetcher
         self.active = set()  # type: Set[DeserializerHold]
         self.bytes_kept = 0
-        self.warnings = RateLimitedWarnings(log)
+        self.warnings = LogOnce(log, INTERVAL_SECONDS)
 
     def adopt_requests(self, obstacle):
         # type: (object) -> None

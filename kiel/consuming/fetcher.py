@@ -16,9 +16,9 @@ from kiel.consuming.broker_loop import BrokerLoop
 from kiel.consuming.deserializer_holds import DeserializerHolds
 from kiel.consuming.end_offsets import EndOffsets
 from kiel.consuming.partition import APPLICATION, Gate, PartitionReader
-from kiel.consuming.rate_limited_warnings import RateLimitedWarnings
 from kiel.consuming.ready_partitions import OpenBatches, ReadyPartitions, TopicWakeups
 from kiel.exc import BrokerError, KielError, NoOffsetsError, UnknownTopicError
+from kiel.log_once import INTERVAL_SECONDS, LogOnce
 from kiel.metrics.consumer_counts import ConsumerCounts
 from kiel.metrics.latency_histograms import HANDLER
 from kiel.protocol.list_offsets import EARLIEST
@@ -68,7 +68,7 @@ class Fetcher(object):
         self._client, self._tasks = client, tasks
         self._open_batches = OpenBatches(client.prefetch_bytes // 2)
         self._ready, self._gate = ReadyPartitions(self._open_batches), Gate()
-        self.holds, self.skip_warnings = DeserializerHolds(client, tasks, self), RateLimitedWarnings(delivery.log)
+        self.holds, self.skip_warnings = DeserializerHolds(client, tasks, self), LogOnce(delivery.log, INTERVAL_SECONDS)
         self._leaderless = set()
         self._no_rack_until = 0
         self.bells = TopicWakeups()

@@ -5,10 +5,9 @@ import functools
 from tornado import gen
 
 from kiel import awaitable_results, callback_errors, clock, escaping, futures
-from kiel.consuming.rate_limited_warnings import RateLimitedWarnings
 from kiel.consuming.record_deserializer import RunningCallback
 from kiel.exc import ClosedError
-from kiel.log_once import LogOnce
+from kiel.log_once import INTERVAL_SECONDS, LogOnce
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Optional, Set, TypeVar  # noqa: F401
@@ -42,7 +41,7 @@ class SubclassOverrides(object):
         # type: (Consumer, BackgroundTasks) -> None
         self._consumer = consumer
         self._tasks = tasks
-        self.warnings = RateLimitedWarnings(log)
+        self.warnings = LogOnce(log, INTERVAL_SECONDS)
         self._log_once = LogOnce(log)
 
     def has(self, name):
@@ -60,7 +59,7 @@ class SubclassOverrides(object):
         # type: (str, Optional[str], Optional[BaseException]) -> None
         """Log a step's failure for a topic or group, with a rate limit."""
         text = "%s() failed for %s and will be retried: %r"
-        self.warnings.warn("%s %s" % (name, subject), text, name, subject, error)
+        self.warnings.warning(text, name, subject, error, key=(name, subject))
 
     def check_topic(self, topic):
         # type: (str) -> Optional[Future[Any]]
@@ -93,7 +92,7 @@ class SubclassOverrides(object):
                 raise ClosedError("this %s is closed" % type(self._consumer).__name__)
             waited = clock.now() - began
             if waited >= SLOW_SECONDS and self.has(name):
-                self.warnings.warn(name, "%s() has not returned after %d s; still waiting", name, waited)
+                self.warnings.warning("%s() has not returned after %d s; still waiting", name, waited, key=name)
             pause = self._tasks.sleep_unless_closed(SLOW_SECONDS)
             running.future.add_done_callback(functools.partial(futures.resolve, pause))
             yield pause

@@ -216,7 +216,7 @@ def call_response_handler(group, name, default, response):
     try:
         result = yield overrides.call(name, response)
     except Exception as error:  # the override may raise anything
-        overrides.warnings.warn(name, "%s() raised %r; kiel reads the response itself", name, error)
+        overrides.warnings.warning("%s() raised %r; kiel reads the response itself", name, error, key=name)
     raise gen.Return(result if isinstance(result, (dict, Coordinator, KielError)) else default(group.client, response))
 
 

@@ -10,8 +10,8 @@ from typing import Any, Awaitable, Callable, Dict, List, Optional
 from tornado.ioloop import IOLoop
 
 from kiel import clock, escaping
-from kiel.consuming.rate_limited_warnings import RateLimitedWarnings
 from kiel.exc import HandlerTimeoutError, KielError, Retry, SchemaError
+from kiel.log_once import INTERVAL_SECONDS, LogOnce
 from kiel.processing import events
 from kiel.processing.callback_results import RefusedResultError
 from kiel.processing.context import ProcessingContext
@@ -47,7 +47,7 @@ class BaseRunner:
         self._options = options
         self._reporter = context.reporter
         self._breaker_log = events.BreakerLog(context.group_name, self._tracker.breaker)
-        self._outage_warnings = RateLimitedWarnings(log)
+        self._outage_warnings = LogOnce(log, INTERVAL_SECONDS)
         self._batches = None
         if options.batch_size is not None:
             is_by_partition = options.ordering == "partition"
@@ -147,7 +147,7 @@ class BaseRunner:
             what = "group %s: the handler failed for %s" % (self._context.group_name, events.origin(task))
             if is_outage:
                 text = "%s with one of the outage_errors; retrying without using an attempt: %s"
-                self._outage_warnings.warn(task.record.topic, text, what, describe(error))
+                self._outage_warnings.warning(text, what, describe(error), key=task.record.topic)
             else:
                 log.warning("%s; retrying: %s", what, describe(error))
         self._breaker_log.failed(error)

@@ -3,7 +3,7 @@
 import collections
 
 from kiel import escaping
-from kiel.producing.outcomes import LOG_INTERVAL_SECONDS
+from kiel.log_once import INTERVAL_SECONDS, LogOnce
 from kiel.producing.producer_buffer import list_topics
 
 if False:  # Python 2.7 has no typing module.
@@ -15,6 +15,10 @@ log = escaping.logger(__name__)
 
 # Brokers also report a topic as unknown while they auto-create it, so only its duration shows that it is missing.
 CREATION_SECONDS = 5.0
+
+_MISSING = (
+    "%s not exist; records wait for up to delivery_timeout_ms and then fail. Create the topic, or correct its name."
+)
 
 
 class MissingTopicLog(object):
@@ -29,7 +33,7 @@ class MissingTopicLog(object):
         # {topic: when to report it}, the earliest first
         self._due = collections.OrderedDict()  # type: Dict[TopicState, float]
         self._reported = set()  # type: Set[TopicState]
-        self._next_warning_at = 0.0
+        self._log_once = LogOnce(log, INTERVAL_SECONDS)
 
     def add(self, topic, now):
         # type: (TopicState, float) -> None
@@ -47,7 +51,7 @@ class MissingTopicLog(object):
         # type: (float) -> None
         """Log the topics that are due, unless the previous warning is too recent."""
         names = []
-        while self._due and now >= self._next_warning_at:
+        while self._due and _MISSING not in self._log_once:
             topic = next(iter(self._due))
             if self._due[topic] > now:
                 break
@@ -56,10 +60,5 @@ class MissingTopicLog(object):
                 self._reported.add(topic)
                 names.append(topic.name)
         if names:
-            self._next_warning_at = now + LOG_INTERVAL_SECONDS
             subject = "Topic %s does" if len(names) == 1 else "%d topics (%%s) do" % len(names)
-            log.warning(
-                "%s not exist; records wait for up to delivery_timeout_ms and then fail. "
-                "Create the topic, or correct its name.",
-                subject % list_topics(names),
-            )
+            self._log_once.warning(_MISSING, subject % list_topics(names))

@@ -1,17 +1,11 @@
 """Delivery reports: resolves the Futures of finished records, and logs failures."""
 import collections
 
-from kiel import clock, escaping, futures
+from kiel import escaping, futures
 from kiel.exc import ProduceError, TransactionAbortedError, error_name, partition_name, text_of
+from kiel.log_once import INTERVAL_SECONDS, LogOnce
 
 log = escaping.logger(__name__)
-
-# The same failure is logged again no sooner than this, and counted meanwhile: where a topic that refuses them gets the
-# log itself, each line would be the next record that fails.
-LOG_INTERVAL_SECONDS = 10.0
-
-# So many different failures are kept in mind.
-MAX_LOGGED_FAILURES = 1000
 
 # So many Futures take half a millisecond, with what waits for them.
 _FUTURES_PER_STEP = 500
@@ -48,7 +42,8 @@ class Outcomes(object):
         self.progress, self.on_reported, self.on_failure = futures.Bell(), [], None
         self._client, self._metadata, self._counts = client, metadata, counts
         # {(partition's name, failure): (when it may be logged again, records since)}, the oldest first
-        self._logged = collections.OrderedDict()
+        # If the log goes to a topic that fails, each line would otherwise be the next failed record.
+        self._log_once = LogOnce(log, INTERVAL_SECONDS)
         # Outcomes of records whose Futures don't know of it yet.
         self._ended = collections.deque()
 
@@ -123,24 +118,17 @@ class Outcomes(object):
         if isinstance(cause, TransactionAbortedError):
             # The transaction's owner receives this error.
             return
-        now, key = clock.now(), (partition_name(topic, partition), text_of(cause))
-        next_log_at, more = self._logged.get(key, (now, 0))
-        if now < next_log_at:
-            self._logged[key] = next_log_at, more + count
+        key = partition_name(topic, partition), text_of(cause)
+        more = self._log_once.admit(key, count)
+        if more is None:
             return
-        self._logged.pop(key, None)
-        self._logged[key] = now + LOG_INTERVAL_SECONDS, 0
-        if len(self._logged) > MAX_LOGGED_FAILURES:
-            self._logged.popitem(last=False)
         since = ", plus %d since the last warning" % more if more else ""
         log.warning("%s: %d records %s%s: %s", key[0], count, what, since, key[1])
 
     def log_suppressed(self):
         """Log what was only counted so far."""
-        for (name, failure), (next_log_at, more) in list(self._logged.items()):
-            if more:
-                self._logged[name, failure] = next_log_at, 0
-                log.warning("%s: %d more records failed: %s", name, more, failure)
+        for (name, failure), more in self._log_once.take_suppressed():
+            log.warning("%s: %d more records failed: %s", name, more, failure)
 
     def reject(self, waiters, topic, partition, cause, is_record_at_fault, were_sent=True):
         if self.on_failure is not None:

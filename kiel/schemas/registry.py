@@ -12,8 +12,9 @@ import uuid
 from typing import Any, Awaitable, Callable, Dict, Hashable, Mapping, NamedTuple, Optional, Sequence, Tuple, Union
 from urllib.parse import quote
 
-from kiel import clock, escaping, settings
+from kiel import escaping, settings
 from kiel.exc import SchemaError, SchemaMismatchError
+from kiel.log_once import LogOnce
 from kiel.schemas.lookup_cache import LookupCache, NotRegistered, RegistryUnavailable, T, UnknownSchemaId
 from kiel.schemas.registry_transport import RegistryTransport
 from kiel.serde_interface import NotReady
@@ -113,7 +114,7 @@ class SchemaStore:
         # For a format that is called like a function, and so has no subject
         self._default_context: Dict[SchemaId, ResolvedSchema] = {}
         self._imported: Dict[Tuple[str, str], int] = {}
-        self._warn_at = -math.inf
+        self._log_once = LogOnce(log, WARNING_SECONDS)
 
     def by_id(self, lookup: IdLookup) -> ResolvedSchema:
         schema_id, subject, _ = lookup
@@ -156,10 +157,8 @@ class SchemaStore:
             return False
         return True
 
-    def _warn(self, *message: object) -> None:
-        if clock.now() >= self._warn_at:
-            self._warn_at = clock.now() + WARNING_SECONDS
-            log.warning(*message)
+    def _warn(self, message: str, *arguments: object) -> None:
+        self._log_once.warning(message, *arguments, key=None)
 
     def prefetch(self, lookup: IdLookup) -> Sequence[asyncio.Future[Any]]:
         """Request a schema early, and return the new Tasks. Any error is raised when its record is decoded."""

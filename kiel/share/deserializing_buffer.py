@@ -16,9 +16,9 @@ from kiel.consuming.deserializer_holds import (
     classify,
     report,
 )
-from kiel.consuming.rate_limited_warnings import RateLimitedWarnings
 from kiel.consuming.record_deserializer import RecordDeserializer, RunningCallback, deserialize
 from kiel.exc import DeserializationError
+from kiel.log_once import INTERVAL_SECONDS, LogOnce
 from kiel.share.lock_tracker import REJECT, RELEASE
 from kiel.share.record_decoder import RecordSlice
 
@@ -68,7 +68,7 @@ class DeserializingBuffer:
         self._wake = wake
         self._raw: List[RawSlice] = []
         self._deserializer = RecordDeserializer(self._client.deserializer, self._client.key_deserializer)
-        self._warnings = RateLimitedWarnings(log)
+        self._warnings = LogOnce(log, INTERVAL_SECONDS)
         self._schema_error: Optional[Exception] = None  # raised once the preceding records are delivered
         self.ready: Deque[RecordSlice] = collections.deque()
 
@@ -164,7 +164,7 @@ class DeserializingBuffer:
         if on_error == "raise":
             return self._discard(raw, raw.error)
         if isinstance(on_error, str):  # "skip"
-            self._warnings.warn(record.topic, '%s; the record is rejected (on_error="skip")', raw.error)
+            self._warnings.warning('%s; the record is rejected (on_error="skip")', raw.error, key=record.topic)
             self._client.skipped[record.topic] += 1
             return self._discard(raw, None)
         try:

@@ -12,10 +12,9 @@ import math
 from typing import TYPE_CHECKING, Any, Callable, Counter, Dict, FrozenSet, List, Optional, Protocol, Set, Tuple, Union
 
 from kiel import clock, escaping, futures
-from kiel.consuming.rate_limited_warnings import RateLimitedWarnings
 from kiel.coordination.error_pacing import ErrorPacing
 from kiel.exc import BrokerError, ConfigurationError, DecompressionLimitError, ProtocolError
-from kiel.log_once import LogOnce
+from kiel.log_once import INTERVAL_SECONDS, LogOnce
 from kiel.share.delivery_limit import DeliveryLimit
 from kiel.share.lock_tracker import FAILED, HELD, OUTCOMES, Acks, Acquisition, LockTracker, SharePartition
 from kiel.share.record_decoder import RecordSlice, ShareRecordDecoder
@@ -84,7 +83,7 @@ class ShareFetcher:
         self._retry_at: Dict[TP, float] = {}
         self._failures: Counter[TP] = collections.Counter()
         self._errors = ErrorPacing()
-        self._warnings = RateLimitedWarnings(log)
+        self._warnings = LogOnce(log, INTERVAL_SECONDS)
         self._changed = futures.Bell()
         self._fatal: Optional[Exception] = None
         self._alarm = clock.Alarm(lambda: client.loop, self.dispatch)
@@ -267,7 +266,7 @@ class ShareFetcher:
     def throttled(self, broker_id: int, pause: float) -> None:
         text = "share group %s: broker %d throttled a fetch, which uses up a delivery of records that no member "
         text += "receives; pausing its fetches for %d s. Raise the client's quota, or lower the producer's batch_size"
-        self._warnings.warn("throttled fetch", text, self.client.group_name, broker_id, pause)
+        self._warnings.warning(text, self.client.group_name, broker_id, pause)
 
     def _unfinished(self, acquisition: Acquisition, first: int, last: int, reason: str) -> None:
         if self.limit.is_last(acquisition.delivery_count):
@@ -296,7 +295,7 @@ class ShareFetcher:
         if not is_retriable:
             self.report(error)
         elif earlier_failures >= QUIET_FAILURES:
-            self._warnings.warn("", "share group %s: cannot fetch; retrying: %s", self.client.group_name, error)
+            self._warnings.warning("share group %s: cannot fetch; retrying: %s", self.client.group_name, error)
 
     def report(self, error: BaseException) -> None:
         """Queue an error for the application."""
@@ -314,7 +313,7 @@ class ShareFetcher:
         for failed in (self._unreported, *self._flushes.values()):
             failed[tp[:2]] = reason
         text = "share group %s: could not acknowledge %d records of %s[%d], which may be redelivered: %s"
-        self._warnings.warn(tp.topic, text, self.client.group_name, count, tp.topic, tp.partition, reason)
+        self._warnings.warning(text, self.client.group_name, count, tp.topic, tp.partition, reason, key=tp.topic)
 
     # -- the application
 

@@ -8,8 +8,8 @@ from typing import Any, Callable, Iterator, Mapping, Optional
 from kiel import awaitable_results, callback_errors, clock, escaping
 from kiel.background_tasks import BackgroundTasks
 from kiel.clients.table.contents import Change, K, V
-from kiel.consuming.rate_limited_warnings import RateLimitedWarnings
 from kiel.consuming.record_deserializer import RunningCallback
+from kiel.log_once import INTERVAL_SECONDS, LogOnce
 
 log = escaping.logger(__name__)
 
@@ -21,7 +21,7 @@ class ChangeCallback:
         self.running_since: Optional[float] = None
         self._topic = topic
         self._tasks = tasks
-        self._warnings = RateLimitedWarnings(log)
+        self._warnings = LogOnce(log, INTERVAL_SECONDS)
 
     async def call(
         self,
@@ -53,7 +53,7 @@ class ChangeCallback:
                 if failure is not None:
                     raise failure
         except Exception as error:  # the application's code may raise anything
-            self._warnings.warn(self._topic, "on_change for topic %s failed: %r", self._topic, error)
+            self._warnings.warning("on_change for topic %s failed: %r", self._topic, error, key=self._topic)
         finally:
             self.running_since = None
 
