@@ -60,7 +60,8 @@ class JobQueue:
             outage_errors=ConnectionError,
             backoff_ms=pick([100, 300, 1000]),
             backoff_max_ms=1000,
-            circuit_breaker_threshold=pick([2, 5, 20]),
+            # Without a circuit breaker, only outage_errors protects healthy jobs.
+            circuit_breaker_threshold=pick([2, 5, 20] + [None] * 3 * self.has_outages),
             # The last jobs may all be poison, which looks like an outage.
             circuit_breaker_max_open_ms=4000,
         )
