@@ -410,7 +410,7 @@ class GroupConsumer(BaseConsumer):
             raise UsageError("process() is already running on this consumer")
         if self._assignment.has_calls():
             raise UsageError("cannot start process() while a consume() is in progress; await or cancel it first")
-        chosen = options.validate(
+        chosen = options.Options(
             self, concurrency, ordering, timeout_ms, max_attempts, backoff_ms, backoff_max_ms, dont_retry, on_failure,
             retry_later_ms, batch_size, batch_wait_ms, on_event, executor, max_records_per_second, retry_topic,
             dead_letter_topic, circuit_breaker_threshold, circuit_breaker_max_open_ms, outage_errors,

@@ -187,18 +187,6 @@ INITIAL_HEALTH = dict(
 )
 
 
-def metrics_of(health: Dict[str, Any]) -> Dict[str, Any]:
-    """Return the part of ``metrics()["processing"]`` that derives from the status."""
-    partitions = {
-        topic: {
-            number: {"unfinished": status["undone"], "oldest_seconds": status.get("oldest", {}).get("seconds", 0.0)}
-            for number, status in statuses.items()
-        }
-        for topic, statuses in health["partitions"].items()
-    }
-    return dict({name: health[name] for name in ("running", "events", "is_outage")}, partitions=partitions)
-
-
 def _retry_delay(error: BaseException) -> float:
     """Return the minimum retry delay that the error requests, in seconds."""
     return error.after_ms / 1000.0 if isinstance(error, Retry) else 0.0

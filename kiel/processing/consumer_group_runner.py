@@ -16,7 +16,7 @@ from kiel.processing.partition_state import Task
 from kiel.processing.rebalance_listener import TOPIC_CHANGED, RebalanceListener
 from kiel.processing.record_feeder import RETRY_SECONDS, RecordFeeder
 from kiel.processing.retry_consumer import RetryConsumer
-from kiel.processing.transactional_output import TransactionalOutput
+from kiel.processing.transactional_output import Outbox, TransactionalOutput
 
 if TYPE_CHECKING:
     from kiel.processing.client_interfaces import RetryTopicReader
@@ -61,8 +61,13 @@ class ConsumerGroupRunner(BaseRunner):
         self._outbox = None
         if transactions is not None:
             self._serialize = transactions.serialize
-            self._outbox = transactions.outbox(context.tracker, lambda: committer.hurry(), context.stop)
-            committer = TransactionalCommitter(context.consumer, context.group, context.tracker, self._outbox)
+            producer = context.topics.producer
+            source_of = context.tracker.source_of
+            outbox = Outbox(producer, transactions.send_offsets, source_of, lambda: committer.hurry(), context.stop)
+            committer = TransactionalCommitter(context.consumer, context.group, context.tracker, outbox)
+            # Retries and dead letters join the transaction too.
+            context.topics.send = lambda message, origin, stored: outbox.send([origin], [message], stored)
+            self._outbox = outbox
             self._committer = committer
         self._retry_consumer = RetryConsumer(context, reader, lambda tps: self.rebalancer.abandon(tps, TOPIC_CHANGED))
         self._failure_policy.on_retry_stored = self._retry_consumer.note_written

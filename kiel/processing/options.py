@@ -7,7 +7,7 @@ import inspect
 import random
 import sys
 import time
-from typing import TYPE_CHECKING, Any, Callable, List, NamedTuple, Optional, Sequence, Tuple, Type, Union
+from typing import TYPE_CHECKING, Any, Callable, List, Optional, Sequence, Tuple, Type, TypeVar, Union
 
 from tornado import gen
 
@@ -25,29 +25,68 @@ ORDERINGS = ("key", "partition", "unordered")
 DEAD_LETTER = "dead-letter"
 ON_FAILURE = (DEAD_LETTER, "skip", "raise")
 
-ErrorClasses = Tuple[Type[Exception], ...]
+N = TypeVar("N", int, float)
 
 
-class Options(NamedTuple):
-    """The validated arguments of process(). Times are in seconds, except ``retry_later``, which is in ms."""
+class Options:
+    """The validated arguments of process(). Raises ConfigurationError if one is invalid.
 
-    concurrency: int
-    ordering: str
-    timeout: float
-    max_attempts: int
-    backoff: Callable[[int], float]
-    dont_retry: ErrorClasses
-    on_failure: Union[str, Callable[..., Any]]
-    retry_later: Sequence[int]
-    batch_size: Optional[int]
-    batch_wait: float
-    on_event: Optional[Callable[[events.ProcessingEvent], Any]]
-    executor: Optional[concurrent.futures.Executor]
-    rate: Optional[float]
-    names: FailureTopicNames
-    breaker_threshold: Optional[int]
-    breaker_max_open: Optional[float]
-    outage_errors: ErrorClasses
+    Times are in seconds, except ``retry_later``, which is in ms.
+    """
+
+    def __init__(
+        self,
+        consumer: GroupClient,
+        concurrency: int,
+        ordering: str,
+        timeout_ms: float,
+        max_attempts: int,
+        backoff_ms: float,
+        backoff_max_ms: float,
+        dont_retry: object,
+        on_failure: Union[str, Callable[..., Any]],
+        retry_later_ms: Union[int, Sequence[int]],
+        batch_size: Optional[int],
+        batch_wait_ms: float,
+        on_event: Optional[Callable[[events.ProcessingEvent], Any]],
+        executor: object,
+        max_records_per_second: Optional[float],
+        retry_topic: Optional[str],
+        dead_letter_topic: Optional[str],
+        circuit_breaker_threshold: Optional[int],
+        circuit_breaker_max_open_ms: Optional[float],
+        outage_errors: object,
+    ) -> None:
+        self._backoff_ms = settings.number("backoff_ms", backoff_ms, 1)
+        self._backoff_max_ms = settings.number("backoff_max_ms", backoff_max_ms, 1)
+        self.dont_retry = (Reject, DeserializationError, *_error_classes("dont_retry", dont_retry))
+        self.outage_errors = _error_classes("outage_errors", outage_errors)
+        both = [each.__name__ for each in self.outage_errors if each in self.dont_retry]
+        if both:
+            text = "%s is non-retriable (by default, or through dont_retry), so it cannot also be in outage_errors"
+            raise ConfigurationError(text % both[0])
+        self.concurrency = settings.whole("concurrency", concurrency, 1)
+        self.ordering = settings.one_of("ordering", ordering, ORDERINGS)
+        self.timeout = settings.number("timeout_ms", timeout_ms, 1) / 1000.0
+        self.max_attempts = settings.whole("max_attempts", max_attempts, 1)
+        self.on_failure = on_failure if callable(on_failure) else settings.one_of("on_failure", on_failure, ON_FAILURE)
+        self.retry_later = _delays(retry_later_ms, ordering)
+        self.batch_size = _optional(settings.whole, "batch_size", batch_size, 1)
+        self.batch_wait = settings.number("batch_wait_ms", batch_wait_ms, 0) / 1000.0
+        self.on_event = settings.function("on_event", on_event)
+        self.executor = _executor(executor)
+        self.rate = _optional(settings.number, "max_records_per_second", max_records_per_second, 0.0001)
+        self.names = FailureTopicNames(
+            consumer.group_name,
+            check_template("retry_topic", retry_topic, has_delay=True),
+            check_template("dead_letter_topic", dead_letter_topic, has_delay=False),
+        )
+        self._threshold = _optional(settings.whole, "circuit_breaker_threshold", circuit_breaker_threshold, 1)
+        self._max_open_ms = _optional(settings.number, "circuit_breaker_max_open_ms", circuit_breaker_max_open_ms, 1)
+
+    def backoff(self, failures: int) -> float:
+        """Return the delay after this many failures, from 1."""
+        return backoff.delay(failures - 1, self._backoff_ms, self._backoff_max_ms, random.random()) / 1000.0
 
     @property
     def slots(self) -> int:
@@ -60,7 +99,7 @@ class Options(NamedTuple):
         return getattr(self.executor, "_max_workers", sys.maxsize)
 
     def new_schedule(self) -> BackoffScheduler:
-        breaker = CircuitBreaker(self.backoff, self.breaker_threshold, self.breaker_max_open)
+        breaker = CircuitBreaker(self.backoff, self._threshold, self._max_open_ms and self._max_open_ms / 1000.0)
         return BackoffScheduler(self.backoff, breaker, self.rate, lambda when: time.time() + when - clock.now())
 
     def is_outage(self, error: BaseException) -> bool:
@@ -70,63 +109,8 @@ class Options(NamedTuple):
         return any(not any(issubclass(each, outage) for each in final) for outage in outages)
 
 
-def validate(
-    consumer: GroupClient,
-    concurrency: int,
-    ordering: str,
-    timeout_ms: float,
-    max_attempts: int,
-    backoff_ms: float,
-    backoff_max_ms: float,
-    dont_retry: object,
-    on_failure: Union[str, Callable[..., Any]],
-    retry_later_ms: Union[int, Sequence[int]],
-    batch_size: Optional[int],
-    batch_wait_ms: float,
-    on_event: Optional[Callable[[events.ProcessingEvent], Any]],
-    executor: object,
-    max_records_per_second: Optional[float],
-    retry_topic: Optional[str],
-    dead_letter_topic: Optional[str],
-    circuit_breaker_threshold: Optional[int],
-    circuit_breaker_max_open_ms: Optional[float],
-    outage_errors: object,
-) -> Options:
-    """Return the arguments of process() as Options. Raises ConfigurationError if one is invalid."""
-    settings.number("backoff_ms", backoff_ms, 1)
-    settings.number("backoff_max_ms", backoff_max_ms, 1)
-    final = (Reject, DeserializationError, *_error_classes("dont_retry", dont_retry))
-    outages = _error_classes("outage_errors", outage_errors)
-    both = [each.__name__ for each in outages if each in final]
-    if both:
-        text = "%s is non-retriable (by default, or through dont_retry), so it cannot also be in outage_errors"
-        raise ConfigurationError(text % both[0])
-    rate = max_records_per_second
-    threshold = circuit_breaker_threshold
-    max_open_ms = circuit_breaker_max_open_ms
-    return Options(
-        settings.whole("concurrency", concurrency, 1),
-        settings.one_of("ordering", ordering, ORDERINGS),
-        settings.number("timeout_ms", timeout_ms, 1) / 1000.0,
-        settings.whole("max_attempts", max_attempts, 1),
-        lambda attempts: backoff.delay(attempts - 1, backoff_ms, backoff_max_ms, random.random()) / 1000.0,
-        final,
-        on_failure if callable(on_failure) else settings.one_of("on_failure", on_failure, ON_FAILURE),
-        _delays(retry_later_ms, ordering),
-        None if batch_size is None else settings.whole("batch_size", batch_size, 1),
-        settings.number("batch_wait_ms", batch_wait_ms, 0) / 1000.0,
-        settings.function("on_event", on_event),
-        _executor(executor),
-        None if rate is None else settings.number("max_records_per_second", rate, 0.0001),
-        FailureTopicNames(
-            consumer.group_name,
-            check_template("retry_topic", retry_topic, has_delay=True),
-            check_template("dead_letter_topic", dead_letter_topic, has_delay=False),
-        ),
-        None if threshold is None else settings.whole("circuit_breaker_threshold", threshold, 1),
-        None if max_open_ms is None else settings.number("circuit_breaker_max_open_ms", max_open_ms, 1) / 1000.0,
-        outages,
-    )
+def _optional(check: Callable[[str, Any, Any], N], name: str, value: Optional[N], minimum: N) -> Optional[N]:
+    return None if value is None else check(name, value, minimum)
 
 
 def check_handler(handler: object, executor: Optional[concurrent.futures.Executor]) -> Callable[..., Any]:
@@ -142,7 +126,7 @@ def check_handler(handler: object, executor: Optional[concurrent.futures.Executo
     return handler
 
 
-def _error_classes(name: str, given: Any) -> ErrorClasses:
+def _error_classes(name: str, given: Any) -> Tuple[Type[Exception], ...]:
     classes = tuple(given) if isinstance(given, (tuple, list)) else (given,)
     if not all(isinstance(each, type) and issubclass(each, Exception) for each in classes):
         raise ConfigurationError("%s must be an exception class, or a tuple or list of them" % name)

@@ -18,21 +18,37 @@ if TYPE_CHECKING:
 
 
 class TrackedPartitions:
-    """The part of the RecordTracker that starts no records. See there for the parameters."""
+    """The part of the RecordTracker that starts no records.
+
+    :param concurrency: maximum number of running records
+    :param max_attempts: number of attempts before a record's retries are exhausted
+    :param schedule: times the retries and limits the rate
+    :param max_characters: maximum length of the commit metadata
+    :param is_exact: whether the metadata must list every finished record. A record then starts only if its completion
+        is certain to fit
+    :param buffer: limits the memory of unfinished records
+    """
 
     def __init__(
-        self, concurrency: int, schedule: BackoffScheduler, max_characters: int, is_exact: bool, buffer: BufferUsage
+        self,
+        concurrency: int,
+        max_attempts: int,
+        schedule: BackoffScheduler,
+        max_characters: int = commit_metadata.MAX_CHARACTERS,
+        is_exact: bool = False,
+        buffer: Optional[BufferUsage] = None,
     ) -> None:
         self._concurrency = concurrency
+        self._max_attempts = max_attempts
         self._is_exact = is_exact
         self._schedule = schedule
         self.breaker = schedule.breaker
-        self.buffer = buffer
+        self.buffer = buffer or BufferUsage()
         self.running = 0
         # Partitions with ready records, in round-robin order
         self._turns: collections.OrderedDict[PartitionState, None] = collections.OrderedDict()
         self._partitions: Dict[TP, PartitionState] = {}
-        self._queues: Dict[TP, KeyQueues[Task]] = {}
+        self._queues: Dict[TP, KeyQueues] = {}
         # Partitions that may have changed since their last commit
         self._dirty: Dict[PartitionState, None] = collections.OrderedDict()
         self.limit_metadata(max_characters)
@@ -171,18 +187,21 @@ class TrackedPartitions:
     ) -> bool:
         """Add a partition's next record, as for ``extend``. Return False if it is finished or already buffered.
 
-        A record from a retry topic has its source offset as `origin`.
+        A record from a retry topic has its source offset as `origin`. `before` and `error` describe the attempts that
+        failed before it entered that topic.
         """
-        is_new = bool(self.extend(tp, [(offset, key, record, weight)], now, before, error))
-        if is_new and origin is not None:
-            self._partitions[tp].tasks[offset].origin = origin
+        is_new = bool(self.extend(tp, [(offset, key, record, weight)], now))
+        task = self._partitions[tp].tasks.get(offset)
+        if is_new and task is not None:
+            task.before = before
+            task.error = error
+            task.origin = offset if origin is None else origin
         return is_new
 
-    def extend(self, tp: TP, entries: Iterable[Entry], now: float, before: int = 0, error: Optional[str] = None) -> int:
+    def extend(self, tp: TP, entries: Iterable[Entry], now: float) -> int:
         """Add a partition's next records, in offset order. Return how many are new.
 
-        Records with the same key run sequentially, and those with None concurrently. The weight counts towards
-        ``is_full``. `before` and `error` describe the attempts that failed before the records entered this topic.
+        Records with the same key run sequentially, and those with None concurrently. The weight counts for ``is_full``.
         """
         partition = self._partitions[tp]
         buffer = self.buffer
@@ -205,7 +224,8 @@ class TrackedPartitions:
             if buffer.parked >= buffer.defer_from or partition.overflow is not None:
                 if buffer.defer(partition, key, offset, now):
                     continue
-            task = Task(partition, offset, key, record, weight, now, attempts, before, error)
+            task = Task(partition, offset, key, record, weight, now)
+            task.attempts = attempts
             tasks[offset] = task
             if is_reread:
                 task.number = -1

@@ -23,7 +23,7 @@ from kiel.exc import (
     UncertainError,
     UnsupportedVersionError,
 )
-from kiel.processing.base_runner import INITIAL_HEALTH, metrics_of
+from kiel.processing.base_runner import INITIAL_HEALTH
 from kiel.processing.callback_results import resolve
 from kiel.processing.consumer_group_runner import ConsumerGroupRunner, wait_or_close
 from kiel.processing.context import GroupProcessingContext
@@ -115,6 +115,18 @@ def _is_retriable(error: KielError) -> bool:
     return isinstance(error, (BrokerConnectionError, DeadlineError, UncertainError)) and not error.permanent
 
 
+def metrics_of(health: Dict[str, Any]) -> Dict[str, Any]:
+    """Return the part of ``metrics()["processing"]`` that derives from the status."""
+    partitions = {
+        topic: {
+            number: {"unfinished": status["undone"], "oldest_seconds": status.get("oldest", {}).get("seconds", 0.0)}
+            for number, status in statuses.items()
+        }
+        for topic, statuses in health["partitions"].items()
+    }
+    return dict({name: health[name] for name in ("running", "events", "is_outage")}, partitions=partitions)
+
+
 class Processing(Processor):
     """One call of process(). It passes rebalances to the runner first, then to the application's callbacks."""
 
@@ -158,7 +170,7 @@ class Processing(Processor):
         topics = failure_topics(client_settings, self._transactional_id)
         transactions = None
         if self._transactional_id is not None:
-            transactions = TransactionalOutput(topics, self._send_offsets, self._serialize)
+            transactions = TransactionalOutput(self._send_offsets, self._serialize)
         durations = internal_api.durations(consumer)
         context = GroupProcessingContext(consumer, options, topics, durations, self._group, transactions is not None)
         dead_letters = context.dead_letters

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Any, Callable, Dict, Optional
 from kiel import futures
 from kiel.clients import internal_api
 from kiel.clients.group import GroupConsumer
-from kiel.clients.processing import failure_topics, unless_closed, with_retries
+from kiel.clients.processing import failure_topics, metrics_of, unless_closed, with_retries
 from kiel.clients.share.unsupported_settings import UNSUPPORTED_OPTIONS
 from kiel.consuming.deserializer_holds import DeserializerHolds
 from kiel.exc import UnknownSettingError
 from kiel.processing import options
-from kiel.processing.base_runner import INITIAL_HEALTH, metrics_of
+from kiel.processing.base_runner import INITIAL_HEALTH
 from kiel.processing.context import ProcessingContext
 from kiel.processing.share_group_runner import ShareGroupRunner
 from kiel.processing.share_record_tracker import ShareRecordTracker
@@ -33,9 +33,10 @@ def _validate(consumer: ShareConsumer, given: Dict[str, Any]) -> options.Options
         advice = UNSUPPORTED_OPTIONS.get(name, "it accepts " + ", ".join(known))
         raise UnknownSettingError("a share group's process() has no argument %s; %s" % (name, advice))
     del values["transactional_id"], values["serializer"], values["key_serializer"]
-    chosen = options.validate(consumer, **{**values, **given, "ordering": "unordered"})
+    chosen = options.Options(consumer, **{**values, **given, "ordering": "unordered"})
     # A record that waits for a thread is locked, so an idle member cannot take it.
-    return chosen._replace(concurrency=min(chosen.concurrency, chosen.threads))
+    chosen.concurrency = min(chosen.concurrency, chosen.threads)
+    return chosen
 
 
 class ShareProcessing:
