@@ -167,3 +167,12 @@ def test_error_of_a_logging_handler_is_printed_and_later_records_are_logged(clus
             producer.produce(topic, object())
     assert len(lines) == 2 and capsys.readouterr().err.count("ValueError: disk full") == 2
     logbook.allow("cannot be sent")
+
+
+def test_logging_handler_may_produce_the_debug_records_of_the_start(cluster, caplog):
+    caplog.set_level(logging.DEBUG, "asyncio")
+    with kiel.BlockingProducer(cluster.brokers) as producer:
+        with handling(lambda record: producer.produce("orders", record.getMessage()).result(60), "asyncio") as handler:
+            handler.setLevel(logging.DEBUG)
+            producer.produce("orders", "first").result(60)
+            until(lambda: any("selector" in each for each in cluster.values("orders")))

@@ -342,3 +342,14 @@ def test_invalid_settings_and_arguments_raise_descriptive_errors(cluster):
                     await table.wait_for(sent)
 
     run(main())
+
+
+def test_short_load_timeout_names_the_topics_error(cluster):
+    async def main():
+        cluster.topic_error("events", "UNKNOWN_TOPIC_OR_PARTITION")
+        table = kiel.Table(cluster.brokers, "events", load_timeout_ms=500, max_wait_time=60000)
+        with pytest.raises(kiel.DeadlineError, match="UNKNOWN_TOPIC_OR_PARTITION"):
+            await table.connect()
+        await table.close()
+
+    run(main())
