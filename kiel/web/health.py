@@ -205,7 +205,7 @@ def _deserializer_outages(health: Dict[str, Any]) -> Set[TP]:
 
 
 def _processing_positions(processing: Dict[str, Any]) -> Dict[TP, object]:
-    """Return each partition's (offset, attempts), except during a retry backoff or with the circuit breaker open.
+    """Return each partition's (offset, failures), except during a retry backoff or with the circuit breaker open.
 
     A partition's oldest record can wait for its key only behind a record from a retry topic, whose partition is
     checked instead.
@@ -213,7 +213,7 @@ def _processing_positions(processing: Dict[str, Any]) -> Dict[TP, object]:
     if processing["is_outage"] or processing["held"]:
         return {}
     return {
-        (topic, partition): (report["oldest"]["offset"], report["oldest"]["attempts"])
+        (topic, partition): (report["oldest"]["offset"], report["oldest"]["attempts"] + report["oldest"]["outages"])
         for topic, held in processing["partitions"].items()
         for partition, report in held.items()
         if report.get("oldest", {}).get("state") in (RUNNING, WAITING) and not report["oldest"]["waits_for_key"]

@@ -1,7 +1,9 @@
 """Checks the first programs of the README and the quickstart, and the published benchmark figures."""
 
 import asyncio
+import contextlib
 import os
+import signal
 import subprocess
 import sys
 
@@ -10,7 +12,9 @@ import pytest
 from benchmarks import report
 from kiel import Admin
 from tests.docs import blocks
+from tests.support import process
 from tests.support.embedded import embedded_cluster
+from tests.support.waiting import until
 
 ORDERS = ["{'number': 0}", "{'number': 1}", "{'number': 2}"]
 
@@ -33,13 +37,21 @@ def test_first_readme_program_prints_all_orders(tmpdir):
 
 
 @pytest.mark.embedded
-def test_quickstart_program_prints_orders_from_several_partitions(tmpdir):
-    code = blocks.python("docs/quickstart.rst")[0]
+def test_quickstart_program_prints_only_new_orders_until_ctrl_c():
+    async def run_until_ctrl_c(cluster, total):
+        code = blocks.python("docs/quickstart.rst")[0].replace("localhost:9092", cluster.brokers[0])
+        with contextlib.closing(process.Server("quickstart-")) as program:
+            program.start([sys.executable, "-u", "-c", code])
+            await until(lambda: len(cluster.values("orders")) == total)
+            await cluster.caught_up("billing", "orders")
+            assert program.stop(signal.SIGINT) == 0
+            return sorted(process.without_stall_warnings(program.log()).splitlines())
+
     with embedded_cluster() as cluster:
         cluster.create_topic("orders", partitions=3)
-        lines = run(tmpdir.join("program.py"), code.replace("localhost:9092", cluster.brokers[0]))
+        for total in 3, 6:
+            assert asyncio.run(run_until_ctrl_c(cluster, total)) == ORDERS
         assert len(asyncio.run(partitions_with_orders(cluster.brokers))) > 1
-    assert lines == ORDERS
 
 
 def test_published_figures_match_the_saved_results(tmpdir):

@@ -204,6 +204,34 @@ def test_open_circuit_breaker_is_not_a_stall(brokers, logbook):
         logbook.allow(text)
 
 
+def test_record_that_fails_with_an_outage_error_passes_liveness(brokers, logbook):
+    """Every probe finds the same record in its handler, with no attempts."""
+
+    async def scenario():
+        running = asyncio.Queue()
+
+        async def handle(record):
+            probed = asyncio.Event()
+            running.put_nowait(probed)
+            await probed.wait()
+            raise ConnectionError("the database is down")
+
+        async with member(brokers, rebalance_drain_ms=0) as consumer:
+            prober = HealthProber(consumer, stuck_ms=50)
+            processing = consumer.process(handle, backoff_ms=200, backoff_max_ms=200, outage_errors=ConnectionError)
+            await produce_orders(brokers, 1)
+            for _ in range(3):
+                probed = await running.get()
+                assert await prober.probe("alive") == (200, [])
+                probed.set()
+            prober.close()
+        await processing
+
+    asyncio.run(scenario())
+    logbook.expect("outage_errors")
+    logbook.allow("cancelling 1 running handlers")
+
+
 @pytest.mark.usefixtures("both_group_protocols")
 def test_failed_process_call_fails_readiness_then_liveness(brokers, logbook):
     async def scenario():
