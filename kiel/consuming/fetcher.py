@@ -404,8 +404,9 @@ class Fetcher(object):
         for each in (self.readers, self._topic_ids):
             each.pop(topic, None)
         self.gone.discard(topic)
-        for each in (self.read_counts, self.skip_warnings, self.holds.warnings, self.assignment.overrides.warnings):
-            each.forget(topic)
+        self.read_counts.forget(topic)
+        for each in (self.skip_warnings, self.holds.warnings):
+            each.discard(topic)
         self._client._durations.forget(HANDLER, topic)
         if not self.assignment.acknowledged.get(topic):
             self.assignment.acknowledged.pop(topic, None)

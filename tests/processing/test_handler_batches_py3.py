@@ -185,6 +185,7 @@ def test_batch_cancelled_by_rebalance_does_not_count_as_an_attempt(kafka, logboo
 
     asyncio.run(scenario())
     logbook.allow("commit failed; retrying")
+    logbook.expect("raise rebalance_drain_ms")
 
 
 def test_batch_wait_is_not_repeated_for_a_backlog(brokers):

@@ -9,7 +9,6 @@ from __future__ import annotations
 import _thread
 import asyncio
 import contextlib
-import importlib
 import os
 import selectors
 import sys
@@ -37,12 +36,13 @@ def are_from_eventlet() -> bool:
 def selector() -> selectors.BaseSelector:
     """Return a selector that suits a thread that starts now. kiel may have been imported before the patching."""
     gevent = sys.modules.get("gevent.monkey")
-    module = "selectors"
     if gevent is not None and gevent.is_module_patched("threading"):
-        module = "gevent.selectors"
+        from gevent.selectors import DefaultSelector
     elif are_from_eventlet():
-        module = "eventlet.green.selectors"
-    return importlib.import_module(module).DefaultSelector()
+        from eventlet.green.selectors import DefaultSelector
+    else:
+        from selectors import DefaultSelector
+    return DefaultSelector()
 
 
 def _main_greenlet() -> Any:
