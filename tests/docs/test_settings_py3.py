@@ -1,5 +1,6 @@
-"""docs/settings.rst shows the declaration of every client setting."""
+"""docs/settings.rst shows the declaration of every client setting, and the options of process()."""
 
+import ast
 import importlib
 import inspect
 import re
@@ -8,9 +9,12 @@ import pytest
 
 import kiel
 from kiel import settings
+from kiel.clients.share.unsupported_settings import UNSUPPORTED_OPTIONS
 from tests.docs import blocks
 
 TABLES = re.findall(r"^\.\. settings:: (\S+) kiel\.(\w+)$", blocks.page("docs/settings.rst"), re.M)
+# (name, "‡" or "", default) for each row of the table of process() options
+OPTIONS = re.findall(r"^   \* - ``(\w+)`` ?(‡?)\n     - ``(.+)``$", blocks.page("docs/settings.rst"), re.M)
 CLIENTS = kiel.SingleConsumer, kiel.ManagedConsumer, kiel.GroupedConsumer, kiel.Producer
 
 
@@ -35,3 +39,14 @@ def test_java_or_librdkafka_name_suggests_the_kiel_name(module_name, class_name)
 @pytest.mark.parametrize("client_class", CLIENTS[1:3])
 def test_group_consumers_default_to_latest(client_class):
     assert inspect.signature(client_class).parameters["auto_offset_reset"].default == "latest"
+
+
+@pytest.mark.parametrize("client_class", CLIENTS[1:3])
+def test_process_options_and_defaults_match_the_signature(client_class):
+    _self, _handler, *options = inspect.signature(client_class.process).parameters.values()
+    shown = [(name, ast.literal_eval(default)) for name, _, default in OPTIONS]
+    assert sorted(shown) == sorted((each.name, each.default) for each in options)
+
+
+def test_process_options_that_a_share_consumer_refuses_are_marked():
+    assert {name for name, mark, _ in OPTIONS if mark} == set(UNSUPPORTED_OPTIONS)
