@@ -16,6 +16,7 @@ from kiel.connection import Settings, tls
 from kiel.connection.address_map import parse as parse_address_map
 from kiel.consuming.handover import Handover
 from kiel.exc import ClosedError, DeadlineError, KielError, UnhandledResponseError, UsageError
+from kiel.log_once import LogOnce
 from kiel.metrics import loop_delay
 from kiel.metrics.latency_histograms import REQUEST, LatencyHistograms
 from kiel.protocol.records import chosen
@@ -27,8 +28,7 @@ log = escaping.logger(__name__)
 # How long the end of asyncio.run() waits for a close() that is in progress
 LAST_CLOSE_SECONDS = 3.0
 
-# Once in a process is enough.
-_hinted = []
+_log_once = LogOnce(log)
 
 SETTINGS = (
     Setting("brokers", Kind(settings.addresses), "Bootstrap servers", ["bootstrap.servers", "metadata.broker.list"]),
@@ -118,9 +118,8 @@ class Client(object):
         self._coordinator_router = CoordinatorRouter(self, self._tasks)
         self._close_ended = None
         self._durations, self._addresses = LatencyHistograms(), {}
-        if chosen.is_fallback and not _hinted:
-            _hinted.append(chosen.hint)
-            log.warning("%s", chosen.hint)
+        if chosen.is_fallback:
+            _log_once.warning("%s", chosen.hint)
 
     if False:  # Type checkers cannot see the attributes that SETTINGS declares.
 

@@ -81,11 +81,6 @@ class Returnable(Future):  # type: ignore[type-arg]  # not generic on Python 2.7
     _waiting_task = None
     is_returned = is_awaited = False
 
-    def withdraw(self):
-        """Cancel the Future, or return its result if it has completed."""
-        if not self.cancel():
-            self.return_result()
-
     def return_result(self):
         """Report that the result, if there is one, will not reach the application."""
         if self.done() and not (self.cancelled() or self.is_returned) and self.give_back is not None:

@@ -158,9 +158,8 @@ class BreakerLog:
     def __init__(self, group: str, breaker: CircuitBreaker) -> None:
         self._group = group
         self._breaker = breaker
-        self._failures = 0
         self.reported: Optional[str] = None  # the error in the last warning, until the breaker is logged as closed
-        self._quiet_until = float("-inf")
+        self._log_once = LogOnce(log, BREAKER_WARNING_SECONDS)
         self._expiry_logged_for: Optional[float] = None
 
     def failed(self, error: BaseException) -> None:
@@ -172,8 +171,8 @@ class BreakerLog:
             self.reported = None
             text = "group %s: the circuit breaker was open for circuit_breaker_max_open_ms; failures count again"
             log.warning(text, self._group)
-        self._failures += breaker.is_open
-        if breaker.is_open and now >= self._quiet_until:
+        suppressed = self._log_once.admit(None) if breaker.is_open else None
+        if suppressed is not None:
             self.reported = describe(error)
             log.warning(
                 "group %s: circuit breaker open for %d s because no record succeeds; retrying without counting "
@@ -182,11 +181,9 @@ class BreakerLog:
                 "circuit_breaker_max_open_ms",
                 self._group,
                 now - breaker.opened_at,
-                self._failures,
+                suppressed + 1,
                 self.reported,
             )
-            self._failures = 0
-            self._quiet_until = now + BREAKER_WARNING_SECONDS
 
     def succeeded(self) -> None:
         """Call this after a success while ``reported`` is set, which limits the log of a flapping breaker."""
