@@ -158,7 +158,7 @@ class BaseRunner:
         self._failure_policy.begin(task, error, delay)
 
     def health(self) -> Dict[str, Any]:
-        """Return the status that docs/processing.rst describes, with the keys of INITIAL_HEALTH."""
+        """Return the status in docs/processing_reference.rst, with the keys of INITIAL_HEALTH."""
         counts = self._tracker.counts()
         if self._batches is not None:
             counts["running"] -= len(self._batches)

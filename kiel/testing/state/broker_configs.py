@@ -150,8 +150,8 @@ def _validate(overrides):
     # type: (Mapping[str, Optional[str]]) -> Dict[str, str]
     unsupported = [_with_suggestion(name) for name in sorted(set(overrides) - set(BROKER))]
     if unsupported:
-        text = "EmbeddedCluster does not support these broker configs: %s. Remove them; docs/testing.rst lists the "
-        raise ApiError(codes.INVALID_CONFIG, text % ", ".join(unsupported) + "supported ones.")
+        text = "EmbeddedCluster does not support these broker configs: %s. Remove them; the supported ones are in "
+        raise ApiError(codes.INVALID_CONFIG, text % ", ".join(unsupported) + "docs/testing_reference.rst.")
     return configs.validate(overrides, BROKER, "broker")
 
 
