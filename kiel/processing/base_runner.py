@@ -127,8 +127,10 @@ class BaseRunner:
         if len(job.tasks) == 1:
             return self._failed(job, error, now)
         text = "group %s: the handler failed for a batch of %d records; retrying them one by one: %s"
-        log.warning(text, self._context.group_name, len(job.tasks), describe(error))
-        backoff = self._options.backoff(1) if self._options.is_outage(error) else 0.0
+        is_outage = self._options.is_outage(error)
+        warn = self._outage_warnings.warning if is_outage else log.warning
+        warn(text, self._context.group_name, len(job.tasks), describe(error))
+        backoff = self._options.backoff(1) if is_outage else 0.0
         self._tracker.split(tasks, now, max(backoff, _retry_delay(error)))
 
     def _failed(self, job: Job, error: BaseException, now: float) -> None:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import builtins
 import logging
 import os
 import sysconfig
 from traceback import walk_tb
 from types import FrameType
-from typing import Any, Callable, Dict, Iterable, List, NamedTuple, Optional, Set, Tuple
+from typing import Any, Callable, Dict, Iterable, List, NamedTuple, Optional, Sequence, Set, Tuple
 
 from tornado import gen
 
@@ -206,8 +207,15 @@ def summarize(error: BaseException) -> str:
     return "%s: %s" % (type(error).__name__, message_of(error))
 
 
+def grouped_errors(error: BaseException) -> Sequence[BaseException]:
+    """Return the errors of an exception group (Python 3.11), and none for any other error."""
+    return getattr(error, "exceptions", ()) if isinstance(error, getattr(builtins, "BaseExceptionGroup", ())) else ()
+
+
 def describe(error: BaseException) -> str:
     """Return the error's summary and the line of application code that raised it."""
+    for first in grouped_errors(error)[:1]:
+        return "%s, first %s" % (summarize(error), describe(first))
     return summarize(error) + location(walk_tb(error.__traceback__), " (%s)")
 
 

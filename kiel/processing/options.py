@@ -103,7 +103,12 @@ class Options:
         return BackoffScheduler(self.backoff, breaker, self.rate, lambda when: time.time() + when - clock.now())
 
     def is_outage(self, error: BaseException) -> bool:
-        """Whether the error matches ``outage_errors``, and no more specific class in ``dont_retry``."""
+        """Whether the error matches ``outage_errors``, and no more specific class in ``dont_retry``.
+
+        An exception group, as ``asyncio.TaskGroup`` raises, matches if one of its errors does.
+        """
+        if any(map(self.is_outage, events.grouped_errors(error))):
+            return True
         final = [each for each in self.dont_retry if isinstance(error, each)]
         outages = [each for each in self.outage_errors if isinstance(error, each)]
         return any(not any(issubclass(each, outage) for each in final) for outage in outages)
