@@ -84,7 +84,7 @@ class Reader:
         if command.startswith(SHELL_STATE_COMMANDS):
             self._shell_state.append(command)
         elif command.startswith("python -m kiel.testing "):
-            self.cluster.start(self._in_shell("exec %s --no-stdin" % command))
+            self.cluster.start(self._in_shell("exec %s" % command))
             wait_for(self.cluster.log, output.splitlines())
         elif command == "python app.py":
             assert not self.service.running
