@@ -87,8 +87,13 @@ def stepped_loop():
         return ioloop.IOLoop.current()
 
     loop = SteppedLoop()
-    with contextlib.closing(loop.run_until_complete(current())):
-        yield loop
+    # Tornado 5.1's Condition needs a current event loop, which an earlier asyncio.run() has unset.
+    asyncio.set_event_loop(loop)
+    try:
+        with contextlib.closing(loop.run_until_complete(current())):
+            yield loop
+    finally:
+        asyncio.set_event_loop(None)
 
 
 def sweeps():
