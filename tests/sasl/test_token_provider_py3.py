@@ -55,10 +55,9 @@ def test_cancelled_caller_does_not_affect_another():
 def test_threads_and_later_event_loops_share_the_token():
     with token_issuer.in_thread() as issuer, ThreadPoolExecutor(4) as threads:
         provider = TokenProvider(issuer.url, CLIENT_ID, PASSWORD)
-        assert set(threads.map(get_token, [provider] * 4)) <= set(issuer.tokens)
-        assert len(set(threads.map(get_token, [provider] * 8)) | {get_token(provider)}) == 1
-        # Only the first four calls may have sent a request, which can arrive after its caller has another's token.
-        assert len(issuer.requests) <= 4
+        first = threads.submit(get_token, provider).result()
+        assert set(threads.map(get_token, [provider] * 8)) | {get_token(provider)} == {first}
+        assert len(issuer.requests) == 1
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
