@@ -88,12 +88,15 @@ class CertificateLoader(object):
         except (EnvironmentError, TypeError, ValueError) as error:
             sources = ["%s=%s" % (key, settings.describe_path(self._options[key])) for key in self._paths]
             sources += ["%s=<PEM text>" % key for key in self._texts]
-            raise ConfigurationError(
-                "%s cannot be used: %s (%s)" % (self._name, error, ", ".join(sorted(sources)) or "no files")
-            )
-        self._loaded_state = state
-        self._ask_password = None
-        return context
+            # A file name may be a misplaced secret.
+            reason = getattr(error, "strerror", None) if getattr(error, "filename", None) else error
+            text = "%s cannot be used: %s (%s)" % (self._name, reason, ", ".join(sorted(sources)) or "no files")
+        else:
+            self._loaded_state = state
+            self._ask_password = None
+            return context
+        # Outside the except clause, the traceback does not show the original error either.
+        raise ConfigurationError(text)
 
     def reload(self):
         # type: () -> None

@@ -173,6 +173,8 @@ class HandlerCalls:
                 self._spans.end(job.span, end)
             # An eager task raises before `start` has stored it.
             self._active.pop(job, None)
+            if not isinstance(end, GeneratorExit):
+                futures.keep_quiet(asyncio.current_task())
             raise
         except BaseException as raised:  # the handler may raise anything
             error = raised
