@@ -193,9 +193,10 @@ def kdc():
 
 @pytest.fixture
 def zookeeper(running_zookeeper):
-    """A real ZooKeeper, for all tests that want one: use group names of your own. It is up as a test begins."""
+    """The shared ZooKeeper. A test may pause or kill it, and must use its own group names."""
+    yield running_zookeeper
+    # Brokers and later tests use the same server without this fixture.
     running_zookeeper.heal()
-    return running_zookeeper
 
 
 @pytest.fixture(scope="session")

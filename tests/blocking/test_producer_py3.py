@@ -65,7 +65,7 @@ def produce_with_interrupt(producer, line, handler):
 
 @pytest.mark.parametrize("is_started", [False, True])
 @pytest.mark.parametrize("action", ["close", "flush", "raise"])
-def test_signal_handler_may_interrupt_any_line_of_produce_and_result(cluster, action, is_started):
+def test_signal_handler_may_interrupt_any_line_of_produce_and_result(cluster, logbook, action, is_started):
     def stop():
         raise SystemExit
 
@@ -90,6 +90,9 @@ def test_signal_handler_may_interrupt_any_line_of_produce_and_result(cluster, ac
     stored = cluster.values("orders")[:-1]
     assert line > 30 and [each for each in stored if action != "raise" or each in expected] == expected
     until(lambda: own_threads() == [])
+    if action == "close":
+        # The producer's thread logs a record that it receives after close(), unless the caller withdraws it first.
+        logbook.allow("cannot be sent: this BlockingProducer is closed")
 
 
 def test_records_of_each_thread_stay_in_order_with_a_small_buffer(cluster):
