@@ -283,10 +283,10 @@ class GroupConsumer(BaseConsumer):
     # -- partitions that come and go
 
     def _started(self, tp, offset, timestamp):
-        """Its reading has begun at an offset that was found by a timestamp; None after a reset or truncation."""
+        """Its reading has begun at an offset that was found by a timestamp; None after a reset."""
         if timestamp is None and tp[1] not in self._assignment.unacked.get(tp[0], {}):
             # The acknowledged offset no longer exists, so a manual commit must not repeat it.
-            self.acknowledged.setdefault(tp[0], {})[tp[1]] = offset
+            self._assignment.acknowledge(tp[0], {tp[1]: offset})
         self._group.ownership.started(tp, offset, timestamp)
 
     def _forget_offsets(self, topic):

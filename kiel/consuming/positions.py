@@ -163,9 +163,7 @@ class Positions(object):
             reader.seek_by(offsets.RESETS[policy])
         else:
             log.warning("%s; resuming at the truncation offset", lost)
-            reader.seek(end, epoch)
-            reader.in_doubt = False
-            self._fetcher.assignment.started((reader.topic, reader.partition), end, None)
+            self._fetcher.assignment.resume_after_truncation((reader.topic, reader.partition), end, epoch)
 
     def out_of_range(self, reader):
         """The offset to fetch next isn't there: do what `auto_offset_reset` says."""

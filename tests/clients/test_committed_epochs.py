@@ -56,6 +56,25 @@ def test_new_member_detects_truncation_and_resumes_at_divergent_offset(logbook):
         assert committed(cluster) == {0: 5, 1: 2} and cluster.group("g").epochs == {T0: 1, T1: 0}
 
 
+@pytest.mark.parametrize("acknowledged, expected", [(0, 0), (1, 1), (2, 2), (3, 2)])
+@pytest.mark.parametrize("autocommit", [False, True])
+@on_loop()
+def test_truncation_commits_no_record_of_the_unacknowledged_batch(autocommit, acknowledged, expected, logbook):
+    with scripted_group() as cluster:
+        append(cluster, 0, 6)
+        consumer = yield member_of(cluster, autocommit=autocommit)
+        consumer.pause("t", [1])
+        assert len((yield consume_records(consumer, 4))) == 4
+        consumer.give_back("t", acknowledged)
+        assert len((yield consume_records(consumer, 4 - acknowledged))) == 4 - acknowledged
+        elect_truncated_leader(cluster, 2, 12, 13, 14)
+        yield until(lambda: consumer.position("t", 0) == 2)
+        logbook.expect("log truncation")
+        assert consumer.acknowledged["t"][0] == consumer.committable_offsets["t"][0] == expected
+        yield consumer.close()
+        assert committed(cluster).get(0, 0) == (expected if autocommit else 0)
+
+
 @on_loop()
 def test_truncation_with_reset_none_raises_until_seek():
     with scripted_group() as cluster:

@@ -16,6 +16,8 @@ class _Reader:
     def __init__(self, partition):
         self.positions = set()
         self.is_starting = False
+        # Whether another process has been granted the partition since this one's last start
+        self.is_replaced = False
         self._partition = partition
         # A call that was pending at the last seek may still return the records that it had taken.
         self._sought_at = -math.inf
@@ -29,16 +31,20 @@ class _Reader:
         return self.positions | self._before_seek if is_pending else self.positions
 
     def start(self, committed):
-        self.positions = committed | (self.positions if self.is_starting else set())
+        # An offset that was loaded for one assignment never applies to a later one.
+        self.positions = committed | (self.positions if self.is_starting and not self.is_replaced else set())
         self.is_starting = True
+        self.is_replaced = False
         self._delivered = {}
 
     def seek(self, event):
         self._before_seek = self._before_seek | self.positions
         self._sought_at = event.time
-        self.positions = self._partition.positions_at(event.offset)
+        positions = self._partition.positions_at(event.offset)
+        # A SingleConsumer can still give back its batch after a seek that did not move it.
+        self._delivered = {} if positions.isdisjoint(self.positions) else dict.fromkeys(self._delivered, False)
+        self.positions = positions
         self.is_starting = False
-        self._delivered = {}
 
     def deliver(self, event):
         record_id = event.record_id
@@ -70,12 +76,12 @@ def _follow_positions(partition):
         if event.kind in _COMMITS:
             committed = partition.positions_at(event.offset)
             for each in readers.values():
+                # A member that was removed without noticing may even load its successor's offset.
                 if each.is_starting:
-                    each.start(committed)
+                    each.positions = each.positions | committed
         elif event.kind == events.GRANTED:
-            # An offset that was loaded for one assignment never applies to a later one.
             for process, each in readers.items():
-                each.is_starting &= process == event.process
+                each.is_replaced |= process != event.process
         elif event.kind == events.STARTED:
             reader.start(committed)
         elif event.kind == events.SOUGHT:
