@@ -6,6 +6,7 @@ from unittest import mock
 import pytest
 from tornado.testing import bind_unused_port
 
+import kiel
 from kiel.processing.record_feeder import RecordFeeder
 from tests.support.processing_helpers import member, produce_orders, until
 
@@ -47,6 +48,38 @@ def test_close_does_not_wait_for_unresponsive_broker():
     listener, port = bind_unused_port()
     with listener:
         asyncio.run(scenario(port))
+
+
+@pytest.mark.parametrize(
+    "options, name",
+    [
+        (dict(session_timeout_ms=2000000000, max_poll_interval_ms=2000000000), "INVALID_SESSION_TIMEOUT"),
+        (dict(group_protocol="consumer", server_assignor="missing"), "UNSUPPORTED_ASSIGNOR"),
+    ],
+)
+def test_process_raises_when_the_coordinator_rejects_a_setting(orders, logbook, options, name):
+    async def scenario():
+        async with member(orders, **options) as consumer:
+            with pytest.raises(kiel.BrokerError, match=name):
+                await consumer.process(lambda record: None)
+
+    asyncio.run(asyncio.wait_for(scenario(), 60))
+    logbook.expect(name)
+
+
+def test_process_raises_when_another_member_takes_its_instance_id(orders, logbook):
+    async def scenario():
+        await produce_orders(orders, 1)
+        handled = []
+        async with member(orders, group_instance_id="a") as fenced:
+            processing = fenced.process(handled.append)
+            await until(lambda: handled)
+            async with member(orders, group_instance_id="a"):
+                with pytest.raises(kiel.BrokerError, match="FENCED_INSTANCE_ID"):
+                    await processing
+
+    asyncio.run(asyncio.wait_for(scenario(), 60))
+    logbook.expect("FENCED_INSTANCE_ID")
 
 
 def test_repeated_cancellation_redelivers_unfinished_records(orders):
