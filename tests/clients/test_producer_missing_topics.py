@@ -6,7 +6,7 @@ import pytest
 from tornado import gen
 
 from kiel import clock, exc
-from kiel.producing.missing_topic_log import CREATION_SECONDS
+from kiel.producing.intake import CREATION_SECONDS
 from tests.clients.test_producer import connected
 from tests.support.logs import values_in
 from tests.support.loop import on_loop
