@@ -67,7 +67,10 @@ def ensure_current():
 
 
 class LoopAffinity(object):
-    """Records the event loop and thread that created it. ``loop`` is the IOLoop."""
+    """Records the event loop and thread that created it. ``loop`` is the IOLoop.
+
+    ``new_future()`` skips the lookup of the running loop, which makes a system call before Python 3.12.
+    """
 
     def __init__(self):
         # type: () -> None
@@ -75,6 +78,7 @@ class LoopAffinity(object):
         # The loop may not be running yet.
         self._running = getattr(self.loop, "asyncio_loop", self.loop)  # type: Any
         self._thread = threading.current_thread()
+        self.new_future = getattr(self._running, "create_future", Future)  # type: Callable[[], Future[Any]]
 
     def is_here(self):
         # type: () -> bool

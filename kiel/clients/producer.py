@@ -287,7 +287,7 @@ class Producer(Client):
             self._transactor.check_open()
             self._slot.scope.check()
         # The first check is the only cost for applications without OpenTelemetry.
-        future = SpanFuture() if tracing.API in sys.modules and is_traced() else Future()
+        future = SpanFuture() if tracing.API in sys.modules and is_traced() else self._home.new_future()
         self._take(future, topic, message, key, partition, timestamp, headers, self.key_maker, FUTURE_BYTES)
         return future
 
