@@ -85,15 +85,16 @@ def counting_table(cluster, configs, **settings):
     return kiel.Table(cluster.brokers, "prices", lambda data: reads.append(data) or int(data), **settings), reads
 
 
+@pytest.mark.parametrize("retention_ms", [1000, 10000])
 @pytest.mark.parametrize("call", ["catch_up", "wait_for"])
-def test_table_reloads_after_a_tombstone_has_expired(cluster, logbook, outages, call):
+def test_table_reloads_after_a_tombstone_has_expired(cluster, logbook, outages, call, retention_ms):
     async def main():
-        table, _ = counting_table(cluster, {"cleanup.policy": "compact", "delete.retention.ms": 10000})
+        table, _ = counting_table(cluster, {"cleanup.policy": "compact", "delete.retention.ms": retention_ms})
         async with table:
             cluster.broker_down()
             write(cluster, "prices", tea=None)
             cluster.compact("prices")
-            await asyncio.sleep(11)
+            await asyncio.sleep(retention_ms / 1000 + 0.6)
             cluster.compact("prices")
             assert (table, cluster.records("prices")) == ({"tea": 1}, [])
             cluster.broker_up()
