@@ -13,9 +13,9 @@ Consume batches                         12.68      44.95     15.46              
 Consume single records                  14.40      79.26     21.38                     404.66                                                 12.14
 Run a handler per record                37.57      78.59     33.10                      35.80                                                 16.36
 Run 100 handlers that each await 1 ms   68.50     109.16     44.48                      57.89
-Produce bursts of 1,000                 25.39      39.75     40.82                      27.11                     44.18                       10.43
-Produce from 50 tasks that each await   31.36      63.45     65.67                                                64.42
-Produce and await one at a time        403.77     471.69    564.17                     785.64                    271.28                      156.03
+Produce bursts of 1,000                 28.77      66.20     51.21                      30.74                     43.76                       10.61
+Produce from 50 tasks that each await   51.02      75.37     79.27                                               108.50
+Produce and await one at a time        633.63     687.69    651.72                     769.60                    295.17                      203.06
 Produce transactions of ten            301.83     333.01    388.25                     369.62                                                167.17
 =====================================  ======  =========  ========  =========================  ========================  ==========================
 
@@ -30,9 +30,9 @@ Consume batches                        78,758     22,259    64,542              
 Consume single records                 69,286     12,615    46,715                      2,991                                               107,195
 Run a handler per record               26,600     12,722    30,204                     31,131                                                71,028
 Run 100 handlers that each await 1 ms  14,587      9,161    22,425                     18,912
-Produce bursts of 1,000                37,142     24,399    22,937                     31,588                    24,020                      89,250
-Produce from 50 tasks that each await  23,950     12,914    12,524                                               14,165
-Produce and await one at a time         1,643      1,404       984                      1,108                     1,730                       2,849
+Produce bursts of 1,000                32,836     13,855    18,212                     30,666                    16,807                      63,897
+Produce from 50 tasks that each await  13,692      9,867    10,314                                                5,948
+Produce and await one at a time           754        686     1,062                      1,095                     1,653                       1,393
 Produce transactions of ten             1,268      1,329       510                        826                                                   967
 =====================================  ======  =========  ========  =========================  ========================  ==========================
 
@@ -43,21 +43,21 @@ Produce transactions of ten             1,268      1,329       510              
 =====================================  =========  =========  ========  =========================  ==========================  ============
 \                                           kiel  kiel-pure  aiokafka  confluent-kafka (asyncio)  confluent-kafka (blocking)  kafka-python
 =====================================  =========  =========  ========  =========================  ==========================  ============
-Consume                                1,993,350    335,714   385,295                    429,920                     460,622        57,929
-Consume 1 KiB values                     384,453              180,655                                                361,894
-Consume batches of one                 1,284,903     21,531   180,267                                                448,379
-Consume transactions of one              997,239               98,531                                                248,598
-Consume JSON                             223,790               86,335                                                 95,893
-Consume gzip                           1,165,043                                                                     234,986
-Consume snappy                         1,515,944                                                                     371,688
-Consume lz4                            1,809,709                                                                     459,613
-Consume zstd                           1,474,326                                                                     441,299
-Consume over TLS                         186,003              224,836                                                258,474
-Consume over a 20 ms link                975,330              228,866                                                498,266
-Produce                                  509,136    222,590    51,109                                                353,584        16,664
-Produce over TLS                         455,046               40,099                                                253,491
-Produce 1 kB values over a 20 ms link     80,820               26,499                                                 31,806
-Produce transactions of 10,000           397,944               24,483                                                280,377
+Consume                                1,842,275    235,878   272,922                    365,208                     407,076        50,622
+Consume 1 KiB values                     289,114               97,328                                                340,438
+Consume batches of one                 1,160,761     23,302   168,188                                                434,992
+Consume transactions of one              531,059               88,385                                                206,084
+Consume JSON                             220,458               86,932                                                 83,492
+Consume gzip                             998,782                                                                     299,672
+Consume snappy                         1,896,088                                                                     515,889
+Consume lz4                            1,844,972                                                                     463,586
+Consume zstd                           1,305,543                                                                     495,948
+Consume over TLS                       1,418,087              199,952                                                452,350
+Consume over a 20 ms link                886,547              227,367                                                463,831
+Produce                                  428,666    302,020    34,963                                                352,021        18,823
+Produce over TLS                         443,800               47,916                                                254,778
+Produce 1 kB values over a 20 ms link     79,475               26,262                                                 31,421
+Produce transactions of 10,000           306,555               49,844                                                187,204
 =====================================  =========  =========  ========  =========================  ==========================  ============
 
 .. end bulk
@@ -67,9 +67,9 @@ Produce transactions of 10,000           397,944               24,483           
 =============================================  =====  =========  ========  ===================  =========================  ========================  ==========================
 \                                               kiel  kiel-pure  aiokafka  aiokafka (yielding)  confluent-kafka (asyncio)  confluent-kafka (thread)  confluent-kafka (blocking)
 =============================================  =====  =========  ========  ===================  =========================  ========================  ==========================
-Produce and await one at a time (p50)           0.59       0.65      0.71                                            0.87                      0.56                        0.33
-Produce and consume 200 records/s (p50)         2.90                 2.38                                            2.05
-Produce 500 records/s over a 20 ms link (p50)  26.14                33.85                                                                                                 33.02
+Produce and await one at a time (p50)           1.07       1.22      0.91                                            0.89                      0.58                        0.58
+Produce and consume 200 records/s (p50)         3.05                 3.34                                            2.32
+Produce 500 records/s over a 20 ms link (p50)  26.77                35.53                                                                                                 33.83
 Consume in a web server (event-loop lag, p99)    5.1        8.1     194.7                 22.4                        9.6
 Consume in a web server (HTTP response, p99)     9.7       15.9     190.3                 28.7                       15.2
 =============================================  =====  =========  ========  ===================  =========================  ========================  ==========================
@@ -81,13 +81,13 @@ Consume in a web server (HTTP response, p99)     9.7       15.9     190.3       
 ===============================================  =========  =========  ========  =========================  ==========================  ============
 \                                                     kiel  kiel-pure  aiokafka  confluent-kafka (asyncio)  confluent-kafka (blocking)  kafka-python
 ===============================================  =========  =========  ========  =========================  ==========================  ============
-Import the client (ms)                                 203                  153                                                     10
-Consume (peak MiB)                                      45         57        46                         91                          84            66
+Import the client (ms)                                 216                  182                                                     14
+Consume (peak MiB)                                      46         55        51                         88                          83            60
 Idle group member (CPU ms/s)                          3.63                 4.23                       1.77
-1,000 handlers of 100 ms (records/s)                 9,051                                                                         569
-1,000 handlers of 100 ms, Zipf keys (records/s)      1,209
-Consume 10 partitions (records/s)                2,587,406
-Consume 1,000 partitions (records/s)               674,794
+1,000 handlers of 100 ms (records/s)                 8,776                                                                       1,256
+1,000 handlers of 100 ms, Zipf keys (records/s)      1,527
+Consume 10 partitions (records/s)                1,982,319
+Consume 1,000 partitions (records/s)               959,784
 Produce bursts, unsampled trace (CPU µs/record)      40.65
 Produce bursts, sampled trace (CPU µs/record)       183.84
 ===============================================  =========  =========  ========  =========================  ==========================  ============
