@@ -10,7 +10,7 @@ import urllib.request
 from tests.support import cache, kafka, maven, process
 
 VERSION = "2.6.13.Final"
-JVM = ["-Xmx384m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
+JVM = ["-Xmx384m", kafka.HERE, "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
 START_SECONDS = 180
 
 
