@@ -151,7 +151,7 @@ def _others():
     yield Scenario("echo", "Produce and consume 200 records/s", ONE, (KIEL, AIOKAFKA), job, baselines)
     job = {"work": "quiet", "seconds": 6, "group": "quiet"}
     yield Scenario("quiet", "Idle group member", ONE, (), job, (KIEL, AIOKAFKA, CONFLUENT_AIO))
-    # Starting confluent-kafka's 1,000 threads can take over a second.
+    # The warm-up keeps the start of confluent-kafka's 1,000 threads out of the measurement.
     job = {"work": "handle", "group": "handlers", "handler_ms": 100, "seconds": 5, "warm_up": 0.6}
     yield Scenario("handle-waiting", "1,000 handlers of 100 ms", SIX_PARTITIONS, (), job, PAIR + (BARE_LOOP,))
     # Rare keys run concurrently at first. The hot keys set the pace only after the warm-up.
