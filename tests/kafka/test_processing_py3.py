@@ -176,6 +176,10 @@ class MixedMembers(ProcessorPool):
         super().start_member()
         self._command, self._next_command = self._next_command, self._command
 
+    def must_exit(self):
+        # In 7f657d3, close() during process() occasionally hangs until its timeout.
+        return [each for each in self.running if each.args[0] != "sh"]
+
 
 @pytest.fixture(scope="module", params=earlier_version.COMMITS)
 def earlier(request, tmp_path_factory):

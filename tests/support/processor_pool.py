@@ -49,11 +49,22 @@ class ProcessorPool:
         self._free_ids += self._ids[killed]
 
     def stop(self):
-        """Send SIGTERM, so that the workers close their consumers, and wait until they exit."""
+        """Send SIGTERM, so that the workers close their consumers, and wait until they exit. None is left running."""
         for each in self.running:
             each.terminate()
-        for each in self.running:
-            each.wait(30)
+        try:
+            for each in self.must_exit():
+                each.wait(30)
+        except subprocess.TimeoutExpired as error:
+            raise AssertionError("a worker did not exit after SIGTERM: " + self.describe()) from error
+        finally:
+            for each in self.running:
+                each.kill()
+                each.wait()
+
+    def must_exit(self):
+        """Return the workers whose graceful shutdown is under test."""
+        return self.running
 
     def handled(self):
         """Return all handled values, in the order in which they were handled."""
