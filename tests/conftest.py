@@ -57,13 +57,16 @@ class LogBook(logging.Handler):
     def __init__(self):
         super(LogBook, self).__init__()
         self.records, self.secrets = [], []
+        # A busy machine can stall any test's event loop, so by default the watchdog's warning is not recorded.
+        self.keeps_stall_warnings = False
 
     def emit(self, record):
         self.secrets += secrets.found_in(self.format(record))
         # Python 3.8 logs an error when an earlier test's hostname lookup ends after its event loop has closed.
         is_late_job = record.name == "concurrent.futures" and "Event loop is closed" in self.format(record)
         if record.levelno >= logging.WARNING and not is_late_job:
-            self.records.append(record)
+            if self.keeps_stall_warnings or " are late; after " not in record.getMessage():
+                self.records.append(record)
 
     def expect(self, text):
         """Take the records whose message contains `text` off the book; at least one must be there."""
@@ -101,11 +104,9 @@ def virtual_clock(request):
 
 @pytest.fixture(autouse=True)
 def logbook(request):
-    """Any warning or error that a test doesn't expect (``logbook.expect("text")``) fails it, and any secret in a line.
-
-    A busy machine may hold any test's loop: a member of a group that says so is no fault, but in the tests of that.
-    """
+    """Fail the test for a logged secret, and for a warning or error without ``logbook.expect("text")``."""
     book = LogBook()
+    book.keeps_stall_warnings = request.module.__name__.endswith("test_watchdog")
     logging.getLogger("kiel").setLevel(logging.DEBUG)
     loggers = [logging.getLogger(name) for name in WATCHED]
     for logger in loggers:
@@ -114,8 +115,6 @@ def logbook(request):
     collect_garbage()
     for logger in loggers:
         logger.removeHandler(book)
-    if not request.module.__name__.endswith("test_watchdog"):
-        book.allow(" are late; after ")
     if not request.module.__name__.endswith("test_times"):
         # (Whichever test has the first one)
         book.allow("is interpreted as UTC")

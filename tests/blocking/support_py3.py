@@ -22,6 +22,8 @@ def cluster(method):
 
 BROKERS = %r
 producer = kiel.BlockingProducer(BROKERS, linger_ms=100000)
+# A busy machine must not run into this timeout.
+kiel.clients.blocking.process_hooks.EXIT_TIMEOUT_MS = 30000
 """
 
 

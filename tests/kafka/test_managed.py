@@ -320,8 +320,10 @@ def test_a_loop_that_is_held(kafka, logbook):
     consumer = yield member_of(kafka, "g-m-held", ["m-held"], session_timeout_ms=60000)
     assert (yield next_values(consumer, "m-held", 1)) == [1]
     generation = consumer.health()["generation"]
+    logbook.keeps_stall_warnings = True
     time.sleep(2)
     yield until(lambda: any("heartbeats of group g-m-held are late" in line for line in logbook.lines()))
     assert (yield consumer.consume("m-held")) == []
     assert consumer.health()["generation"] == generation
     yield consumer.close()
+    logbook.allow("are late")

@@ -175,6 +175,8 @@ def test_producer_continues_through_token_expiry_and_an_issuer_outage(broker, is
             # Records wait in the buffer once the last token has expired.
             expired = time.monotonic() + issuer.life + 2
             await produce_until(producer, lambda: time.monotonic() > expired)
+            sent.append(producer.produce("expiry", len(sent)))
+            await asyncio.wait(sent[-1:], timeout=0.5)
             assert not sent[-1].done()
             issuer.reply = None
             assert [each.offset for each in await asyncio.gather(*sent)] == list(range(len(sent)))

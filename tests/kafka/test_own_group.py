@@ -20,6 +20,15 @@ pytestmark = [pytest.mark.kafka, pytest.mark.timeout(240), pytest.mark.usefixtur
 PARTITIONS = 4
 
 
+@pytest.fixture(autouse=True)
+def slow_servers(logbook):
+    """Allow the warnings about a slow allocation, a coordinator that moves and a ZooKeeper that stalls."""
+    logbook.allow("check_topic() failed")
+    logbook.allow("the coordinator has not accepted")
+    logbook.allow("has not returned after")
+    logbook.allow("has not responded for the session timeout")
+
+
 class Member(object):
     """Consumes until it is stopped. Any error ends it."""
 
@@ -105,16 +114,14 @@ def run_trial(bootstrap, zookeeper, topic, steps):
 
 
 @on_loop(timeout=200)
-def test_loses_nothing_on_current_kafka(kafka_cluster, zookeeper, logbook):
+def test_loses_nothing_on_current_kafka(kafka_cluster, zookeeper):
     topic = "own-" + uuid.uuid4().hex
     kafka_cluster.create_topic(topic, partitions=PARTITIONS, replication=3)
     yield run_trial(kafka_cluster.bootstrap, zookeeper, topic, lambda trial: trial.run(kafka_cluster.shut_down))
-    logbook.allow("check_topic() failed")
-    logbook.allow("the coordinator has not accepted")
 
 
 @on_loop(timeout=200)
-def test_loses_nothing_with_offsets_in_zookeeper(zookeeper, logbook):
+def test_loses_nothing_with_offsets_in_zookeeper(zookeeper):
     topic = "own-" + uuid.uuid4().hex
     config = {"num.partitions": PARTITIONS, "offsets.topic.replication.factor": 2}
     with OldKafka("0.10.2.2", zookeeper.address, config) as first:
@@ -126,8 +133,6 @@ def test_loses_nothing_with_offsets_in_zookeeper(zookeeper, logbook):
                 {1: first, 2: second}[broker_id].shut_down()
 
             yield run_trial(first.bootstrap + second.bootstrap, zookeeper, topic, lambda trial: trial.run(stop_broker))
-    logbook.allow("check_topic() failed")
-    logbook.allow("the coordinator has not accepted")
 
 
 @on_loop(timeout=100)

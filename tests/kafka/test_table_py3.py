@@ -156,7 +156,9 @@ def test_table_reloads_after_the_log_cleaner_removes_an_unread_tombstone(kafka, 
                     records = consumer.records(topic, consumer.BEGINNING, consumer.END)
                     return b"revoked" not in [each.key async for each in records]
 
-            await table.wait_for(await producer.produce(topic, 1, key="revoked"))
+            await producer.produce(topic, 1, key="revoked")
+            # After a stall, wait_for() would wait for a reload, which waits for the callback.
+            await until(lambda: "revoked" in table)
             for _ in range(3):
                 await producer.produce(topic, 1, key="other")
             await producer.produce(topic, None, key="revoked")

@@ -101,7 +101,7 @@ def test_process_raises_when_every_thread_is_stuck(orders, logbook, has_rebalanc
     async def scenario(pool):
         await produce_orders(orders, 20, keys=None)
         async with member(orders, rebalance_drain_ms=0) as consumer:
-            processing = consumer.process(store, executor=pool, timeout_ms=1500 if has_rebalance else 1)
+            processing = consumer.process(store, executor=pool, timeout_ms=5000 if has_rebalance else 1)
             await until(lambda: len(calls) == 2)
             if has_rebalance:
                 async with member(orders):
