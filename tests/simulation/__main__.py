@@ -10,19 +10,22 @@ import os
 import sys
 import time
 
-from tests.simulation import report
+from tests.simulation import report, situations
 from tests.simulation.checks import CHECKS
 from tests.simulation.runner import simulate
+from tests.simulation.seeds import QUICK_SEEDS
 from tests.simulation.settings import choose
 from tests.simulation.workloads import WORKLOADS
 
 HASH_SEED = "0"
 LISTED_SEEDS = 8
 
-Result = collections.namedtuple("Result", "seed workload kinds applied_checks report digest cpu_seconds")
+Result = collections.namedtuple("Result", "seed workload kinds applied_checks situations report digest cpu_seconds")
 
 
 def seed_range(text):
+    if text == "quick":
+        return QUICK_SEEDS
     first, _, last = text.partition("..")
     seeds = range(int(first), int(last or first) + 1)
     if not seeds:
@@ -32,14 +35,15 @@ def seed_range(text):
 
 def parse_arguments():
     parser = argparse.ArgumentParser(prog="python -m tests.simulation", description="Run the fault simulation.")
-    parser.add_argument("seeds", type=seed_range, metavar="FIRST[..LAST]", help="one seed prints its history")
+    parser.add_argument("seeds", type=seed_range, metavar="FIRST[..LAST]|quick", help="one seed prints its history")
     parser.add_argument("-j", "--jobs", type=int, default=1, help="number of processes")
     parser.add_argument("-v", "--verbose", action="store_true", help="show routine requests, or each failing seed")
     parser.add_argument("--workload", choices=list(WORKLOADS), help="skip the seeds of other workloads")
     parser.add_argument("--first-history", action="store_true", help="print the history of the first failing seed")
     parser.add_argument("-x", "--exit-first", action="store_true", help="stop at the first failing seed")
-    parser.add_argument("--coverage", action="store_true", help="count seeds per workload and per check that applied")
-    parser.add_argument("--require-all-checks", action="store_true", help="fail if a check applies to no seed")
+    parser.add_argument("--coverage", action="store_true", help="count seeds per workload, check and situation")
+    parser.add_argument("--require-all-checks", action="store_true", help="fail if no seed has a check or situation")
+    parser.add_argument("--situation", metavar="TEXT", help="list the seeds that reach situations with this text")
     parser.add_argument("--digests", action="store_true", help="print a fingerprint of each history")
     return parser.parse_args()
 
@@ -53,8 +57,9 @@ def run_seed(arguments, seed):
     kinds = sorted({violation.kind for violation in history.violations})
     text = report.format_run(seed, history, arguments.verbose) if kinds or len(arguments.seeds) == 1 else None
     digest = report.digest(history) if arguments.digests else None
+    reached = situations.reached(history)
     seconds = time.process_time() - started
-    return Result(seed, history.settings.workload, kinds, history.applied_checks, text, digest, seconds)
+    return Result(seed, history.settings.workload, kinds, history.applied_checks, reached, text, digest, seconds)
 
 
 def run_seeds(arguments):
@@ -88,11 +93,19 @@ def print_coverage(results):
         print(
             f"{sum(check.__name__ in result.applied_checks for result in results):5} seeds judged by {check.__name__}"
         )
+    for name in situations.SITUATIONS:
+        print(f"{len(seeds_with(name, results)):5} seeds in which {name}")
 
 
-def unapplied_checks(results):
+def seeds_with(situation, results):
+    return [result.seed for result in results if situation in result.situations]
+
+
+def gaps(results):
+    """Describe the checks and situations that these seeds prove nothing about."""
     applied = set().union(*(result.applied_checks for result in results))
-    return [check.__name__ for check in CHECKS if check.__name__ not in applied]
+    unapplied = [f"{check.__name__} applied to no seed" for check in CHECKS if check.__name__ not in applied]
+    return unapplied + [f"in no seed {name}" for name in situations.SITUATIONS if not seeds_with(name, results)]
 
 
 def main():
@@ -115,11 +128,14 @@ def main():
         print(f"seed {result.seed} digest {result.digest}")
     if arguments.coverage:
         print_coverage(results)
-    unapplied = unapplied_checks(results) if arguments.require_all_checks else []
-    for name in unapplied:
-        print(f"{name} applied to no seed")
+    for name in situations.SITUATIONS if arguments.situation else ():
+        if arguments.situation in name:
+            print(f"{name}: seeds {' '.join(map(str, seeds_with(name, results)))}")
+    missing = gaps(results) if arguments.require_all_checks else []
+    for line in missing:
+        print(line)
     summarize(results)
-    return int(bool(unapplied) or any(result.kinds for result in results))
+    return int(bool(missing) or any(result.kinds for result in results))
 
 
 if __name__ == "__main__":

@@ -166,10 +166,16 @@ class History:
         self.truncations = []
         self.violations = []
         self.applied_checks = set()
+        self.reported_situations = set()
         self.has_stopped_early = False
 
     def log(self, actor, text, is_routine=False):
         self.events.append(Event(self.now(), actor, text, is_routine))
+
+    def reach(self, situation):
+        """Report a situation that ``situations.declare()`` has returned."""
+        self.log("situation", situation, is_routine=True)
+        self.reported_situations.add(situation)
 
     def violate(self, kind, text):
         if not self.has_stopped_early:

@@ -9,7 +9,7 @@ import socket
 
 import pytest
 
-from tests.simulation import report, runner, virtual_loop
+from tests.simulation import report, runner, situations, virtual_loop
 from tests.simulation.command import run_simulation
 from tests.simulation.process import supervise
 from tests.simulation.settings import choose
@@ -32,11 +32,12 @@ def test_seed_has_same_history_regardless_of_process_and_earlier_seeds():
     assert second.items() < first.items()
 
 
-def test_run_fails_if_a_required_check_applies_to_no_seed():
-    seed = next(seed for seed in itertools.count(1) if choose(seed).workload == "produce")
+def test_run_fails_if_no_seed_reaches_a_check_or_a_situation():
+    seed = next(seed for seed in itertools.count(1) if choose(seed).workload == "single")
     finished = run_simulation(seed, "--require-all-checks")
     assert finished.returncode == 1
     assert "\nonly_the_owner_commits applied to no seed\n" in finished.stdout
+    assert "\nin no seed a batch was sent while another of its partition was in flight\n" in finished.stdout
     assert "\n0 of 1 seeds failed" in finished.stdout
 
 
@@ -119,6 +120,22 @@ def test_report_has_settings_history_violations_and_replay_command(simulate_appl
     assert re.search(r"\n +0\.000 app\.1 +close\(timeout_ms=10000\)\n", text)
     assert "\nVIOLATION leaked timer: app.1 has <TimerHandle" in text
     assert text.endswith("\nReplay: python -m tests.simulation 7")
+
+
+def test_situations_are_reported_logged_or_observed(simulate_application, monkeypatch):
+    monkeypatch.setattr(situations, "SITUATIONS", {})
+    reported = situations.declare("reported")
+    situations.declare("never reported")
+    situations.logged("logged", "is full")
+    situations.logged("never logged", "is empty")
+    situations.observed("observed")(lambda history: history.events)
+    situations.observed("never observed")(lambda history: history.records)
+
+    async def main(process):
+        process.world.history.reach(reported)
+        process.log("the buffer is full")
+
+    assert situations.reached(simulate_application(main)) == {"reported", "logged", "observed"}
 
 
 def test_frozen_process_runs_no_callback_until_it_thaws(simulate_application):

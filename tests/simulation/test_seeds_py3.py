@@ -1,12 +1,10 @@
-"""Every guarantee holds for every seed, and every check applies to some seed."""
+"""Every guarantee holds for every seed, and some seed reaches each check and each situation."""
 
 import os
 
 import pytest
 
 from tests.simulation.command import run_simulation
-
-QUICK_SEEDS = "1..420"
 
 
 def seed_ranges(count, size):
@@ -23,7 +21,7 @@ def check_seeds(*arguments):
 
 @pytest.mark.timeout(900)
 def test_delivery_guarantees_hold_under_random_faults():
-    check_seeds(QUICK_SEEDS, "--jobs", 2)
+    check_seeds("quick", "--jobs", 2)
 
 
 @pytest.mark.soak

@@ -7,7 +7,7 @@ import collections
 import itertools
 import math
 
-from tests.simulation import request_trace
+from tests.simulation import request_trace, situations
 from tests.simulation.checks.exemptions import faults_during
 from tests.simulation.history import ACKNOWLEDGED, APPLIED, FAILED, STATE_LOST, UNCERTAIN, Violation, format_ids
 from tests.simulation.request_trace import TRANSACTION_APIS
@@ -29,6 +29,11 @@ def _pipelined(history):
 
 def _describe(request, batch):
     return f"{request.process} sent {format_ids(batch.record_ids)} at {request.sent_at:.3f}"
+
+
+@situations.observed("a batch was sent while another of its partition was in flight")
+def _has_pipelined_batch(history):
+    return any(_pipelined(history))
 
 
 def pipelining_follows_an_acknowledgement(history):

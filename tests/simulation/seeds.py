@@ -1,0 +1,3 @@
+"""The sets of seeds that the tests run."""
+
+QUICK_SEEDS = range(1, 421)
