@@ -1,5 +1,7 @@
-"""Every public attribute of a client is either a setting or documented in docs/api.rst."""
+"""Every public attribute of a client is either a setting or documented in the API reference."""
 
+import glob
+import os
 import re
 
 import pytest
@@ -21,8 +23,8 @@ if six.PY3:
 
 
 def documented():
-    """Return the class members and attributes that docs/api.rst lists."""
-    text = blocks.page("docs/api.rst")
+    """Return the class members and attributes that docs/api_*.rst list."""
+    text = "\n".join(blocks.page(path) for path in glob.glob(os.path.join(blocks.ROOT, "docs", "api_*.rst")))
     listed = re.findall(r":members:((?: *[\w, ]+\n)+)", text) + re.findall(r"\.\. attribute::((?: *\w+\n)+)", text)
     return {name for names in listed for name in re.findall(r"\w+", names)}
 

@@ -21,4 +21,5 @@ def test_troubleshooting_quotes_real_messages():
 def test_readme_links_to_every_page():
     links = {ROOT / link for link in re.findall(r"\]\((?!https:)([^)]+)\)", blocks.page("README.md"))}
     assert [link for link in links if not link.exists()] == []
-    assert set(ROOT.glob("docs/*.rst")) - links == {ROOT / "docs/index.rst"}
+    api_pages = set(ROOT.glob("docs/api_*.rst"))  # docs/api.rst lists these
+    assert set(ROOT.glob("docs/*.rst")) - api_pages - links == {ROOT / "docs/index.rst"}
