@@ -162,6 +162,7 @@ class SingleConsumer(BaseConsumer):
             return
         source.since[topic] = since
         if partitions:
+            assignment.forget_offsets(topic)
             self._fetcher.add_partitions(topic, {each: found.get(each) for each in partitions}, timestamp)
             source.apply_early_seeks(topic)
         source.follow(topic)
