@@ -8,7 +8,7 @@ import uuid
 
 from tornado import gen
 
-from kiel import constants, escaping, futures, settings
+from kiel import constants, escaping, futures, generic_classes, settings
 from kiel.clients.attribute_snapshots import Allocation, OffsetsAttribute, SyncedOffsets
 from kiel.clients.lookup import OffsetLookup
 from kiel.clients.record_serialization import from_json
@@ -101,6 +101,8 @@ class BaseConsumer(OffsetLookup):
     :param key_deserializer: like `deserializer`, for keys, which are otherwise bytes. Both accept the formats of
         :doc:`kiel.schemas </schemas>`.
     """
+
+    __class_getitem__ = classmethod(generic_classes.subscript)
 
     # Times a delivery's slices. It is read after every record, and is cheaper than clock.now.
     _slice_clock = staticmethod(getattr(time, "monotonic", time.time))

@@ -20,7 +20,7 @@ from cpython.unicode cimport PyUnicode_AsUTF8AndSize, PyUnicode_DecodeUTF8
 from libc.stdint cimport INT64_MAX, int32_t, int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy
 
-from kiel import compression, exc
+from kiel import compression, exc, generic_classes
 from kiel.protocol.records import contents, pure
 
 # Many at a time, since each step costs as much as some fifty records; but no more bytes than take a millisecond.
@@ -147,6 +147,10 @@ cdef class Record:
         from kiel.protocol.records import chosen
 
         return chosen.record, tuple(self)
+
+    @classmethod
+    def __class_getitem__(cls, parameters):
+        return generic_classes.subscript(cls, parameters)
 
     @classmethod
     def _make(cls, iterable):

@@ -13,7 +13,7 @@ import struct
 import six
 from six.moves import map
 
-from kiel import exc
+from kiel import exc, generic_classes
 from kiel.protocol.records import varints
 
 # A record of no key, no value and no headers; and of a header with an empty name and no value.
@@ -63,6 +63,7 @@ class Record(
     """
 
     __slots__ = ()
+    __class_getitem__ = classmethod(generic_classes.subscript)
 
 
 class Columns(object):

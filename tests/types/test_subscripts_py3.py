@@ -1,0 +1,40 @@
+"""An annotation that the stub allows can also be evaluated."""
+
+import ast
+import os
+import sys
+import typing
+
+import pytest
+
+import kiel
+from kiel.protocol.records import pure
+
+
+def generic_classes():
+    with open(os.path.join(os.path.dirname(kiel.__file__), "__init__.pyi")) as stub:
+        classes = [each for each in ast.parse(stub.read()).body if isinstance(each, ast.ClassDef)]
+    generic = [each.name for each in classes if any(isinstance(base, ast.Subscript) for base in each.bases)]
+    return [getattr(kiel, name) for name in generic if not name.startswith("_")]
+
+
+def test_stub_parser_finds_generic_classes():
+    assert {kiel.Record, kiel.GroupedConsumer, kiel.Table} <= set(generic_classes())
+
+
+@pytest.mark.parametrize("kind", generic_classes() + [pure.Record])
+@pytest.mark.parametrize("parameters", [(int,), (int, str)])
+def test_generic_class_can_be_subscripted(kind, parameters):
+    alias = kind[parameters]
+    assert typing.get_args(typing.Optional[alias]) == (alias, type(None))
+    if sys.version_info >= (3, 9):
+        assert (typing.get_origin(alias), typing.get_args(alias)) == (kind, parameters)
+
+
+def test_subscripted_class_can_be_called_and_subclassed():
+    class Orders(kiel.SingleConsumer[int]):
+        pass
+
+    assert isinstance(Orders("localhost"), kiel.SingleConsumer)
+    assert type(kiel.Table[str, int]("localhost", "prices")) is kiel.Table
+    assert kiel.Record[int]("t", 0, 0, 0, "create", None, 7, []).value == 7
