@@ -8,7 +8,7 @@ import json
 from typing import Any, Callable, Iterable, List, Optional, Tuple, Type, overload
 from urllib.parse import unquote
 
-from kiel import escaping, libraries
+from kiel import escaping, libraries, settings
 from kiel.clients.record_serialization import from_json
 from kiel.schemas import model_adapters
 from kiel.schemas.base_format import (
@@ -31,6 +31,7 @@ log = escaping.logger(__name__)
 
 # Relative references need a base URI. Nothing is ever requested from it.
 BASE_URI = "registry://schemas/"
+ANY_VALUE = ResolvedSchema("JSON", "{}")
 
 _encode_plain = json.JSONEncoder(separators=(",", ":"), allow_nan=False, check_circular=False).encode
 _encode_any = json.JSONEncoder(separators=(",", ":"), allow_nan=False, default=model_adapters.jsonable).encode
@@ -75,6 +76,9 @@ class JsonSchema(RegistryFormat[T]):
     """JSON that is validated in both directions, by draft 7 unless ``$schema`` names another.
 
     The arguments are those of :class:`Avro`. A reference's name is its ``$ref``, and the record name is the ``title``.
+
+    :param validate: False reads and writes values that do not match the schema, as Java's clients do by default.
+        A `model` still validates them
     """
 
     _kinds = ("JSON",)
@@ -88,6 +92,7 @@ class JsonSchema(RegistryFormat[T]):
         register: Register = True,
         subject: Strategy = "topic",
         references: References = None,
+        validate: bool = True,
     ) -> None: ...
 
     @overload
@@ -99,6 +104,7 @@ class JsonSchema(RegistryFormat[T]):
         register: Register = True,
         subject: Strategy = "topic",
         references: References = None,
+        validate: bool = True,
     ) -> None: ...
 
     def __init__(
@@ -109,8 +115,10 @@ class JsonSchema(RegistryFormat[T]):
         register: Register = True,
         subject: Strategy = "topic",
         references: References = None,
+        validate: bool = True,
     ) -> None:
         _library()
+        self._validate = settings.flag("validate", validate)
         self._model = None if model is None else model_adapters.ModelAdapter(model)
         super().__init__(registry, json_source("JSON", schema, references), register, subject)
 
@@ -119,14 +127,22 @@ class JsonSchema(RegistryFormat[T]):
         return schema.get("title") if isinstance(schema, dict) else None
 
     def _compile_writer(self, schema: ResolvedSchema) -> Write:
-        return compile_writer(schema, self._model)
+        return compile_writer(schema, self._model, self._validate)
 
     def _compile_reader(self, writer: ResolvedSchema, reader: Optional[ResolvedSchema] = None) -> Read:
-        return compile_reader(writer, reader, self._model)
+        return compile_reader(writer, reader, self._model, self._validate)
 
 
-def compile_writer(schema: ResolvedSchema, model: Optional[model_adapters.ModelAdapter] = None) -> Write:
-    validator = _validator(schema)
+def compile_writer(
+    schema: ResolvedSchema, model: Optional[model_adapters.ModelAdapter] = None, validate: bool = True
+) -> Write:
+    try:
+        # Even without validation, the schema decides which of a model's fields are omitted.
+        validator = _validator(schema if validate or model is not None else ANY_VALUE)
+    except ValueError:
+        if validate:
+            raise
+        validator = _validator(ANY_VALUE)
 
     def write(value: Any) -> bytes:
         if model is not None:
@@ -150,7 +166,7 @@ def compile_writer(schema: ResolvedSchema, model: Optional[model_adapters.ModelA
             return data
         for *path, name in _omissions(validator.iter_errors(plain), value):
             functools.reduce(child_of, path, plain).pop(name, None)
-        if not validator.is_valid(plain):
+        if validate and not validator.is_valid(plain):
             raise _first_error(validator, plain)
         return _encode_plain(plain).encode()
 
@@ -185,8 +201,14 @@ def _is_omissible(value: Any, path: Tuple[Any, ...]) -> bool:
 
 
 def compile_reader(
-    writer: ResolvedSchema, reader: Optional[ResolvedSchema] = None, model: Optional[model_adapters.ModelAdapter] = None
+    writer: ResolvedSchema,
+    reader: Optional[ResolvedSchema] = None,
+    model: Optional[model_adapters.ModelAdapter] = None,
+    validate: bool = True,
 ) -> Read:
+    unvalidated = from_json if model is None else model.from_json
+    if not validate:
+        return unvalidated
     _library()
     try:
         validator = _validator(reader or writer)
@@ -196,7 +218,7 @@ def compile_reader(
         # Validators differ, for example in their regular expressions, and the registry has accepted this schema.
         text = "cannot compile a registered JSON Schema, so its records are delivered without validation: %s"
         log.warning(text, model_adapters.explain(error))
-        return from_json if model is None else model.from_json
+        return unvalidated
 
     def read(data: bytes) -> Any:
         value = from_json(data)
@@ -205,6 +227,11 @@ def compile_reader(
         return value if model is None else model.from_json(data)
 
     return read
+
+
+def is_string_schema(schema: ResolvedSchema) -> bool:
+    root = json.loads(schema.text)
+    return isinstance(root, dict) and root.get("type") == "string"
 
 
 def _first_error(validator: Any, value: Any) -> ValueError:

@@ -46,7 +46,14 @@ class JsonTranscoder(RegistryFormat[bytes]):
 
     _kinds = ("AVRO", "JSON", "PROTOBUF")
 
-    def __init__(self, registry: Registry, source: Optional[SchemaSource] = None, legacy_bytes: bool = False) -> None:
+    def __init__(
+        self,
+        registry: Registry,
+        source: Optional[SchemaSource] = None,
+        legacy_bytes: bool = False,
+        validate: bool = True,
+    ) -> None:
+        self._validate = validate
         self._legacy_bytes = legacy_bytes
         super().__init__(registry, source, True, "topic")
 
@@ -55,7 +62,7 @@ class JsonTranscoder(RegistryFormat[bytes]):
 
     def _compile_writer(self, schema: ResolvedSchema) -> Write:
         if not _is_avro(schema):
-            return _json_schema_writer(schema)
+            return _json_schema_writer(schema, self._validate)
         root = AvroSchema(schema).root
         writers = {
             key: value_checks.payload_writer(root, checks(), self._legacy_bytes) for key, checks in _CHECKS.items()
@@ -76,7 +83,7 @@ class JsonTranscoder(RegistryFormat[bytes]):
 
     def _compile_reader(self, writer: ResolvedSchema, reader: Optional[ResolvedSchema] = None) -> Read:
         if not _is_avro(writer):
-            return _json_schema_reader(writer)
+            return _json_schema_reader(writer, self._validate)
         schema = AvroSchema(writer)
         read = reading.compile_reader(schema, legacy_bytes=self._legacy_bytes, names_branches=True)
         has_branches = any(
@@ -100,10 +107,14 @@ def _is_document(text: bytes) -> bool:
     return text.lstrip().startswith((b"{", b"["))
 
 
-def _json_schema_writer(schema: ResolvedSchema) -> Write:
-    write = json_formats.compile_writer(schema)
+def _json_schema_writer(schema: ResolvedSchema, validate: bool) -> Write:
+    write = json_formats.compile_writer(schema, validate=validate)
+    # A string needs no quotes, so only the schema can tell the string 42 from the number.
+    is_string = not validate and json_formats.is_string_schema(schema)
 
     def write_text(text: bytes) -> bytes:
+        if is_string and not text.lstrip().startswith(b'"') and not _is_document(text):
+            return write(text.decode())
         try:
             data = write(from_json(text))
         except ValueError:
@@ -115,8 +126,8 @@ def _json_schema_writer(schema: ResolvedSchema) -> Write:
     return write_text
 
 
-def _json_schema_reader(schema: ResolvedSchema) -> Read:
-    read = json_formats.compile_reader(schema)
+def _json_schema_reader(schema: ResolvedSchema, validate: bool) -> Read:
+    read = json_formats.compile_reader(schema, validate=validate)
 
     def read_text(data: bytes) -> bytes:
         value = read(data)
