@@ -393,7 +393,10 @@ class BaseConsumer(OffsetLookup):
             raise UsageError("%s[%r] is not in this consumer's assignment, %r" % (topic, partition, assigned))
 
     def seek(self, topic, partition, offset):
-        """Set the partition's position to `offset` and discard its prefetched records.
+        """Set the partition's position and acknowledged offset to `offset`, and discard its prefetched records.
+
+        The partition's records in the last batch can then no longer be acknowledged or given back. A pending call
+        still returns the records that it has already taken.
 
         Without a consumer group, you can seek before the topic's first call. That offset takes precedence over `start`.
         """
@@ -402,8 +405,7 @@ class BaseConsumer(OffsetLookup):
         is_assigned = self._assignment.reader((topic, partition)) is not None
         if not is_assigned and self._source.seek_unassigned(topic, partition, offset):
             return
-        self._reader(topic, partition).seek(offset)
-        self._fetcher.wake()
+        self._assignment.seek(self._reader(topic, partition), offset)
 
     def position(self, topic, partition):
         """Return the offset of the partition's next record to deliver, or None if it is not known yet."""
