@@ -3,7 +3,7 @@
 from kiel.web.backpressure import ProducingMixin
 from kiel.web.health import HealthHandler, check_health
 from kiel.web.otel_metrics import instrument
-from kiel.web.prometheus import MetricsHandler
+from kiel.web.prometheus import MetricsHandler, prometheus_text
 from kiel.web.shutdown import RecordsLostError, run_until_stopped
 from kiel.web.stream.handler import TopicStreamHandler
 from kiel.web.stream.topic_stream import TopicStream
@@ -17,5 +17,6 @@ __all__ = [
     "TopicStreamHandler",
     "check_health",
     "instrument",
+    "prometheus_text",
     "run_until_stopped",
 ]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from typing import Any, Dict, Iterable, Iterator, List, Tuple
 
 from tornado import iostream, web
@@ -36,17 +37,11 @@ class MetricsHandler(web.RequestHandler):
         self._by_partition = by_partition
 
     async def get(self) -> None:
-        with libraries.required("prometheus-client"):
-            import prometheus_client as library
-        registry = library.REGISTRY if self._registry is None else self._registry
-        self.set_header("Content-Type", library.CONTENT_TYPE_LATEST)
+        self.set_header("Content-Type", _library().CONTENT_TYPE_LATEST)
         self.set_header("Cache-Control", "no-store")
-        self.write(library.generate_latest(registry))
-        await metric_collector.refresh_lag(self._clients)
+        chunks = await _scrape(self._clients, self._registry, self._by_partition)
         since = clock.now()
-        named: Dict[str, ClientOrStream] = {}
-        metric_collector.add_names(named, self._clients)
-        for text in texts(library, await futures.in_slices(metric_collector.gather(named, self._by_partition))):
+        for text in chunks:
             self.write(text)
             if clock.now() - since > constants.SLICE_SECONDS:
                 # Flushing also stops Tornado from hashing the whole body for an ETag.
@@ -57,6 +52,35 @@ class MetricsHandler(web.RequestHandler):
                     return
                 await asyncio.sleep(0)
                 since = clock.now()
+
+
+async def prometheus_text(clients: Iterable[ClientLike], registry: Any = None, by_partition: bool = True) -> bytes:
+    """Return the response body of :class:`MetricsHandler`, for the views of other web frameworks.
+
+    It has the same arguments. Await it on the clients' event loop, and send the result with the content type
+    ``prometheus_client.CONTENT_TYPE_LATEST``.
+    """
+    chunks = await _scrape(client_list(clients), registry, by_partition)
+    body = bytearray()
+    await futures.in_slices(body.extend(text) for text in chunks)
+    return bytes(body)
+
+
+def _library() -> Any:
+    with libraries.required("prometheus-client"):
+        import prometheus_client
+    return prometheus_client
+
+
+async def _scrape(clients: List[ClientOrStream], registry: Any, by_partition: bool) -> Iterator[bytes]:
+    """Collect the metrics of the registry and the clients, and return an iterator that formats them in chunks."""
+    library = _library()
+    application_metrics = library.generate_latest(library.REGISTRY if registry is None else registry)
+    await metric_collector.refresh_lag(clients)
+    named: Dict[str, ClientOrStream] = {}
+    metric_collector.add_names(named, clients)
+    found = await futures.in_slices(metric_collector.gather(named, by_partition))
+    return itertools.chain([application_metrics], texts(library, found))
 
 
 def texts(library: Any, found: Dict[Instrument, List[Sample]]) -> Iterator[bytes]:
