@@ -130,7 +130,7 @@ class ConfigurationError(KielError):
 
 
 class UnknownSettingError(ConfigurationError, TypeError):
-    """The client has no such setting. The message suggests the closest one."""
+    """The client has no such setting. The message suggests one with the same meaning, if there is one."""
 
 
 class UsageError(KielError):

@@ -1,5 +1,4 @@
 """Declares and validates settings. A check raises ConfigurationError with the setting's name and its valid values."""
-import difflib
 import numbers
 import os
 import re
@@ -35,6 +34,26 @@ _FOREVER_MS = 2 ** 31 - 1
 
 # The declared settings, by name
 DECLARED = {}  # type: Dict[str, Setting]
+
+# {name: the setting with the same meaning}. A Setting declares its own Java and librdkafka properties.
+_SYNONYMS = {
+    "isolation": "isolation_level",
+    "keep": "kept",
+    "max_batch_size": "batch_bytes",
+    "max_poll_records": "max_records",
+    "sasl_mechanism": "sasl",
+    "sasl_mechanisms": "sasl",
+    "ssl": "ssl_options",
+    "ssl_context": "ssl_options",
+    "zookeeper_connect": "zk_hosts",
+}
+
+# Other clients have many security settings where kiel has two. {first word of a name: advice}
+_SECURITY_ADVICE = {
+    "sasl": "pass a mechanism from kiel.sasl, with its credentials, as sasl",
+    "security": "use ssl_options for TLS and sasl for authentication",
+    "ssl": "TLS settings belong in ssl_options",
+}
 
 
 def describe(value):
@@ -168,28 +187,52 @@ def _undecorated(function):
 
 
 def refuse_unknown(kind, unknown, others=()):
-    """Say that this class has no such settings, {name: value}, and what it has in place of one, or that is nearest.
+    """Raise UnknownSettingError for one of the `unknown` names. A suggested setting has the same meaning.
 
-    `others` are names of settings that it takes beside its own arguments.
+    `others` are names of settings that the class takes beside its own arguments.
     """
-    name, known = sorted(unknown)[0], names(kind).union(others)
+    name = sorted(unknown)[0]
+    known = names(kind).union(others).difference([name])
     sought = _normalized(name)
-    same = _kiel_name(sought)
-    near = [same] if same in known else difflib.get_close_matches(sought, sorted(known), 1)
-    hint = "; did you mean %s?" % near[0] if near else ""
-    raise UnknownSettingError("%s has no setting %s%s" % (kind.__name__, name, hint))
+    meant = _kiel_name(sought) or _corrected(sought, known)
+    hint = "did you mean %s?" % meant if meant in known else _SECURITY_ADVICE.get(sought.partition("_")[0])
+    raise UnknownSettingError("%s has no setting %s%s" % (kind.__name__, name, "; " + hint if hint else ""))
 
 
 def _normalized(name):
     # type: (str) -> str
-    return name.replace(".", "_").lower()
+    return re.sub(r"[.-]", "_", name).lower()
 
 
 def _kiel_name(foreign):
     # type: (str) -> Optional[str]
     """Return the setting for which another client has this normalized name, or None."""
     matches = [each.name for each in DECLARED.values() if foreign in map(_normalized, each.properties + each.also)]
-    return matches[0] if matches else None
+    return matches[0] if matches else _SYNONYMS.get(foreign)
+
+
+def _corrected(name, known):
+    # type: (str, Iterable[str]) -> Optional[str]
+    """Return the one setting of which the normalized `name` is a misspelling, or None.
+
+    Similarity is not enough: `min_bytes` resembles `max_bytes`, and `deserializer` resembles `serializer`. So the names
+    may differ only in underscores, the suffix "_ms" and one typo.
+    """
+
+    def letters(each):
+        return re.sub(r"_ms$|_", "", each)
+
+    matches = [each for each in known if _is_within_one_typo(letters(name), letters(each))]
+    return matches[0] if len(matches) == 1 else None
+
+
+def _is_within_one_typo(one, other):
+    # type: (str, str) -> bool
+    """Whether at most one letter is added, missing, replaced or swapped with the next. The first letters must match."""
+    start = len(os.path.commonprefix([one, other]))
+    one, other = one[start:], other[start:]
+    is_swapped = one[:2] == other[:2][::-1] and one[2:] == other[2:]
+    return start > 0 and (one[1:] in (other, other[1:]) or one == other[1:] or is_swapped)
 
 
 def hints_required(init):
@@ -291,7 +334,7 @@ class Setting(object):
 
     :param kind: a Kind, or None if the constructor validates and stores the value itself
     :param properties: the ``client.properties`` names that set it, in order of precedence
-    :param also: other clients' names that kiel does not read, but answers with a hint
+    :param also: Java or librdkafka properties that kiel does not read, but answers with a hint
     """
 
     def __init__(self, name, kind, meaning, properties=(), also=(), attribute=None):

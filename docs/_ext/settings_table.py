@@ -45,7 +45,7 @@ def rows(module_name: str, class_name: str) -> Iterator[List[str]]:
     defaults = defaults_of(getattr(kiel, class_name.rpartition(".")[2]))
     for setting in importlib.import_module(module_name).SETTINGS:
         names = ["``%s``" % each for each in setting.properties]
-        names += ["``%s`` †" % each for each in setting.also if "." in each]
+        names += ["``%s`` †" % each for each in setting.also]
         default = format_default(setting.name, defaults[setting.name])
         yield ["``%s``" % setting.name, default, setting.meaning, ", ".join(names)]
 

@@ -52,13 +52,10 @@ SETTINGS = (
         ["connections.max.idle.ms"],
     ),
     Setting("address_map", Kind(parse_address_map), "Redirects advertised addresses, for :doc:`tunnels <hosted>`"),
-    Setting(
-        "ssl_options", Kind(tls.context), ":doc:`TLS <security>`",
-        also=["ssl", "ssl_context", "security_protocol"], attribute="_ssl",
-    ),
+    Setting("ssl_options", Kind(tls.context), ":doc:`TLS <security>`", attribute="_ssl"),
     Setting(
         "sasl", Kind(functools.partial(settings.instance, kind=Mechanism)), ":doc:`Authentication <security>`",
-        also=["sasl_mechanism"], attribute="_sasl",
+        attribute="_sasl",
     ),
 )
 
