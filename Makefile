@@ -11,7 +11,7 @@ export KIEL_CACHE ?= $(CURDIR)/.cache
 # Tests start hundreds of processes, and without cached bytecode each would recompile every module.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: demo dashboard workers test test-all test-slow test-pythons soak lint docs bench dist dist-portable clean
+.PHONY: demo dashboard workers test test-all test-slow test-pythons test-release soak lint docs bench dist dist-portable clean
 
 demo: $(VENV)/demo.stamp
 	$(VENV)/bin/python examples/flights.py
@@ -27,22 +27,28 @@ COMPILED := tests/protocol tests/consuming/test_partition.py tests/consuming/tes
 # Without a compiler, kiel would warn that its extension is missing, and an unexpected warning fails a test.
 WITHOUT_COMPILER = $(if $(CI)$(shell find kiel -name 'compiled.*.so'),,KIEL_PURE=1)
 # Many tests wait for sockets or servers, so there are more workers than cores.
-PYTEST = $(WITHOUT_COMPILER) $(VENV)/bin/pytest -n 4 --dist loadgroup --no-loadscope-reorder
+PYTEST = $(WITHOUT_COMPILER) $(VENV)/bin/pytest -n 4 --dist loadgroup --no-loadscope-reorder --durations 25
 test: $(VENV)/test.stamp
-	$(PYTEST) -m "not (slow or example or lengthy or soak)"
+	$(PYTEST) -m "not (slow or example or lengthy or release or soak)"
 
 test-all:
 	$(MAKE) --jobs 2 lint docs
 	$(MAKE) test-slow test-pythons
 
 test-slow: $(VENV)/test.stamp
-	KIEL_PURE=1 $(VENV)/bin/pytest -n 2 -m "not slow and not soak and not kafka" $(COMPILED)
-	$(PYTEST) -m "(slow or example or lengthy) and not soak"
+	KIEL_PURE=1 $(VENV)/bin/pytest -n 2 --durations 10 -m "not (slow or kafka or release or soak)" $(COMPILED)
+	$(PYTEST) -m "(slow or example or lengthy) and not (release or soak)"
 
 TOX_OPTIONS := --parallel-no-spinner $(if $(CI),--skip-missing-interpreters=false)
 test-pythons: $(TOOLS)/stamp
 	$(TOOLS)/bin/tox run-parallel --parallel 3 --notest $(TOX_OPTIONS)
 	$(TOOLS)/bin/tox run-parallel --parallel 2 --skip-pkg-install $(TOX_OPTIONS)
+
+# What CI leaves out, except the soak tests. Run it after a change to the protocol or the packaging.
+test-release: $(VENV)/test.stamp $(TOOLS)/stamp
+	$(PYTEST) -m "release and not soak"
+	$(TOOLS)/bin/tox run-parallel -m release --parallel 3 --notest $(TOX_OPTIONS)
+	$(TOOLS)/bin/tox run-parallel -m release --parallel 2 --skip-pkg-install $(TOX_OPTIONS)
 
 # The full fault trials. Run the ones for the area that you changed: make soak TESTS=tests/kafka/test_group_trial.py
 soak: $(VENV)/test.stamp

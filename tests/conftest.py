@@ -13,6 +13,7 @@ from tests.support import kafka as kafka_servers
 from tests.support import kerberos, needs, relayed_servers, scheduling, secrets, virtual_time
 from tests.support.clients import GROUP_OPTIONS
 from tests.support.lengthy import is_lengthy
+from tests.support.release import is_release
 from tests.support.zookeeper import ZooKeeperServer
 
 # Files of what only Python 3 has: native coroutines, or confluent-kafka.
@@ -228,8 +229,10 @@ def pytest_collection_modifyitems(items):
             item.add_marker(pytest.mark.embedded)
         if item.nodeid.startswith(("tests/docs/", "tests/examples/")):
             item.add_marker(pytest.mark.example)
-        if is_lengthy(item.nodeid):
+        if is_lengthy(item):
             item.add_marker(pytest.mark.lengthy)
+        if is_release(item):
+            item.add_marker(pytest.mark.release)
 
 
 def pytest_collection():

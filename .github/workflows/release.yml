@@ -76,10 +76,29 @@ jobs:
           python-version: "3.13"
       - run: python -m pip install --editable . -r tests/requirements.txt
       - run: python -m pip install --no-deps -r examples/requirements.txt
-      - run: python -m pytest -n 4 -m "not (slow or example or lengthy or soak or kafka)" ${{ matrix.tests }}
+      - run: python -m pytest -n 4 -m "not (slow or example or lengthy or release or soak or kafka)" ${{ matrix.tests }}
+
+  release-tests:
+    name: make test-release
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The compatibility tests run earlier commits.
+          fetch-depth: 0
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+      - uses: actions/setup-java@v4
+        with:
+          distribution: temurin
+          java-version: "17"
+      - uses: mamba-org/setup-micromamba@v2
+      - run: .ci/run test-release
 
   collect:
-    needs: [portable, wheels, tests]
+    needs: [portable, wheels, tests, release-tests]
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     steps:

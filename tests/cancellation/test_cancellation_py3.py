@@ -2,7 +2,7 @@
 
 No record is lost, nothing unexpected is logged, and no group member, socket, task, timer or thread remains.
 To save time, the cancellation methods alternate, and most scenarios skip iterations (see their stride).
-The quick tests run a sample of each sweep that needs no real server.
+CI runs a sample of each sweep that needs no real server, and make test-release runs the whole sweep.
 Set KIEL_EXHAUSTIVE=1 to run every method at every iteration.
 """
 
@@ -99,7 +99,7 @@ def stepped_loop():
 def sweeps():
     for each in SCENARIOS:
         name = "%s.%s" % (each.kind, each.name)
-        marks = [pytest.mark.slow, pytest.mark.kafka] if each.servers else [pytest.mark.slow]
+        marks = [pytest.mark.slow, pytest.mark.kafka] if each.servers else [pytest.mark.slow, pytest.mark.release]
         yield pytest.param(each, False, id=name, marks=marks)
         if not each.servers and not EXHAUSTIVE:
             yield pytest.param(each._replace(stride=each.stride * SAMPLE_STRIDES), True, id=name + "-sample")

@@ -426,25 +426,19 @@ def test_delayed_requests_are_fenced(kafka, logbook):
 
 
 def test_all_of_them_are_there():
-    assert set(VERSIONS) == set(maven.SCALA) | {LAST_WITH_ZOOKEEPER, maven.KAFKA}
+    assert set(VERSIONS) == set(maven.SCALA) | {LAST_WITH_ZOOKEEPER, maven.KAFKA} == set(documented_features())
 
 
-def table_of(cells):
-    """The table as it is written in the documentation."""
-    rows = [("Kafka",) + VERSIONS]
-    rows += [(feature,) + tuple(cells[feature, version] for version in VERSIONS) for feature in FEATURES]
-    widths = [max(len(text) for text in column) for column in zip(*rows)]
-    rule = " ".join("=" * width for width in widths)
-    lines = [" ".join(text.ljust(width) for text, width in zip(row, widths)).rstrip() for row in rows]
-    return "\n".join([rule, lines[0], rule] + lines[1:] + [rule])
-
-
-def test_the_documentation_has_what_worked(cells):
-    for version in VERSIONS:
-        needs.kafka(version)
-    lacking = [(feature, version) for feature in FEATURES for version in VERSIONS if (feature, version) not in cells]
-    assert not lacking, "the tests of these have failed, or weren't run with this one: %r" % lacking
+def documented_features():
+    """Return the table of docs/compatibility.rst as {version: {feature: cell}}."""
     with io.open(PAGE, encoding="utf-8") as page:
-        written = page.read()
-    if table_of(cells) not in written:
-        pytest.fail("docs/compatibility.rst needs this table:\n\n%s\n" % table_of(cells), pytrace=False)
+        rule, heading, body = re.search(r"(?ms)^(=[= ]+)\n(Kafka +0\.8[^\n]*)\n\1\n(.*?)\n\1$", page.read()).groups()
+    spans = [column.span() for column in re.finditer("=+", rule)]
+    rows = [[line[start:end].strip() for start, end in spans] for line in [heading] + body.splitlines()]
+    return {version: {row[0]: row[column] for row in rows[1:]} for column, version in enumerate(rows[0]) if column}
+
+
+def test_the_documentation_has_what_worked(kafka, cells):
+    lacking = [feature for feature in FEATURES if (feature, kafka.version) not in cells]
+    assert not lacking, "the tests of these have failed, or weren't run with this one: %r" % lacking
+    assert documented_features()[kafka.version] == {feature: cells[feature, kafka.version] for feature in FEATURES}

@@ -2,11 +2,14 @@
 
 import pytest
 
+from tests.support.lengthy import QUICK_ON_KAFKA
+
 # These groups take longest. Starting them first keeps all workers busy until the end.
 LONGEST = [
     "three_brokers",
     "tests/kafka/test_versions.py",
     "secured_kafka",
+    "quick_on_kafka",
     "tests/docs/test_install_py3.py",
     "tests/protocol/records/test_compiled.py",
     "tests/cancellation/test_cancellation_py3.py",
@@ -24,6 +27,8 @@ def group_of(item):
         if fixture in item.fixturenames:
             return fixture
     path = item.nodeid.split("::")[0]
+    if path in QUICK_ON_KAFKA and not any(item.get_closest_marker(name) for name in ("slow", "soak")):
+        return "quick_on_kafka"
     return REQUESTED_AT_RUN_TIME.get(path, path)
 
 
