@@ -2,6 +2,7 @@ import collections
 import contextlib
 import gc
 import logging
+import os
 import socket
 import ssl
 
@@ -19,6 +20,7 @@ from tests.support.zookeeper import ZooKeeperServer
 # Files of what only Python 3 has: native coroutines, or confluent-kafka.
 collect_ignore_glob = ["*_py3.py"] if six.PY2 else []
 
+PROXY_VARIABLES = ("http_proxy", "https_proxy", "all_proxy", "no_proxy")
 WATCHED = ("kiel", "tornado", "asyncio", "concurrent")
 # These directories and modules run on the virtual clock.
 VIRTUAL_TIME = (
@@ -101,6 +103,16 @@ def virtual_clock(request):
             yield virtual
     else:
         yield None
+
+
+@pytest.fixture(autouse=True)
+def no_inherited_proxy(request):
+    """Keep a test and its child processes from using the machine's HTTP proxy, unless it downloads packages."""
+    names = () if request.module.__name__.endswith("test_install_py3") else PROXY_VARIABLES
+    # Requesting monkeypatch here would undo a test's patches after those of the virtual clock.
+    removed = {name: os.environ.pop(name) for name in list(os.environ) if name.lower() in names}
+    yield
+    os.environ.update(removed)
 
 
 @pytest.fixture(autouse=True)
