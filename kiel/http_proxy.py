@@ -1,0 +1,138 @@
+"""Chooses the HTTP proxy for token and Schema Registry requests."""
+
+import base64
+import re
+
+import six
+from six.moves.urllib.parse import unquote_to_bytes, urlsplit
+
+from kiel import escaping, settings
+from kiel.exc import ConfigurationError, KielError
+from kiel.log_once import LogOnce
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Dict, List, Optional  # noqa: F401
+
+log = escaping.logger(__name__)
+
+# As in urllib, the scheme is optional, and a password may contain "@" and "/".
+_URL = re.compile(r"(?i)(?:http://|(?!\w+://))(?:(.*)@)?([a-z0-9_.-]+|\[[0-9a-f:.]+\])(?::([0-9]{1,5}))?/?\Z")
+_URL_FORM = "http://[USER:PASSWORD@]HOST[:PORT]"
+
+
+class ProxyError(KielError):
+    """A proxy did not forward a request. ``permanent`` is True if a setting probably has to change."""
+
+    def __init__(self, reason, permanent=False):
+        # type: (str, bool) -> None
+        super(ProxyError, self).__init__(reason)
+        self.permanent = permanent
+
+
+class Proxy(object):
+    """A proxy URL from `source`, a setting or a variable. ``host`` is None if the URL is invalid.
+
+    ``name`` has no credentials, and ``secrets`` lists the forms in which a response could repeat them.
+    """
+
+    def __init__(self, url, source):
+        # type: (str, str) -> None
+        self.name = "the proxy in %s" % source
+        self.host = None  # type: Optional[str]
+        self.headers = {}  # type: Dict[str, str]
+        self.secrets = []  # type: List[bytes]
+        match = _URL.match(url.strip())
+        if match is None or not 0 < int(match.group(3) or 80) < 65536:
+            return
+        self.host = str(match.group(2).strip("[]"))
+        self.port = int(match.group(3) or 80)
+        self.name = "the proxy http://%s:%d (%s)" % (match.group(2), self.port, source)
+        if match.group(1):
+            # Python 3 represents a variable's undecodable bytes as surrogates.
+            quoted = six.ensure_binary(match.group(1), errors="surrogateescape")
+            user, _, password = map(unquote_to_bytes, quoted.partition(b":"))
+            basic = base64.b64encode(user + b":" + password)
+            self.headers["Proxy-Authorization"] = "Basic " + six.ensure_str(basic)
+            self.secrets = [basic, password or user]
+
+    def check(self):
+        # type: () -> None
+        if self.host is None:
+            raise ProxyError("its URL must have the form " + _URL_FORM)
+
+
+class ProxySelector(object):
+    """Applies a `proxy` argument: a URL, False for direct connections, or None for the environment's proxy.
+
+    A route is a Proxy, or None for a direct connection. The environment's proxy is often meant for the internet and
+    cannot reach an internal server, so a direct connection is its fallback. Threads share a selector without a lock.
+    """
+
+    def __init__(self, setting=None):
+        # type: (object) -> None
+        self._uses_environment = setting is None
+        self._proxy = None  # type: Optional[Proxy]
+        if setting is not None and setting is not False:
+            if isinstance(setting, six.string_types) and setting.lower().startswith("http://"):
+                self._proxy = Proxy(settings.secret("proxy", setting), "proxy setting")
+            if self._proxy is None or self._proxy.host is None:
+                raise ConfigurationError("proxy must be %s, or False to connect directly" % _URL_FORM)
+        # {server: why the proxy failed}, for the servers that answered directly instead
+        self._bypassed = {}  # type: Dict[str, Optional[str]]
+        # {server: the route of its latest request}
+        self._latest = {}  # type: Dict[str, Optional[Proxy]]
+        self._log_once = LogOnce(log)
+
+    def routes(self, url):
+        # type: (str) -> List[Optional[Proxy]]
+        """Return the routes for a new request, in the order in which to try them."""
+        proxy = _from_environment(url) if self._uses_environment else self._proxy
+        if proxy is None or not self._uses_environment:
+            return [proxy]
+        return [None, proxy] if self.bypass_reason(url) else [proxy, None]
+
+    def record_route(self, url, route):
+        # type: (str, Optional[Proxy]) -> None
+        self._latest[_server(url)] = route
+
+    def set_bypass(self, url, reason):
+        # type: (str, Optional[str]) -> None
+        """Try a direct connection first, because the proxy has failed for `reason`. None restores the usual order."""
+        server = _server(url)
+        self._bypassed[server] = reason
+        if reason is not None:
+            self._log_once.warning("connected to %s directly; add it to no_proxy (%s)", server, reason, key=server)
+
+    def bypass_reason(self, url):
+        # type: (str) -> Optional[str]
+        return self._bypassed.get(_server(url))
+
+    def latest_route(self, url):
+        # type: (str) -> Optional[Proxy]
+        return self._latest.get(_server(url))
+
+    def via(self, url):
+        # type: (str) -> str
+        """Return what follows `url` in a message about its latest request: the proxy's name, or nothing."""
+        proxy = self.latest_route(url)
+        return "" if proxy is None else " via " + proxy.name
+
+
+def _server(url):
+    # type: (str) -> str
+    return "%s://%s" % urlsplit(url)[:2]
+
+
+def _from_environment(url):
+    # type: (str) -> Optional[Proxy]
+    """Ignore the system settings of macOS and Windows: urllib's check of their exceptions can block on DNS."""
+    # This import is slow, and most applications make no HTTP request.
+    if six.PY2:
+        import urllib as library
+    else:
+        import urllib.request as library  # type: ignore[no-redef]
+    parts = urlsplit(url)
+    found = library.getproxies_environment().get(parts.scheme)  # type: ignore[attr-defined]
+    if not found or library.proxy_bypass_environment(parts.netloc):  # type: ignore[attr-defined]
+        return None
+    return Proxy(found, parts.scheme + "_proxy")
