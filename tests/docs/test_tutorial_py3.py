@@ -1,129 +1,15 @@
-"""Follows the tutorial as a reader would: saves and edits its files, runs its commands and checks their output."""
+"""Follows the tutorial as a reader would."""
 
-import os
 import re
-import shlex
-import signal
-import subprocess
-import sys
-import time
 
 import pytest
 
-from tests.docs import blocks
-from tests.support import needs, process
-from tests.support.kafka import free_ports
-
-INSTALL_COMMANDS = ("git clone ", "python3 -m venv ", "source ", "pip install ")
-SHELL_STATE_COMMANDS = ("cd ", "source ")
-TIMEOUT_SECONDS = 60
+from tests.docs.reader import follow_page
 
 pytestmark = [pytest.mark.embedded, pytest.mark.timeout(900)]
 
 
-def shows(output, expected):
-    """Whether the expected lines occur in this order. "..." stands for any text within a line."""
-    lines = iter(output.splitlines())
-    patterns = [".*".join(map(re.escape, each.split("..."))) for each in expected]
-    return all(any(re.fullmatch(pattern, line) for line in lines) for pattern in patterns)
-
-
-def wait_for(read_output, expected):
-    end = time.monotonic() + TIMEOUT_SECONDS
-    while not shows(read_output(), expected):
-        assert time.monotonic() < end, "expected %r in:\n%s" % (expected, read_output())
-        time.sleep(0.05)
-
-
-class Reader:
-    """The reader's folder and three terminals. Unless `installs` is set, they use the tests' own environment."""
-
-    def __init__(self, folder, installs):
-        self.shop = folder / "shop"
-        self.cluster = process.Server("tutorial-cluster-")
-        self.service = process.Server("tutorial-service-")
-        self._installs = installs
-        self._shell_state = ["cd " + shlex.quote(str(folder)), "unset SHOP_BROKERS SHOP_SHUTDOWN_DELAY_MS"]
-        if installs:
-            self._shell_state += ["unset PYTHONPATH KIEL_PURE", "export CFLAGS=-O0"]  # compiles much faster
-        self._shell_state.append('export PATH=%s:"$PATH"' % shlex.quote(os.path.dirname(sys.executable)))
-        self._earlier_log_length = 0
-
-    def follow(self, language, text):
-        steps = {"python": self._save, "diff": self._edit, "console": self._type, "text": self._watch_service}
-        steps[language](text)
-
-    def _save(self, text):
-        (self.shop / blocks.file_name(text)).write_text(text)
-
-    def _edit(self, text):
-        header, body = text.split("\n", 1)
-        path = self.shop / header[len("--- ") :]
-        for hunk in body.split("@@\n"):
-            lines = hunk.splitlines(keepends=True)
-            old = "".join(line[1:] for line in lines if line[0] != "+")
-            new = "".join(line[1:] for line in lines if line[0] != "-")
-            assert path.read_text().count(old) == 1, hunk
-            path.write_text(path.read_text().replace(old, new))
-
-    def _watch_service(self, text):
-        wait_for(lambda: self.service.log()[self._earlier_log_length :], text.splitlines())
-
-    def _type(self, text):
-        for entry in re.split(r"(?m)^(?=\$ |\^C)", text)[1:]:
-            line, output = entry.split("\n", 1)
-            if line == "^C":
-                assert self.service.stop(signal.SIGINT) == 0, self.service.log()
-                self._watch_service(output)
-            else:
-                self._enter(line[len("$ ") :], output)
-
-    def _enter(self, command, output):
-        if command.startswith(INSTALL_COMMANDS) and not self._installs:
-            return
-        if command.startswith(SHELL_STATE_COMMANDS):
-            self._shell_state.append(command)
-        elif command.startswith("python -m kiel.testing "):
-            self.cluster.start(self._in_shell("exec %s" % command))
-            wait_for(self.cluster.log, output.splitlines())
-        elif command == "python app.py":
-            assert not self.service.running
-            self._earlier_log_length = len(self.service.log())
-            self.service.start(self._in_shell("exec " + command))
-            self._watch_service(output)
-        elif "/health/ready" in command:
-            wait_for(lambda: self._run(command), output.splitlines())
-        else:
-            printed = self._run(command)
-            assert shows(printed, output.splitlines()), "%s printed:\n%s" % (command, printed)
-
-    def _in_shell(self, command):
-        return ["bash", "-c", " && ".join([*self._shell_state, command])]
-
-    def _run(self, command):
-        done = subprocess.run(self._in_shell(command), stdin=subprocess.DEVNULL, capture_output=True, text=True)
-        assert done.returncode == 0, "%s:\n%s%s" % (command, done.stdout, done.stderr)
-        return done.stdout
-
-
 @pytest.mark.parametrize("installs", [False, pytest.param(True, marks=pytest.mark.soak)], ids=["installed", "install"])
 def test_every_step_of_the_tutorial_runs(tmp_path, installs):
-    if installs and not os.path.exists(os.path.join(blocks.ROOT, ".git")):
-        needs.missing("the source tree is not a git clone")
-    broker_port, http_port = free_ports(2)
-    replacements = {
-        "9092": str(broker_port),
-        "listen(8888)": 'listen(%d, "127.0.0.1")' % http_port,
-        "8888": str(http_port),
-        "curl ": "curl --noproxy localhost ",
-        "KIEL_REPOSITORY": shlex.quote(blocks.ROOT),
-    }
-    placeholder = re.compile("|".join(map(re.escape, replacements)))
-    reader = Reader(tmp_path, installs)
-    try:
-        for language, text in blocks.with_languages("docs/tutorial.rst"):
-            reader.follow(language, placeholder.sub(lambda match: replacements[match[0]], text))
-        assert sorted(re.findall(r"charged \d+ for order (\d+)", reader.service.log())) == ["1", "2", "3"]
-    finally:
-        reader.service.close()
-        reader.cluster.close()
+    log = follow_page("docs/tutorial.rst", tmp_path, installs)
+    assert sorted(re.findall(r"charged \d+ for order (\d+)", log)) == ["1", "2", "3"]

@@ -1,0 +1,128 @@
+"""Follows a page as a reader would: saves and edits its files, runs its commands and checks their output."""
+
+import contextlib
+import os
+import re
+import shlex
+import signal
+import subprocess
+import sys
+import time
+
+from tests.docs import blocks
+from tests.support import needs, process
+from tests.support.kafka import free_ports
+
+INSTALL_COMMANDS = ("git clone ", "python3 -m venv ", "source ", "pip install ")
+SERVICE_COMMANDS = ("python app.py", "uvicorn ")
+SHELL_STATE_COMMANDS = ("cd ", "source ")
+TIMEOUT_SECONDS = 60
+
+
+def shows(output, expected):
+    """Whether the expected lines occur in this order. "..." stands for any text within a line."""
+    lines = iter(output.splitlines())
+    patterns = [".*".join(map(re.escape, each.split("..."))) for each in expected]
+    return all(any(re.fullmatch(pattern, line) for line in lines) for pattern in patterns)
+
+
+def wait_for(read_output, expected):
+    end = time.monotonic() + TIMEOUT_SECONDS
+    while not shows(read_output(), expected):
+        assert time.monotonic() < end, "expected %r in:\n%s" % (expected, read_output())
+        time.sleep(0.05)
+
+
+class Reader:
+    """The reader's folder and three terminals. Unless `installs` is set, they use the tests' own environment."""
+
+    def __init__(self, folder, installs):
+        self.shop = folder / "shop"
+        self.cluster = process.Server("tutorial-cluster-")
+        self.service = process.Server("tutorial-service-")
+        self._installs = installs
+        self._shell_state = ["cd " + shlex.quote(str(folder)), "unset SHOP_BROKERS SHOP_SHUTDOWN_DELAY_MS"]
+        if installs:
+            self._shell_state += ["unset PYTHONPATH KIEL_PURE", "export CFLAGS=-O0"]  # compiles much faster
+        else:
+            # Type checkers cannot follow the import hook of an editable installation.
+            self._shell_state.append("export PYTHONPATH=" + shlex.quote(blocks.ROOT))
+        self._shell_state.append("export PYRIGHT_PYTHON_IGNORE_WARNINGS=1")  # skips its online check for a new version
+        self._shell_state.append('export PATH=%s:"$PATH"' % shlex.quote(os.path.dirname(sys.executable)))
+        self._earlier_log_length = 0
+
+    def follow(self, language, text):
+        steps = {"python": self._save, "diff": self._edit, "console": self._type, "text": self._watch_service}
+        steps[language](text)
+
+    def _save(self, text):
+        (self.shop / blocks.file_name(text)).write_text(text)
+
+    def _edit(self, text):
+        header, body = text.split("\n", 1)
+        path = self.shop / header[len("--- ") :]
+        for hunk in body.split("@@\n"):
+            lines = hunk.splitlines(keepends=True)
+            old = "".join(line[1:] for line in lines if line[0] != "+")
+            new = "".join(line[1:] for line in lines if line[0] != "-")
+            assert path.read_text().count(old) == 1, hunk
+            path.write_text(path.read_text().replace(old, new))
+
+    def _watch_service(self, text):
+        wait_for(lambda: self.service.log()[self._earlier_log_length :], text.splitlines())
+
+    def _type(self, text):
+        for entry in re.split(r"(?m)^(?=\$ |\^C)", text)[1:]:
+            line, output = entry.split("\n", 1)
+            if line == "^C":
+                assert self.service.stop(signal.SIGINT) == 0, self.service.log()
+                self._watch_service(output)
+            else:
+                self._enter(line[len("$ ") :], output)
+
+    def _enter(self, command, output):
+        if command.startswith(INSTALL_COMMANDS) and not self._installs:
+            return
+        if command.startswith(SHELL_STATE_COMMANDS):
+            self._shell_state.append(command)
+        elif command.startswith("python -m kiel.testing "):
+            self.cluster.start(self._in_shell("exec %s" % command))
+            wait_for(self.cluster.log, output.splitlines())
+        elif command.startswith(SERVICE_COMMANDS):
+            assert not self.service.running
+            self._earlier_log_length = len(self.service.log())
+            self.service.start(self._in_shell("exec " + command))
+            self._watch_service(output)
+        elif "/health/ready" in command:
+            wait_for(lambda: self._run(command), output.splitlines())
+        else:
+            printed = self._run(command)
+            assert shows(printed, output.splitlines()), "%s printed:\n%s" % (command, printed)
+
+    def _in_shell(self, command):
+        return ["bash", "-c", " && ".join([*self._shell_state, command])]
+
+    def _run(self, command):
+        done = subprocess.run(self._in_shell(command), stdin=subprocess.DEVNULL, capture_output=True, text=True)
+        assert done.returncode == 0, "%s:\n%s%s" % (command, done.stdout, done.stderr)
+        return done.stdout
+
+
+def follow_page(page, folder, installs):
+    """Follow every code block of a page in an empty folder, on free ports, and return the service's log."""
+    if installs and not os.path.exists(os.path.join(blocks.ROOT, ".git")):
+        needs.missing("the source tree is not a git clone")
+    broker_port, http_port = free_ports(2)
+    replacements = {
+        "9092": str(broker_port),
+        "listen(8888)": 'listen(%d, "127.0.0.1")' % http_port,
+        "8888": str(http_port),
+        "curl ": "curl --noproxy localhost ",
+        "KIEL_REPOSITORY": shlex.quote(blocks.ROOT),
+    }
+    placeholder = re.compile("|".join(map(re.escape, replacements)))
+    reader = Reader(folder, installs)
+    with contextlib.closing(reader.cluster), contextlib.closing(reader.service):
+        for language, text in blocks.with_languages(page):
+            reader.follow(language, placeholder.sub(lambda match: replacements[match[0]], text))
+        return reader.service.log()
