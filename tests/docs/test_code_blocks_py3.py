@@ -45,6 +45,7 @@ COVERED.update(("docs/blocking.rst", text) for text in ("BaseCommand", "JsonResp
 COVERED.add(("docs/testing.rst", ""))  # every block, by test_testing_py3.py
 COVERED.add(("docs/schemas.rst", ""))  # every block, by test_schemas_py3.py
 COVERED.add(("docs/tutorial.rst", ""))  # every block, by test_tutorial_py3.py
+COVERED.add(("docs/index.rst", "EmbeddedCluster"))  # by test_quickstart_py3.py
 COVERED.add(("docs/recipes.rst", ""))  # every block, by test_recipes_py3.py
 
 # Run by tests/kafka/test_kiel_0_9_api.py and tests/clients/test_kiel_0_9_arguments.py

@@ -1,4 +1,4 @@
-"""Checks the first programs of the README and the quickstart, and the published benchmark figures."""
+"""Checks the first programs of the README, the landing page and the quickstart, and the published benchmark figures."""
 
 import asyncio
 import contextlib
@@ -32,8 +32,9 @@ async def partitions_with_orders(brokers):
 
 
 @pytest.mark.embedded
-def test_first_readme_program_prints_all_orders(tmpdir):
-    assert run(tmpdir.join("program.py"), blocks.python("README.md")[0]) == ORDERS
+@pytest.mark.parametrize("page", ["README.md", "docs/index.rst"])
+def test_first_program_prints_all_orders(tmpdir, page):
+    assert run(tmpdir.join("program.py"), blocks.python(page)[0]) == ORDERS
 
 
 @pytest.mark.embedded
