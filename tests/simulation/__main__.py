@@ -12,12 +12,12 @@ import time
 
 from tests.simulation import report, situations
 from tests.simulation.checks import CHECKS
+from tests.simulation.command import HASH_SEED
 from tests.simulation.runner import simulate
 from tests.simulation.seeds import QUICK_SEEDS
 from tests.simulation.settings import choose
 from tests.simulation.workloads import WORKLOADS
 
-HASH_SEED = "0"
 LISTED_SEEDS = 8
 
 Result = collections.namedtuple("Result", "seed workload kinds applied_checks situations report digest cpu_seconds")
@@ -70,6 +70,9 @@ def run_seeds(arguments):
     else:
         with multiprocessing.Pool(arguments.jobs) as pool:
             yield from pool.imap(run, seeds, chunksize=3)
+            # Workers that exit normally save their branch coverage.
+            pool.close()
+            pool.join()
 
 
 def summarize(results):

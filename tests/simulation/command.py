@@ -5,6 +5,7 @@ import subprocess
 import sys
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
+HASH_SEED = "0"
 
 
 def run_simulation(*arguments):
