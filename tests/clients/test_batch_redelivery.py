@@ -132,3 +132,28 @@ def test_give_back_count_requires_topic_when_several_have_batches():
         consumer.give_back()
         assert (yield consumer.consume("u")) == [1]
         yield consumer.close()
+
+
+@pytest.mark.parametrize("connect, options", [(consumer_of, {"start": BEGINNING}), (member_of, {})])
+@pytest.mark.parametrize("offset", [1, 3])
+@pytest.mark.parametrize("end_batch", ["acknowledge", "give_back"])
+@on_loop()
+def test_seek_sets_position_and_acknowledged_offset(connect, options, offset, end_batch):
+    with scripted_group(brokers=1) as cluster:
+        consumer = yield connect(cluster, deserializer=int)
+        yield batch_of(consumer, 5, **options)
+        consumer.seek("t", 0, offset)
+        getattr(consumer, end_batch)("t")
+        assert (consumer.position("t", 0), consumer.acknowledged["t"][0]) == (offset, offset)
+        yield consumer.close()
+
+
+@on_loop()
+def test_determine_offsets_leaves_no_acknowledged_offset_after_the_position():
+    with scripted_group(brokers=1) as cluster:
+        consumer = yield consumer_of(cluster, deserializer=int)
+        yield batch_of(consumer, 5, start=BEGINNING)
+        yield consumer.determine_offsets("t", BEGINNING)
+        consumer.acknowledge("t")
+        assert (consumer.offsets["t"], consumer.acknowledged) == ({0: 0, 1: 0}, {})
+        yield consumer.close()

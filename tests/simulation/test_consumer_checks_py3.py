@@ -59,6 +59,7 @@ def kinds(function, history):
         ("a started, a delivered 0, a delivered 1, a given_back 1, a delivered 1", []),
         ("a started, a delivered 0, a given_back 0, a delivered 1", ["record skipped"]),
         ("a started, a delivered 0, a sought 3, a given_back 0, a delivered 3", []),
+        ("a started, a delivered 0, a sought 1, a given_back 0, a delivered 0", ["record repeated"]),
         ("a started, a sought 3, a delivered 0", ["record repeated"]),
         ("a started, a sought 3, a delivered 0 pending, a delivered 3", []),
         ("a stored 2, b started, b delivered 2", []),

@@ -37,14 +37,11 @@ class _Reader:
         self.is_replaced = False
         self._delivered = {}
 
-    def seek(self, event, is_in_group):
+    def seek(self, event):
         self._before_seek = self._before_seek | self.positions
         self._sought_at = event.time
-        positions = self._partition.positions_at(event.offset)
-        # A SingleConsumer can still give back its batch after a seek that did not move it.
-        ends_batch = is_in_group or positions.isdisjoint(self.positions)
-        self._delivered = {} if ends_batch else dict.fromkeys(self._delivered, False)
-        self.positions = positions
+        self._delivered = {}
+        self.positions = self._partition.positions_at(event.offset)
         self.is_starting = False
 
     def deliver(self, event):
@@ -71,7 +68,6 @@ def _follow_positions(partition):
     """Yield each event with its process's possible positions just before it."""
     readers = collections.defaultdict(lambda: _Reader(partition))
     committed = {BEGINNING}
-    is_in_group = any(event.kind == events.GRANTED for event in partition.events)
     for event in partition.events:
         reader = readers[event.process]
         yield event, reader.expected(event)
@@ -87,7 +83,7 @@ def _follow_positions(partition):
         elif event.kind == events.STARTED:
             reader.start(committed)
         elif event.kind == events.SOUGHT:
-            reader.seek(event, is_in_group)
+            reader.seek(event)
         elif event.kind == events.DELIVERED and event.record_id in partition.offsets:
             reader.deliver(event)
         elif event.kind == events.GIVEN_BACK:

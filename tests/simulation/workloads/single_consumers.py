@@ -84,6 +84,7 @@ class Reader(PollLoops):
         if self.random.random() < 0.3 and "unclean_election" not in self.world.settings.faults:
             self.note_acknowledged(topic)
             self.consumer.acknowledge(topic)
-            for partition, offset in self.consumer.offsets[topic].items() if not self.process.has_crashed else ():
+            saved = self.random.choice([self.consumer.offsets, self.consumer.acknowledged])
+            for partition, offset in saved[topic].items() if topic in saved and not self.process.has_crashed else ():
                 self._store[topic, partition] = offset
                 self.note(events.SAVED, (topic, partition), offset)
