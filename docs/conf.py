@@ -14,3 +14,4 @@ html_theme = "furo"
 html_search_scorer = os.path.join(EXTENSIONS, "search_scorer.js")
 smartquotes = False  # quoted values and messages must survive copying
 exclude_patterns = ["_build"]
+toc_object_entries_show_parents = "hide"  # "process()" fits the sidebar; "ManagedConsumer.process()" does not
