@@ -1,126 +1,298 @@
-"""A request of Tornado's HTTP client that can be aborted. Tornado would keep its socket open until it times out."""
+"""An HTTP request that can be aborted and can use a proxy. Tornado's own client supports neither."""
 
+import contextlib
+import io
+import re
 import socket
 import ssl
 
+import six
+import tornado
 from six.moves.urllib.parse import urlsplit
-from tornado import gen, netutil
-from tornado.httpclient import HTTPClientError
+from tornado import gen, httputil, ioloop, netutil
+from tornado.http1connection import HTTP1Connection, HTTP1ConnectionParameters
+from tornado.httpclient import HTTPRequest, HTTPResponse
 from tornado.iostream import IOStream, SSLIOStream, StreamClosedError
-from tornado.simple_httpclient import SimpleAsyncHTTPClient
 
-from kiel import futures
+from kiel import clock, futures
+from kiel.exc import text_of
+from kiel.http_proxy import ProxyError, ProxySelector
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, List, Optional, Tuple  # noqa: F401
 
+    from kiel.http_proxy import Proxy  # noqa: F401
+
     # (family, socket address)
     Address = Tuple[int, Any]
 
-# Tornado's code for a timeout or a closed connection
-_NO_RESPONSE = 599
 # The delay before a host's next address is also tried (RFC 8305)
 _STAGGER_SECONDS = 0.3
+# The parts of the caller's timeout after which the second route is also tried, and within which it must connect.
+# A firewall may drop its packets, and the caller should still learn why the first route failed.
+_FALLBACK_DELAY_RATIO = 0.25
+_FALLBACK_CONNECT_RATIO = 0.7
+_MAX_HEADER_BYTES = 64 * 1024
+_STATUS_LINE = re.compile(b"HTTP/1\\.[01] +([0-9]{3})")
+_JSON_START = re.compile(b"(?:\xef\xbb\xbf)?\\s*[{[]")
 
 
 class HttpRequest(object):
-    """One request, which follows no redirects. It owns its sockets, and replaces the HTTP client's TCPClient.
+    """One request to a JSON API, which follows no redirects. It may be sent on both routes, so it must be idempotent.
 
     The caller enforces the timeout, by calling ``abort``. `context` applies only to an https URL.
     """
 
-    def __init__(self, url, context, max_response_bytes):
-        # type: (str, Optional[ssl.SSLContext], int) -> None
-        parts = urlsplit(url)
+    def __init__(self, url, context, max_response_bytes, proxies=None):
+        # type: (str, Optional[ssl.SSLContext], int, Optional[ProxySelector]) -> None
         self._url = url
-        self._host = str(parts.hostname)
-        self._port = parts.port or (443 if parts.scheme == "https" else 80)
-        self._context = context if parts.scheme == "https" else None
-        self._max_response_bytes = max_response_bytes
-        self._is_closed = False
-        self._resolving = None  # type: Any
-        self._streams = []  # type: List[IOStream]
-        self._connected = None  # type: Any
+        self._proxies = proxies or ProxySelector()
+        self._attempts = [_Attempt(url, context, max_response_bytes, each) for each in self._proxies.routes(url)]
+        self._proxies.record_route(url, self._attempts[0].proxy)
 
-    def send(self, **options):
-        # type: (**Any) -> Any
-        """Return a Future of the response, whatever its status. `options` are those of Tornado's HTTPRequest."""
-        # The shared client would queue this request behind the application's.
-        client = SimpleAsyncHTTPClient(force_instance=True, max_body_size=self._max_response_bytes)
-        client.tcp_client = self  # type: ignore[assignment]
-        response = self._fetch(client, dict(options, ssl_options=self._context, follow_redirects=False))
+    def send(self, request_timeout=20.0, **options):
+        # type: (float, **Any) -> Any
+        """Return a Future of the response, whatever its status. `request_timeout` is the caller's, in seconds.
 
-        def clean_up(_):
-            # type: (object) -> None
-            self.abort()
-            client.close()
-
+        `options` are ``method``, ``headers``, ``body`` and ``decompress_response``, as for Tornado's HTTPRequest.
+        """
+        request = HTTPRequest(self._url, **options)
+        if len(self._attempts) == 1:
+            response = self._attempts[0].fetch(request)
+        else:
+            response = self._fetch_with_fallback(request, request_timeout)
         # A finally block could also run in a forked child's garbage collection, and disturb the parent's poller.
-        response.add_done_callback(clean_up)
+        response.add_done_callback(lambda _: self.abort())
         return response
 
     def abort(self):
         # type: () -> None
         """Close the sockets. A pending request fails within a few event-loop iterations."""
+        for attempt in self._attempts:
+            attempt.abort()
+
+    @gen.coroutine
+    def _fetch_with_fallback(self, request, timeout):
+        # type: (HTTPRequest, float) -> Any
+        first, second = self._attempts
+        direct, proxied = (first, second) if first.proxy is None else (second, first)
+        assert proxied.proxy is not None
+        second.connect_timeout = _FALLBACK_CONNECT_RATIO * timeout
+
+        @gen.coroutine
+        def ask(attempt):
+            # type: (_Attempt) -> Any
+            try:
+                attempt.response = yield attempt.fetch(request)
+            except Exception as error:  # Tornado raises socket, TLS and HTTP errors.
+                attempt.error = error
+                raise gen.Return((attempt, error))
+            # A direct connection comes first only if it has reached this server before.
+            is_final = attempt is first is direct or _is_from_server(attempt.response)
+            raise gen.Return((attempt, None if is_final else attempt.response))
+
+        chosen, _ = yield futures.first_answer(
+            self._attempts, ask, lambda _: _FALLBACK_DELAY_RATIO * timeout, _Attempt.abort
+        )
+        if chosen is second:
+            reason = "%s failed: %s" % (proxied.proxy.name, proxied.outcome)
+            self._proxies.set_bypass(self._url, reason if chosen is direct else None)
+        chosen = chosen or next((each for each in (direct, proxied) if each.response is not None), None)
+        self._proxies.record_route(self._url, (chosen or proxied).proxy)
+        if chosen is None:
+            reason = "%s; a direct connection also failed: %s" % (proxied.outcome, direct.outcome)
+            raise ProxyError(reason, getattr(proxied.error, "permanent", False))
+        raise gen.Return(chosen.response)
+
+
+def _is_from_server(response):
+    # type: (Any) -> bool
+    """Whether the other route could not do better. Proxies send error pages, and a server may deny one's address."""
+    return response.code < 500 and response.code != 403 and bool(_JSON_START.match(response.body))
+
+
+class _Attempt(object):
+    """Sends a request through `proxy`, or directly if that is None. It owns its sockets."""
+
+    def __init__(self, url, context, max_response_bytes, proxy):
+        # type: (str, Optional[ssl.SSLContext], int, Optional[Proxy]) -> None
+        self.proxy = proxy
+        self.connect_timeout = None  # type: Optional[float]
+        self.response = None  # type: Optional[HTTPResponse]
+        self.error = None  # type: Optional[Exception]
+        self._url = urlsplit(url)
+        self._host = str(self._url.hostname)
+        self._port = self._url.port or (443 if self._url.scheme == "https" else 80)
+        self._context = (context or ssl.create_default_context()) if self._url.scheme == "https" else None
+        self._max_response_bytes = max_response_bytes
+        self._is_closed = False
+        self._resolving = None  # type: Any
+        self._streams = []  # type: List[IOStream]
+        self._alarm = clock.Alarm(ioloop.IOLoop.current(), self.abort)
+
+    @property
+    def outcome(self):
+        # type: () -> str
+        if self.response is not None:
+            return "HTTP %d" % self.response.code
+        if self.error is None or self._is_closed:
+            return "no response"
+        return text_of(self.error) or type(self.error).__name__
+
+    def abort(self):
+        # type: () -> None
         self._is_closed = True
+        self._alarm.stop()
         if self._resolving is not None:
             self._resolving.cancel()
         for stream in self._streams:
             stream.close()
 
     @gen.coroutine
-    def _fetch(self, client, options):
-        # type: (SimpleAsyncHTTPClient, Any) -> Any
-        addresses = yield self._resolve()
-        self._connected, failures = yield futures.first_answer(
-            addresses, self._open, lambda _: _STAGGER_SECONDS, IOStream.close
+    def fetch(self, request):
+        # type: (HTTPRequest) -> Any
+        proxy = self.proxy
+        if self.connect_timeout is not None and not self._is_closed:
+            self._alarm.set_in(self.connect_timeout)
+        try:
+            if proxy is None:
+                stream = yield self._connect(self._host, self._port, self._context)
+            else:
+                proxy.check()
+                stream = yield self._connect(str(proxy.host), proxy.port, None)
+                if self._context is not None:
+                    stream = yield self._tunnel(stream, proxy, self._context)
+            self._alarm.stop()
+            # The server at the end of a tunnel must not get the proxy's credentials.
+            response = yield self._exchange(stream, request, proxy if self._context is None else None)
+        except StreamClosedError as error:
+            raise error.real_error or error
+        if proxy is not None and response.code == 407:
+            raise _refusal(response.code)
+        raise gen.Return(response)
+
+    @gen.coroutine
+    def _connect(self, host, port, context):
+        # type: (str, int, Optional[ssl.SSLContext]) -> Any
+        addresses = yield self._resolve(host, port)
+        stream, failures = yield futures.first_answer(
+            addresses, lambda each: self._open(each, context), lambda _: _STAGGER_SECONDS, IOStream.close
         )
         if failures:
             # A TLS error explains more than another address's refusal.
             raise max((error for _, error in failures), key=lambda each: isinstance(each, ssl.SSLError))
-        try:
-            # Tornado 5 would turn connection errors into responses without a body if raise_error were False.
-            response = yield client.fetch(self._url, **options)
-        except HTTPClientError as error:
-            if error.code == _NO_RESPONSE or error.response is None:
-                raise
-            response = error.response
-        raise gen.Return(response)
+        raise gen.Return(stream)
 
     @gen.coroutine
-    def _resolve(self):
-        # type: () -> Any
-        if netutil.is_valid_ip(self._host):
-            raise gen.Return([(socket.AF_INET6 if ":" in self._host else socket.AF_INET, (self._host, self._port))])
-        self._resolving = gen.convert_yielded(netutil.Resolver().resolve(self._host, self._port, socket.AF_UNSPEC))
+    def _resolve(self, host, port):
+        # type: (str, int) -> Any
+        if self._is_closed:
+            raise StreamClosedError()
+        if netutil.is_valid_ip(host):
+            raise gen.Return([(socket.AF_INET6 if ":" in host else socket.AF_INET, (host, port))])
+        self._resolving = gen.convert_yielded(netutil.Resolver().resolve(host, port, socket.AF_UNSPEC))
         yield futures.ended([self._resolving])
         if self._resolving.cancelled():
             raise StreamClosedError()
         raise gen.Return(self._resolving.result())
 
     @gen.coroutine
-    def _open(self, address):
-        # type: (Address) -> Any
+    def _open(self, address, context):
+        # type: (Address, Optional[ssl.SSLContext]) -> Any
         """Return (a connected stream, None), or (address, the error)."""
         try:
             if self._is_closed:
                 raise StreamClosedError()
             sock = socket.socket(address[0])
-            stream = IOStream(sock) if self._context is None else SSLIOStream(sock, ssl_options=self._context)
+            stream = IOStream(sock) if context is None else SSLIOStream(sock, ssl_options=context)
             self._streams.append(stream)
             yield stream.connect(address[1], server_hostname=self._host)
         except (EnvironmentError, ssl.CertificateError) as error:
             raise gen.Return((address, getattr(error, "real_error", None) or error))
         raise gen.Return((stream, None))
 
-    # -- the TCPClient interface
+    @gen.coroutine
+    def _tunnel(self, stream, proxy, context):
+        # type: (IOStream, Proxy, ssl.SSLContext) -> Any
+        """Return a TLS stream to the server, through an HTTP CONNECT tunnel."""
+        target = ("[%s]:%d" if ":" in self._host else "%s:%d") % (self._host, self._port)
+        futures.keep_quiet(stream.write(_connect_request(target, proxy)))
+        match = _STATUS_LINE.match((yield stream.read_until_regex(b"\r?\n\r?\n", max_bytes=_MAX_HEADER_BYTES)))
+        if match is None:
+            raise ProxyError("the proxy's response is not HTTP; check its port")
+        if not match.group(1).startswith(b"2"):
+            raise _refusal(int(match.group(1)))
+        if stream.closed():
+            raise StreamClosedError()
+        # IOStream.start_tls() hides its stream until the handshake ends, so abort() could not close it.
+        with contextlib.closing(stream.socket.dup()) as duplicate:
+            stream.close()
+            wrapped = context.wrap_socket(duplicate, server_hostname=self._host, do_handshake_on_connect=False)
+        secured = SSLIOStream(wrapped, ssl_options=context)
+        self._streams.append(secured)
+        # This raises if the proxy has reset the connection. SSLIOStream would never start the handshake.
+        wrapped.getpeername()
+        yield secured.wait_for_handshake()
+        raise gen.Return(secured)
 
-    def connect(self, *args, **kwargs):
-        # type: (*object, **object) -> Any
-        if self._connected.closed():
-            raise StreamClosedError(self._connected.error)
-        return futures.resolved(self._connected)
+    @gen.coroutine
+    def _exchange(self, stream, request, proxy):
+        # type: (IOStream, HTTPRequest, Optional[Proxy]) -> Any
+        url = self._url
+        headers = httputil.HTTPHeaders({"Host": url.netloc, "User-Agent": "Tornado/" + tornado.version})
+        headers.update(request.headers)
+        headers["Connection"] = "close"
+        decompress = request.decompress_response is not False
+        if decompress:
+            headers["Accept-Encoding"] = "gzip"
+        if request.body is not None:
+            headers["Content-Length"] = str(len(request.body))
+        target = (url.path or "/") + (url.query and "?" + url.query)
+        if proxy is not None:
+            target = "http://" + url.netloc + target
+            headers.update(proxy.headers)
+        parameters = HTTP1ConnectionParameters(True, max_body_size=self._max_response_bytes, decompress=decompress)
+        stream.set_nodelay(True)
+        connection = HTTP1Connection(stream, True, parameters)
+        connection.write_headers(httputil.RequestStartLine(request.method, target, "HTTP/1.1"), headers, request.body)
+        connection.finish()
+        reader = _ResponseReader(request)
+        yield connection.read_response(reader)
+        if reader.response is None:
+            raise httputil.HTTPInputError("the response is malformed or too large")
+        raise gen.Return(reader.response)
 
-    def close(self):
+
+def _connect_request(target, proxy):
+    # type: (str, Proxy) -> bytes
+    headers = "".join("%s: %s\r\n" % each for each in dict(proxy.headers, Host=target).items())
+    return six.ensure_binary("CONNECT %s HTTP/1.1\r\n%s\r\n" % (target, headers))
+
+
+def _refusal(status):
+    # type: (int) -> ProxyError
+    advice = "; check the user and password in its URL" if status in (401, 407) else ""
+    return ProxyError("the proxy answered HTTP %d%s" % (status, advice), status in (401, 403, 407))
+
+
+class _ResponseReader(httputil.HTTPMessageDelegate):
+    """``response`` is None until it is complete."""
+
+    def __init__(self, request):
+        # type: (HTTPRequest) -> None
+        self.response = None  # type: Optional[HTTPResponse]
+        self._request = request
+        self._body = io.BytesIO()
+
+    def headers_received(self, start_line, headers):
+        # type: (Any, httputil.HTTPHeaders) -> None
+        self._code = start_line.code
+        self._headers = headers
+
+    def data_received(self, chunk):
+        # type: (bytes) -> None
+        self._body.write(chunk)
+
+    def finish(self):
         # type: () -> None
-        self.abort()
+        self.response = HTTPResponse(self._request, self._code, self._headers, self._body)

@@ -10,14 +10,13 @@ import sys
 
 import pytest
 from opentelemetry import context
-from tornado import httpclient, httpserver, simple_httpclient, testing, web
+from tornado import httpclient, httpserver, testing, web
 
 import kiel
-from kiel import http_request, loop_affinity, tracing
+from kiel import loop_affinity, tracing
 from kiel.clients import exit_hooks
 from kiel.clients.share import processing
 from kiel.log_once import LogOnce
-from kiel.schemas import registry_transport
 from kiel.web import TopicStream, TopicStreamHandler
 from kiel.web.active_requests import ActiveRequests
 from tests.support.schemas import async_test
@@ -156,27 +155,6 @@ async def test_allowed_origin_gets_cors_headers_without_tornados_headers_attribu
     async with TopicStream(kiel_cluster.brokers, "events") as stream, serving(Handler, stream=stream) as (_, url):
         response = await httpclient.AsyncHTTPClient().fetch(url, method="OPTIONS", headers={"Origin": ORIGIN})
     assert response.headers["Access-Control-Allow-Origin"] == ORIGIN
-
-
-@pytest.mark.parametrize("is_replaceable, connections", [(True, 1), (False, 2)])
-@async_test
-async def test_registry_request_works_whether_or_not_tcp_client_is_replaceable(
-    is_replaceable, connections, monkeypatch
-):
-    class FixedTcpClient(simple_httpclient.SimpleAsyncHTTPClient):
-        def __setattr__(self, name, value):
-            if not isinstance(value, http_request.HttpRequest):
-                super().__setattr__(name, value)
-
-    if not is_replaceable:
-        monkeypatch.setattr(http_request, "SimpleAsyncHTTPClient", FixedTcpClient)
-    async with serving(Hello) as (server, url):
-        streams = []
-        handle_stream = server.handle_stream
-        server.handle_stream = lambda stream, address: streams.append(stream) or handle_stream(stream, address)
-        assert (await registry_transport.http_fetch(url, None, 30)).body == b"hello"
-        await until(lambda: all(each.closed() for each in streams))
-    assert len(streams) == connections
 
 
 @pytest.mark.parametrize("has_key", [True, False])

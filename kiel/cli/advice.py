@@ -23,6 +23,7 @@ SCRAM = (
 )
 TOKEN = "Check that the token has not expired and that the broker accepts its issuer and audience."
 ISSUER = "kiel has no token to send. Check the OAuth properties in --command-config, and the issuer's log."
+PROXY = "If the issuer is reachable only through an HTTP proxy, check https_proxy, http_proxy and no_proxy."
 KERBEROS = "Check your Kerberos tickets with klist, or obtain one with kinit."
 ODD = "Check the broker log."
 
@@ -44,7 +45,8 @@ def on(stage, error, problem, host, settings):
         return "In an application, %s." % ", ".join(named)
     if stage == "sasl":
         if isinstance(getattr(error, "__cause__", None), TokenError):
-            return ISSUER
+            is_unreachable = "no valid HTTP response" in problem or "timed out" in problem
+            return ISSUER + " " + PROXY if is_unreachable and "token endpoint" in problem else ISSUER
         return _on_sasl(settings.sasl, problem) if isinstance(error, AuthenticationError) else ODD
     if stage == "connect":
         return REFUSED if "refused" in problem else SILENT

@@ -7,8 +7,10 @@ import sys
 import six
 from tornado import gen, ioloop
 
+from kiel import escaping
 from kiel.cli import advice, options, report
 from kiel.cli.examination import examine_all
+from kiel.sasl import oauth
 
 DESCRIPTION = """\
 Check connectivity to the bootstrap brokers, then to every broker that the cluster advertises. The exit status is 0
@@ -57,7 +59,7 @@ def examine_cluster(addresses, settings, show=_keep_quiet):
     """{"ok", "cluster_id", "bootstrap": [finding], "brokers": [finding with "broker" (its id) and "rack"]}
 
     ``bootstrap`` are the `addresses`, and ``brokers`` what the cluster tells its clients. `show` is called with text as
-    soon as there is some.
+    soon as there is some. The result also has "proxy" if an HTTP proxy applied to the token request.
     """
     seen = yield examine_all(addresses, settings)
     named = [seen[address] for address in addresses]
@@ -74,14 +76,17 @@ def examine_cluster(addresses, settings, show=_keep_quiet):
     others = [finding for finding in brokers if finding["address"] not in {each["address"] for each in bootstrap}]
     if others:
         show(report.table("Other advertised addresses", others))
-    raise gen.Return(
-        {
-            "ok": all(finding["ok"] for finding in bootstrap + brokers),
-            "cluster_id": metadata.cluster_id if metadata is not None else None,
-            "bootstrap": bootstrap,
-            "brokers": brokers,
-        }
-    )
+    document = {
+        "ok": all(finding["ok"] for finding in bootstrap + brokers),
+        "cluster_id": metadata.cluster_id if metadata is not None else None,
+        "bootstrap": bootstrap,
+        "brokers": brokers,
+    }
+    proxy_use = oauth.proxy_use(settings.sasl)
+    if proxy_use is not None:
+        document["proxy"] = proxy_use
+        show("The OAuth token request %s.\n\n" % escaping.plain(proxy_use))
+    raise gen.Return(document)
 
 
 def _compare(finding, response, metadata):

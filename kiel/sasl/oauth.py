@@ -8,11 +8,11 @@ from tornado import gen
 from kiel import callback_errors, futures, settings
 from kiel.exc import AuthenticationError, ConfigurationError, text_of
 from kiel.sasl.mechanism import LeasedToken, Mechanism
-from kiel.sasl.token_provider import TokenLease
+from kiel.sasl.token_provider import TokenLease, describe_proxy
 from kiel.sasl.token_sources import TOKEN_SYNTAX, TokenError
 
 if False:  # Python 2.7 has no typing module.
-    from typing import List  # noqa: F401
+    from typing import List, Optional  # noqa: F401
 
 # What Kafka reads, of which some is stricter than RFC 7628.
 _EXTENSION_NAME = re.compile(r"[A-Za-z]+\Z")
@@ -99,6 +99,12 @@ def extension_names(mechanism):
     # type: (object) -> List[str]
     """Return the names of the SASL extensions that `mechanism` sends."""
     return list(mechanism._extensions) if isinstance(mechanism, OAuthBearer) else []  # noqa: SLF001
+
+
+def proxy_use(mechanism):
+    # type: (object) -> Optional[str]
+    """Return how the latest token request of `mechanism` used or bypassed a proxy, or None if none applied."""
+    return describe_proxy(mechanism._token_provider) if isinstance(mechanism, OAuthBearer) else None  # noqa: SLF001
 
 
 def _check_extensions(extensions):

@@ -39,6 +39,10 @@ UNKNOWN_LIFE_SECONDS = 60.0
 REFRESH_WAIT_SECONDS = 1.0
 FIRST_BACKOFF_SECONDS = 0.1
 MAX_BACKOFF_SECONDS = 10.0
+# Issuers meter tokens, so only this many consecutive rejected tokens are replaced without backoff.
+IMMEDIATE_REPLACEMENTS = 2
+FIRST_REJECTION_BACKOFF_SECONDS = 2.0
+MAX_REJECTION_BACKOFF_SECONDS = 60.0
 
 _NEVER = float("inf")
 
@@ -62,6 +66,8 @@ class TokenProvider(object):
     :param ssl_options: a dict or an SSLContext for the issuer. The default trusts the system's CA certificates
     :param urlencode: form-encode the id and secret before Basic authentication, which some issuers require
     :param timeout_ms: the timeout of a token request. Keep it below the clients' `connect_timeout_ms`
+    :param proxy: an :ref:`HTTP proxy <http-proxies>` as ``http://[USER:PASSWORD@]HOST[:PORT]``, or False to connect
+        directly. The default follows ``https_proxy``, ``http_proxy`` and ``no_proxy``
     """
 
     def __init__(
@@ -77,6 +83,7 @@ class TokenProvider(object):
         ssl_options=None,  # type: Union[bool, Dict[str, Any], ssl.SSLContext, None]
         urlencode=False,  # type: bool
         timeout_ms=8000,  # type: float
+        proxy=None,  # type: Union[str, bool, None]
     ):
         # type: (...) -> None
         timeout = settings.number("timeout_ms", timeout_ms, 1) / 1000.0
@@ -84,14 +91,14 @@ class TokenProvider(object):
         credentials = {"client_secret": client_secret, "assertion_file": assertion_file, "assertion": assertion}
         parameters = {"scope": scope, "audience": audience}
         if token_file is not None:
-            others = dict(credentials, url=url, client_id=client_id, ssl_options=ssl_options, **parameters)
+            others = dict(credentials, url=url, client_id=client_id, ssl_options=ssl_options, proxy=proxy, **parameters)
             for name in sorted(name for name, value in others.items() if value is not None):
                 raise ConfigurationError("cannot combine token_file with %s; remove one of them" % name)
             self._cache = _TokenCache(TokenFile("token_file", token_file), timeout)
         elif url is None:
             raise ConfigurationError("TokenProvider requires the url of a token endpoint, or a token_file")
         else:
-            endpoint = TokenEndpoint(url, client_id, credentials, parameters, ssl_options, urlencode, timeout)
+            endpoint = TokenEndpoint(url, client_id, credentials, parameters, ssl_options, urlencode, timeout, proxy)
             self._cache = _TokenCache(endpoint, timeout)
 
     def __call__(self):
@@ -103,15 +110,47 @@ class TokenProvider(object):
         return "<%s for %s>" % (type(self).__name__, self._cache.source.name)
 
 
-class _Token(object):
-    """A token with its refresh and expiry times, by ``clock.now``."""
+def describe_proxy(provider):
+    # type: (object) -> Optional[str]
+    """Return how the latest token request of `provider` used or bypassed a proxy, or None if none applied."""
+    source = provider._cache.source if isinstance(provider, TokenProvider) else None  # noqa: SLF001
+    return source.describe_proxy() if isinstance(source, TokenEndpoint) else None
 
-    def __init__(self, issued, requested_at):
-        # type: (IssuedToken, float) -> None
+
+class _Token(object):
+    """A token with its refresh and expiry times, by ``clock.now``.
+
+    ``rejections`` counts the consecutive rejected tokens, up to and including this one.
+    """
+
+    def __init__(self, issued, requested_at, previous):
+        # type: (IssuedToken, float, Optional[_Token]) -> None
         life = _life_of(issued)
         self.value = issued.value  # type: str
         self.expires_at = requested_at + life
         self.refresh_at = requested_at + (UNKNOWN_LIFE_SECONDS if life == _NEVER else REFRESH_RATIO * life)
+        self.rejections = 0
+        self._requested_at = requested_at
+        self._earlier_rejections = 0 if previous is None else previous.rejections
+
+    def reject(self):
+        # type: () -> None
+        """Expire the token: immediately, or after a backoff if replacing it has not helped before.
+
+        Connections keep sending it during the backoff, so they succeed as soon as the server accepts it.
+        """
+        if self.rejections:
+            return
+        is_recent = clock.now() < self._requested_at + MAX_REJECTION_BACKOFF_SECONDS
+        self.rejections = 1 + (self._earlier_rejections if is_recent else 0)
+        attempt = self.rejections - IMMEDIATE_REPLACEMENTS - 1
+        replace_at = -_NEVER
+        if attempt >= 0:
+            replace_at = clock.now() + backoff.delay(
+                attempt, FIRST_REJECTION_BACKOFF_SECONDS, MAX_REJECTION_BACKOFF_SECONDS, random.random()
+            )
+        self.refresh_at = min(self.refresh_at, replace_at)
+        self.expires_at = min(self.expires_at, replace_at)
 
 
 class TokenLease(Future):  # type: ignore[type-arg]  # not generic on Python 2.7
@@ -131,10 +170,9 @@ class TokenLease(Future):  # type: ignore[type-arg]  # not generic on Python 2.7
 
     def discard(self):
         # type: () -> None
-        """Stop using this token, because a server has rejected it. A newer token is unaffected."""
+        """Have this token replaced, because a server has rejected it. A newer token is unaffected."""
         if self._token is not None:
-            self._token.refresh_at = -_NEVER
-            self._token.expires_at = -_NEVER
+            self._token.reject()
 
     def release(self):
         # type: () -> None
@@ -192,7 +230,7 @@ class _TokenCache(object):
 
     def store(self, issued, requested_at):
         # type: (IssuedToken, float) -> _Token
-        token = _Token(issued, requested_at)
+        token = _Token(issued, requested_at, self._token)
         failure = self._failure
         self._token = token
         self._failure = None

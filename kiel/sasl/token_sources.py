@@ -1,6 +1,7 @@
 """Obtains OAuth access tokens: from a token endpoint (RFC 6749, RFC 7523), or from a file."""
 
 import base64
+import collections
 import json
 import os
 import re
@@ -13,6 +14,7 @@ from tornado import gen, ioloop, netutil
 from kiel import config_file_reader, escaping, settings
 from kiel.certificates import contexts
 from kiel.exc import ConfigurationError, KielError, text_of
+from kiel.http_proxy import ProxyError, ProxySelector
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Dict, List, Optional  # noqa: F401
@@ -30,6 +32,12 @@ TOKEN_SYNTAX = re.compile(r"[A-Za-z0-9._~+/-]+=*\Z")
 _URL = re.compile(r"(https?)://(?:[A-Za-z0-9_.-]+|\[([0-9a-fA-F:.]+)\])(?::([0-9]{1,5}))?(?:[/?][!-\"$-~]*)?\Z")
 _MAX_RESPONSE_BYTES = 1024 * 1024
 _MAX_REASON_LENGTH = 500
+# The fields of OAuth, Okta, RFC 9457 and common API gateways, without case and underscores, in the order shown
+_ERROR_FIELDS = (
+    "error errorcode code title errordescription errorsummary errormessage message description detail errors "
+    "errorcauses"
+).split()
+_HTML_TITLE = re.compile(r"(?i)<title>([^<]*)</title>")
 
 
 class IssuedToken(object):
@@ -77,16 +85,18 @@ class TokenFile(object):
 class TokenEndpoint(object):
     """Sends requests for the client credentials grant. The arguments are those of TokenProvider."""
 
-    def __init__(self, url, client_id, credentials, parameters, ssl_options, urlencode_credentials, timeout):
-        # type: (Any, Any, Dict[str, Any], Dict[str, Any], object, bool, float) -> None
+    def __init__(
+        self, url, client_id, credentials, parameters, ssl_options, urlencode_credentials, timeout, proxy=None
+    ):
+        # type: (Any, Any, Dict[str, Any], Dict[str, Any], object, bool, float, object) -> None
         match = _URL.match(settings.secret("url", url))
         if match is None or not 0 < int(match.group(3) or 1) < 65536 or not _is_ipv6(match.group(2) or "::1"):
             raise ConfigurationError("the token endpoint must be http[s]://HOST[:PORT]/PATH, without credentials")
         uses_tls = match.group(1) == "https"
         if ssl_options is not None and not uses_tls:
             raise ConfigurationError("ssl_options requires a token endpoint that starts with https://")
-        self.name = "the token endpoint %s" % url.partition("?")[0]
         self._url = str(url)
+        self._proxies = ProxySelector(proxy)
         self._timeout = timeout
         self._context = contexts.context("ssl_options", True if uses_tls and ssl_options is None else ssl_options)
         self._form = {"grant_type": b"client_credentials"}
@@ -95,6 +105,18 @@ class TokenEndpoint(object):
         self._secrets = []  # type: List[bytes]
         self._assertion_file = None  # type: Optional[TokenFile]
         self._set_credentials(client_id, credentials, urlencode_credentials)
+
+    @property
+    def name(self):
+        # type: () -> str
+        return "the token endpoint %s%s" % (self._url.partition("?")[0], self._proxies.via(self._url))
+
+    def describe_proxy(self):
+        # type: () -> Optional[str]
+        """Return how the latest request used or bypassed a proxy, or None if none applied."""
+        proxy = self._proxies.latest_route(self._url)
+        reason = self._proxies.bypass_reason(self._url)
+        return "used " + proxy.name if proxy is not None else reason and "connected directly, because " + reason
 
     def _set_credentials(self, client_id, credentials, urlencode_credentials):
         # type: (Any, Dict[str, Any], bool) -> None
@@ -128,7 +150,7 @@ class TokenEndpoint(object):
         if self._assertion_file is not None:
             form["client_assertion"] = (yield self._assertion_file.fetch(on_abort)).value.encode("ascii")
         context = None if self._context is None else (yield contexts.current(self._context))
-        request = HttpRequest(self._url, context, _MAX_RESPONSE_BYTES)
+        request = HttpRequest(self._url, context, _MAX_RESPONSE_BYTES, self._proxies)
         on_abort(request.abort)
         try:
             response = yield request.send(
@@ -136,9 +158,7 @@ class TokenEndpoint(object):
                 headers=dict(self._headers),
                 body=urlencode(sorted(form.items())),
                 decompress_response=False,
-                # These only replace Tornado's default. The provider's own timeout ends first.
-                connect_timeout=2 * self._timeout,
-                request_timeout=2 * self._timeout,
+                request_timeout=self._timeout,
             )
         except Exception as error:  # Tornado raises socket, TLS and HTTP errors.
             raise self._unreachable(error)
@@ -150,7 +170,8 @@ class TokenEndpoint(object):
         if isinstance(error, ssl.CertificateError) or "CERTIFICATE_VERIFY_FAILED" in text:
             advice = "check its host name, and configure its CA separately from the brokers'"
             return TokenError("cannot verify the certificate of %s (%s); %s" % (self.name, text, advice), True)
-        return TokenError("no valid HTTP response from %s: %s" % (self.name, text))
+        permanent = isinstance(error, ProxyError) and error.permanent
+        return TokenError("no valid HTTP response from %s: %s" % (self.name, text), permanent)
 
     def _parse(self, response, assertion):
         # type: (HTTPResponse, Optional[bytes]) -> IssuedToken
@@ -161,20 +182,50 @@ class TokenEndpoint(object):
             return IssuedToken(str(token), document.get("expires_in"))
         if 300 <= status < 400:
             raise TokenError("%s sent a redirect (HTTP %d); configure the final URL" % (self.name, status), True)
-        reason = self._reason(document, assertion)
+        reason = self._redact(_error_text(response, document), assertion)
         if status == 200 and not reason:
             raise TokenError("%s sent no JSON object with a valid access_token; check the URL" % self.name)
         text = "%s answered HTTP %d%s" % (self.name, status, reason and ": " + reason)
         raise TokenError(text, permanent=400 <= status < 500 and status not in (408, 429))
 
-    def _reason(self, document, assertion):
-        # type: (Dict[str, Any], Optional[bytes]) -> str
-        """Return the issuer's error and description, without any credentials that it repeats."""
-        parts = [document.get(name) for name in ("error", "error_description")]
-        text = ": ".join(each for each in parts if each and isinstance(each, six.string_types))
-        for secret in self._secrets if assertion is None else [assertion, quote_plus(assertion).encode("ascii")]:
-            text = text.replace(secret.decode("utf-8"), "[redacted]")
+    def _redact(self, text, assertion):
+        # type: (str, Optional[bytes]) -> str
+        """Return `text` as one short line, without any credentials that it repeats."""
+        secrets = self._secrets if assertion is None else [assertion, quote_plus(assertion).encode("ascii")]
+        proxy = self._proxies.latest_route(self._url)
+        for secret in sorted(secrets + (proxy.secrets if proxy else []), key=len, reverse=True):
+            text = text.replace(secret.decode("utf-8", "replace"), "[redacted]")
         return escaping.plain(" ".join(text.split())[:_MAX_REASON_LENGTH])
+
+
+def _error_text(response, document):
+    # type: (HTTPResponse, Dict[str, Any]) -> str
+    """Return the issuer's explanation, from JSON, plain text or the title of an HTML page."""
+    parts = _error_fields(document)
+    # Any other response may contain a token.
+    if not parts and response.code >= 400:
+        body = response.body.decode("utf-8-sig", "replace").strip()
+        if body.startswith("<"):
+            parts = _HTML_TITLE.findall(body)[:1]
+        elif body.startswith(("{", "[")):
+            values = [value for name, value in sorted(document.items()) if "token" not in name.lower()]
+            parts = [each for each in values if isinstance(each, six.string_types)]
+        else:
+            parts = [body]
+    return ": ".join(collections.OrderedDict.fromkeys(each for each in parts if each))
+
+
+def _error_fields(value, depth=4):
+    # type: (object, int) -> List[str]
+    """Return the strings in the _ERROR_FIELDS of a JSON value, which may be nested."""
+    if isinstance(value, six.string_types):
+        return [value]
+    if isinstance(value, dict):
+        fields = {name.lower().replace("_", ""): each for name, each in value.items()}
+        value = [fields.get(name) for name in _ERROR_FIELDS]
+    if not (isinstance(value, list) and depth):
+        return []
+    return [text for each in value[: len(_ERROR_FIELDS)] for text in _error_fields(each, depth - 1)]
 
 
 def parse_object(data):

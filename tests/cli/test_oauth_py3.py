@@ -7,6 +7,7 @@ from tests.support.consulting import doctor
 from tests.support.loop import on_loop
 from tests.support.scripted import ScriptedBroker
 from tests.support.secrets import PASSWORD, WRONG_PASSWORD, found_in
+from tests.support.tinyproxy import Tinyproxy
 from tests.support.token_issuer import CLIENT_ID, TokenCheck, TokenIssuer
 
 PROPERTIES = """\
@@ -50,3 +51,26 @@ def test_doctor_shows_the_issuers_reason(examine):
         TokenCheck(broker)
         _, text = yield examine(broker, issuer, WRONG_PASSWORD)
     assert "HTTP 401: invalid_client" in text and advice.ISSUER in text and found_in(text) == []
+
+
+@pytest.mark.parametrize("is_allowed, use", [(True, "used"), (False, "connected directly, because")])
+@on_loop()
+def test_doctor_names_the_proxy(examine, monkeypatch, logbook, is_allowed, use):
+    with ScriptedBroker() as broker, TokenIssuer() as issuer, Tinyproxy([issuer.url] * is_allowed, PASSWORD) as proxy:
+        TokenCheck(broker)
+        monkeypatch.setenv("http_proxy", proxy.url)
+        monkeypatch.setenv("no_proxy", "")
+        document, text = yield examine(broker, issuer, PASSWORD)
+    assert document["ok"] and document["proxy"].startswith("%s the proxy http://%s (http_proxy)" % (use, proxy.address))
+    assert "The OAuth token request " + document["proxy"] in text and found_in(text, str(document)) == []
+    logbook.allow("no_proxy")
+
+
+@on_loop()
+def test_doctor_mentions_proxies_if_the_issuer_is_unreachable(examine, monkeypatch):
+    monkeypatch.setenv("http_proxy", "")
+    with ScriptedBroker() as broker, TokenIssuer() as issuer:
+        TokenCheck(broker)
+        issuer.reply = b""
+        document, text = yield examine(broker, issuer, PASSWORD)
+    assert advice.PROXY in text and "proxy" not in document

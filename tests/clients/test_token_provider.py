@@ -45,6 +45,25 @@ def test_rejected_token_is_replaced(sends_challenge, logbook):
     logbook.allow("invalid_token")
 
 
+@on_loop(90)
+def test_lasting_rejections_request_few_tokens_and_delay_no_recovery(logbook):
+    with ScriptedBroker() as broker, TokenIssuer() as issuer:
+        check = TokenCheck(broker)
+        producer = Producer(broker.address, sasl=bearer(issuer))
+        yield producer.connect()
+        check.revoked = issuer.tokens
+        broker.disconnect()
+        sending = producer.produce("t", 1)
+        yield gen.sleep(15)
+        assert 4 <= len(issuer.tokens) <= 7 < len(check.logins)
+        check.revoked = ()
+        start = clock.now()
+        yield sending
+        assert clock.now() < start + 5
+        yield producer.close()
+    logbook.allow("invalid_token")
+
+
 @pytest.mark.parametrize("reply", [http(401), HANG], ids=["401", "hang"])
 @on_loop(90)
 def test_records_wait_through_an_outage_that_outlasts_the_token(reply, logbook):

@@ -149,13 +149,48 @@ def test_late_rejection_does_not_discard_a_newer_token():
         assert (yield provider()) == issuer.tokens[1] and len(issuer.requests) == 2
 
 
+@on_loop()
+def test_rejection_backoff_grows_to_its_limit_and_ends_with_a_lasting_token(monkeypatch):
+    monkeypatch.setattr(token_provider, "FIRST_REJECTION_BACKOFF_SECONDS", 0.2)
+    monkeypatch.setattr(token_provider, "MAX_REJECTION_BACKOFF_SECONDS", 1.6)
+
+    @gen.coroutine
+    def seconds_until_replaced():
+        start = clock.now()
+        rejected = yield provider()
+        while True:
+            lease = provider()
+            if (yield lease) != rejected:
+                raise gen.Return(clock.now() - start)
+            lease.discard()
+            yield gen.sleep(0.01)
+
+    with TokenIssuer() as issuer:
+        provider = provider_of(issuer)
+        for limit in 0, 0, 0.2, 0.4, 0.8, 1.6, 1.6:
+            assert limit / 2 <= (yield seconds_until_replaced()) < limit + 0.1
+        yield gen.sleep(1.7)
+        for limit in 0, 0, 0.2:
+            assert limit / 2 <= (yield seconds_until_replaced()) < limit + 0.1
+
+
 BAD_REPLIES = {
     "refusal": (http(400, {"error": "invalid_scope", "error_description": "No\r\nway"}), "invalid_scope: No way", True),
+    "okta": (
+        http(401, {"errorCode": "invalid_client", "errorSummary": "No id", "errorCauses": [{"errorSummary": "Why"}]}),
+        "HTTP 401: invalid_client: No id: Why",
+        True,
+    ),
+    "nested": (http(403, {"error": {"code": 403, "message": "Disabled"}}), "HTTP 403: Disabled", True),
+    "problem details": (http(400, {"title": "Bad", "detail": "No scope"}), "HTTP 400: Bad: No scope", True),
+    "unknown fields": (http(400, {"why": "Locked", "id_token": TOKEN_HEADER}), "HTTP 400: Locked", True),
+    "plain text": (http(400, b"No such\ntenant\xff"), "HTTP 400: No such tenant", True),
+    "html title": (http(502, b"<html><TITLE>Bad Gateway</TITLE>"), "HTTP 502: Bad Gateway", False),
     "error with 200": (http(200, {"error": "denied"}), "HTTP 200: denied", False),
     "long reason": (http(400, {"error": six.u("\xe4\x1b") * 9999}), "HTTP 400", True),
     "not found": (http(404, b"<html>"), "answered HTTP 404", True),
     "rate limit": (http(429), "answered HTTP 429", False),
-    "outage": (http(503, {"error": [PASSWORD]}), "answered HTTP 503", False),
+    "outage": (http(503, {"error": [5], "token": PASSWORD}), "answered HTTP 503", False),
     "html": (http(200, b"<html>\xff"), "no JSON object with a valid access_token", False),
     "deep json": (http(200, b"[" * 100000), "no JSON object", False),
     "bare token": (http(200, TOKEN_HEADER.encode("ascii")), "no JSON object", False),
@@ -163,8 +198,7 @@ BAD_REPLIES = {
     "invalid token": (http(200, {"access_token": TOKEN_HEADER + "\x01a=b"}), "valid access_token", False),
     "too large": (http(200, b" " * 2000000), "no valid HTTP response", False),
     "truncated": (http(200, {"access_token": TOKEN_HEADER})[:-2], "no valid HTTP response", False),
-    # Tornado 5.1 reports no error for this, so the request times out.
-    "not http": (b"SSH-2.0\r\n\r\n", "the token endpoint", False),
+    "not http": (b"SSH-2.0\r\n\r\n", "no valid HTTP response", False),
     "disconnect": (b"", "no valid HTTP response", False),
     "hang": (HANG, "timed out after 0.5 s", False),
 }

@@ -6,7 +6,6 @@ import logging
 import socket
 
 import pytest
-from tornado import gen, httpclient, simple_httpclient
 
 import kiel
 from kiel import clock
@@ -79,18 +78,11 @@ async def test_outage_is_retried_and_logged_once(kiel_registry, logbook):
 
 
 @async_test
-async def test_closed_connection_is_an_outage_with_tornado_5(kiel_registry, registry, logbook, monkeypatch):
-    @gen.coroutine
-    def report_errors_as_responses(client, url, raise_error=True, **options):
-        error = simple_httpclient.HTTPStreamClosedError("Stream closed")
-        error.response = httpclient.HTTPResponse(httpclient.HTTPRequest(url), 599, error=error)
-        if raise_error:
-            raise error
-        return error.response
-
-    monkeypatch.setattr(simple_httpclient.SimpleAsyncHTTPClient, "fetch", report_errors_as_responses)
-    assert "unreachable" in await failure_after(2, Avro(registry))
-    logbook.expect("Stream closed")
+async def test_closed_connection_is_an_outage(logbook):
+    async with await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0) as server:
+        registry = Registry("http://127.0.0.1:%d" % server.sockets[0].getsockname()[1])
+        assert "unreachable" in await failure_after(2, Avro(registry))
+    logbook.expect("unreachable")
 
 
 def test_push_errors_requires_a_list(kiel_registry):

@@ -48,7 +48,7 @@ class TokenIssuer(tcpserver.TCPServer):
     """Issues JWTs that last `life` seconds, on the current event loop.
 
     It accepts any assertion, and ``credentials``. ``reply`` replaces its responses with bytes, or with HANG.
-    ``tokens`` lists what it has issued, and ``streams`` holds the open connections.
+    ``tokens`` lists what it has issued, ``streams`` holds the open connections, and ``headers`` the latest request's.
     """
 
     def __init__(self, life=100, ssl_context=None, sign=unsigned_jwt):
@@ -58,6 +58,7 @@ class TokenIssuer(tcpserver.TCPServer):
         self.reply = None
         self.delay = 0
         self.requests = []
+        self.headers = None
         self.tokens = []
         self.streams = set()
         self._sign = sign
@@ -77,7 +78,7 @@ class TokenIssuer(tcpserver.TCPServer):
     def handle_stream(self, stream, address):
         self.streams.add(stream)
         try:
-            request = yield _read_request(stream)
+            request, self.headers = yield _read_request(stream)
             self.requests.append(request)
             if self.delay:
                 yield gen.sleep(self.delay)
@@ -111,7 +112,7 @@ def _read_request(stream):
     body = yield stream.read_bytes(int(headers["Content-Length"]))
     basic = headers.get("Authorization")
     credentials = basic and base64.b64decode(basic[len("Basic ") :]).decode("utf-8")
-    raise gen.Return(Request(line.split()[1], credentials, dict(parse_qsl(six.ensure_str(body)))))
+    raise gen.Return((Request(line.split()[1], credentials, dict(parse_qsl(six.ensure_str(body)))), headers))
 
 
 @contextlib.contextmanager

@@ -1,0 +1,59 @@
+"""A real HTTP proxy on loopback, which forwards only to the loopback servers that a test names."""
+
+import os
+import re
+import time
+
+from six.moves.urllib.parse import urlsplit
+
+from tests.support import maven, needs, process
+from tests.support.kafka import free_ports
+
+CONFIG = """\
+Listen 127.0.0.1
+Allow 127.0.0.1
+Port %d
+Timeout 60
+LogLevel Info
+Filter "filter"
+FilterURLs On
+FilterDefaultDeny Yes
+"""
+
+
+class Tinyproxy(object):
+    """Forwards to the servers of `urls`, and answers HTTP 403 for all others. It may require a `password`."""
+
+    def __init__(self, urls, password=None):
+        if not maven.which("tinyproxy"):
+            needs.missing("tinyproxy is not installed: install tinyproxy-bin")
+        (port,) = free_ports(1)
+        self.address = "127.0.0.1:%d" % port
+        self.url = "http://%s%s" % ("ann:%s@" % password if password else "", self.address)
+        servers = [urlsplit(each) for each in urls]
+        assert all(each.hostname in ("127.0.0.1", "localhost") for each in servers)
+        patterns = [r"^\(http://\)\?%s\(/\|$\)" % each.netloc.replace(".", r"\.") for each in servers]
+        self._files = {
+            "config": CONFIG % port + ("BasicAuth ann %s\n" % password if password else ""),
+            "filter": "\n".join(patterns or ["^$"]) + "\n",
+        }
+
+    def __enter__(self):
+        self._server = process.Server("kiel-tinyproxy-")
+        for name, text in self._files.items():
+            with open(os.path.join(self._server.directory, name), "w") as target:
+                target.write(text)
+        self._server.start(["tinyproxy", "-d", "-c", "config"])
+        deadline = time.time() + 60
+        while "Accepting connections" not in self._server.log():
+            assert self._server.running and time.time() < deadline, self._server.log()
+            time.sleep(0.005)
+        return self
+
+    def __exit__(self, *error):
+        self._server.close()
+
+    @property
+    def requests(self):
+        """The (method, target) of each request that it has received."""
+        return re.findall(r"Request \(file descriptor \d+\): (\w+) (\S+)", self._server.log())

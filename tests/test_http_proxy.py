@@ -1,0 +1,263 @@
+"""Token requests through an HTTP proxy: tinyproxy, or a TokenIssuer that plays a faulty one."""
+
+import base64
+import os
+
+import pytest
+import six
+from tornado import gen
+
+from kiel import ConfigurationError, http_request
+from kiel.http_proxy import ProxySelector
+from kiel.sasl import TokenError, TokenProvider
+from tests.support.certificates import Authority, server_context
+from tests.support.loop import on_loop
+from tests.support.secrets import PASSWORD, WRONG_PASSWORD, found_in, kept_by
+from tests.support.tinyproxy import Tinyproxy
+from tests.support.token_issuer import CLIENT_ID, HANG, TokenIssuer, http
+from tests.support.waiting import failure, until
+
+
+@pytest.fixture(autouse=True)
+def variables(monkeypatch):
+    """A function that sets environment variables. The test starts without proxy variables."""
+    for name in [each for each in os.environ if each.lower().endswith("_proxy")]:
+        monkeypatch.delenv(name)
+    return lambda **values: [monkeypatch.setenv(name, value) for name, value in values.items()]
+
+
+class Endpoint(object):
+    """Creates issuers and their providers for one URL scheme."""
+
+    def __init__(self, scheme, directory):
+        self.variable = scheme + "_proxy"
+        self._authority = Authority(directory) if scheme == "https" else None
+
+    def issuer(self, hosts=("localhost",)):
+        issuer = TokenIssuer(ssl_context=self._authority and server_context(self._authority.issue("issuer", hosts)))
+        # Python 2.7 cannot verify an IP address.
+        issuer.url = issuer.url.replace("127.0.0.1", "localhost")
+        return issuer
+
+    def provider(self, url, **options):
+        options.setdefault("timeout_ms", 100000)
+        trust = self._authority and {"ca_certs": self._authority.path}
+        return TokenProvider(url, CLIENT_ID, PASSWORD, ssl_options=trust, **options)
+
+
+@pytest.fixture(params=["http", "https"])
+def endpoint(request, tmpdir):
+    return Endpoint(request.param, str(tmpdir))
+
+
+def url_of(fake_proxy, credentials=""):
+    return "http://" + credentials + fake_proxy.url.split("/")[2]
+
+
+@gen.coroutine
+def aborted_attempts():
+    """They end within a few event-loop iterations."""
+    for _ in range(50):
+        yield gen.moment
+
+
+@gen.coroutine
+def new_token(provider):
+    lease = provider()
+    token = yield lease
+    lease.discard()
+    raise gen.Return(token)
+
+
+@pytest.mark.parametrize("is_setting", [False, True])
+@on_loop()
+def test_token_is_requested_through_a_proxy_with_credentials(endpoint, variables, refusing_address, is_setting):
+    with endpoint.issuer() as issuer, Tinyproxy([issuer.url], PASSWORD) as proxy:
+        variables(**{endpoint.variable: refusing_address if is_setting else proxy.url})
+        variables(no_proxy="*" if is_setting else "example.com")
+        provider = endpoint.provider(issuer.url + "?a=b", proxy=proxy.url if is_setting else None)
+        assert [(yield provider())] == issuer.tokens
+        tunnel = "CONNECT", issuer.url.split("/")[2]
+        assert proxy.requests == [tunnel if issuer.url.startswith("https") else ("POST", issuer.url + "?a=b")]
+    assert issuer.requests[0].path == "/token?a=b"
+    assert proxy.address in repr(provider) and found_in(*map(repr, kept_by(provider))) == []
+
+
+@on_loop()
+def test_tunnel_hides_proxy_credentials_from_the_server_and_verifies_its_host_name(tmpdir, logbook):
+    endpoint = Endpoint("https", str(tmpdir))
+    with endpoint.issuer() as issuer, endpoint.issuer(["issuer.test"]) as other:
+        with Tinyproxy([issuer.url, other.url], PASSWORD) as proxy:
+            yield endpoint.provider(issuer.url, proxy=proxy.url)()
+            error = yield failure(endpoint.provider(other.url, proxy=proxy.url)())
+            yield until(lambda: not other.streams)
+    assert "Authorization" in issuer.headers and "Proxy-Authorization" not in issuer.headers
+    assert "cannot verify the certificate" in str(error) and error.permanent and other.requests == []
+    logbook.allow_tls_failures()
+
+
+@pytest.mark.parametrize("password, reason", [(WRONG_PASSWORD, "HTTP 40"), (None, "HTTP 407; check the user")])
+@on_loop()
+def test_proxy_setting_has_no_fallback(endpoint, password, reason):
+    with endpoint.issuer() as issuer, Tinyproxy([issuer.url], PASSWORD) as proxy:
+        url = proxy.url.replace(PASSWORD, password) if password else "http://" + proxy.address
+        error = yield failure(endpoint.provider(issuer.url, proxy=url)())
+    assert reason in str(error) and proxy.address in str(error) and error.permanent and issuer.requests == []
+
+
+@pytest.mark.parametrize("fault", ["filter", "credentials", "down", "socks"])
+@on_loop()
+def test_issuer_is_reached_directly_if_the_environments_proxy_fails(
+    endpoint, variables, refusing_address, logbook, fault
+):
+    with endpoint.issuer() as issuer, Tinyproxy([], PASSWORD) as proxy:
+        urls = {
+            "filter": proxy.url,
+            "credentials": proxy.url.replace(PASSWORD, WRONG_PASSWORD),
+            "down": "ann:%s@%s" % (PASSWORD, refusing_address),
+            "socks": proxy.url.replace("http", "socks5"),
+        }
+        variables(**{endpoint.variable: urls[fault]})
+        provider = endpoint.provider(issuer.url)
+        assert [(yield new_token(provider)), (yield new_token(provider))] == issuer.tokens
+        issuer.reply = http(503, b"maintenance")
+        assert str((yield failure(provider()))).endswith("/token answered HTTP 503: maintenance")
+        assert len(proxy.requests) == (1 if fault in ("filter", "credentials") else 0)
+    (warning,) = logbook.expect("add it to no_proxy")
+    assert endpoint.variable in warning and "Proxy-Authorization" not in issuer.headers
+
+
+@pytest.mark.parametrize(
+    "reply",
+    [HANG, b"", http(200, b"<html>Blocked"), http(403, {"error": "address"}), http(502)],
+    ids=["hang", "disconnect", "page", "403", "502"],
+)
+@on_loop()
+def test_issuer_is_reached_directly_if_the_proxy_hangs_or_answers_for_it(variables, logbook, monkeypatch, reply):
+    if reply is HANG:
+        monkeypatch.setattr(http_request, "_FALLBACK_DELAY_RATIO", 0.001)
+    with TokenIssuer() as issuer, TokenIssuer() as proxy:
+        proxy.reply = reply
+        variables(http_proxy=url_of(proxy))
+        assert [(yield TokenProvider(issuer.url, CLIENT_ID, PASSWORD, timeout_ms=100000)())] == issuer.tokens
+        yield until(lambda: not proxy.streams)
+        yield aborted_attempts()
+    logbook.expect("add it to no_proxy")
+
+
+@on_loop()
+def test_proxy_is_used_again_once_direct_connections_fail(variables, logbook):
+    with TokenIssuer() as issuer, TokenIssuer() as proxy:
+        variables(http_proxy=url_of(proxy))
+        provider = TokenProvider(issuer.url, CLIENT_ID, PASSWORD, timeout_ms=100000)
+        proxy.reply = http(502)
+        assert [(yield new_token(provider))] == issuer.tokens
+        proxy.reply = None
+        issuer.reply = b""
+        assert [(yield new_token(provider)), (yield new_token(provider))] == proxy.tokens
+    assert len(issuer.requests) == 2
+    logbook.expect("add it to no_proxy")
+
+
+@on_loop()
+def test_issuers_refusal_through_the_proxy_is_not_repeated_directly(endpoint, variables):
+    with endpoint.issuer() as issuer, Tinyproxy([issuer.url]) as proxy:
+        issuer.credentials = "other"
+        variables(**{endpoint.variable: proxy.url})
+        error = yield failure(endpoint.provider(issuer.url)())
+    assert "invalid_client" in str(error) and proxy.address in str(error) and len(issuer.requests) == 1
+
+
+@on_loop()
+def test_error_explains_both_routes(endpoint, variables, refusing_address):
+    url = "%s://%s/token" % (endpoint.variable.split("_")[0], refusing_address)
+    with Tinyproxy([url], PASSWORD) as proxy:
+        variables(**{endpoint.variable: proxy.address})
+        error = yield failure(endpoint.provider(url)())
+    assert "via the proxy http://%s (%s)" % (proxy.address, endpoint.variable) in str(error) and error.permanent
+    assert "HTTP 407" in str(error) and "a direct connection also failed" in str(error)
+
+
+@on_loop()
+def test_proxys_error_is_reported_although_the_direct_connection_hangs(tmpdir, variables, monkeypatch):
+    monkeypatch.setattr(http_request, "_FALLBACK_CONNECT_RATIO", 0.001)
+    # This issuer never answers a TLS handshake.
+    with TokenIssuer() as issuer, Tinyproxy([], PASSWORD) as proxy:
+        issuer.handle_stream = lambda stream, _: issuer.streams.add(stream)
+        variables(https_proxy=proxy.address)
+        error = yield failure(Endpoint("https", str(tmpdir)).provider(issuer.url.replace("http", "https"))())
+    assert "HTTP 407" in str(error) and str(error).endswith("also failed: no response")
+
+
+@pytest.mark.parametrize("greeting", [b"", b"HTTP/1.1 200 OK\r\n\r\n"], ids=["connect", "handshake"])
+@on_loop()
+def test_abandoned_request_closes_its_tunnel_and_starts_no_fallback(tmpdir, variables, greeting):
+    endpoint = Endpoint("https", str(tmpdir))
+    waiting = []
+
+    @gen.coroutine
+    def hang(stream, _):
+        yield stream.read_until(b"\r\n\r\n")
+        if greeting:
+            yield stream.write(greeting)
+            yield stream.read_bytes(1)
+        waiting.append(stream.read_until_close())
+
+    with endpoint.issuer() as issuer, TokenIssuer() as proxy:
+        proxy.handle_stream = hang
+        variables(https_proxy=url_of(proxy))
+        lease = endpoint.provider(issuer.url)()
+        yield until(lambda: waiting)
+        lease.release()
+        yield waiting
+        assert isinstance((yield failure(lease)), TokenError)
+        yield aborted_attempts()
+        assert not issuer.streams and not issuer.requests
+
+
+@on_loop()
+def test_proxy_credentials_that_a_response_repeats_are_redacted(refusing_address):
+    basic = base64.b64encode(b"ann:" + six.b(WRONG_PASSWORD))
+    with TokenIssuer() as proxy:
+        proxy.reply = http(502, six.b(WRONG_PASSWORD) + b" " + basic)
+        url = url_of(proxy, "ann:%s@" % WRONG_PASSWORD)
+        error = yield failure(TokenProvider("http://" + refusing_address, CLIENT_ID, PASSWORD, proxy=url)())
+    assert str(error).endswith("HTTP 502: [redacted] [redacted]")
+
+
+@pytest.mark.parametrize(
+    "environment, host",
+    [
+        ({}, None),
+        ({"http_proxy": "a"}, None),
+        ({"HTTPS_PROXY": "a:3128"}, "a"),
+        ({"https_proxy": "http://[::1]:3128/"}, "::1"),
+        ({"https_proxy": ""}, None),
+        ({"https_proxy": "a", "no_proxy": "*"}, None),
+        ({"https_proxy": "a", "NO_PROXY": "other, .example.com"}, None),
+        ({"https_proxy": "a", "no_proxy": "login.example.com:8443"}, None),
+        ({"https_proxy": "a", "no_proxy": "ample.com"}, "a"),
+    ],
+)
+def test_variables_follow_urllibs_rules(variables, environment, host):
+    variables(**environment)
+    url = "https://login.example.com:8443/token"
+    assert [each and each.host for each in ProxySelector().routes(url)] == ([host, None] if host else [None])
+    assert ProxySelector(False).routes(url) == [None]
+
+
+@pytest.mark.parametrize("given, sent", [("a%40b:c%2F", b"a@b:c/"), ("a:p@s/s:#", b"a:p@s/s:#"), ("a", b"a:")])
+def test_credentials_may_be_percent_encoded(given, sent):
+    (proxy,) = ProxySelector("http://%s@proxy" % given).routes("http://registry")
+    assert proxy.headers == {"Proxy-Authorization": "Basic " + six.ensure_str(base64.b64encode(sent))}
+    assert proxy.name == "the proxy http://proxy:80 (proxy setting)"
+
+
+@pytest.mark.parametrize(
+    "setting",
+    [True, 0, "", {}, "proxy:3128", "https://a:%s@proxy", "socks5://a:%s@proxy", "http://a:%s", "http://a:%s@b:0"],
+)
+def test_invalid_setting_is_rejected_without_showing_it(setting):
+    with pytest.raises(ConfigurationError, match="proxy must be http://") as caught:
+        ProxySelector(setting % PASSWORD if "%s" in str(setting) else setting)
+    assert found_in(str(caught.value)) == []
