@@ -23,6 +23,11 @@ CALLBACK_STORE = "post_rebalance_callback with its own store"
 
 
 async def run(world):
+    await run_group(world, Member, events.observe_coordinator, _remove_members)
+
+
+async def run_group(world, member_class, observe_response, disturb_members):
+    """The arguments depend on who coordinates the group. ``disturb_members(world)`` returns when the faults end."""
     random = world.random("group")
     ways = [AUTOMATIC] * 5 + [ALSO_EXPLICIT, MANUAL] * 2 + [INHERITED_STEPS]
     # An application's own store has no leader epochs, so it cannot detect log truncation.
@@ -34,13 +39,13 @@ async def run(world):
 
     async def main(name, finished, process):
         if not finished.is_set():
-            await Member(process, habits, way, store).main(finished)
+            await member_class(process, habits, way, store).main(finished)
 
     async def write():
         rejections = [_reject_commits(world)] if way in (MANUAL, ALSO_EXPLICIT) and random.random() < 0.5 else []
-        await asyncio.gather(LogFeed(world).run(), _deploy(world, random), _remove_members(world), *rejections)
+        await asyncio.gather(LogFeed(world).run(), _deploy(world, random), disturb_members(world), *rejections)
 
-    with registered(world.cluster.on_response, events.observe_coordinator):
+    with registered(world.cluster.on_response, observe_response):
         await groups.run_members(world, write(), main, functools.partial(has_caught_up, world), counts=[2, 2, 3])
         await asyncio.gather(*(process.task for process in world.processes))
 
@@ -86,6 +91,8 @@ async def _reject_commits(world):
 class Member(PollLoops):
     """`store` is {(topic, partition): offset}, which all members share."""
 
+    CLIENT = kiel.ManagedConsumer
+
     def __init__(self, process, habits, way, store):
         super().__init__(process, habits)
         self._way = way
@@ -96,8 +103,7 @@ class Member(PollLoops):
         random = self.random
         settings = self.world.settings
         topics = list(settings.topics)
-        self.consumer = await groups.connect_consumer(
-            self.process,
+        self.consumer = await self.connect(
             topics,
             self._consumer_class(),
             deserializer=self.deserialize,
@@ -111,6 +117,9 @@ class Member(PollLoops):
         )
         await self.run(random.choice([[None], topics]), finished)
         await asyncio.gather(*self._commits)
+
+    def connect(self, topics, kind, **settings):
+        return groups.connect_consumer(self.process, topics, kind, **settings)
 
     async def _inject_fault(self, step):
         """The application's own steps are sometimes slow, and fail until the faults end."""
@@ -147,7 +156,7 @@ class Member(PollLoops):
         member = self
         has_store = self._way == OVERRIDE_STORE
 
-        class Subclass(kiel.ManagedConsumer):
+        class Subclass(self.CLIENT):
             async def determine_coordinator(self):
                 await member._inject_fault("determine_coordinator")
                 return await super().determine_coordinator()
@@ -168,7 +177,7 @@ class Member(PollLoops):
                     for partition, offset in offsets.items():
                         member._save((topic, partition), offset)
 
-        return Subclass if has_store or self._way == INHERITED_STEPS else kiel.ManagedConsumer
+        return Subclass if has_store or self._way == INHERITED_STEPS else self.CLIENT
 
     # Commits
 
