@@ -91,3 +91,10 @@ def eventually(condition):
     while not condition():
         assert time.monotonic() < deadline, "the condition did not hold within a minute"
         time.sleep(0.2)
+
+
+def printed_commands(stderr, purpose="To undo"):
+    """Return the arguments of each command that a command printed for this purpose, as bash parses them."""
+    lines = [line.partition(" options: ")[2] for line in stderr.splitlines() if line.startswith(purpose)]
+    script = "kiel() { printf '%s\\0' \"$@\"; }; "
+    return [subprocess.check_output(["bash", "-c", script + line]).decode().split("\0")[:-1] for line in lines]

@@ -7,7 +7,7 @@ import functools
 from typing import Any, Callable, Dict, Iterable, List
 
 from kiel import Acl, Admin
-from kiel.cli.commands import command_runner, output
+from kiel.cli.commands import changes, command_runner, output
 from kiel.clients.admin.acls_and_users import OPERATIONS, PATTERNS, PERMISSIONS, RESOURCES
 from kiel.exc import ConfigurationError
 
@@ -99,7 +99,19 @@ async def _list(args: argparse.Namespace, admin: Admin) -> None:
 
 async def _add(args: argparse.Namespace, admin: Admin) -> None:
     acls = _exact_acls(args)
-    await admin.create_acls(acls)
+    shared = {name: value for name, value in acls[0]._asdict().items() if name not in ("principal", "operation")}
+    existing = await changes.current(admin, "the ACLs", admin.list_acls(**shared))
+
+    def report() -> None:
+        for acl in () if existing is None else acls:
+            # Undoing must not remove an ACL that existed before.
+            if acl in (existing or ()):
+                output.note("the ACL %s already exists; unchanged" % _rule(acl))
+            else:
+                changes.show_undo("acls remove", [], ["--exact", *_options(acl)])
+
+    with changes.reported(report):
+        await admin.create_acls(acls)
     _show(args, acls)
 
 
@@ -117,16 +129,32 @@ async def _remove(args: argparse.Namespace, admin: Admin) -> None:
         if warnings and not args.exact:
             output.warn("to keep these rules, pass --exact, or --permission allow --pattern literal")
         command_runner.confirm(args, "Remove %d matching ACL(s)?" % len(found))
+        # This comes first, because the removal may fail for only some ACLs.
+        listed = dict.fromkeys(found)
+        for acl in listed:
+            changes.show_undo("acls add", [], _options(acl))
         found = [acl for each in filters for acl in await admin.delete_acls(**each)]
+        for acl in found:
+            if acl not in listed:
+                output.warn("also removed the ACL %s, which was added in the meantime" % _rule(acl))
+                changes.show_undo("acls add", [], _options(acl))
     if args.json:
         _show(args, found)
     elif not found:
         output.show("no ACLs match the filter")
 
 
+def _options(acl: Acl) -> List[str]:
+    return ["--%s=%s" % item for item in acl._asdict().items()]
+
+
+def _rule(acl: Acl) -> str:
+    return "(%s %s on %s %s)" % (acl.principal, acl.operation, acl.resource, acl.name)
+
+
 def _side_effects(acl: Acl) -> Iterable[str]:
     """Describe how removing an ACL does more than revoke access to one resource."""
-    rule = "(%s %s on %s %s)" % (acl.principal, acl.operation, acl.resource, acl.name)
+    rule = _rule(acl)
     if acl.permission == "deny":
         yield "removing the DENY rule %s may grant access" % rule
     if acl.pattern == "prefixed":

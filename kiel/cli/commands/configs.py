@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import argparse
 import difflib
+from typing import Mapping, Optional
 
 from kiel import Admin
-from kiel.cli.commands import command_runner, output
-from kiel.clients.admin.configs import KINDS, OWN
+from kiel.cli.commands import changes, command_runner, output
+from kiel.clients.admin.configs import KINDS, OWN, Config
 from kiel.exc import ConfigurationError
 
 
@@ -36,11 +37,13 @@ async def _describe(args: argparse.Namespace, admin: Admin) -> None:
 
 
 async def _set(args: argparse.Namespace, admin: Admin) -> None:
-    changes = command_runner.parse_configs(args.settings)
-    if args.action != "set" and len(changes) < len(args.settings):
+    values = command_runner.parse_configs(args.settings)
+    if args.action != "set" and len(values) < len(args.settings):
         raise ConfigurationError("name each config once, and separate its items with commas")
-    await admin.alter_configs(args.kind, {args.name: changes}, operation=args.action)
-    command_runner.done(args, "set" if args.action == "set" else args.action + "ed", list(changes))
+    found = await changes.current(admin, "the configs", admin.describe_configs(args.kind, args.name))
+    with changes.reported(lambda: _report(args, found[args.name], values) if found else None):
+        await admin.alter_configs(args.kind, {args.name: values}, operation=args.action)
+    command_runner.done(args, "set" if args.action == "set" else args.action + "ed", list(values))
 
 
 async def _unset(args: argparse.Namespace, admin: Admin) -> None:
@@ -53,8 +56,54 @@ async def _unset(args: argparse.Namespace, admin: Admin) -> None:
             similar = difflib.get_close_matches(name, current, 1)
             hint = "did you mean %s?" % similar[0] if similar else "see `kiel configs describe --all`"
             raise ConfigurationError("topic %s has no config %s; %s" % (args.name, output.plain(name), hint))
-    await admin.alter_configs(args.kind, {args.name: dict.fromkeys(args.settings)})
+    values = dict.fromkeys(args.settings)
+    overrides = {name: None for name in values if _is_override(args, current.get(name))}
+    with changes.reported(lambda: _report(args, current, overrides)):
+        await admin.alter_configs(args.kind, {args.name: values})
     command_runner.done(args, "unset", args.settings)
     for name in args.settings:
-        if name not in current or current[name].source != (args.kind if args.name else "all brokers"):
+        if name not in overrides:
             output.warn("%s %s had no override for %s" % (args.kind, args.name or "defaults", name))
+
+
+def _is_override(args: argparse.Namespace, config: Optional[Config]) -> bool:
+    """Whether a config is set on the resource itself, and not inherited."""
+    return config is not None and config.source == (args.kind if args.name else "all brokers")
+
+
+def _report(args: argparse.Namespace, before: Mapping[str, Config], values: Mapping[str, Optional[str]]) -> None:
+    """Show each config before and after, and the commands that restore the overrides."""
+    restored = []
+    added = []
+    for name, value in values.items():
+        old = before.get(name)
+        changes.show(name, _text_before(args, old), _text_after(args.action, old, value))
+        if old is None or not _is_override(args, old):
+            added.append(name)
+        elif old.value is None:
+            changes.show_irreversible("Kafka does not reveal the previous value of %s" % name)
+        else:
+            restored.append("%s=%s" % (name, old.value))
+    for action, words in ("set", restored), ("unset", added):
+        if words:
+            changes.show_undo("configs " + action, [args.kind, args.name, *words])
+
+
+def _text_before(args: argparse.Namespace, old: Optional[Config]) -> str:
+    if old is None or (old.value is None and not _is_override(args, old)):
+        return "(default)"
+    text = "(secret)" if old.is_secret else old.value or '""'
+    return text if _is_override(args, old) else "%s (%s)" % (text, old.source)
+
+
+def _text_after(action: str, old: Optional[Config], value: Optional[str]) -> str:
+    if value is None:
+        return "(default)"
+    # A config that Kafka does not describe may be a secret too.
+    if old is None or old.is_secret:
+        return "(new value)"
+    if action != "set":
+        items, given = ([each.strip() for each in text.split(",") if each.strip()] for text in (old.value or "", value))
+        kept = dict.fromkeys(items + given) if action == "append" else [each for each in items if each not in given]
+        value = ",".join(kept)
+    return value or '""'

@@ -6,11 +6,13 @@ import argparse
 import asyncio
 import datetime
 import sys
-from typing import Tuple
+from typing import Dict, Tuple
 
 from kiel import Admin
-from kiel.cli.commands import command_runner, offset_reset, output
-from kiel.clients.admin.groups import NOT_FOUND, GroupMember
+from kiel.cli.commands import changes, command_runner, offset_reset, output
+from kiel.cli.commands.records import offset_bounds
+from kiel.clients.admin import OffsetAndMetadata
+from kiel.clients.admin.groups import NOT_FOUND, SHARE, GroupMember
 from kiel.clients.admin.per_resource_results import Results, checked, successes
 from kiel.exc import BrokerError, UsageError
 
@@ -103,13 +105,24 @@ async def _delete_offsets(args: argparse.Namespace, admin: Admin) -> None:
     if missing:
         raise UsageError("group %s has no committed offsets for %s" % (args.group, ", ".join(missing)))
     offsets = {topic: committed[topic] for topic in args.topics}
+    _show_deleted_offsets(args.group, offsets)
     command_runner.confirm(args, "Delete the offsets of group %s for %s?" % (args.group, ", ".join(offsets)))
     offset_reset.show_undo(args.group, offsets)
     await admin.delete_offsets(args.group, offsets)
     command_runner.done(args, "deleted", list(offsets), "offsets deleted")
 
 
+def _show_deleted_offsets(group: str, offsets: Dict[str, Dict[int, OffsetAndMetadata]]) -> None:
+    for topic, each in offsets.items():
+        before = offset_bounds.abridged(["%d=%d" % (number, to.offset) for number, to in each.items()])
+        changes.show("group %s, offsets of %s" % (group, topic), before, "none")
+
+
 async def _remove_members(args: argparse.Namespace, admin: Admin) -> None:
+    for group in (await changes.current(admin, "the members", admin.describe_groups(args.group)) or {}).values():
+        kept = [each for each in group.members if args.members and not {each.id, each.instance_id} & {*args.members}]
+        changes.show("group %s, members" % args.group, len(group.members), len(kept))
+    changes.show_irreversible("a removed member must rejoin, which a running one does automatically")
     members = "members %s" % ", ".join(args.members) if args.members else "all members"
     command_runner.confirm(args, "Remove %s from group %s?" % (members, args.group))
     await admin.remove_members(args.group, args.members or None)
@@ -117,5 +130,22 @@ async def _remove_members(args: argparse.Namespace, admin: Admin) -> None:
 
 
 async def _delete(args: argparse.Namespace, admin: Admin) -> None:
+    names = list(dict.fromkeys(args.groups))
+    saved = await asyncio.gather(
+        *[changes.current(admin, "the offsets of group " + name, _restorable_offsets(admin, name)) for name in names]
+    )
     command_runner.confirm(args, "Delete %s, including all committed offsets?" % ", ".join(args.groups))
+    for name, offsets in zip(names, saved):
+        if offsets:
+            offset_reset.show_undo(name, offsets)
     await command_runner.do(args, "deleted", args.groups, admin.delete_groups(args.groups))
+
+
+async def _restorable_offsets(admin: Admin, group: str) -> Dict[str, Dict[int, OffsetAndMetadata]]:
+    """Show the offsets that deleting a group removes, and return those that a reset can restore."""
+    offsets = await admin.committed(group, metadata=True)
+    _show_deleted_offsets(group, offsets)
+    if offsets and (await admin.describe_groups(group))[group].kind == SHARE:
+        changes.show_irreversible("resetting the offsets would recreate share group %s as a consumer group" % group)
+        return {}
+    return offsets

@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import argparse
 import re
-import shlex
-import sys
 from typing import Dict, List, Mapping, Optional, Union
 from urllib.parse import quote, unquote
 
 from kiel import Admin, settings
-from kiel.cli.commands import command_runner, output
+from kiel.cli.commands import changes, command_runner, output
 from kiel.cli.commands.records import offset_bounds
 from kiel.clients.admin import OffsetAndMetadata
 from kiel.exc import ConfigurationError
@@ -71,7 +69,7 @@ def _without_metadata(offsets: Offsets) -> Dict[str, Dict[int, Optional[int]]]:
 
 def show_undo(group: str, offsets: Mapping[str, Mapping[int, Optional[OffsetAndMetadata]]]) -> None:
     """Print the command that restores `offsets` and their commit metadata on stderr."""
-    words = ["kiel", "groups", "reset", group]
+    words = []
     for topic, each in offsets.items():
         pairs = [
             "%d=none" % number if to is None else "%d=%d:%s" % (number, to.offset, quote(to.metadata, safe="+/=:"))
@@ -79,7 +77,7 @@ def show_undo(group: str, offsets: Mapping[str, Mapping[int, Optional[OffsetAndM
         ]
         for start in range(0, len(pairs), PARTITIONS_PER_ARGUMENT):
             words.append("--offsets=%s:%s" % (topic, ",".join(pairs[start : start + PARTITIONS_PER_ARGUMENT])))
-    sys.stderr.write("To undo, run with the same connection options: %s\n" % output.plain(shlex.join(words)))
+    changes.show_undo("groups reset", [group], words)
 
 
 def _default_topics(args: argparse.Namespace, names: List[str]) -> List[str]:

@@ -24,10 +24,14 @@ def show(text: str) -> None:
     sys.stdout.write(text.encode(encoding, "backslashreplace").decode(encoding) + "\n")
 
 
-def warn(text: str) -> None:
-    """Print a warning on stderr, after any output so far."""
+def note(text: str) -> None:
+    """Print a line on stderr, after any output so far."""
     sys.stdout.flush()
-    sys.stderr.write("warning: %s\n" % plain(text))
+    sys.stderr.write(plain(text) + "\n")
+
+
+def warn(text: str) -> None:
+    note("warning: " + text)
 
 
 def time_text(milliseconds: Optional[int]) -> Optional[str]:

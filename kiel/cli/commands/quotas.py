@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import argparse
+from typing import Mapping, Optional, Union
 
 from kiel import Admin, settings
-from kiel.cli.commands import command_runner, output
+from kiel.cli.commands import changes, command_runner, output
 from kiel.clients.admin import DEFAULT_ENTITY, QuotaEntity
 from kiel.exc import ConfigurationError
 
@@ -14,6 +15,9 @@ QUOTAS = (
     "or connection_creation_rate for --ip"
 )
 
+# In the order of QuotaEntity's fields.
+ENTITY_FLAGS = "--user", "--client-id", "--ip"
+
 
 def add_to(commands: command_runner.Subparsers) -> None:
     action = command_runner.actions(commands, "quotas", "list, set and unset client quotas")
@@ -21,7 +25,7 @@ def add_to(commands: command_runner.Subparsers) -> None:
     changed = action("set", _set, "set quotas for a user, a client id, both, or an IP address")
     removed = action("unset", _unset, "remove quotas")
     for parser in (listed, changed, removed):
-        for flag, text in (("--user", "user name"), ("--client-id", "client id"), ("--ip", "IP address")):
+        for flag, text in zip(ENTITY_FLAGS, ("user name", "client id", "IP address")):
             parser.add_argument(flag, help="%s, or '%s' for the default quota" % (text, DEFAULT_ENTITY))
     changed.add_argument("quotas", metavar="QUOTA=VALUE", nargs="+", help=QUOTAS)
     removed.add_argument("quotas", metavar="QUOTA", nargs="+", help=QUOTAS)
@@ -36,9 +40,7 @@ def _entity(args: argparse.Namespace) -> QuotaEntity:
 async def _list(args: argparse.Namespace, admin: Admin) -> None:
     found = await admin.describe_quotas(args.user, args.client_id, args.ip)
     rows = [
-        (*entity, name, int(value) if value.is_integer() else value)
-        for entity, quotas in found.items()
-        for name, value in sorted(quotas.items())
+        (*entity, name, _number(value)) for entity, quotas in found.items() for name, value in sorted(quotas.items())
     ]
     document = [dict(entity._asdict(), quotas=quotas) for entity, quotas in found.items()]
     command_runner.present(args, document, ("USER", "CLIENT ID", "IP", "QUOTA", "VALUE"), rows)
@@ -50,7 +52,10 @@ async def _set(args: argparse.Namespace, admin: Admin) -> None:
         quotas = {name: settings.number(name, float(text)) for name, text in command_runner.pairs(args.quotas, message)}
     except ValueError:
         raise ConfigurationError(message) from None
-    await admin.alter_quotas({_entity(args): quotas})
+    entity = _entity(args)
+    found = await changes.current(admin, "the quotas", admin.describe_quotas(*entity))
+    with changes.reported(lambda: None if found is None else _report(entity, found.get(entity, {}), quotas)):
+        await admin.alter_quotas({entity: quotas})
     command_runner.done(args, "set", list(quotas))
 
 
@@ -59,7 +64,23 @@ async def _unset(args: argparse.Namespace, admin: Admin) -> None:
         raise ConfigurationError("unset requires quota names without values")
     entity = _entity(args)
     current = (await admin.describe_quotas(*entity)).get(entity, {})
-    await admin.alter_quotas({entity: dict.fromkeys(args.quotas)})
+    with changes.reported(lambda: _report(entity, current, {name: None for name in args.quotas if name in current})):
+        await admin.alter_quotas({entity: dict.fromkeys(args.quotas)})
     command_runner.done(args, "unset", args.quotas)
     for name in sorted(set(args.quotas).difference(current)):
         output.warn("quota %s was not set for this entity; see `kiel quotas list`" % name)
+
+
+def _number(value: float) -> Union[int, float]:
+    return int(value) if float(value).is_integer() else value
+
+
+def _report(entity: QuotaEntity, before: Mapping[str, float], after: Mapping[str, Optional[float]]) -> None:
+    """Show each quota before and after, and the commands that restore them."""
+    for name, value in after.items():
+        changes.show(name, *["(not set)" if each is None else _number(each) for each in (before.get(name), value)])
+    options = ["%s=%s" % (flag, name) for flag, name in zip(ENTITY_FLAGS, entity) if name is not None]
+    restored = ["%s=%s" % (name, _number(before[name])) for name in after if name in before]
+    for action, words in ("set", restored), ("unset", [name for name in after if name not in before]):
+        if words:
+            changes.show_undo("quotas " + action, words, options)

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import argparse
+import asyncio
 import datetime
-from typing import Dict, Optional
+from typing import Awaitable, Dict, List, Optional
 
 from kiel import Admin, settings
-from kiel.cli.commands import command_runner, output
+from kiel.cli.commands import changes, command_runner, output
 from kiel.cli.commands.records import offset_bounds
 from kiel.clients.admin.argument_validation import MAX_INT32
+from kiel.clients.admin.per_resource_results import successes
 from kiel.exc import AdminError, ConfigurationError, KielError
 
 TIMES = "a time (2024-05-01T12:00 or epoch milliseconds) or an age (2h)"
@@ -117,10 +119,12 @@ async def _create(args: argparse.Namespace, admin: Admin) -> None:
     if args.replication_factor is not None:
         settings.whole("--replication-factor", args.replication_factor, 1, 0x7FFF)
     configs = command_runner.parse_configs(args.config)
-    creating = admin.create_topics(
+    creating: Awaitable[object] = admin.create_topics(
         args.topics, args.partitions, args.replication_factor, configs=configs, validate_only=args.dry_run
     )
     key, label = ("can be made", "can be created") if args.dry_run else ("made", "created")
+    if not args.dry_run:
+        creating = _with_undo(args.topics, creating)
     if not args.if_not_exists:
         await command_runner.do(args, key, args.topics, creating, label)
         return
@@ -142,8 +146,30 @@ async def _create(args: argparse.Namespace, admin: Admin) -> None:
         raise KielError("; ".join(failures))
 
 
+async def _with_undo(topics: List[str], creating: Awaitable[object]) -> None:
+    """Await the creation. The undo command names only the topics that it certainly created."""
+    created = []
+    try:
+        await creating
+        created = topics
+    except AdminError as error:
+        created = list(successes(error.results))
+        raise
+    finally:
+        if created:
+            changes.show_undo("topics delete", created)
+
+
 async def _add_partitions(args: argparse.Namespace, admin: Admin) -> None:
-    await admin.create_partitions({args.topic: args.total})
+    found = await changes.current(admin, "the partitions", admin.describe_topics(args.topic))
+
+    def report() -> None:
+        if found:
+            changes.show("topic %s, partitions" % args.topic, len(found[args.topic].partitions), args.total)
+        changes.show_irreversible("Kafka cannot remove partitions, and keys may now map to different partitions")
+
+    with changes.reported(report):
+        await admin.create_partitions({args.topic: args.total})
     command_runner.done(args, "changed", [args.topic], "partitions added")
 
 
@@ -151,6 +177,12 @@ async def _delete_records(args: argparse.Namespace, admin: Admin) -> None:
     if args.before is not None:
         settings.offset("--before", args.before)
     partitions = args.partition or (await admin.describe_topics(args.topic))[args.topic].partitions
+    logs = await changes.current(admin, "the offsets", admin.list_offsets({args.topic: partitions}))
+    for number, (start, end) in logs[args.topic].items() if logs else ():
+        # Kafka rejects an offset past the end.
+        after = end if args.before is None else args.before if start <= args.before <= end else start
+        changes.show("%s[%d] (end offset %d), start offset" % (args.topic, number, end), start, after)
+    changes.show_irreversible("deleted records are lost")
     before = "all records" if args.before is None else "records before offset %d" % args.before
     command_runner.confirm(args, "Delete %s in %d partition(s) of %s?" % (before, len(partitions), args.topic))
     deleting = admin.delete_records({args.topic: dict.fromkeys(partitions, args.before)})
@@ -160,5 +192,24 @@ async def _delete_records(args: argparse.Namespace, admin: Admin) -> None:
 
 
 async def _delete(args: argparse.Namespace, admin: Admin) -> None:
+    await asyncio.gather(
+        *[changes.current(admin, "topic " + name, _show_deleted(admin, name)) for name in dict.fromkeys(args.topics)]
+    )
+    changes.show_irreversible("a deleted topic's records and committed offsets are lost")
     command_runner.confirm(args, "Delete %s, including all records?" % ", ".join(args.topics))
     await command_runner.do(args, "deleted", args.topics, admin.delete_topics(args.topics))
+
+
+async def _show_deleted(admin: Admin, name: str) -> None:
+    """Show a topic that is about to be deleted, and the command that recreates it."""
+    partitions = (await admin.describe_topics(name))[name].partitions
+    replication = min((len(each.replicas) for each in partitions.values()), default=1)
+    changes.show("topic " + name, "%d partition(s), replication factor %d" % (len(partitions), replication), "deleted")
+    configs = (await admin.describe_configs("topic", name))[name]
+    options = ["--partitions=%d" % len(partitions), "--replication-factor=%d" % replication]
+    options += [
+        "--config=%s=%s" % (key, each.value)
+        for key, each in configs.items()
+        if each.source == "topic" and each.value is not None
+    ]
+    changes.show_command("To recreate it without records", "topics create", [name], options)

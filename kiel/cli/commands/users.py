@@ -8,12 +8,14 @@ import os
 import sys
 
 from kiel import Admin
-from kiel.cli.commands import command_runner
+from kiel.cli.commands import changes, command_runner
 from kiel.clients.admin.acls_and_users import MECHANISMS
 from kiel.exc import ConfigurationError
 
 # The environment variable that holds a user's new password.
 NEW_PASSWORD = "KIEL_NEW_PASSWORD"
+
+UNRECOVERABLE = "Kafka does not reveal the old password"
 
 
 def add_to(commands: command_runner.Subparsers) -> None:
@@ -40,7 +42,22 @@ async def _list(args: argparse.Namespace, admin: Admin) -> None:
 
 
 async def _set_password(args: argparse.Namespace, admin: Admin) -> None:
-    await admin.set_scram_password(args.user, _new_password(args.user), args.mechanism)
+    password = _new_password(args.user)
+    found = await changes.current(admin, "the user", admin.scram_users(args.user))
+
+    def report() -> None:
+        if found is None:
+            return
+        is_replaced = args.mechanism in found.get(args.user, ())
+        subject = "user %s, %s" % (args.user, args.mechanism)
+        changes.show(subject, "old password" if is_replaced else "no password", "new password")
+        if is_replaced:
+            changes.show_irreversible(UNRECOVERABLE)
+        else:
+            changes.show_undo("users delete-password", [args.user], ["--mechanism=" + args.mechanism])
+
+    with changes.reported(report):
+        await admin.set_scram_password(args.user, password, args.mechanism)
     command_runner.done(args, "has the new password", [args.user], "password set")
 
 
@@ -58,6 +75,7 @@ def _new_password(user: str) -> str:
 
 
 async def _delete_password(args: argparse.Namespace, admin: Admin) -> None:
+    changes.show_irreversible(UNRECOVERABLE)
     command_runner.confirm(args, "Delete the password of user %s for %s?" % (args.user, args.mechanism))
     await admin.delete_scram_password(args.user, args.mechanism)
     command_runner.done(args, "has no password any more", [args.user], "password deleted")
