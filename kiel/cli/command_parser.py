@@ -25,6 +25,7 @@ _NEWER_OPTIONS = (
     "--address-map",
     "--api-timeout-ms",
     "--command-config",
+    "--no-schema-registry",
     "--partitioner",
     "--replication-factor",
     "--to-command-config",

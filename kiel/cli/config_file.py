@@ -10,6 +10,7 @@ Each section holds one cluster's connection options, without the leading dashes.
     tls = yes
     sasl-mechanism = SCRAM-SHA-512
     username = ann
+    schema-registry = https://registry:8081
 """
 
 import io
@@ -33,11 +34,11 @@ DEFAULT_PATH = os.path.join("~", ".config", "kiel.ini")
 _MERGED_OPTION = re.compile(r"\n.*=|\n(key.)?password\s|\s(key.)?password\s*[=:]", re.IGNORECASE)
 
 # Passwords keep their quotes and comment characters.
-_LITERAL = ("password", "key_password")
+_LITERAL = ("password", "key_password", "schema_registry_auth", "schema_registry_token")
 _QUOTED = re.compile(r"""(?:"([^"]*)"|'([^']*)')(?:\s+[#;].*)?\Z""")
 
 # These values cannot contain a comment character. Names and paths can, so a comment after them requires quotes.
-_STRUCTURED = ("brokers", "address_map", "tls", "sasl_mechanism", "timeout_ms", "api_timeout_ms")
+_STRUCTURED = ("brokers", "address_map", "tls", "sasl_mechanism", "timeout_ms", "api_timeout_ms", "schema_registry")
 _COMMENT = re.compile(r"\s[#;].*")
 
 
@@ -83,6 +84,9 @@ def read(cluster, options, flags, inherit=True):
 
 def _runs_into_option(option, value):
     # type: (str, str) -> bool
+    if option == "schema_header":
+        # Each line is one NAME=VALUE header.
+        return any(re.match(r"(?i)[\w-]+\s+[=:]|(key.)?password|schema.registry", line) for line in value.split("\n"))
     # An address map may have one HOST:PORT=HOST:PORT pair per line.
     return bool(_MERGED_OPTION.search(re.sub(r":\d+\s*=", "", value) if option == "address_map" else value))
 

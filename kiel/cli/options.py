@@ -25,6 +25,9 @@ NAMES = (
     "key_password", "sasl_mechanism", "username", "password", "service", "principal", "keytab",
 )  # fmt: skip
 
+# The config file's Schema Registry options. They apply together, and only to the registry that the file names.
+REGISTRY_NAMES = ("schema_registry", "schema_ca", "schema_header", "schema_registry_auth", "schema_registry_token")
+
 # (property, option, flag). Using an application's file must not make a command join its consumer group, for example.
 _FLAG_ONLY_PROPERTIES = (
     ("group.id", "group", "--group"),
@@ -94,7 +97,8 @@ def complete(options, inherit=True):
     `inherit` is whether the config file's [DEFAULT] section applies.
     """
     inherit = inherit and options.command_config is None
-    stored = config_file.read(options.cluster, NAMES, ("tls",), inherit)
+    stored = config_file.read(options.cluster, NAMES + REGISTRY_NAMES, ("tls",), inherit)
+    options.stored_registry = {name: stored[name] for name in REGISTRY_NAMES if name in stored}
     if inherit and options.cluster is None and os.environ.get(BROKERS):
         stored["brokers"] = os.environ[BROKERS]
     for name, variable in (("password", PASSWORD), ("key_password", KEY_PASSWORD)):

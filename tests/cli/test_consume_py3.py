@@ -18,6 +18,8 @@ from tests.support.embedded import embedded_cluster
 
 UNKNOWN_TOPIC_ERROR = "nowhere: UNKNOWN_TOPIC_OR_PARTITION.*kiel topics create nowhere"
 
+EMPTY = "warning: topic orders has no records in the selected range\n"
+
 FROM_START = ("--from", "beginning", "--until", "end")
 
 
@@ -32,9 +34,9 @@ def cluster():
 
 
 def consume_output(cluster, kiel_cli, *arguments):
-    """Run ``kiel consume`` and return its stdout. The command must succeed with an empty stderr."""
+    """Run ``kiel consume`` and return its stdout. The command must succeed and warn only about an empty range."""
     status, out, err = kiel_cli(cluster, "consume", *arguments)
-    assert (status, err) == (0, "")
+    assert status == 0 and (err == "" or (not out and re.fullmatch("warning: .* has no records in the .*\n", err)))
     return out.encode("utf-8", "surrogateescape")
 
 
@@ -75,7 +77,7 @@ def test_prints_values_of_one_or_all_partitions_until_end_offset(cluster, kiel_c
         (["--from", "beginning", "--count", 2], [0, 2]),
         (["-o", "earliest", "-e"], [0, 2, 4]),
         (["--from", "EARLIEST", "--until", "latest", "-c", 1], [0]),
-        (["--until", "end"], []),
+        (["--from", "end", "-e"], []),
         (["--from", "beginning", "--until", 0], []),
     ],
 )
@@ -116,7 +118,7 @@ def test_control_characters_are_escaped_only_on_terminal(cluster, kiel_cli, tmpd
 @pytest.mark.embedded
 def test_start_offset_outside_log_is_reported(cluster, kiel_cli):
     warning = "warning: offset out of range in topic orders; using 3 instead of 99 for partition 0\n"
-    assert kiel_cli(cluster, "consume", "orders", "-p", 0, "--from", 99, "-e") == (0, "", warning)
+    assert kiel_cli(cluster, "consume", "orders", "-p", 0, "--from", 99, "-e") == (0, "", warning + EMPTY)
 
 
 # -- shutdown
@@ -275,3 +277,26 @@ def test_group_member_without_partitions_exits(kafka, kiel_cli):
         stop.set()
         thread.join()
     assert (status, out) == (0, "") and "skipped partition 0 of topic cli-taken, assigned to other members" in err
+
+
+@pytest.mark.embedded
+@pytest.mark.parametrize("until, printed", [("end", b"0\n2\n4\n"), ("0s", b"0\n2\n4\n"), ("-1", b"0\n2\n")])
+def test_range_that_ends_in_the_past_starts_at_the_beginning(cluster, kiel_cli, until, printed):
+    assert consume_output(cluster, kiel_cli, "orders", "-p", 0, "--until", until) == printed
+
+
+@pytest.mark.embedded
+@pytest.mark.parametrize(
+    "line, hint",
+    [
+        ("consume orders --from end -e", "pass --from beginning"),
+        ("consume orders --until 2", "pass --from beginning"),
+        ("consume orders --group new -e", "group new starts at its committed offsets"),
+        ("copy orders other --from 2 --until 1", ""),
+        ("replay orders --from end", ""),
+    ],
+)
+def test_empty_range_is_mentioned(cluster, kiel_cli, line, hint):
+    cluster.create_topic("other", 2)
+    status, _, err = kiel_cli(cluster, *line.split())
+    assert status == 0 and err.startswith(EMPTY.strip()) and hint in err

@@ -38,7 +38,7 @@ def copy_output(kiel_cli, cluster, *arguments):
 def topic_contents(kiel_cli, cluster, topic, output_format="json"):
     """Return a topic's records: dicts sorted by partition and offset for JSON, and sorted lines otherwise."""
     status, out, err = kiel_cli(cluster, "consume", topic, "--from", "beginning", "-e", "--format", output_format)
-    assert (status, err) == (0, "")
+    assert status == 0 and (err == "" if out else "has no records in the selected range" in err)
     if output_format != "json":
         return sorted(out.encode().splitlines())
     found = [json.loads(line) for line in out.splitlines()]
@@ -98,9 +98,8 @@ def test_invalid_source_or_target_is_rejected_before_copying(cluster, arguments,
     assert (status, out) == (1, "") and re.fullmatch("kiel copy: .*%s.*\n" % problem, err)
     if needs_small_topic:
         assert topic_contents(kiel_cli, cluster, "small") == []
-        assert copy_output(kiel_cli, cluster, "source", "small", "--any-partition", "--until", 0).startswith(
-            "source: 0 "
-        )
+        status, out, err = kiel_cli(cluster, "copy", "source", "small", "--any-partition", "--until", 0)
+        assert status == 0 and out.startswith("source: 0 ") and "no records in the selected range" in err
 
 
 @pytest.mark.embedded

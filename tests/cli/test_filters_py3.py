@@ -11,7 +11,7 @@ from kiel.exc import ConfigurationError
 
 def matches(value, key=None, texts=(), fields=()):
     (record,) = [Record("t", 0, 0, 0, "create", key, value, [])]
-    return all(predicate(record) for predicate in filters.of(argparse.Namespace(filter=texts, where=fields)))
+    return filters.Search(argparse.Namespace(filter=texts, where=fields)).matches(record)
 
 
 def test_filter_matches_substring_of_value_or_key():
@@ -53,3 +53,39 @@ def test_where_matches_field_of_json_value(value, field, expected):
 def test_malformed_where_raises_configuration_error(text):
     with pytest.raises(ConfigurationError, match="--where must be FIELD=VALUE"):
         matches(b"", fields=[text])
+
+
+@pytest.mark.parametrize(
+    "value, text, expected",
+    [
+        (rb'"M\u00fcller"', "Müller", True),
+        (rb'"M\u00FCller"', "ül", True),
+        (rb'"M\u00fcller"', r"M\u00fc", True),
+        (rb'"\ud83d\ude00"', "😀", True),
+        (rb'"\ud83d"', "😀", False),
+        (rb'"a\/b \"c\" \u003c"', 'a/b "c" <', True),
+        (rb'"\\u00fc"', "ü", False),
+        (b"\\u12 \xff\\", "ü", False),
+    ],
+)
+def test_filter_finds_text_that_json_escapes(value, text, expected):
+    assert matches(value, texts=[text]) is matches(None, value, [text]) is expected
+
+
+@pytest.mark.parametrize(
+    "value, texts, fields, undecoded",
+    [
+        (b"\0\0\0\0\1\x0e", [], ["id=7"], 1),
+        (b"\0\0\0\0\1\x0e", ["7"], ["id=7"], 1),
+        (b"\xff", ["7"], [], 1),
+        (b"\xff7", ["7"], [], 0),
+        (b"text", [], ["id=7"], 1),
+        (b"text", ["7"], ["id=7"], 0),
+        (b"[]", [], ["id=7"], 0),
+        (None, ["7"], ["id=7"], 0),
+    ],
+)
+def test_search_counts_records_that_might_match_if_decoded(value, texts, fields, undecoded):
+    search = filters.Search(argparse.Namespace(filter=texts, where=fields))
+    search.matches(Record("t", 0, 0, 0, "create", None, value, []))
+    assert search.undecoded == undecoded

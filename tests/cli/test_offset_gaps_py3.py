@@ -17,7 +17,7 @@ def run(kafka, kiel_cli):
 
     def run(line):
         status, out, err = kiel_cli(kafka, *line.split())
-        assert (status, err) == (0, "")
+        assert status == 0 and (err == "" if out else "has no records in the selected range" in err)
         return out.split()
 
     return run

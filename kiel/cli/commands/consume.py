@@ -26,8 +26,8 @@ from kiel.futures import shielded
 from kiel.type_aliases import TP
 
 DESCRIPTION = """\
-Print the records of a topic. By default, print new records until Ctrl-C. Use --from to read existing records, and
---until or --count to stop."""
+Print the records of a topic. By default, print new records until Ctrl-C. Use -e to print all existing records and
+stop, or select a range with --from, --until and --count."""
 
 # How long shutdown waits for a write in progress. The pipe's reader may have stalled.
 SHUTDOWN_SECONDS = 1.0
@@ -39,7 +39,7 @@ Write = Tuple[bytes, Callable[[Optional[OSError]], object]]
 def add_to(commands: command_runner.Subparsers) -> None:
     parser = commands.add_parser("consume", help="print the records of a topic", description=DESCRIPTION)
     parser.add_argument("topic", metavar="TOPIC")
-    offset_bounds.add_to(parser, "end", "never")
+    offset_bounds.add_to(parser, "end, or beginning with -e and no --group", "never")
     parser.add_argument("-c", "--count", "--max-messages", type=int, metavar="N", help="stop after N records")
     parser.add_argument(
         "--format",
@@ -61,7 +61,7 @@ def add_to(commands: command_runner.Subparsers) -> None:
         default="read_uncommitted",
         help="isolation level; read_committed omits open and aborted transactions (default: read_uncommitted)",
     )
-    schema_registry_options.add_to(parser, is_producer=False)
+    schema_registry_options.add_to(parser, "print values as JSON")
     options.add_to(parser)
     parser.set_defaults(run=run)
 
@@ -75,6 +75,15 @@ def run(args: argparse.Namespace) -> int:
     return command_runner.run(lambda: signals.until_stopped(command.run()), logs_warnings=False)
 
 
+def _default_start(until: Optional[offset_bounds.OffsetBound], group: Optional[str]) -> str:
+    """Return the default of --from: the end, unless such a range could never have a record."""
+    if until is None or group is not None:
+        return "end"
+    # An explicit offset may be past the end, and the command then waits for the records up to it.
+    may_be_ahead = isinstance(until.offsets, dict) or (until.offsets is not None and until.offsets >= 0)
+    return "end" if may_be_ahead else "beginning"
+
+
 class ConsumeCommand:
     """One run of the command. The constructor validates the options before any client connects."""
 
@@ -86,12 +95,16 @@ class ConsumeCommand:
         self._timeout_ms = args.timeout_ms
         self._group = args.group
         self._is_read_committed = args.isolation == "read_committed"
-        self._begin = offset_bounds.parse("--from", args.begin or "end")
         self._until = None if args.until is None else offset_bounds.parse_until(args.until)
-        self._filters = filters.of(args)
+        self._begin = offset_bounds.parse("--from", args.begin or _default_start(self._until, args.group))
+        self._search = filters.Search(args)
+        transcoder = schema_registry_options.of(args)
+        self._transcoder = transcoder
         self._show = output_formats.renderer_for(sys.stdout.isatty())
-        self._rows = output_formats.rows(args.format, self._show)
-        self._is_values_only = args.format == output_formats.VALUE and not self._filters
+        self._rows = output_formats.rows(
+            args.format, self._show, bool(transcoder and transcoder.keys), transcoder is not None
+        )
+        self._is_values_only = args.format == output_formats.VALUE and not self._search.is_active
         # The records in the final batch that follow the last printed one.
         self._unhandled: List[Record] = []
         self._has_nothing_to_read = False
@@ -101,8 +114,7 @@ class ConsumeCommand:
             isolation_level=args.isolation,
             max_wait_time=1000 if self._until is None else BOUNDED_WAIT_MS,
         )
-        self._has_skipped = False
-        transcoder = schema_registry_options.of(args)
+        self._skipped = 0
         if transcoder is not None:
             common.update(deserializer=transcoder.values, key_deserializer=transcoder.keys, on_error=self._skip)
         self._consumer = (
@@ -110,7 +122,7 @@ class ConsumeCommand:
         )
 
     def _skip(self, record: Record, error: Exception) -> None:
-        self._has_skipped = True
+        self._skipped += 1
         output.warn("%s; the record is skipped" % error)
 
     def _create_single_consumer(self, common: Dict[str, Any]) -> BaseConsumer:
@@ -153,9 +165,23 @@ class ConsumeCommand:
             if self._remaining != 0 and reader.unassigned:
                 text = "skipped partition %s of topic %s, assigned to other members of group %s"
                 output.warn(text % (offset_bounds.abridged(reader.unassigned), self._topic, self._group))
+            if not self._skipped:
+                reader.warn_if_empty(self._empty_range_hint())
         finally:
+            self._warn_about_undecoded()
             await self._consumer.close(timeout_ms=self._timeout_ms)
-        return 1 if self._has_skipped else 0
+        return 1 if self._skipped else 0
+
+    def _empty_range_hint(self) -> str:
+        if self._group is not None:
+            return "; group %s starts at its committed offsets, or else at --from (default: end)" % self._group
+        is_from_end = self._begin == offset_bounds.OffsetBound(offset_bounds.END)
+        return "; it starts at the end, so pass --from beginning for existing records" if is_from_end else ""
+
+    def _warn_about_undecoded(self) -> None:
+        self._search.warn_if_undecoded(self._transcoder is not None)
+        if self._transcoder is not None and self._skipped:
+            output.warn("could not decode %d record(s)%s" % (self._skipped, self._transcoder.hint))
 
     async def _open_range(self) -> RangeReader:
         """Seek to the start of the range and return its reader."""
@@ -191,16 +217,21 @@ class ConsumeCommand:
         return output_formats.lines(values, self._show)
 
     async def _records(self, reader: RangeReader) -> bytes:
-        records = await reader.records(None if self._filters else self._remaining)
-        selected = list(range(len(records)))
-        for matches in self._filters:
-            selected = [index for index in selected if matches(records[index])]
+        records = await reader.records(None if self._search.is_active else self._remaining)
+        had_undecoded = self._search.undecoded
+        selected = []
+        for index, record in enumerate(records):
+            if self._search.matches(record):
+                selected.append(record)
+                if len(selected) == self._remaining:
+                    self._unhandled = records[index + 1 :]
+                    break
         if self._remaining is not None:
-            if len(selected) >= self._remaining:
-                self._unhandled = records[selected[self._remaining - 1] + 1 :]
-                del selected[self._remaining :]
             self._remaining -= len(selected)
-        return self._rows([records[index] for index in selected])
+        if self._until is None and self._remaining != 0 and not had_undecoded:
+            # The total follows only when the user stops the command.
+            self._search.warn_if_undecoded(self._transcoder is not None)
+        return self._rows(selected)
 
 
 class StdoutWriter:

@@ -183,6 +183,7 @@ class CopyTopicCommand:
             sys.stderr.write("kiel copy: stopped\n%s\n" % state)
             raise
         progress.clear()
+        reader.warn_if_empty()
 
     def _send(self, records: Sequence[Record]) -> _Sent:
         produce = self._producer.produce

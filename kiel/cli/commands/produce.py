@@ -17,7 +17,7 @@ from kiel.cli.commands.files.background_reader import STDIN, BackgroundReader, s
 from kiel.cli.commands.files.line_formats import Records
 from kiel.cli.commands.files.record_sender import RecordSender
 from kiel.cli.commands.records import offset_bounds, producer_options, schema_registry_options
-from kiel.exc import ConfigurationError, DeadlineError, KielError, UsageError, text_of
+from kiel.exc import ConfigurationError, DeadlineError, KielError, SchemaError, UsageError, text_of
 
 DESCRIPTION = """\
 Send each line of FILE or standard input as a record, as soon as it is read.
@@ -97,7 +97,7 @@ def add_to(commands: command_runner.Subparsers) -> None:
         "--header-line", type=int, metavar="N", help="line number of the CSV header (detected by default)"
     )
     parser.add_argument("--json", action="store_true", help="print the summary as JSON")
-    schema_registry_options.add_to(parser, is_producer=True)
+    schema_registry_options.add_to(parser, "encode JSON with the latest schema of TOPIC-value", is_producer=True)
     options.add_to(parser, reserved=["--key"])
     parser.set_defaults(run=run)
 
@@ -214,8 +214,8 @@ class ProduceCommand:
             async for records in chunks:
                 if self._reader.hint and not (sender.taken or report.refused):
                     report.write_line("warning: " + self._reader.hint)
-                if self._transcoder is not None:
-                    records = await self._transcoder.encode(records, self._reader.kind.startswith("CSV"))
+                self._check_dump_encoding(records)
+                records = await self._encoded(records)
                 for line, cause in records.refused:
                     report.refuse(line, cause)
                 await sender.send(self._with_target_partitions(records))
@@ -223,6 +223,32 @@ class ProduceCommand:
             error = raised
         await sender.finish()
         return error
+
+    def _check_dump_encoding(self, records: Records) -> None:
+        """Raise UsageError if a restore would write decoded data as JSON text, or encode raw data a second time."""
+        has_registry = self._transcoder is not None
+        encodes_keys = self._transcoder is not None and self._transcoder.keys is not None
+        for line, key, value, each in zip(records.lines, records.keys or (), records.values, records.attributes or ()):
+            if each.key_types is not None and not encodes_keys:
+                problem = "a key that was decoded with a Schema Registry; pass --schema-registry URL and --schema-keys"
+            elif each.value_types is not None and not has_registry:
+                problem = "a value that was decoded with a Schema Registry; pass --schema-registry URL"
+            # A schema id starts with a zero byte, and JSON never does.
+            elif has_registry and (value or b"").startswith(b"\0"):
+                problem = "a value that is already encoded; restore it with --no-schema-registry"
+            elif encodes_keys and (key or b"").startswith(b"\0"):
+                problem = "a key that is already encoded; omit --schema-keys"
+            else:
+                continue
+            raise UsageError("nothing was sent from line %d on: line %d has %s" % (records.lines[0], line, problem))
+
+    async def _encoded(self, records: Records) -> Records:
+        if self._transcoder is None:
+            return records
+        try:
+            return await self._transcoder.encode(records, self._reader.kind.startswith("CSV"))
+        except SchemaError as error:
+            raise KielError(text_of(error) + self._transcoder.hint) from error
 
     def _with_target_partitions(self, records: Records) -> Records:
         """Apply --any-partition to restored records, or raise UsageError if the topic lacks a record's partition."""

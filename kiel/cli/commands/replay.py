@@ -7,7 +7,7 @@ import argparse
 from kiel import settings
 from kiel.cli import options
 from kiel.cli.commands import command_runner, signals
-from kiel.cli.commands.records import filters, offset_bounds
+from kiel.cli.commands.records import filters, offset_bounds, schema_registry_options
 
 DESCRIPTION = """\
 Redeliver records from a dead-letter topic (DLQ) through the topic retry.GROUP.TOPIC.0s, so that only the consumer
@@ -27,6 +27,7 @@ def add_to(commands: command_runner.Subparsers) -> None:
     )
     parser.add_argument("--dry-run", action="store_true", help="count the records without sending them")
     parser.add_argument("--json", action="store_true", help="print the summary as JSON")
+    schema_registry_options.add_to(parser, "decode values for --filter and --where")
     options.add_to(parser)
     parser.set_defaults(run=run)
 

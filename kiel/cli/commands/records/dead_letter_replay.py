@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import contextlib
 import functools
 import logging
 from typing import Any, Dict, List, Optional, Set
 
 from kiel import Record, settings
 from kiel.cli.commands import output
-from kiel.cli.commands.records import filters, offset_bounds
+from kiel.cli.commands.records import filters, offset_bounds, schema_registry_options
 from kiel.cli.commands.records.range_reader import BOUNDED_WAIT_MS, open_range
 from kiel.clients import processing
 from kiel.clients.single import SingleConsumer
@@ -35,7 +36,9 @@ class DeadLetterReplay:
         self._template = check_template("--retry-topic", args.retry_topic, has_delay=True)
         self._begin = offset_bounds.parse("--from", args.begin or "beginning")
         self._until = offset_bounds.parse_until(args.until or "end")
-        self._filters = filters.of(args) + [_has_failed_with(text) for text in args.error]
+        self._errors = [_has_failed_with(text) for text in args.error]
+        self._search = filters.Search(args)
+        self._transcoder = schema_registry_options.of(args)
         self._settings = client_settings
         # {retry topic: the dead letters that earlier runs replayed to it}
         self._replayed: Dict[str, Set[Optional[bytes]]] = {}
@@ -64,7 +67,9 @@ class DeadLetterReplay:
             while not dead.is_finished:
                 await self._send(await dead.records(BATCH_RECORDS))
                 dead.handled()
+            dead.warn_if_empty()
         finally:
+            self._search.warn_if_undecoded(self._transcoder is not None)
             await consumer.close()
             await self._topics.close()
         self._show()
@@ -103,10 +108,20 @@ class DeadLetterReplay:
         except ConfigurationError as error:
             raise ValueError(error) from error
 
+    async def _is_selected(self, dead: Record) -> bool:
+        """Apply the filters. They see the decoded record, but the replay sends the original bytes."""
+        if not all(matches(dead) for matches in self._errors):
+            return False
+        if self._search.is_active and self._transcoder is not None:
+            # Schemas belong to the subjects of the source topic.
+            with contextlib.suppress(ValueError):
+                dead = await self._transcoder.decoded(dead, dead_letters.for_replay(dead)[0].topic)
+        return self._search.matches(dead)
+
     async def _send(self, records: List[Record]) -> None:
         writes = []
         for dead in records:
-            if not all(matches(dead) for matches in self._filters):
+            if not await self._is_selected(dead):
                 continue
             try:
                 record, headers = dead_letters.for_replay(dead)

@@ -4,12 +4,17 @@ from __future__ import annotations
 
 import argparse
 import json
-from typing import Any, Callable, List, Union
+import re
+from typing import Any, Callable, Optional, Union
 
 from kiel import Record
-from kiel.cli.commands import command_runner
+from kiel.cli.commands import command_runner, output
 
-Filter = Callable[[Record], bool]
+# Returns None if it cannot decode the record.
+Filter = Callable[[Record], Optional[bool]]
+
+# Consecutive escapes are decoded together, because two of them can be a surrogate pair.
+_JSON_ESCAPES = re.compile(rb'(?:\\u[0-9a-fA-F]{4}|\\["\\/bfnrt])+')
 
 _NOTHING = object()
 
@@ -28,15 +33,56 @@ def add_to(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def of(args: argparse.Namespace) -> List[Filter]:
-    """Build the filters from the parsed options."""
-    return [_contains(text) for text in args.filter] + [_where(text) for text in args.where]
+class Search:
+    """Applies all filters of the parsed options, and counts the records that they could not decode."""
+
+    def __init__(self, args: argparse.Namespace) -> None:
+        self._filters = [_contains(text) for text in args.filter] + [_where(text) for text in args.where]
+        self.is_active = bool(self._filters)
+        self.undecoded = 0
+
+    def matches(self, record: Record) -> bool:
+        is_decoded = True
+        for each in self._filters:
+            result = each(record)
+            if result is False:
+                return False
+            is_decoded = is_decoded and result is not None
+        self.undecoded += not is_decoded
+        return is_decoded
+
+    def warn_if_undecoded(self, has_registry: bool) -> None:
+        if self.undecoded:
+            hint = "" if has_registry else "; for Avro or JSON Schema, pass --schema-registry URL"
+            text = "the search could not decode %d record(s) as text or JSON, and may have missed matches%s"
+            output.warn(text % (self.undecoded, hint))
 
 
 def _contains(text: str) -> Filter:
     # Python decodes arguments that are not valid UTF-8 with surrogate escapes.
     wanted = text.encode("utf-8", "surrogateescape")
-    return lambda record: wanted in (record.value or b"") or wanted in (record.key or b"")
+
+    def matches(record: Record) -> Optional[bool]:
+        value = record.value or b""
+        for data in value, record.key or b"":
+            if wanted in data or (b"\\" in data and wanted in _JSON_ESCAPES.sub(_unescaped, data)):
+                return True
+        return False if _is_text(value) else None
+
+    return matches
+
+
+def _unescaped(escapes: re.Match[bytes]) -> bytes:
+    text: str = json.loads(b'"%b"' % escapes.group())
+    return text.encode("utf-8", "surrogatepass")
+
+
+def _is_text(data: bytes) -> bool:
+    """Whether the data is UTF-8 without the zero byte that precedes a schema id."""
+    try:
+        return not data.decode("utf-8").startswith("\0")
+    except UnicodeDecodeError:
+        return False
 
 
 def _where(text: str) -> Filter:
@@ -45,8 +91,10 @@ def _where(text: str) -> Filter:
     # true, 7 and null match both the JSON value and the string.
     wanted = [value, _parsed(value)]
 
-    def matches(record: Record) -> bool:
+    def matches(record: Record) -> Optional[bool]:
         found = _parsed(record.value)
+        if found is _NOTHING and record.value:
+            return None
         for name in names:
             found = found.get(name, _NOTHING) if isinstance(found, dict) else _NOTHING
         # In Python, True == 1.

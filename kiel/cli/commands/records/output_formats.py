@@ -6,6 +6,7 @@ Values are written unchanged to a file or pipe. On a terminal, control character
 from __future__ import annotations
 
 import base64
+import functools
 import json
 import re
 from typing import Callable, Dict, List, Optional, Sequence
@@ -53,12 +54,13 @@ def lines(values: Sequence[Optional[bytes]], show: Render) -> bytes:
     return b"".join([show(value) + b"\n" for value in values])
 
 
-def rows(form: str, show: Render) -> Rows:
+def rows(form: str, show: Render, has_decoded_keys: bool = False, has_decoded_values: bool = False) -> Rows:
     """Return the record formatter for a ``--format`` value. Raise ConfigurationError if the value is invalid."""
     if form == VALUE:
         return lambda records: lines([record.value for record in records], show)
     if form == JSON:
-        return lambda records: "".join(map(_json, records)).encode("ascii")
+        line = functools.partial(_json, has_decoded_keys, has_decoded_values)
+        return lambda records: "".join(map(line, records)).encode("ascii")
     return _template(form, show)
 
 
@@ -68,7 +70,7 @@ def rows(form: str, show: Render) -> Rows:
 _quoted = json.JSONEncoder().encode
 
 
-def _json(record: Record) -> str:
+def _json(is_key_decoded: bool, is_value_decoded: bool, record: Record) -> str:
     """Render a record as one JSON line. Non-ASCII characters are escaped, so it is safe for a terminal."""
     headers = ""
     if record.headers:
@@ -79,21 +81,21 @@ def _json(record: Record) -> str:
         record.partition,
         record.offset,
         record.timestamp,
-        _data("key", record.key),
-        _data("value", record.value),
+        _data("key", record.key, is_key_decoded),
+        _data("value", record.value, is_value_decoded),
         headers,
     )
 
 
-def _data(name: str, data: Optional[bytes]) -> str:
+def _data(name: str, data: Optional[bytes], is_decoded: bool = False) -> str:
     """Render a key or value as a JSON member: a string if it is valid UTF-8, otherwise Base64.
 
-    JSON that was decoded from Avro has ``types``, which a restore needs. They become a second member.
+    A second member tells a restore that the data was decoded with a registry, and holds its Avro ``types``, if any.
     """
     if data is None:
         return '"%s": null' % name
-    types = type(data) is not bytes and getattr(data, "types", None)
-    if types:
+    if is_decoded:
+        types = getattr(data, "types", {})
         return '"%s": %s, "%s_types": %s' % (name, _quoted(data.decode("utf-8")), name, _quoted(types))
     try:
         return '"%s": %s' % (name, _quoted(data.decode("utf-8")))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import collections
 import datetime
-from typing import Any, Deque, Dict, List, Mapping, NamedTuple, Optional, Sequence, Tuple, Union
+from typing import Any, Deque, Dict, List, Mapping, NamedTuple, Optional, Sequence, Tuple, TypeVar, Union
 
 from kiel import Record
 from kiel.cli.commands import output
@@ -17,6 +17,8 @@ from kiel.clients.single import SingleConsumer
 from kiel.clients.times import milliseconds
 from kiel.consuming.delivery import as_values
 from kiel.exc import UsageError
+
+T = TypeVar("T")
 
 # The max_wait_time of a bounded read, which keeps its last fetch and its shutdown short.
 BOUNDED_WAIT_MS = 100
@@ -173,6 +175,7 @@ class RangeReader:
         self._topic = topic
         self._ends = ends
         self._until = None if ends is None else internal_api.until_offsets(consumer, topic, dict(ends))
+        self._is_empty = True
 
     @property
     def is_finished(self) -> bool:
@@ -189,11 +192,22 @@ class RangeReader:
 
     async def values(self, max_records: Optional[int] = None) -> List[Optional[bytes]]:
         """Like ``records``, but return only the values, in half the time."""
-        return await internal_api.consume_until(self._consumer, self._topic, self._until, max_records, as_values)
+        return self._seen(
+            await internal_api.consume_until(self._consumer, self._topic, self._until, max_records, as_values)
+        )
 
     async def records(self, max_records: Optional[int] = None) -> List[Record]:
         """Return up to `max_records` records, or an empty list if none arrive in time."""
-        return await internal_api.consume_until(self._consumer, self._topic, self._until, max_records)
+        return self._seen(await internal_api.consume_until(self._consumer, self._topic, self._until, max_records))
+
+    def _seen(self, batch: List[T]) -> List[T]:
+        self._is_empty = self._is_empty and not batch
+        return batch
+
+    def warn_if_empty(self, hint: str = "") -> None:
+        """Call this at the end of the range."""
+        if self._is_empty:
+            output.warn("topic %s has no records in the selected range%s" % (self._topic, hint))
 
     def handled(self, unhandled: Sequence[Record] = ()) -> None:
         """Acknowledge the last batch, rewinding to any records that are `unhandled`."""

@@ -1,12 +1,14 @@
-"""The Schema Registry options of ``kiel consume`` and ``kiel produce``."""
+"""The Schema Registry options of ``kiel consume``, ``kiel produce`` and ``kiel replay``."""
 
 from __future__ import annotations
 
 import argparse
+import contextlib
+import functools
 import os
-from typing import Callable, Dict, Optional, Sequence, Tuple, TypeVar, Union
+from typing import Callable, Dict, Mapping, Optional, Sequence, Tuple, TypeVar, Union
 
-from kiel import serde_interface, settings
+from kiel import Record, serde_interface, settings
 from kiel.cli.commands.files.line_formats import Attributes, Records
 from kiel.exc import ConfigurationError, SchemaMismatchError
 
@@ -15,13 +17,19 @@ T = TypeVar("T")
 AUTH = "KIEL_REGISTRY_AUTH"
 TOKEN = "KIEL_REGISTRY_TOKEN"
 
+STORED_HINT = "; the config file names a registry, so pass --no-schema-registry for a topic without schemas"
 
-def add_to(parser: argparse.ArgumentParser, is_producer: bool) -> None:
+
+def add_to(parser: argparse.ArgumentParser, action: str, is_producer: bool = False) -> None:
+    """Add the options. `action` says what the command does with a registry."""
     group = parser.add_argument_group(
-        "Schema Registry", "kiel reads USER:PASSWORD from %s, or a token from %s." % (AUTH, TOKEN)
+        "Schema Registry",
+        "kiel reads USER:PASSWORD from %s, or a token from %s. The config file can also name the registry."
+        % (AUTH, TOKEN),
     )
-    action = "encode JSON with the latest schema of TOPIC-value" if is_producer else "print values as JSON"
-    group.add_argument("--schema-registry", metavar="URL", help="%s (Avro or JSON Schema)" % action)
+    choice = group.add_mutually_exclusive_group()
+    choice.add_argument("--schema-registry", metavar="URL", help="%s (Avro or JSON Schema)" % action)
+    choice.add_argument("--no-schema-registry", action="store_true", help="ignore the registry in the config file")
     group.add_argument("--schema-keys", action="store_true", help="keys also use the registry")
     if is_producer:
         group.add_argument(
@@ -36,40 +44,51 @@ def add_to(parser: argparse.ArgumentParser, is_producer: bool) -> None:
         action="store_true",
         help="a top-level Avro decimal has the length prefix that earlier versions of kiel wrote",
     )
+    group.add_argument("--schema-no-validate", action="store_true", help="do not check values against a JSON Schema")
     parser.set_defaults(schema_file=None)
 
 
 def of(args: argparse.Namespace) -> Optional[RecordTranscoder]:
-    """Return the RecordTranscoder, or None without ``--schema-registry``."""
-    if args.schema_registry is not None:
-        return RecordTranscoder(args)
+    """Return the RecordTranscoder, or None if neither a flag nor the config file selects a registry."""
+    stored = {} if args.no_schema_registry else args.stored_registry
+    url = stored.get("schema_registry") if args.schema_registry is None else args.schema_registry
+    if url is not None:
+        # The config file's credentials must not go to another registry.
+        is_stored = url.rstrip("/") == stored.get("schema_registry", "").rstrip("/")
+        return RecordTranscoder(args, url, stored if is_stored else {})
     if any(value for name, value in vars(args).items() if name.startswith("schema_")):
         raise ConfigurationError("the other --schema options require --schema-registry URL")
     return None
 
 
 class RecordTranscoder:
-    """``values`` and ``keys`` are formats whose values are JSON text. ``keys`` is None for raw keys."""
+    """``values`` and ``keys`` are formats whose values are JSON text. ``keys`` is None for raw keys.
 
-    def __init__(self, args: argparse.Namespace) -> None:
+    `stored` has the config file's options for this registry. ``hint`` completes a message about a failed conversion.
+    """
+
+    def __init__(self, args: argparse.Namespace, url: str, stored: Mapping[str, str]) -> None:
         # Most commands run without a registry, and need not import its client.
         from kiel.schemas import Registry, base_format, json_transcoder
 
-        ssl_options = {"ca_certs": args.schema_ca} if args.schema_ca else None
+        ca = args.schema_ca or stored.get("schema_ca")
+        lines = [*filter(None, stored.get("schema_header", "").split("\n")), *args.schema_header]
         # A header may hold a secret, so the error does not quote it.
-        if not all("=" in each for each in args.schema_header):
+        if not all("=" in each for each in lines):
             raise ConfigurationError("--schema-header must be NAME=VALUE")
-        headers = dict(each.split("=", 1) for each in args.schema_header)
-        registry = Registry(args.schema_registry, _auth(), ssl_options, headers=headers)
+        headers = dict(each.split("=", 1) for each in lines)
+        registry = Registry(url, _auth(stored, args.cluster), {"ca_certs": ca} if ca else None, headers=headers)
+        self.hint = "" if args.schema_registry else STORED_HINT
         path = args.schema_file
         source = None
         legacy_bytes = args.schema_legacy_bytes
+        validate = not args.schema_no_validate
         if path:
             text = _read(path)
             is_avro = path.endswith(".avsc") or json_transcoder.is_avro_text(text)
             source = base_format.json_source("AVRO" if is_avro else "JSON", text, None)
-        self.values = json_transcoder.JsonTranscoder(registry, source, legacy_bytes)
-        self.keys = json_transcoder.JsonTranscoder(registry, None, legacy_bytes) if args.schema_keys else None
+        self.values = json_transcoder.JsonTranscoder(registry, source, legacy_bytes, validate)
+        self.keys = json_transcoder.JsonTranscoder(registry, None, legacy_bytes, validate) if args.schema_keys else None
         self._topic = args.topic
         self._timeout_ms = args.timeout_ms
         self._json_text = json_transcoder.json_text
@@ -79,6 +98,21 @@ class RecordTranscoder:
         return serde_interface.without_id_header(
             serde_interface.without_id_header(headers, self.values, False), self.keys, True
         )
+
+    async def decoded(self, record: Record, topic: str) -> Record:
+        """Return a raw record with JSON for its key and value. Data that its schema cannot decode stays unchanged."""
+        from kiel.schemas.registry import DEFAULT_MISSING_SECONDS
+
+        # An unknown schema id is retried before it counts as a mismatch.
+        timeout_ms = self._timeout_ms + 1000 * DEFAULT_MISSING_SECONDS
+        fields = {}
+        for name, transcoder in ("key", self.keys), ("value", self.values):
+            data = getattr(record, name)
+            if transcoder is not None and data is not None:
+                decode = functools.partial(transcoder.decoder(topic, name == "key"), data, record.headers)
+                with contextlib.suppress(SchemaMismatchError):
+                    fields[name] = await serde_interface.when_ready(decode, timeout_ms)
+        return record._replace(**fields)
 
     async def encode(self, records: Records, is_csv: bool) -> Records:
         """Return parsed input Records with encoded keys and values. Lines that do not match move to ``refused``."""
@@ -120,11 +154,15 @@ class RecordTranscoder:
         return data if type(data) is bytes else await serde_interface.when_ready(data.encode, self._timeout_ms)
 
 
-def _auth() -> Union[Tuple[str, str], Callable[[], str], None]:
-    basic = os.environ.get(AUTH)
-    token = os.environ.get(TOKEN)
+def _auth(stored: Mapping[str, str], cluster: Optional[str]) -> Union[Tuple[str, str], Callable[[], str], None]:
+    """Return the credentials. As with passwords, the environment takes precedence unless --cluster is given."""
+    from_file = stored.get("schema_registry_auth"), stored.get("schema_registry_token")
+    from_environment = os.environ.get(AUTH), os.environ.get(TOKEN)
+    uses_file = any(from_file) and (cluster is not None or not any(from_environment))
+    basic, token = from_file if uses_file else from_environment
     if basic and (token or ":" not in basic):
-        raise ConfigurationError("set either %s to USER:PASSWORD, or %s" % (AUTH, TOKEN))
+        names = ("schema-registry-auth", "schema-registry-token") if uses_file else (AUTH, TOKEN)
+        raise ConfigurationError("set either %s to USER:PASSWORD, or %s" % names)
     if basic:
         user, password = basic.split(":", 1)
         return user, password
