@@ -62,7 +62,7 @@ async def prometheus_text(clients: Iterable[ClientLike], registry: Any = None, b
     """
     chunks = await _scrape(client_list(clients), registry, by_partition)
     body = bytearray()
-    await futures.in_slices(body.extend(text) for text in chunks)
+    await futures.in_slices(map(body.extend, chunks))
     return bytes(body)
 
 
