@@ -49,6 +49,8 @@ EXAMPLES = (
     "quotas unset --user ann producer_byte_rate",
     "transactions list --state ongoing",
     "transactions describe billing-1",
+    "transactions find-hanging --topic orders",
+    "transactions abort --topic orders --partition 0 --start-offset 1200",
     "cluster describe",
     "cluster elect orders",
     "cluster reassign orders:0=2,3 orders:1=3,1",

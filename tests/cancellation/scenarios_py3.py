@@ -380,6 +380,14 @@ TOPIC = "cancellation"
 ACL = kiel.Acl("User:nobody", "read", "topic", TOPIC)
 
 
+async def abort_missing_transaction(admin):
+    try:
+        await admin.abort_transaction(TOPIC, 0, 0)
+    except kiel.UsageError as error:
+        if "no open transaction" not in str(error):
+            raise
+
+
 @scenarios(
     ["Admin"],
     create_topics=lambda admin: admin.create_topics("new", partitions=1, replication=1),
@@ -413,6 +421,8 @@ ACL = kiel.Acl("User:nobody", "read", "topic", TOPIC)
     alter_quotas=lambda admin: admin.alter_quotas({QuotaEntity(TOPIC): {"producer_byte_rate": 1}}, validate_only=True),
     list_transactions=lambda admin: admin.list_transactions(),
     describe_transactions=lambda admin: admin.describe_transactions(TOPIC),
+    find_hanging_transactions=lambda admin: admin.find_hanging_transactions(TOPIC),
+    abort_transaction=abort_missing_transaction,
     describe_cluster=lambda admin: admin.describe_cluster(),
     elect_leaders=lambda admin: admin.elect_leaders({TOPIC: [0]}),
     reassign_partitions=lambda admin: admin.reassign_partitions({TOPIC: {0: [1]}}),

@@ -4,9 +4,13 @@ import json
 
 import pytest
 
+from kiel.protocol.coordinator import TRANSACTION, GroupCoordinatorRequest
 from tests.cli import conftest
-from tests.support.commands import eventually
+from tests.support.commands import eventually, printed_commands
+from tests.support.hanging_transactions import without_verification, write_in_transaction
 from tests.support.secrets import PASSWORD
+from tests.testing.scenarios.raw_requests import initialize, repeat
+from tests.testing.wire import Wire
 
 ini = conftest.ini
 parser = conftest.parser
@@ -73,3 +77,50 @@ def test_acl_removal_reports_deny_and_prefixed_rules(superuser):
     assert rules("remove --exact --yes") == [("literal", "*", "allow")]
     eventually(lambda: len(rules("list")) == 3)
     assert len(rules("remove --yes")) == 3
+
+
+def test_printed_undo_commands_restore_acls(secured_kafka, superuser, kiel_cli):
+    def rules():
+        return json.loads(superuser("acls list --principal User:cli-undo --json")[1])
+
+    rule = "--principal User:cli-undo --resource topic --name=-orders* --operation read"
+    for variation in ("", "--permission deny --pattern prefixed --host 127.0.0.2"):
+        assert superuser("acls add %s %s" % (rule, variation))[0] == 0
+    eventually(lambda: len(rules()) == 2)
+    original = rules()
+    for line, count, flags in ("add %s --operation write", 3, ["--yes"]), ("remove %s --yes", 0, []):
+        err = superuser("acls " + line % rule)[2]
+        eventually(lambda count=count: len(rules()) == count)
+        for words in printed_commands(err):
+            assert kiel_cli(secured_kafka, *words, *flags)[0] == 0
+        eventually(lambda: rules() == original)
+
+
+def test_hanging_transaction_commands_need_their_documented_acls(
+    secured_kafka, superuser, kiel_cli, monkeypatch, tmpdir
+):
+    security = secured_kafka.security
+    path = tmpdir.join("client.properties")
+    text = PROPERTIES.replace("cli-tenant", "cli-operator")
+    path.write(text % (security.brokers("SASL_SSL")[0], security.authority.path, PASSWORD))
+    monkeypatch.setenv("KIEL_NEW_PASSWORD", PASSWORD)
+    assert superuser("users set-password cli-operator")[0] == 0
+    secured_kafka.create_topic("cli-hanging", 2)
+    with without_verification(secured_kafka.bootstrap), Wire(secured_kafka.bootstrap[0]) as wire:
+        repeat(lambda: wire.ask(GroupCoordinatorRequest(coordinator_key="cli", key_type=TRANSACTION), 2))
+        write_in_transaction(wire, "cli-hanging", initialize(wire, "cli-late"))
+        write_in_transaction(wire, "cli-hanging", initialize(wire, "cli-healthy"), 1, version=12)
+
+    def abort(partition):
+        line = "transactions abort --topic cli-hanging -p %d --start-offset 0 --yes" % partition
+        return kiel_cli(None, "--command-config", path, *line.split())
+
+    grant = "acls add --principal User:cli-operator "
+    superuser(grant + "--operation read --resource topic --name cli-hanging")
+    # The healthy transaction's id is hidden, which must not make it look like a hanging one.
+    eventually(lambda: "Describe on all transactional ids" in abort(1)[2])
+    superuser(grant + "--operation describe --resource transactional-id --name *")
+    eventually(lambda: "no hanging transaction" in abort(1)[2])
+    assert "CLUSTER_AUTHORIZATION_FAILED" in abort(0)[2]
+    superuser(grant + "--operation cluster-action --resource cluster")
+    eventually(lambda: abort(0)[:2] == (0, "cli-hanging[0] at offset 0: transaction aborted\n"))

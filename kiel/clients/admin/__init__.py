@@ -10,19 +10,20 @@ from kiel.clients.admin.acls_and_users import Acl, AclAndUserAdmin
 from kiel.clients.admin.brokers import Broker, BrokerAdmin, ClusterDescription, Feature, Reassignment
 from kiel.clients.admin.configs import Config, ConfigAdmin
 from kiel.clients.admin.groups import Group, GroupListing, GroupMember, OffsetAndMetadata
+from kiel.clients.admin.hanging_transactions import HangingTransaction, HangingTransactionAdmin
 from kiel.clients.admin.offsets import GroupLag
 from kiel.clients.admin.quotas import DEFAULT_ENTITY, QuotaAdmin, QuotaEntity
 from kiel.clients.admin.share_groups import ShareGroupAdmin
 from kiel.clients.admin.topics import Topic, TopicPartition
-from kiel.clients.admin.transactions import TransactionAdmin, TransactionDescription, TransactionListing
+from kiel.clients.admin.transactions import TransactionDescription, TransactionListing
 from kiel.zookeeper.group_inspector import GroupInspector
 
 __all__ = ["Acl", "Admin", "Broker", "ClusterDescription", "Config", "Feature", "Group", "GroupLag", "GroupListing"]
 __all__ += ["GroupMember", "Reassignment", "Topic", "TopicPartition", "DEFAULT_ENTITY", "QuotaEntity"]
-__all__ += ["OffsetAndMetadata", "TransactionDescription", "TransactionListing"]
+__all__ += ["HangingTransaction", "OffsetAndMetadata", "TransactionDescription", "TransactionListing"]
 
 
-class Admin(ShareGroupAdmin, BrokerAdmin, ConfigAdmin, AclAndUserAdmin, QuotaAdmin, TransactionAdmin):
+class Admin(ShareGroupAdmin, BrokerAdmin, ConfigAdmin, AclAndUserAdmin, QuotaAdmin, HangingTransactionAdmin):
     """Manages topics, consumer groups, configs, ACLs, quotas and partition placement::
 
         async with kiel.Admin(["localhost:9092"]) as admin:

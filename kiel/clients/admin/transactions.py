@@ -7,7 +7,7 @@ from typing import Any, Dict, Iterable, List, NamedTuple, Optional, Union
 
 from kiel import settings
 from kiel.clients.admin.argument_validation import state_names, texts
-from kiel.clients.admin.per_resource_results import checked, error_of
+from kiel.clients.admin.per_resource_results import Results, checked, error_of
 from kiel.clients.admin.request_router import RequestRouter
 from kiel.protocol.coordinator import TRANSACTION
 from kiel.protocol.describe_transactions import DescribeTransactionsRequest, DescribeTransactionsResponse
@@ -58,13 +58,15 @@ class TransactionAdmin(RequestRouter):
         :param min_duration_ms: only transactions that began more than this long ago. Requires Kafka 3.8
         """
         ids = [producer_ids] if isinstance(producer_ids, int) else producer_ids or ()
-        request = functools.partial(
-            ListTransactionsRequest,
+        return await self._list_transactions(
+            self._deadline(),
             state_filters=state_names(states, STATES),
             producer_id_filters=[settings.offset("producer_ids", each) for each in ids],
             duration_filter=-1 if min_duration_ms is None else settings.offset("min_duration_ms", min_duration_ms),
         )
-        by_broker = checked(await self._request_all_brokers(request, self._deadline()))
+
+    async def _list_transactions(self, deadline: float, **filters: Any) -> Dict[str, TransactionListing]:
+        by_broker = checked(await self._request_all_brokers(lambda: ListTransactionsRequest(**filters), deadline))
         return dict(sorted(item for listed in by_broker.values() for item in listed.items()))
 
     def handle_list_transactions_response(self, response: ListTransactionsResponse) -> Dict[int, Any]:
@@ -78,11 +80,13 @@ class TransactionAdmin(RequestRouter):
 
     async def describe_transactions(self, ids: Union[str, Iterable[str]]) -> Dict[str, TransactionDescription]:
         """Return {transactional id: :class:`TransactionDescription`} for one id or several. Requires Kafka 3.0."""
+        return checked(await self._describe_transactions(texts("ids", ids), self._deadline()))
+
+    async def _describe_transactions(self, ids: List[str], deadline: float) -> Results:
         route = functools.partial(self._at_coordinators, key_type=TRANSACTION)
-        found = await self._request_each(
-            texts("ids", ids), route, lambda these: DescribeTransactionsRequest(transactional_ids=these)
+        return await self._request_each(
+            ids, route, lambda these: DescribeTransactionsRequest(transactional_ids=these), deadline=deadline
         )
-        return checked(found)
 
     def handle_describe_transactions_response(self, response: DescribeTransactionsResponse) -> Dict[str, Any]:
         """Return {transactional id: TransactionDescription or BrokerError}."""

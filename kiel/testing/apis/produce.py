@@ -89,6 +89,9 @@ def _check_transaction(cluster, call, topic, partition, batch):
     # type: (ClusterState, Call[ProduceRequest], str, int, AnyBatch) -> None
     if call.body.transactional_id is None:
         raise ApiError(codes.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+    is_verified = cluster.broker_configs.is_enabled("transaction.partition.verification.enable")
+    if call.version < ADDS_PARTITIONS and not is_verified:
+        return
     transaction = cluster.transactional(call.body.transactional_id)
     code = transaction.producer_error((batch.producer_id, batch.producer_epoch))
     if code:

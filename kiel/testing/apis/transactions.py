@@ -3,8 +3,10 @@
 import itertools
 
 from kiel.protocol import add_offsets_to_txn, add_partitions_to_txn, describe_transactions, end_txn, init_producer_id
+from kiel.protocol import write_txn_markers as markers
 from kiel.protocol.coordinator import TRANSACTION
 from kiel.protocol.list_transactions import ListedTransaction, ListTransactionsRequest, ListTransactionsResponse
+from kiel.testing.state import batch_format
 from kiel.testing.state.errors import codes
 from kiel.testing.state.transactions import STATE_NAMES
 
@@ -151,6 +153,40 @@ def _describe(broker, name, injected):
     )
 
 
+def handle_write_txn_markers(broker, call, error):
+    # type: (BrokerNode, Call[markers.WriteTxnMarkersRequest], InjectedError) -> markers.WriteTxnMarkersResponse
+    """The partition's leader writes the markers without asking the coordinator."""
+    results = []
+    for marker in call.body.markers:
+        topics = []
+        for topic in marker.topics:
+            partitions = [
+                markers.WritableTxnMarkerPartitionResult(
+                    partition_index=each,
+                    error_code=error.code_for(topic.name, each) or _write_marker(broker, topic.name, each, marker),
+                )
+                for each in topic.partition_indexes
+            ]
+            topics.append(markers.WritableTxnMarkerTopicResult(name=topic.name, partitions=partitions))
+        results.append(markers.WritableTxnMarkerResult(producer_id=marker.producer_id, topics=topics))
+    return markers.WriteTxnMarkersResponse(markers=results)
+
+
+def _write_marker(broker, topic, partition, marker):
+    # type: (BrokerNode, str, int, markers.WritableTxnMarker) -> int
+    code = broker.partition_error(topic, partition)
+    if code:
+        return code
+    cluster = broker.cluster
+    producer = cluster.log(topic, partition).producers.get(marker.producer_id)
+    if producer is not None and marker.producer_epoch < producer.epoch:
+        return codes.INVALID_PRODUCER_EPOCH
+    now = cluster.timers.timestamp()
+    batch = batch_format.marker(marker.producer_id, marker.producer_epoch, marker.transaction_result, now)
+    cluster.write(topic, partition, batch)
+    return 0
+
+
 APIS = (
     (init_producer_id.InitProducerIdRequest, 5, handle_init_producer_id),
     (add_partitions_to_txn.AddPartitionsToTxnRequest, 3, handle_add_partitions_to_txn),
@@ -158,4 +194,5 @@ APIS = (
     (end_txn.EndTxnRequest, 5, handle_end_txn),
     (ListTransactionsRequest, 1, handle_list_transactions),
     (describe_transactions.DescribeTransactionsRequest, 0, handle_describe_transactions),
+    (markers.WriteTxnMarkersRequest, 1, handle_write_txn_markers),
 )

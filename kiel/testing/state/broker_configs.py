@@ -78,6 +78,7 @@ BROKER = {
     "offset.metadata.max.bytes": int32(4096, 0),
     "socket.request.max.bytes": int32(100 * 1024 * 1024, 1),
     "transaction.max.timeout.ms": int32(900000, 1),
+    "transaction.partition.verification.enable": boolean(True),
 }
 BROKER.update((synonym, configs.TOPIC[name]) for name, synonym in TOPIC_SYNONYMS.items())
 BROKER.update((synonym, configs.GROUP[name]) for name, synonym in GROUP_SYNONYMS.items())
