@@ -170,6 +170,7 @@ class PartitionAllocator(object):
         if self._is_stopping:
             return
         self._is_stopping = True
+        self.owners.stop()
         if self._running is None:
             return
         for bell in (self._bell, self._news):

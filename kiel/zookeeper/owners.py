@@ -1,8 +1,10 @@
 """Who owns which partition: a member consumes one only while it has the partition's node."""
 import functools
 
-from kazoo.exceptions import NodeExistsError, NoNodeError
+from kazoo.exceptions import KazooException, NodeExistsError, NoNodeError
 from tornado import gen, ioloop
+
+from kiel import clock
 
 # What becomes free within so long is told in one go: partitions change hands by the thousand.
 TOGETHER_SECONDS = 0.02
@@ -23,11 +25,18 @@ class Owners(object):
     """
 
     def __init__(self, link, path, member_path, name, on_change):
-        self._link, self._path, self._member_path, self._on_change = link, path, member_path, on_change
+        self._link, self._path, self._member_path = link, path, member_path
         self._data = name.encode("utf-8")
         self._taken = {}  # {(topic, partition): the id of the session that has taken it}
         self._watches = {}  # {(topic, partition) that another has: what is called when it becomes free}
-        self._freed, self._is_telling = set(), False
+        self._freed = set()
+        self._alarm = clock.Alarm(ioloop.IOLoop.current, on_change)
+        self._has_stopped = False
+
+    def stop(self):
+        """Call `on_change` no more. Closing the session triggers every remaining watch."""
+        self._has_stopped = True
+        self._alarm.stop()
 
     def freed(self):
         """The (topic, partition) that couldn't be taken, and may have become free since this was asked last."""
@@ -37,13 +46,8 @@ class Owners(object):
     def _note_free(self, tp):
         self._watches.pop(tp, None)
         self._freed.add(tp)
-        if not self._is_telling:
-            self._is_telling = True
-            ioloop.IOLoop.current().call_later(TOGETHER_SECONDS, self._tell)
-
-    def _tell(self):
-        self._is_telling = False
-        self._on_change()
+        if not self._has_stopped:
+            self._alarm.set_by(clock.now() + TOGETHER_SECONDS)
 
     @gen.coroutine
     def take(self, tps):
@@ -54,7 +58,7 @@ class Owners(object):
                 mine.update(free)
                 break
             # One of them is there, at least. Each time others get on, so that this has an end.
-            looks = yield [self._look(tp) for tp in free]
+            looks = yield _all_of([self._look(tp) for tp in free])
             mine.update(tp for tp, found in zip(free, looks) if found == MINE)
             free = [tp for tp, found in zip(free, looks) if found == FREE]
         self._taken.update(dict.fromkeys(mine, session_id))
@@ -75,7 +79,7 @@ class Owners(object):
             except NoNodeError:
                 # Transactions make no paths. Topics are new once.
                 topics = {topic for topic, _ in tps}
-                yield [self._link.call("ensure_path", "%s/%s" % (self._path, topic)) for topic in topics]
+                yield _all_of([self._link.call("ensure_path", "%s/%s" % (self._path, topic)) for topic in topics])
 
     @gen.coroutine
     def _look(self, tp):
@@ -107,7 +111,7 @@ class Owners(object):
     @gen.coroutine
     def _find_mine(self, tps):
         """Those of which that has to be looked up, after an answer that was lost for instance."""
-        stats = yield {tp: self._link.call("exists", self._path_of(tp)) for tp in tps}
+        stats = yield _all_of({tp: self._link.call("exists", self._path_of(tp)) for tp in tps})
         session_id = self._link.session_id
         raise gen.Return([
             tp for tp, stat in stats.items() if stat is not None and stat.ephemeralOwner == session_id
@@ -115,3 +119,8 @@ class Owners(object):
 
     def _path_of(self, tp):
         return "%s/%s/%d" % ((self._path,) + tp)
+
+
+def _all_of(requests):
+    """A disconnect fails them all, and Tornado would log a traceback for each failure but the first."""
+    return gen.multi(requests, quiet_exceptions=KazooException)
