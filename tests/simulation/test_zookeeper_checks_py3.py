@@ -1,0 +1,32 @@
+"""The checks of ZooKeeper sessions reject what a member does while its session is unconfirmed, and nothing else."""
+
+import pytest
+
+from tests.simulation import checks
+from tests.simulation import consumer_events as events
+from tests.simulation.checks import zookeeper_sessions
+from tests.simulation.history import FROZEN, Condition, History
+
+COMMIT = "commit without a confirmed session"
+DELIVERY = "delivery without a confirmed session"
+
+
+@pytest.mark.parametrize(
+    "process, kind, since, time, expected",
+    [
+        ("a", events.STORED, 5, 5.1, [COMMIT]),
+        ("a", events.STORED_LATE, 5, 9, [COMMIT]),
+        ("a", events.STORED, 3.9, 5, []),
+        ("a", events.STORED, 8.1, 8.2, []),
+        ("b", events.STORED, 5, 5.1, []),
+        ("a", events.DELIVERED, 3, 5, [DELIVERY]),
+        ("a", events.DELIVERED, 7.5, 7.6, [DELIVERY]),
+        ("a", events.DELIVERED, 5, 7, []),
+        ("a", events.DELIVERED, 7.5, 8.1, []),
+    ],
+)
+def test_unconfirmed_member_must_stall(process, kind, since, time, expected):
+    history = History(None)
+    history.conditions += [Condition(zookeeper_sessions.UNCONFIRMED, "a", 4, 8), Condition(FROZEN, "a", 6, 7)]
+    history.consumer_events.append(events.ConsumerEvent(time, process, kind, ("t", 0), 1, 1, since))
+    assert [each.kind for each in checks.check(history, zookeeper_sessions.CHECKS)] == expected

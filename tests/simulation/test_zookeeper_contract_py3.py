@@ -1,0 +1,307 @@
+"""The simulated ZooKeeper behaves like kazoo on a real server. Each test runs on both, through kiel's Bridge."""
+
+import asyncio
+import contextlib
+import functools
+import math
+import random
+import uuid
+
+import pytest
+from kazoo import exceptions
+from kazoo.client import KazooState
+
+from kiel.zookeeper.bridge import Bridge
+from tests.simulation.network import Network
+from tests.simulation.virtual_loop import VirtualLoop
+from tests.simulation.zookeeper_client import simulated_kazoo
+from tests.simulation.zookeeper_server import ZooKeeperServer
+from tests.support.relay import Relay
+from tests.support.zookeeper import LONG_SESSION_MS
+
+LONG_SECONDS = LONG_SESSION_MS / 1000
+SHORT_SECONDS = 4
+TIMEOUT_SECONDS = 100
+SIMULATED_ADDRESS = "192.0.2.200:2181"
+
+
+async def until(condition):
+    while not condition():
+        await asyncio.sleep(0.01)
+
+
+class Client(Bridge):
+    """``states`` has every (KazooState, session id, negotiated timeout). A rig adds ``cut_off()`` and ``reset()``."""
+
+    def __init__(self, address, session_seconds):
+        self.states = []
+        super().__init__(address, session_seconds, {}, lambda *state: self.states.append(state))
+
+    @property
+    def session_id(self):
+        return self.states[-1][1]
+
+    async def reaches(self, *states):
+        """Wait for the next states after the first connection, and check them."""
+        await until(lambda: len(self.states) > len(states))
+        assert [each[0] for each in self.states[: len(states) + 1]] == [KazooState.CONNECTED, *states]
+
+
+class Rig:
+    """``root`` is a znode of the test's own, which the first client creates."""
+
+    def __init__(self):
+        self.root = "/contract-" + uuid.uuid4().hex
+        self._clients = []
+
+    async def connect(self, session_seconds=LONG_SECONDS):
+        client = self._create(session_seconds)
+        self._clients.append(client)
+        client.start()
+        await client.reaches()
+        await client.call("ensure_path", self.root)
+        return client
+
+    async def close(self):
+        for client in self._clients:
+            await client.stop()
+
+
+class SimulatedRig(Rig):
+    def __init__(self):
+        super().__init__()
+        self.loop = VirtualLoop()
+        self._network = Network(self.loop, random.Random(1), 0.001, 0, math.inf)
+        self._server = ZooKeeperServer(self._network)
+        self.patches = simulated_kazoo(self._server, self._network, lambda client: None)
+
+    def _create(self, session_seconds):
+        client = Client(SIMULATED_ADDRESS, session_seconds)
+        client.cut_off = client._client.cut_off
+        client.reset = client._client.reset
+        return client
+
+    async def stop_server(self):
+        self._server.stop()
+
+    async def start_server(self):
+        self._server.start()
+
+
+class RealRig(Rig):
+    def __init__(self, server):
+        super().__init__()
+        self.loop = asyncio.new_event_loop()
+        self.patches = contextlib.nullcontext()
+        self._server = server
+        self._relays = []
+
+    def _create(self, session_seconds):
+        relay = Relay(self._server.port)
+        self._relays.append(relay)
+
+        @contextlib.contextmanager
+        def cut_off():
+            relay.cut()
+            try:
+                yield
+            finally:
+                relay.mend()
+
+        client = Client(f"127.0.0.1:{relay.port}", session_seconds)
+        client.cut_off = cut_off
+        client.reset = relay.hang_up
+        return client
+
+    async def stop_server(self):
+        await self.loop.run_in_executor(None, self._server.kill)
+
+    async def start_server(self):
+        await self.loop.run_in_executor(None, self._server.start)
+
+    async def close(self):
+        await super().close()
+        for relay in self._relays:
+            await relay.close()
+
+
+@pytest.fixture(params=["simulated", pytest.param("real", marks=pytest.mark.kafka)])
+def rig(request):
+    return SimulatedRig() if request.param == "simulated" else RealRig(request.getfixturevalue("zookeeper"))
+
+
+def on_both(test):
+    async def run_and_close(rig):
+        try:
+            await asyncio.wait_for(test(rig), TIMEOUT_SECONDS)
+        finally:
+            await rig.close()
+
+    @functools.wraps(test)
+    def run(rig):
+        with rig.patches, contextlib.closing(rig.loop):
+            rig.loop.run_until_complete(run_and_close(rig))
+
+    return run
+
+
+async def error_of(future):
+    with pytest.raises(exceptions.KazooException) as raised:
+        await future
+    return raised.type
+
+
+class Watches:
+    """``fired`` has the name of each watch that was called."""
+
+    def __init__(self, client, root):
+        self.fired = []
+        self._client = client
+        self._root = root
+
+    def named(self, name):
+        return functools.partial(self.fired.append, name)
+
+    async def settled(self):
+        """Return and forget the fired watches. Events arrive in order, so a last one shows that none is in flight."""
+        path = f"{self._root}-{uuid.uuid4().hex}"
+        await self._client.call("exists", path, watch=self.named("last"))
+        await self._client.call("create", path, ephemeral=True)
+        await until(lambda: "last" in self.fired)
+        fired = sorted(self.fired[:-1])
+        self.fired.clear()
+        return fired
+
+
+@on_both
+async def test_znodes_have_data_versions_and_children(rig):
+    client = await rig.connect()
+    path = rig.root + "/a/b"
+    assert await client.call("exists", path) is None
+    assert await client.call("create", path, b"first", makepath=True) == path
+    assert (await client.call("set", path, b"second", 0)).version == 1
+    data, stat = await client.call("get", path)
+    assert (data, stat.version, stat.ephemeralOwner) == (b"second", 1, 0)
+    assert await client.call("get_children", rig.root) == ["a"]
+    await client.call("delete", path)
+    assert await client.call("get_children", rig.root + "/a") == []
+
+
+@on_both
+async def test_invalid_requests_fail_and_change_nothing(rig):
+    client = await rig.connect()
+    path = rig.root + "/a"
+    await client.call("create", path, b"first")
+    assert await error_of(client.call("create", path)) is exceptions.NodeExistsError
+    assert await error_of(client.call("set", path, b"", 7)) is exceptions.BadVersionError
+    assert await error_of(client.call("delete", rig.root)) is exceptions.NotEmptyError
+    for method, *arguments in [("create",), ("get",), ("get_children",), ("delete",), ("set", b"", 7)]:
+        assert await error_of(client.call(method, path + "/b/c", *arguments)) is exceptions.NoNodeError
+    data, stat = await client.call("get", path)
+    assert (data, stat.version) == (b"first", 0)
+
+
+@on_both
+async def test_transaction_is_atomic(rig):
+    client = await rig.connect()
+    a, b, c = (f"{rig.root}/{name}" for name in "abc")
+    await client.transact([("create", (b, b"", None, True))])
+    creations = [("create", (each, b"", None, True)) for each in (a, b, c)]
+    assert await error_of(client.transact(creations)) is exceptions.NodeExistsError
+    assert await error_of(client.transact([("check", (a, -1)), ("delete", (b,))])) is exceptions.NoNodeError
+    assert await client.call("get_children", rig.root) == ["b"]
+    await client.transact([("check", (b, -1)), ("delete", (b,)), creations[0]])
+    assert await client.call("get_children", rig.root) == ["a"]
+
+
+@on_both
+async def test_watches_fire_once_for_their_kind_of_change(rig):
+    client = await rig.connect()
+    watches = Watches(client, rig.root)
+    path = rig.root + "/a"
+    await error_of(client.call("get", path, watch=watches.named("failed get")))
+    await client.call("exists", path, watch=watches.named("exists"))
+    await client.call("get_children", rig.root, watch=watches.named("children"))
+    await client.call("create", path)
+    assert await watches.settled() == ["children", "exists"]
+    repeated = watches.named("get")
+    for _ in range(2):
+        await client.call("get", path, watch=repeated)
+    await client.call("get_children", rig.root, watch=watches.named("children"))
+    await error_of(client.call("set", path, b"", 7))
+    assert await watches.settled() == []
+    for _ in range(2):
+        await client.call("set", path, b"")
+    assert await watches.settled() == ["get"]
+    await client.call("get", path, watch=repeated)
+    await client.call("delete", path)
+    assert await watches.settled() == ["children", "get"]
+
+
+@on_both
+async def test_stop_removes_ephemeral_znodes_and_fails_later_requests(rig):
+    owner = await rig.connect()
+    other = await rig.connect()
+    watches = Watches(other, rig.root)
+    path = rig.root + "/a"
+    await owner.call("create", path, ephemeral=True)
+    assert (await other.call("exists", path, watch=watches.named("exists"))).ephemeralOwner == owner.session_id
+    await owner.stop()
+    assert await other.call("exists", path) is None
+    assert await watches.settled() == ["exists"]
+    await owner.reaches(KazooState.LOST)
+    assert await error_of(owner.call("get", rig.root)) is exceptions.ConnectionClosedError
+
+
+@on_both
+async def test_disconnect_fails_pending_requests_and_fires_watches_but_keeps_the_session(rig):
+    client = await rig.connect()
+    watches = Watches(client, rig.root)
+    path = rig.root + "/a"
+    await client.call("create", path, ephemeral=True)
+    await client.call("get", path, watch=watches.named("get"))
+    with client.cut_off():
+        pending = client.call("get", path)
+        client.reset()
+    assert await error_of(pending) is exceptions.ConnectionLoss
+    await client.reaches(KazooState.SUSPENDED, KazooState.CONNECTED)
+    assert client.states[2] == client.states[0] == (KazooState.CONNECTED, client.session_id, LONG_SECONDS)
+    assert client.states[1][1] is None
+    assert await watches.settled() == ["get"]
+    await client.call("delete", path)
+    assert await watches.settled() == []
+
+
+@on_both
+async def test_isolated_client_is_suspended_and_learns_of_expiry_only_when_it_reconnects(rig):
+    other = await rig.connect()
+    owner = await rig.connect(SHORT_SECONDS)
+    watches = Watches(other, rig.root)
+    path = rig.root + "/a"
+    sent_at = rig.loop.time()
+    await owner.call("create", path, ephemeral=True)
+    with owner.cut_off():
+        await other.call("get", path, watch=watches.named("get"))
+        await until(lambda: watches.fired)
+        assert rig.loop.time() - sent_at >= SHORT_SECONDS - 0.01
+        await owner.reaches(KazooState.SUSPENDED)
+        assert len(owner.states) == 2
+        queued = owner.call("get", path)
+    assert await error_of(queued) is exceptions.SessionExpiredError
+    await owner.reaches(KazooState.SUSPENDED, KazooState.LOST, KazooState.CONNECTED)
+    assert owner.states[3][1] != owner.states[0][1]
+    assert await owner.call("exists", path) is None
+
+
+@on_both
+async def test_session_survives_a_server_outage_that_exceeds_its_timeout(rig):
+    client = await rig.connect(2 * SHORT_SECONDS)
+    path = rig.root + "/a"
+    await client.call("create", path, ephemeral=True)
+    await rig.stop_server()
+    await client.reaches(KazooState.SUSPENDED)
+    queued = client.call("exists", path)
+    await asyncio.sleep(2 * SHORT_SECONDS + 1)
+    await rig.start_server()
+    assert (await queued).ephemeralOwner == client.states[0][1]
+    await client.reaches(KazooState.SUSPENDED, KazooState.CONNECTED)

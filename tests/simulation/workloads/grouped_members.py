@@ -1,0 +1,295 @@
+"""The members of ``group_members`` as GroupedConsumers, under ZooKeeper's faults and with each kind of allocator."""
+
+import asyncio
+import collections
+import contextlib
+import functools
+import inspect
+import math
+import types
+
+from kazoo.protocol.states import EventType
+
+import kiel
+from kiel.clients import consumer as consumer_module
+from kiel.testing.state.errors import InjectedError, codes
+from tests.simulation import consumer_events as events
+from tests.simulation import situations
+from tests.simulation.checks.zookeeper_sessions import UNCONFIRMED
+from tests.simulation.faults.scope import overridden, registered
+from tests.simulation.history import DISTURBED, FAULT, Condition
+from tests.simulation.virtual_loop import current_process
+from tests.simulation.workloads import group_members, groups
+from tests.simulation.zookeeper_client import simulated_kazoo
+from tests.simulation.zookeeper_server import ZooKeeperServer
+
+# This address exists only in the simulation.
+ZK_HOSTS = "192.0.2.200:2181"
+OWNERS = f"/kiel/groups/{groups.GROUP}/owners/"
+MANAGED_ONLY = inspect.signature(kiel.ManagedConsumer).parameters.keys()
+MANAGED_ONLY -= inspect.signature(kiel.GroupedConsumer).parameters.keys()
+# After ZooKeeper is reachable again, a member needs this long to reconnect and confirm its session.
+RECONNECT_SECONDS = 3
+
+# A period in which a member held an owner znode. `has_expired` means that it ended with the session's expiry.
+Tenure = collections.namedtuple("Tenure", "start end has_expired")
+
+situations.logged("a ZooKeeper session expired with partitions", "the ZooKeeper session expired")
+situations.logged("a ZooKeeper session survived a silence", "is responding again and the session has survived")
+situations.logged("a custom allocator_fn failed", "AllocationError")
+
+
+@situations.observed("a member had offsets to commit when its ZooKeeper session timed out")
+def _has_uncommitted_offsets_at_timeout(history):
+    kinds = events.ACKNOWLEDGED, events.STORED, events.SAVED
+    for period in history.conditions:
+        if period.kind == UNCONFIRMED:
+            earlier = [each for each in history.consumer_events if each.time < period.start and each.kind in kinds]
+            if (
+                events.ACKNOWLEDGED
+                in {each.tp: each.kind for each in earlier if each.process == period.subject}.values()
+            ):
+                return True
+    return False
+
+
+async def run(world):
+    server = ZooKeeperServer(world.network)
+    faults = ZooKeeperFaults(world, server)
+    ownership = Ownership(world, server)
+    member_class = functools.partial(GroupedMember, allocator=_choose_allocator(world))
+    with contextlib.ExitStack() as stack:
+        stack.enter_context(simulated_kazoo(server, world.network, faults.add_client))
+        stack.enter_context(registered(world.network.on_request, ownership.observe_request))
+        stack.enter_context(_simulated_member_names(world))
+        stack.callback(server.stop)
+        stack.callback(_note_unconfirmed_sessions, world, faults.clients)
+        await group_members.run_group(world, member_class, ownership.observe_response, lambda _: faults.run())
+
+
+def _session_seconds(world):
+    return world.settings.consumer["session_timeout_ms"] / 1000
+
+
+@contextlib.contextmanager
+def _simulated_member_names(world):
+    """A member's name includes its host and process id, which must not depend on the machine."""
+    platform = types.SimpleNamespace(node=lambda: current_process.get().random.choice(["host1", "host2"]))
+    os = types.SimpleNamespace(getpid=lambda: len(world.processes))
+    with overridden(consumer_module, "platform", platform), overridden(consumer_module, "os", os):
+        yield
+
+
+class GroupedMember(group_members.Member):
+    CLIENT = kiel.GroupedConsumer
+
+    def __init__(self, *args, allocator):
+        super().__init__(*args)
+        self._allocator = allocator
+
+    def connect(self, topics, kind, **settings):
+        chosen = self.world.settings.consumer
+        settings = {"auto_offset_reset": "earliest", "isolation_level": "read_committed", **chosen, **settings}
+        return self.process.connect(
+            kind,
+            groups.GROUP,
+            ZK_HOSTS,
+            topics=self.random.choice([topics, topics, None]),
+            allocator_fn=self._allocator,
+            zk_session_timeout_ms=chosen["session_timeout_ms"],
+            **{name: value for name, value in settings.items() if name not in MANAGED_ONLY},
+        )
+
+
+# Allocators
+
+
+def _by_host(members, partitions):
+    """Balance hosts instead of processes, as in the manual."""
+    hosts = collections.defaultdict(list)
+    for member in members:
+        hosts[member.partition("@")[2].rpartition(":")[0]].append(member)
+    assignment = {}
+    for host, own in kiel.naive_allocator(sorted(hosts), partitions).items():
+        names = [f"{topic}:{number}" for topic, numbers in own.items() for number in numbers]
+        assignment.update(kiel.naive_allocator(hosts[host], names))
+    return assignment
+
+
+def _one_active_member(members, partitions):
+    """Each change of members moves every partition or none. The result omits the standbys."""
+    return kiel.naive_allocator([members[len(members) // 2]], partitions)
+
+
+def _choose_allocator(world):
+    random = world.random("allocator")
+
+    def faulty(members, partitions):
+        """Fail for some numbers of members until the faults end. Members keep their partitions meanwhile."""
+        if world.have_faults_ended or len(members) % 2:
+            return _by_host(members, partitions)
+        if len(partitions) % 2:
+            raise LookupError("no weight for this host")
+        return {member: _one_active_member([member], partitions)[member] for member in members}
+
+    allocator = random.choice([None, None, kiel.steady_allocator, _by_host, _one_active_member, faulty])
+    world.history.log("workload", f"allocator_fn: {getattr(allocator, '__name__', None)}")
+    return allocator
+
+
+# Observation
+
+
+def _note_unconfirmed_sessions(world, clients):
+    seconds = _session_seconds(world)
+    for client in clients:
+        times = client.response_times
+        for previous, following in zip(times, times[1:] + [client.stopped_at]):
+            if following - previous > seconds:
+                world.history.conditions.append(
+                    Condition(UNCONFIRMED, client.process.name, previous + seconds, following)
+                )
+
+
+class Ownership:
+    """Notes who holds each owner znode, and the commits that Kafka stores.
+
+    While nobody holds a znode, the partition is granted to ZooKeeper. Its former owner may then neither deliver nor
+    commit.
+    """
+
+    def __init__(self, world, server):
+        self._world = world
+        self._nobody = types.SimpleNamespace(world=world, name="zookeeper")
+        # {connection: when each of its unanswered commits left the client}
+        self._sent_at = collections.defaultdict(collections.deque)
+        # {(process, tp): [Tenure]}
+        self._tenures = collections.defaultdict(list)
+        server.on_change.append(self._observe_znode)
+        server.on_expiry.append(self._observe_expiry)
+
+    def _observe_znode(self, event_type, path, znode):
+        if path.startswith(OWNERS) and znode.session is not None:
+            topic, partition = path[len(OWNERS) :].split("/")
+            tp = topic, int(partition)
+            process = znode.session.process
+            tenures = self._tenures[process, tp]
+            if event_type == EventType.CREATED:
+                tenures.append(Tenure(self._world.now(), math.inf, False))
+                events.note(process, events.GRANTED, tp)
+            else:
+                tenures[-1] = Tenure(tenures[-1].start, self._world.now(), znode.session.has_expired)
+                events.note(self._nobody, events.GRANTED, tp)
+
+    def _observe_expiry(self, session):
+        history = self._world.history
+        name = session.process.name
+        history.log("zookeeper", f"the session of {name} expires")
+        history.mark(DISTURBED, name)
+
+    def observe_request(self, connection, api):
+        if api == "offset_commit":
+            self._sent_at[connection].append(self._world.now())
+
+    def observe_response(self, channel, call, response):
+        if call.api != "offset_commit":
+            return
+        connection = channel.connection
+        process = connection.socket.process
+        sent_at = self._sent_at[connection].popleft()
+        for topic, results in zip(call.body.topics, response.topics):
+            for each, result in zip(topic.partitions, results.partitions):
+                tp = results.name, each.partition_index
+                if not result.error_code:
+                    kind = events.STORED_LATE if self._is_late(connection, tp, sent_at) else events.STORED
+                    events.note(process, kind, tp, each.committed_offset, since=sent_at, connection=connection.name)
+
+    def _is_late(self, connection, tp, sent_at):
+        """Whether an owner sent the commit, but its connection closed or its session expired before that arrived.
+
+        The manual allows it: "Kafka cannot reject a commit that is already in flight".
+        """
+        for tenure in self._tenures[connection.socket.process, tp]:
+            if tenure.start <= sent_at < tenure.end:
+                return tenure.has_expired or not connection.is_open
+        return False
+
+
+# Faults
+
+
+class ZooKeeperFaults:
+    def __init__(self, world, server):
+        self._world = world
+        self._server = server
+        self._random = world.random("zookeeper")
+        self.clients = []
+
+    def add_client(self, client):
+        client.survives_freeze = self._random.random() < 0.5
+        self.clients.append(client)
+        client.process.stopping.add_done_callback(lambda _: self._disconnect_if_crashed(client))
+
+    def _disconnect_if_crashed(self, client):
+        client.cut_count += client.process.has_crashed
+
+    async def run(self):
+        chances = {self._reset: 0.5, self._isolate: 0.7, self._restart: 0.3}
+        chosen = [fault for fault, chance in chances.items() if self._random.random() < chance]
+        await asyncio.gather(*map(self._repeat, chosen))
+
+    async def _repeat(self, fault):
+        world = self._world
+        while not world.have_faults_ended:
+            await world.sleep(self._random.expovariate(1 / 2))
+            if self._random.random() < 0.5:
+                await self._ownership_change()
+            running = [each for each in self.clients if not each.process.stopping.done()]
+            running = [each for each in running if self._server.owns_below(each.process, OWNERS)] or running
+            if running and not world.have_faults_ended:
+                await fault(self._random.choice(running))
+
+    async def _ownership_change(self):
+        """Wait until a znode changes. The response and the watch events are then in flight."""
+        world = self._world
+        changed = asyncio.get_running_loop().create_future()
+        with registered(self._server.on_change, lambda *_: changed.done() or changed.set_result(None)):
+            await asyncio.wait([changed], timeout=max(0, min(3, world.faults_end_at - world.now())))
+        await world.sleep(self._random.uniform(0, 4 * world.network.latency))
+
+    async def _outage(self, text):
+        """It ends within the session timeout, near it or long after it."""
+        self._world.history.log("fault", text)
+        seconds = _session_seconds(self._world)
+        if self._random.random() < 0.5:
+            await self._reject_commits(seconds * self._random.uniform(0.9, 1.2))
+            await self._world.sleep(self._random.uniform(0, 2))
+        else:
+            await self._world.sleep(seconds * self._random.uniform(0.3, 2))
+        self._world.history.log("fault", f"over: {text}")
+
+    async def _reject_commits(self, seconds):
+        """Kafka recovers first, so that a commit is still waiting for its retry when the session times out."""
+        world = self._world
+        error = InjectedError(codes.COORDINATOR_LOAD_IN_PROGRESS)
+        with registered(world.cluster.error_sources, lambda call: error if call.api == "offset_commit" else None):
+            with world.history.during(FAULT, "rejected commits"):
+                await world.sleep(seconds)
+
+    async def _reset(self, client):
+        """A short disconnection changes nothing, so no check exempts it."""
+        self._world.history.log("fault", f"{client.process.name} loses its ZooKeeper connection")
+        client.reset()
+
+    async def _isolate(self, client):
+        """The member still reaches Kafka, which would accept its commits."""
+        with self._world.history.during(DISTURBED, client.process.name):
+            with client.cut_off():
+                await self._outage(f"{client.process.name} is cut off from ZooKeeper")
+            await self._world.sleep(RECONNECT_SECONDS)
+
+    async def _restart(self, client):
+        with self._world.history.during(FAULT, "ZooKeeper outage"):
+            self._server.stop()
+            await self._outage("ZooKeeper is down")
+            self._server.start()
