@@ -22,8 +22,11 @@ LENGTHY = frozenset(
     cli/test_admin_commands_py3.py
     cli/test_consume_py3.py
     cli/test_copy_py3.py
+    cli/test_hanging_transactions_py3.py
     cli/test_produce_py3.py
     cli/test_replay_py3.py
+    cli/test_schema_registry_py3.py
+    cli/test_undo_py3.py
     clients/test_json_values.py::test_any_message_is_written_as_the_standard_library_does
     clients/test_managed_answers.py::test_a_request_without_an_answer
     clients/test_offset_refresh.py
