@@ -72,7 +72,7 @@ class Reader:
         wait_for(lambda: self.service.log()[self._earlier_log_length :], text.splitlines())
 
     def _type(self, text):
-        for entry in re.split(r"(?m)^(?=\$ |\^C)", text)[1:]:
+        for entry in re.split(r"(?m)^(?=\$ |\^C)", text.replace("\\\n", ""))[1:]:
             line, output = entry.split("\n", 1)
             if line == "^C":
                 assert self.service.stop(signal.SIGINT) == 0, self.service.log()

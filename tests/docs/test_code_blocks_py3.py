@@ -45,6 +45,7 @@ COVERED.update(("docs/blocking.rst", text) for text in ("BaseCommand", "JsonResp
 COVERED.add(("docs/testing.rst", ""))  # every block, by test_testing_py3.py
 COVERED.add(("docs/schemas.rst", ""))  # every block, by test_schemas_py3.py
 COVERED.add(("docs/tutorial.rst", ""))  # every block, by test_tutorial_py3.py
+COVERED.add(("docs/typed_service.rst", ""))  # every block, by test_typed_service_py3.py
 COVERED.add(("docs/index.rst", "EmbeddedCluster"))  # by test_quickstart_py3.py
 COVERED.add(("docs/recipes.rst", ""))  # every block, by test_recipes_py3.py
 
