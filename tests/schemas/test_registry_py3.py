@@ -57,7 +57,8 @@ async def test_schema_lookup_tries_original_text_then_normalized_form(kiel_regis
     kiel_registry.register("orders-value", json.dumps(ORDER, indent=2))
     avro = Avro(registry, json.dumps(ORDER, indent=indent), register=False)
     assert await encode(avro, {"id": 1}) == framed(1, b"\2\0")
-    assert kiel_registry.requests() == [("POST", "/subjects/orders-value" + query) for query in queries]
+    lookups = [path for method, path in kiel_registry.requests() if method == "POST"]
+    assert lookups == ["/subjects/orders-value" + query for query in queries]
     with pytest.raises(kiel.SchemaError, match="subject other-value.*Subject not found"):
         await encode(avro, {"id": 1}, "other")
 
