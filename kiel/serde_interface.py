@@ -34,6 +34,18 @@ class NotReady(Retry):
         return futures.ended([each for each in self.requests if each.cancel()])
 
 
+class UnresolvedRecord(Exception):
+    """The ``__cause__`` of a SchemaMismatchError whose record is valid, but which the reader schema cannot resolve.
+
+    ``with_versions()`` returns the message with both schema versions, or raises NotReady.
+    """
+
+    def __init__(self, message, with_versions):
+        # type: (str, Callable[[], str]) -> None
+        super(UnresolvedRecord, self).__init__(message)
+        self.with_versions = with_versions
+
+
 class Deferred(object):
     """A key or value of about ``size`` bytes that awaits its schema id. ``encode()`` returns it or raises NotReady."""
 
@@ -63,6 +75,11 @@ class Serde(object):
         """Return ``decode(data, headers=None)``. It raises NotReady, SchemaError, or another error for a bad record."""
         raise NotImplementedError
 
+    def for_topic(self, topic):
+        # type: (Optional[str]) -> Any
+        """Return the Serde, function or None that has converted the topic's records."""
+        return self
+
     def id_header(self, is_key):
         # type: (bool) -> Optional[str]
         """Return the name of the header that would override the schema id that `encode` writes, or None."""
@@ -79,14 +96,16 @@ class Serde(object):
         raise NotImplementedError
 
 
-def without_id_header(headers, serializer, is_key):
-    # type: (Any, object, bool) -> Any
+def without_id_header(headers, serializer, is_key, topic=None):
+    # type: (Any, object, bool, Optional[str]) -> Any
     """Return a record's headers (a dict, pairs or None) without a forwarded schema id that `serializer` replaces."""
+    if isinstance(serializer, Serde):
+        serializer = serializer.for_topic(topic)
     name = serializer.id_header(is_key) if headers and isinstance(serializer, Serde) else None
     if name is None:
         return headers
     stale = name, name.encode("ascii")
-    return [each for each in (headers.items() if isinstance(headers, dict) else headers) if each[0] not in stale]
+    return [each for each in (headers.items() if hasattr(headers, "items") else headers) if each[0] not in stale]
 
 
 def encoded(data):

@@ -226,7 +226,9 @@ class Delivery(object):
 
     def _handle_failure(self, reader, piece, cause):
         """Apply `on_error` to the reader's next record. Returns the Futures to wait for."""
-        kind, on_error = classify(cause), self._on_error
+        on_error = self._on_error
+        cause = self._fetcher.holds.effective_error(cause, on_error)
+        kind = classify(cause)
         if isinstance(cause, NotReady):
             reader.hold.wait(cause, as_records(reader, piece, piece.columns.values[piece.start :]))
             return ()
@@ -260,6 +262,7 @@ class Delivery(object):
             # What isn't handed out takes nothing off what this call may hand out. (All may have been taken back.)
             self._begin(reader)
             reader.take(1)
+            self._fetcher.holds.skipped[reader.topic] += 1
             self._begun[reader].count += 1
 
     def _call_on_error(self, reader, piece, error):

@@ -5,18 +5,20 @@ Other partitions continue. A hold is independent of ``pause()`` and of the parti
 Seeking, revocation and ``close()`` end it.
 """
 
+import collections
 import random
 
+import six
 from tornado.concurrent import Future
 
 from kiel import backoff, clock, escaping, futures
 from kiel.consuming.record_deserializer import RecordDeserializer, RunningCallback, is_transient  # noqa: F401
 from kiel.exc import Retry, SchemaError, text_of
 from kiel.log_once import INTERVAL_SECONDS, LogOnce
-from kiel.serde_interface import NotReady
+from kiel.serde_interface import NotReady, UnresolvedRecord
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, Iterable, Optional, Set, Tuple  # noqa: F401
+    from typing import Any, Callable, Counter, Dict, Iterable, Optional, Set, Tuple, TypeVar  # noqa: F401
 
     from kiel.background_tasks import BackgroundTasks  # noqa: F401
     from kiel.consuming.consumer_interface import AnyConsumer  # noqa: F401
@@ -24,6 +26,8 @@ if False:  # Python 2.7 has no typing module.
     from kiel.consuming.partition import PartitionReader  # noqa: F401
     from kiel.protocol.records import Record  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
+
+    Init = TypeVar("Init", bound=Callable[..., None])
 
 log = escaping.logger(__name__)
 
@@ -37,6 +41,29 @@ SLOW_SECONDS = 10.0
 BAD_RECORD = "bad record"
 OUTAGE = "outage"
 UNUSABLE_SCHEMA = "unusable schema"
+
+
+class _DefaultPolicy(str):
+    """The `on_error` of a consumer that was given none. It equals "skip", but never skips a valid record."""
+
+
+def marks_default_on_error(init):
+    # type: (Init) -> Init
+    """Decorate a consumer's constructor, which could not otherwise tell its default `on_error` from "skip"."""
+    position = six.get_function_code(getattr(init, "__wrapped__", init)).co_varnames.index("on_error")
+
+    @six.wraps(init)
+    def marked(*arguments, **options):
+        # type: (*Any, **Any) -> None
+        if len(arguments) <= position:
+            options.setdefault("on_error", _DefaultPolicy("skip"))
+        init(*arguments, **options)
+
+    return marked
+
+
+class ReaderSchemaError(Retry):
+    """Holds a valid record until a consumer with another reader schema takes over its partition."""
 
 
 def classify(error):
@@ -108,7 +135,10 @@ def report(statuses):
 
 
 class DeserializerHolds(object):
-    """All holds of one consumer. ``bytes_kept`` is the fetched data that held partitions keep buffered."""
+    """All holds of one consumer. ``bytes_kept`` is the fetched data that held partitions keep buffered.
+
+    ``skipped`` counts by topic the records that the consumer has moved past without handling them, for any reason.
+    """
 
     def __init__(self, client, tasks, fetcher):
         # type: (AnyConsumer, BackgroundTasks, Optional[Fetcher]) -> None
@@ -118,6 +148,31 @@ class DeserializerHolds(object):
         self.active = set()  # type: Set[DeserializerHold]
         self.bytes_kept = 0
         self.warnings = LogOnce(log, INTERVAL_SECONDS)
+        self.skipped = collections.Counter()  # type: Counter[str]
+
+    def skip_counts(self, topics):
+        # type: (Iterable[str]) -> Dict[str, int]
+        """Return ``metrics()["skipped"]``. The `topics` start at zero, so that an alert sees their first increase."""
+        counts = dict.fromkeys(topics, 0)
+        counts.update(self.skipped)
+        return counts
+
+    def effective_error(self, error, on_error):
+        # type: (Exception, object) -> Exception
+        """Return the error to classify. By default, a record that only the reader schema rejects is held."""
+        unresolved = getattr(error, "__cause__", None)
+        if not (isinstance(on_error, _DefaultPolicy) and isinstance(unresolved, UnresolvedRecord)):
+            return error
+        try:
+            text = unresolved.with_versions()
+        except NotReady as waiting:
+            if not waiting.attempts:
+                return waiting
+            self.adopt_requests(waiting)
+            text = text_of(unresolved)
+        except SchemaError as refusal:
+            text = "%s (%s)" % (text_of(unresolved), text_of(refusal))
+        return ReaderSchemaError("%s. Deploy a reader schema that can read it, or set on_error to skip it" % text)
 
     def adopt_requests(self, obstacle):
         # type: (object) -> None

@@ -28,8 +28,9 @@ from kiel.exc import ConfigurationError, SchemaError, SchemaMismatchError
 from kiel.schemas import json_comments, model_adapters, wire_format
 from kiel.schemas.lookup_cache import LookupCache
 from kiel.schemas.registry import IdLookup, Registry, ResolvedSchema, SchemaReference, SchemaSource, store_of
+from kiel.schemas.rules import RulePolicy
 from kiel.schemas.wire_format import Headers
-from kiel.serde_interface import Deferred, NotReady, Serde
+from kiel.serde_interface import Deferred, NotReady, Serde, UnresolvedRecord
 
 T = TypeVar("T")
 Read = Callable[[bytes], Any]
@@ -63,7 +64,12 @@ class RegistryFormat(Format[T]):
     _kinds: Tuple[str, ...]
 
     def __init__(
-        self, registry: Registry, source: Optional[SchemaSource], register: Register, subject: Strategy
+        self,
+        registry: Registry,
+        source: Optional[SchemaSource],
+        register: Register,
+        subject: Strategy,
+        ignore_rules: bool = False,
     ) -> None:
         if not isinstance(registry, Registry):
             raise ConfigurationError(f"registry must be a kiel.schemas.Registry, not {settings.describe(registry)}")
@@ -73,6 +79,7 @@ class RegistryFormat(Format[T]):
         self._source = source
         self._register = register
         self._strategy = settings.one_of("subject", subject, ("topic", "record", "topic-record"))
+        self._rules = RulePolicy(settings.flag("ignore_rules", ignore_rules))
         # {subject: {encoded id: reader}}. An id is unique only within its subject's context.
         self._readers: Dict[Optional[str], Dict[bytes, Read]] = {}
         self._readers_by_schema: Dict[ResolvedSchema, Read] = {}
@@ -153,9 +160,12 @@ class RegistryFormat(Format[T]):
                 raise SchemaError(f'producing with subject="{self._strategy}" requires a schema; pass schema=')
             if self._source is None or self._register == "latest":
                 schema_id, schema = self._store.latest(subject)
+                rules = schema.rules
             else:
                 schema = self._store.resolved(self._source)
                 schema_id = self._store.id_of(subject, self._source, self._register is True)
+                rules = () if self._rules.is_ignored else self._store.rules_for_writing(subject, schema_id)
+            self._rules.check_write(rules, subject)
             if schema.kind not in self._kinds:
                 raise SchemaError(f"subject {subject} has schema type {schema.kind}, not {' or '.join(self._kinds)}")
             write = self._own_writer or self._compile(f"the schema of subject {subject}", self._compile_writer, schema)
@@ -180,10 +190,28 @@ class RegistryFormat(Format[T]):
                 return (cached(encoded_id) or self._load_reader(encoded_id, subject))(data[start:])
             except (NotReady, SchemaError):
                 raise
+            except model_adapters.UnresolvedValue as error:
+                raise self._mismatch(error, topic, is_key) from self._unresolved(error, encoded_id, subject)
             except Exception as error:
                 raise self._mismatch(error, topic, is_key) from None
 
         return decode
+
+    def _unresolved(self, error: Exception, encoded_id: bytes, subject: Optional[str]) -> UnresolvedRecord:
+        schema_id = wire_format.parse_id(encoded_id)
+
+        def message(writer_version: Optional[int] = None, reader_version: Optional[int] = None) -> str:
+            writer = f"version {writer_version} (schema id {schema_id})" if writer_version else f"schema id {schema_id}"
+            reader = f"version {reader_version}" if reader_version else "of unknown version"
+            return (
+                f"the record is valid under {writer}{f' of subject {subject}' if subject else ''}, but the reader "
+                f"schema, {reader}, cannot resolve it: {model_adapters.explain(error)}"
+            )
+
+        def with_versions() -> str:
+            return message(*self._store.versions(subject, schema_id, self._source) if subject and self._source else ())
+
+        return UnresolvedRecord(message(), with_versions)
 
     def _lookup(self, encoded_id: bytes, subject: Optional[str]) -> IdLookup:
         return IdLookup(wire_format.parse_id(encoded_id), subject, subject is not None and self._strategy == "topic")
@@ -196,7 +224,8 @@ class RegistryFormat(Format[T]):
             raise ValueError(f"{what} has type {writer.kind}, not {' or '.join(self._kinds)}")
         if writer not in self._readers_by_schema:
             schemas = [writer] if self._source is None else [writer, self._store.resolved(self._source)]
-            self._readers_by_schema[writer] = self._compile(what, self._compile_reader, *schemas)
+            read = self._compile(what, self._compile_reader, *schemas)
+            self._readers_by_schema[writer] = self._rules.checked_reader(read, writer.rules, what)
         read = self._readers_by_schema[writer]
         self._readers[subject][encoded_id] = read
         return read

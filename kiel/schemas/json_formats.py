@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import json
+import operator
 from typing import Any, Callable, Iterable, List, Optional, Tuple, Type, overload
 from urllib.parse import unquote
 
@@ -93,6 +94,7 @@ class JsonSchema(RegistryFormat[T]):
         subject: Strategy = "topic",
         references: References = None,
         validate: bool = True,
+        ignore_rules: bool = False,
     ) -> None: ...
 
     @overload
@@ -105,6 +107,7 @@ class JsonSchema(RegistryFormat[T]):
         subject: Strategy = "topic",
         references: References = None,
         validate: bool = True,
+        ignore_rules: bool = False,
     ) -> None: ...
 
     def __init__(
@@ -116,11 +119,12 @@ class JsonSchema(RegistryFormat[T]):
         subject: Strategy = "topic",
         references: References = None,
         validate: bool = True,
+        ignore_rules: bool = False,
     ) -> None:
         _library()
         self._validate = settings.flag("validate", validate)
         self._model = None if model is None else model_adapters.ModelAdapter(model)
-        super().__init__(registry, json_source("JSON", schema, references), register, subject)
+        super().__init__(registry, json_source("JSON", schema, references), register, subject, ignore_rules)
 
     def _record_name(self, text: str) -> Optional[str]:
         schema = json.loads(text)
@@ -219,14 +223,57 @@ def compile_reader(
         text = "cannot compile a registered JSON Schema, so its records are delivered without validation: %s"
         log.warning(text, model_adapters.explain(error))
         return unvalidated
+    own_type = None if reader is None else _own_type_validator(writer, reader)
 
     def read(data: bytes) -> Any:
         value = from_json(data)
         if not validator.is_valid(value):
-            raise _first_error(validator, value)
+            error = _first_error(validator, value)
+            if own_type is not None and own_type.is_valid(value):
+                raise model_adapters.UnresolvedValue(str(error))
+            raise error
         return value if model is None else model.from_json(data)
 
     return read
+
+
+def _own_type_validator(writer: ResolvedSchema, reader: ResolvedSchema) -> Any:
+    """Return a validator of the writer's values that have one of the reader's types, or None if there are none.
+
+    A type's name is its title. One without a title may be any type.
+    """
+    wanted = {title for title, _ in _event_types(reader)[1]}
+    try:
+        root = json.loads(writer.text)
+        keyword, types = _event_types(writer)
+        shared = [each for title, each in types if title is None or not wanted.isdisjoint((title, None))]
+        if not shared:
+            return None
+        return _validator(writer._replace(text=json.dumps({**root, keyword: shared})) if keyword else writer)
+    except ValueError:
+        # Nothing shows that the record is invalid.
+        return _validator(ANY_VALUE)
+
+
+def _event_types(schema: ResolvedSchema) -> Tuple[Optional[str], List[Tuple[Optional[str], Any]]]:
+    """Return the keyword of a top-level union, or None, and the (title, definition) of each type in it."""
+    root = json.loads(schema.text)
+    referenced = dict(schema.referenced)
+
+    def title(definition: Any) -> Optional[str]:
+        target = definition.get("$ref") if isinstance(definition, dict) else None
+        if isinstance(target, str) and target in referenced:
+            definition = json.loads(referenced[target])
+        elif isinstance(target, str) and target.startswith("#/"):
+            with contextlib.suppress(LookupError, TypeError):
+                definition = functools.reduce(operator.getitem, target.split("/")[1:], root)
+        found = definition.get("title") if isinstance(definition, dict) else None
+        return found if isinstance(found, str) else None
+
+    for keyword in ("oneOf", "anyOf") if isinstance(root, dict) and "properties" not in root else ():
+        if isinstance(root.get(keyword), list):
+            return keyword, [(title(each), each) for each in root[keyword]]
+    return None, [(title(root), root)]
 
 
 def is_string_schema(schema: ResolvedSchema) -> bool:

@@ -52,10 +52,11 @@ class JsonTranscoder(RegistryFormat[bytes]):
         source: Optional[SchemaSource] = None,
         legacy_bytes: bool = False,
         validate: bool = True,
+        ignore_rules: bool = False,
     ) -> None:
         self._validate = validate
         self._legacy_bytes = legacy_bytes
-        super().__init__(registry, source, True, "topic")
+        super().__init__(registry, source, True, "topic", ignore_rules)
 
     def _record_name(self, text: str) -> None:
         """Subjects are always named after the topic."""

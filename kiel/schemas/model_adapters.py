@@ -31,6 +31,10 @@ class FieldError(ValueError):
         return (f"field {'.'.join(map(str, self.path))}: " if self.path else "") + self.args[0]
 
 
+class UnresolvedValue(FieldError):
+    """A value of the reader's own type is valid under its writer schema, but the reader schema cannot resolve it."""
+
+
 def inside(step: object, error: Exception) -> FieldError:
     """Return `error` as a FieldError whose path starts with `step`."""
     if isinstance(error, FieldError):

@@ -38,7 +38,12 @@ class Protobuf(RegistryFormat[T]):
     _kinds = ("PROTOBUF",)
 
     def __init__(
-        self, registry: Registry, message_class: Type[T], register: Register = True, subject: Strategy = "topic"
+        self,
+        registry: Registry,
+        message_class: Type[T],
+        register: Register = True,
+        subject: Strategy = "topic",
+        ignore_rules: bool = False,
     ) -> None:
         with libraries.required("protobuf"):
             from google.protobuf import descriptor_pb2, json_format, message
@@ -49,7 +54,7 @@ class Protobuf(RegistryFormat[T]):
         self._to_dict = json_format.MessageToDict
         descriptor = self._class.DESCRIPTOR
         self._file_class = descriptor_pb2.FileDescriptorProto
-        super().__init__(registry, _source(descriptor.file, {}), register, subject)
+        super().__init__(registry, _source(descriptor.file, {}), register, subject, ignore_rules)
 
     def _record_name(self, text: str) -> str:
         return self._class.DESCRIPTOR.full_name

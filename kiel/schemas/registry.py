@@ -17,6 +17,7 @@ from kiel.exc import SchemaError, SchemaMismatchError
 from kiel.log_once import LogOnce
 from kiel.schemas.lookup_cache import LookupCache, NotRegistered, RegistryUnavailable, T, UnknownSchemaId
 from kiel.schemas.registry_transport import RegistryTransport
+from kiel.schemas.rules import Rule, enabled_rules
 from kiel.serde_interface import NotReady
 
 log = escaping.logger(__name__)
@@ -64,11 +65,12 @@ class SchemaSource(NamedTuple):
 
 
 class ResolvedSchema(NamedTuple):
-    """A schema with the (name, text) of all direct and indirect references, nearest first."""
+    """A schema with the (name, text) of all direct and indirect references, nearest first, and its enabled rules."""
 
     kind: str
     text: str
     referenced: Tuple[Tuple[str, str], ...] = ()
+    rules: Tuple[Rule, ...] = ()
 
 
 class Registry:
@@ -81,6 +83,8 @@ class Registry:
     :param missing_ms: how long a consumer retries an unknown schema id before its records count as bad; None is
         forever. The default is 10 s if the registry confirms that the topic's subject is readable, otherwise forever
     :param headers: extra HTTP headers for every request, as {name: value}
+    :param proxy: an :ref:`HTTP proxy <http-proxies>` as ``http://[USER:PASSWORD@]HOST[:PORT]``, or False to connect
+        directly. The default follows ``https_proxy``, ``http_proxy`` and ``no_proxy``
     """
 
     def __init__(
@@ -90,11 +94,12 @@ class Registry:
         ssl_options: Union[bool, Dict[str, Any], ssl.SSLContext, None] = None,
         missing_ms: Union[float, None, Default] = Default.DEFAULT,
         headers: Optional[Mapping[str, str]] = None,
+        proxy: Union[str, bool, None] = None,
     ) -> None:
         missing_seconds = None
         if missing_ms is not Default.DEFAULT:
             missing_seconds = math.inf if missing_ms is None else settings.number("missing_ms", missing_ms) / 1000
-        self._store = SchemaStore(RegistryTransport(url, auth, ssl_options, headers), missing_seconds)
+        self._store = SchemaStore(RegistryTransport(url, auth, ssl_options, headers, proxy), missing_seconds)
 
 
 def store_of(registry: Registry) -> SchemaStore:
@@ -122,12 +127,8 @@ class SchemaStore:
             return self._default_context[schema_id]
 
         async def fetch(url: str) -> ResolvedSchema:
-            # A GUID is unique across contexts.
-            path = f"/schemas/guids/{schema_id}"
-            if isinstance(schema_id, int):
-                path = f"/schemas/ids/{schema_id}" + (f"?subject={quote(subject, safe='')}" if subject else "")
             try:
-                response = await self._transport.request(url, path, {"schema": str})
+                response = await self._transport.request(url, _id_path(schema_id, subject), {"schema": str})
             except NotRegistered as error:
                 if self._checks_permission and not await self._is_readable(url, lookup):
                     whose = f"subject {subject}" if lookup.is_only_subject else "the schema's subject"
@@ -140,7 +141,7 @@ class SchemaStore:
                 if self._missing_seconds == math.inf:
                     self._warn("waiting for schema id %s (missing_ms=None): %s", schema_id, error)
                 raise UnknownSchemaId(str(error)) from None
-            schema = await self._resolve(url, _source(response, subject))
+            schema = await self._resolve(url, _source(response, subject), enabled_rules(response))
             if not _context(response, subject):
                 self._default_context.setdefault(schema_id, schema)
             return schema
@@ -175,7 +176,7 @@ class SchemaStore:
             response = await self._transport.request(
                 url, _path(subject, "/versions/latest"), {"id": int, "schema": str}
             )
-            return response["id"], await self._resolve(url, _source(response, subject))
+            return response["id"], await self._resolve(url, _source(response, subject), enabled_rules(response))
 
         return self._get(subject, f"the latest schema of subject {subject}", fetch)
 
@@ -191,10 +192,43 @@ class SchemaStore:
 
         return self._get((subject, source, register), f"the schema's id in subject {subject}", fetch)
 
+    def rules_for_writing(self, subject: str, schema_id: int) -> Tuple[Rule, ...]:
+        """Return the rules of a schema and of its subject's latest version, which may have been added since."""
+
+        async def fetch(url: str) -> Tuple[Rule, ...]:
+            latest = await self._transport.optional(url, _path(subject, "/versions/latest"), {"id": int})
+            own = latest
+            if latest.get("id") != schema_id:
+                own = await self._transport.optional(url, _id_path(schema_id, subject), {"schema": str})
+            if not (latest or own):
+                text = "cannot check subject %s for encryption rules; allow reading it, or set ignore_rules=True"
+                log.warning(text, subject)
+            return enabled_rules(own, latest)
+
+        return self._get(("rules", subject, schema_id), f"the rules of subject {subject}", fetch)
+
+    def versions(self, subject: str, schema_id: SchemaId, source: SchemaSource) -> Sequence[Optional[int]]:
+        """Return the version numbers of a schema id and of `source` in a subject. An unknown one is None."""
+
+        async def version(url: str, schema: SchemaSource) -> Optional[int]:
+            body = await self._body(url, schema, False)
+            for query in "", "?normalize=true":
+                with contextlib.suppress(SchemaError):  # The registry may consider a reader schema invalid.
+                    found = await self._transport.optional(url, _path(subject, query), {"version": int}, body)
+                    if found:
+                        return found["version"]
+            return None
+
+        async def fetch(url: str) -> Sequence[Optional[int]]:
+            writer = await self._transport.optional(url, _id_path(schema_id, subject), {"schema": str})
+            return await version(url, _source(writer, subject)) if writer else None, await version(url, source)
+
+        return self._get(("versions", subject, schema_id, source), f"the schema versions of subject {subject}", fetch)
+
     def _get(self, key: Hashable, what: str, fetch: Callable[[str], Awaitable[T]], missing_seconds: float = 0) -> T:
         return self._cache.get(key, what, self._transport.with_failover(fetch), missing_seconds)
 
-    async def _resolve(self, url: str, source: SchemaSource) -> ResolvedSchema:
+    async def _resolve(self, url: str, source: SchemaSource, rules: Tuple[Rule, ...] = ()) -> ResolvedSchema:
         texts: Dict[SchemaReference, str] = {}
         queue = list(source.references)
         for reference in queue:
@@ -208,7 +242,8 @@ class SchemaStore:
             found = _source(self._versions[key], reference.subject)
             texts[reference] = found.text
             queue.extend(found.references)
-        return ResolvedSchema(source.kind, source.text, tuple((each.name, text) for each, text in texts.items()))
+        referenced = tuple((each.name, text) for each, text in texts.items())
+        return ResolvedSchema(source.kind, source.text, referenced, rules)
 
     async def _body(self, url: str, source: SchemaSource, register: bool) -> Dict[str, Any]:
         references = list(source.references)
@@ -241,6 +276,12 @@ class SchemaStore:
 
 def _path(subject: str, rest: str) -> str:
     return "/subjects/" + quote(subject, safe="") + rest
+
+
+def _id_path(schema_id: SchemaId, subject: Optional[str]) -> str:
+    if not isinstance(schema_id, int):
+        return f"/schemas/guids/{schema_id}"  # A GUID is unique across contexts.
+    return f"/schemas/ids/{schema_id}" + (f"?subject={quote(subject, safe='')}" if subject else "")
 
 
 def _context(response: Dict[str, Any], subject: Optional[str]) -> str:

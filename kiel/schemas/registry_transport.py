@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import base64
 import contextlib
+import email.utils
 import json
 import logging
 import re
 import ssl
 import threading
+import time
 from typing import Any, Awaitable, Callable, Dict, Iterator, List, Mapping, Optional
 from urllib.parse import urlsplit
 
@@ -19,6 +21,7 @@ from kiel import awaitable_results, clock, escaping, futures, settings
 from kiel.connection import tls
 from kiel.consuming.record_deserializer import RunningCallback
 from kiel.exc import ConfigurationError, SchemaError
+from kiel.http_proxy import ProxySelector
 from kiel.http_request import HttpRequest
 from kiel.log_once import LogOnce
 from kiel.sasl.token_provider import TokenLease
@@ -32,6 +35,9 @@ TIMEOUT_SECONDS = 10.0
 MAX_CONCURRENT_REQUESTS = 4
 NOT_FOUND_CODES = (40401, 40402, 40403)  # subject, version, schema
 
+# A registry's or proxy's mistake must not stop kiel for longer than this.
+MAX_RETRY_AFTER_SECONDS = 300.0
+
 MAX_RESPONSE_BYTES = 16 * 1024 * 1024
 # An aborted step ends within a few event-loop iterations, or never if asyncio.run() has cancelled its tasks.
 CLEANUP_SECONDS = 0.1
@@ -40,18 +46,20 @@ CLEANUP_SECONDS = 0.1
 class RegistryTransport:
     """Sends single requests, without retries. It prefers one URL until a request to it fails."""
 
-    def __init__(self, url: object, auth: object, ssl_options: object, headers: object) -> None:
+    def __init__(self, url: object, auth: object, ssl_options: object, headers: object, proxy: object = None) -> None:
         self._urls = _parse_urls(url)
         self._preferred = 0
         uses_tls = any(urlsplit(each).scheme == "https" for each in self._urls)
         if ssl_options is not None and not uses_tls:
             raise ConfigurationError("TLS options require a registry URL that starts with https://")
         self._context = tls.context("ssl_options", True if uses_tls and ssl_options is None else ssl_options)
+        self._proxies = ProxySelector(proxy)
         self._token_provider = auth if callable(auth) else None
         self._authorization = None if auth is None or callable(auth) else _basic(auth)
         self._headers = _parse_headers(headers, auth is not None)
         self._local = threading.local()
         self._failures = 0
+        self._retry_at: Dict[str, float] = {}  # by URL, from Retry-After
         self._log_once = LogOnce(log)
 
     def with_failover(self, fetch: Callable[[str], Awaitable[T]]) -> Operation[T]:
@@ -82,7 +90,18 @@ class RegistryTransport:
         self, url: str, path: str, expected: Dict[str, type], body: Optional[Dict[str, Any]] = None
     ) -> Dict[str, Any]:
         """GET `path`, or POST `body` to it. Return a response that has the `expected` fields."""
+        return self._document(url, path, expected, body, await self._fetch(url, path, body))
+
+    async def optional(
+        self, url: str, path: str, expected: Dict[str, type], body: Optional[Dict[str, Any]] = None
+    ) -> Dict[str, Any]:
+        """Like `request`, but return an empty dict if the registry lacks the resource, or the user may not read it."""
         response = await self._fetch(url, path, body)
+        return {} if response.code in (403, 404, 405) else self._document(url, path, expected, body, response)
+
+    def _document(
+        self, url: str, path: str, expected: Dict[str, type], body: Optional[Dict[str, Any]], response: HTTPResponse
+    ) -> Dict[str, Any]:
         status = response.code
         document = _parse_object(response.body)
         if status == 200 and all(isinstance(document.get(name), kind) for name, kind in expected.items()):
@@ -100,7 +119,9 @@ class RegistryTransport:
             reason = "incompatible" if status == 409 else "invalid"
             raise SchemaError(f"the registry at {url} rejected the schema for {path} as {reason}: {message}")
         if status >= 500 or status == 429:
-            raise self._failed(url, f"answered HTTP {status}")
+            seconds = _retry_after(response.headers.get("Retry-After", ""))
+            self._retry_at[url] = max(self._retry_at.get(url, 0.0), clock.now() + seconds)
+            raise self._failed(url, f"answered HTTP {status}" + (f" (Retry-After: {seconds:.0f} s)" if seconds else ""))
         raise self._failed(url, f"sent an unexpected response (HTTP {status}); check the URL and its path")
 
     def _slots(self) -> asyncio.Semaphore:
@@ -113,6 +134,9 @@ class RegistryTransport:
         return local.slots
 
     async def _fetch(self, url: str, path: str, body: Optional[Dict[str, Any]]) -> HTTPResponse:
+        seconds = self._retry_at.get(url, 0.0) - clock.now()
+        if seconds > 0:
+            raise RegistryUnavailable(f"the registry at {url} accepts no requests for {seconds:.1f} s (Retry-After)")
         if self._authorization is not None or self._token_provider is None:
             return await self._send(url, path, body, self._authorization)
         with self._provider_errors(url):
@@ -143,6 +167,7 @@ class RegistryTransport:
                 url + path,
                 context,
                 TIMEOUT_SECONDS,
+                self._proxies,
                 method="GET" if body is None else "POST",
                 body=body and json.dumps(body),
                 headers=headers,
@@ -171,7 +196,7 @@ class RegistryTransport:
             raise self._failed(url, f"needs a token, but auth() raised {type(error).__name__}", logging.ERROR) from None
 
     def _failed(self, url: str, what: str, level: int = logging.WARNING) -> RegistryUnavailable:
-        error = RegistryUnavailable(f"the registry at {url} {what}")
+        error = RegistryUnavailable(f"the registry at {url}{self._proxies.via(url)} {what}")
         self._failures += 1
         self._log_once.log(level, "%s; retrying with backoff", error, key=level)
         return error
@@ -190,6 +215,19 @@ def _parse_object(body: bytes) -> Dict[str, Any]:
     except (ValueError, RecursionError):
         return {}
     return parsed if isinstance(parsed, dict) else {}
+
+
+def _retry_after(header: str) -> float:
+    """Return the seconds to wait for a Retry-After header, which is a number or a date. An invalid one means 0."""
+    if re.fullmatch(r"\d+(\.\d+)?", header, re.ASCII):
+        seconds = float(header)
+    else:
+        try:
+            date = email.utils.parsedate_tz(header)
+            seconds = 0.0 if date is None else email.utils.mktime_tz(date) - time.time()
+        except (IndexError, OverflowError, ValueError):
+            seconds = 0.0
+    return min(max(seconds, 0.0), MAX_RETRY_AFTER_SECONDS)
 
 
 def _parse_urls(given: object) -> List[str]:
@@ -232,10 +270,12 @@ def _basic(auth: object) -> str:
     return "Basic " + base64.b64encode(pair.encode()).decode()
 
 
-async def http_fetch(url: str, context: Optional[ssl.SSLContext], seconds: float, **options: Any) -> HTTPResponse:
+async def http_fetch(
+    url: str, context: Optional[ssl.SSLContext], seconds: float, proxies: Optional[ProxySelector] = None, **options: Any
+) -> HTTPResponse:
     """Return the response, whatever its status. No socket stays open after a timeout or a cancellation."""
-    request = HttpRequest(url, context, MAX_RESPONSE_BYTES)
-    return await result_by(clock.now() + seconds, request.send(**options), request.abort)
+    request = HttpRequest(url, context, MAX_RESPONSE_BYTES, proxies)
+    return await result_by(clock.now() + seconds, request.send(seconds, **options), request.abort)
 
 
 async def result_by(deadline: float, future: asyncio.Future[T], abort: Callable[[], object]) -> T:

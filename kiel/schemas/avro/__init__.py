@@ -27,6 +27,7 @@ class Avro(RegistryFormat[T]):
     :param references: {name: (subject, version)} of the registered schemas that `schema` uses
     :param legacy_bytes: read and write a top-level decimal, or other bytes with a logical type, with the length prefix
         that earlier versions of kiel wrote. Other clients cannot read that form
+    :param ignore_rules: write clear text although the subject has an encryption rule, and log no warning about rules
     """
 
     _kinds = ("AVRO",)
@@ -41,6 +42,7 @@ class Avro(RegistryFormat[T]):
         subject: Strategy = "topic",
         references: References = None,
         legacy_bytes: bool = False,
+        ignore_rules: bool = False,
     ) -> None: ...
 
     @overload
@@ -53,6 +55,7 @@ class Avro(RegistryFormat[T]):
         subject: Strategy = "topic",
         references: References = None,
         legacy_bytes: bool = False,
+        ignore_rules: bool = False,
     ) -> None: ...
 
     @overload
@@ -65,6 +68,7 @@ class Avro(RegistryFormat[T]):
         subject: Strategy = "topic",
         references: References = None,
         legacy_bytes: bool = False,
+        ignore_rules: bool = False,
     ) -> None: ...
 
     def __init__(
@@ -76,6 +80,7 @@ class Avro(RegistryFormat[T]):
         subject: Strategy = "topic",
         references: References = None,
         legacy_bytes: bool = False,
+        ignore_rules: bool = False,
     ) -> None:
         codec()
         self._model = None if model is None else ModelAdapter(model)
@@ -85,7 +90,7 @@ class Avro(RegistryFormat[T]):
         elif isinstance(schema, dict):
             # fastavro.parse_schema() adds these.
             schema = {key: each for key, each in schema.items() if key not in ("__fastavro_parsed", "__named_schemas")}
-        super().__init__(registry, json_source("AVRO", schema, references), register, subject)
+        super().__init__(registry, json_source("AVRO", schema, references), register, subject, ignore_rules)
 
     def _record_name(self, text: str) -> Optional[str]:
         schema = json_comments.loads(text)

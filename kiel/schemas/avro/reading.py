@@ -6,9 +6,9 @@ import io
 from typing import Any, Iterator, Optional, Sequence, Tuple, Union
 
 from kiel.schemas.avro.schema import AvroSchema, AvroType, codec, has_no_length, parse_wrapped
-from kiel.schemas.avro.schema_resolver import SchemaResolver
+from kiel.schemas.avro.schema_resolver import SchemaResolver, TypeMismatch
 from kiel.schemas.base_format import Read, T
-from kiel.schemas.model_adapters import FieldError, ModelAdapter, inside
+from kiel.schemas.model_adapters import FieldError, ModelAdapter, UnresolvedValue, inside
 from kiel.schemas.model_introspection import Hint
 from kiel.schemas.wire_format import read_zigzag, varint
 
@@ -50,13 +50,22 @@ def compile_reader(
         except Exception as error:
             # fastavro's errors do not name the field.
             PayloadScanner(data, checks_text=isinstance(error, UnicodeError)).scan(writer.root)
+            if isinstance(error, UnicodeError):
+                raise UnresolvedValue("the writer's bytes are not UTF-8, so they cannot be read as a string") from None
             raise
         if stream.read():
             raise ValueError("bytes remain after the value, so it was written with another schema")
         if wrap:
             value = value["value"]
         if convert is not None:
-            value = convert(value)
+            try:
+                value = convert(value)
+            except UnresolvedValue as error:
+                if isinstance(error, TypeMismatch) and not error.path:
+                    raise FieldError(error.args[0]) from None
+                # Conversion stops at this field, so the rest of the payload has not been checked.
+                PayloadScanner(data, checks_text=True).scan(writer.root)
+                raise
         return value if model is None else model.from_plain(value)
 
     return read

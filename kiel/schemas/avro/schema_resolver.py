@@ -13,13 +13,13 @@ import functools
 import io
 import itertools
 import re
-from typing import Any, Callable, Dict, List, NamedTuple, NoReturn, Optional, Sequence, Tuple
+from typing import Any, Callable, Dict, List, NamedTuple, NoReturn, Optional, Sequence, Tuple, Type
 
 from kiel.exc import SchemaError
 from kiel.schemas.avro import unions, value_checks
 from kiel.schemas.avro.schema import AvroSchema, AvroType, NamedRecord, codec, full_name, parse_wrapped, short_name
 from kiel.schemas.avro.unions import NAMED_SCALARS, Branch
-from kiel.schemas.model_adapters import FieldError, ModelAdapter, inside
+from kiel.schemas.model_adapters import FieldError, ModelAdapter, UnresolvedValue, inside
 from kiel.schemas.model_introspection import Hint, annotations_of, field_hint
 
 Convert = Callable[[Any], Any]
@@ -48,6 +48,10 @@ class Plan(NamedTuple):
 
 class _NoClassError(FieldError):
     """The model has no class, or several, with a record's name."""
+
+
+class TypeMismatch(UnresolvedValue):
+    """The reader has no counterpart of the writer's type. At the top level, the record is of another event type."""
 
 
 class SchemaResolver:
@@ -82,7 +86,7 @@ class SchemaResolver:
             refuse = functools.partial(self._refuse, error.args[0], unclaimed)
             return self._resolved(written, match, Hint(), None).then(refuse)
         except FieldError as error:
-            return Plan(self.plan(written, None, hint).schema, _failure(error.args[0]))
+            return Plan(self.plan(written, None, hint).schema, _failure(TypeMismatch, error.args[0]))
         plan = self._resolved(written, match, hint, kind)
         others = [each for each in options if each is not match and each.kind != "null"]
         if kind is not None and self._model is not None and len(hint.options) > 1:
@@ -160,7 +164,7 @@ class SchemaResolver:
             if not 0 <= index < len(symbols):
                 raise FieldError(f"index {index} is out of range")
             if symbols[index] not in known and default not in known:
-                raise FieldError(f"the reader schema has no symbol {symbols[index]}")
+                raise UnresolvedValue(f"the reader schema has no symbol {symbols[index]}")
             return symbols[index] if symbols[index] in known else default
 
         return Plan("int", convert)
@@ -232,7 +236,7 @@ class SchemaResolver:
     def _default(self, field: Dict[str, Any], node: AvroType, hint: Hint) -> Callable[[], Any]:
         """Return a function that returns the value of a field that the writer lacks."""
         if "default" not in field:
-            return _failure("the writer schema lacks it, and the reader schema has no default")
+            return _failure(UnresolvedValue, "the writer schema lacks it, and the reader schema has no default")
         try:
             data = value_checks.type_writer(node, value_checks.DefaultChecks())(field["default"])
         except ValueError as error:
@@ -255,9 +259,9 @@ class SchemaResolver:
         return read
 
 
-def _failure(reason: str) -> Callable[..., NoReturn]:
+def _failure(kind: Type[FieldError], reason: str) -> Callable[..., NoReturn]:
     def fail(*_: object) -> NoReturn:
-        raise FieldError(reason)
+        raise kind(reason)
 
     return fail
 

@@ -1,0 +1,80 @@
+"""Confluent's data contract rules. kiel applies none, so it refuses or reports the ones that it finds."""
+
+from __future__ import annotations
+
+from typing import Any, Callable, Dict, Iterable, NamedTuple, Tuple
+
+from kiel import escaping
+from kiel.exc import SchemaError
+from kiel.log_once import LogOnce
+
+log = escaping.logger(__name__)
+
+ENCRYPT_FIELDS = "ENCRYPT"
+ENCRYPT_PAYLOAD = "ENCRYPT_PAYLOAD"
+_OPT_OUT = "ignore_rules=True (kiel command: --schema-ignore-rules)"
+
+
+class Rule(NamedTuple):
+    name: str
+    kind: str
+
+    @property
+    def encrypts(self) -> bool:
+        return self.kind in (ENCRYPT_FIELDS, ENCRYPT_PAYLOAD)
+
+    def __str__(self) -> str:
+        return f"{self.name!r} ({self.kind})"
+
+
+def enabled_rules(*responses: Dict[str, Any]) -> Tuple[Rule, ...]:
+    """Return the enabled rules in the registry's responses, without duplicates."""
+    rule_sets = [each.get("ruleSet") or {} for each in responses]
+    groups = [each.get(name) or () for each in rule_sets for name in ("domainRules", "encodingRules", "migrationRules")]
+    enabled = [each for group in groups for each in group if not each.get("disabled")]
+    return tuple(dict.fromkeys(Rule(str(each.get("name")), str(each.get("type")).upper()) for each in enabled))
+
+
+class RulePolicy:
+    """What one format does about the rules of the schemas that it uses."""
+
+    def __init__(self, is_ignored: bool) -> None:
+        self.is_ignored = is_ignored
+        self._log_once = LogOnce(log)
+
+    def check_write(self, rules: Iterable[Rule], subject: str) -> None:
+        """Raise SchemaError if a record would be written in clear text although a rule encrypts it."""
+        for rule in () if self.is_ignored else sorted(rules, key=lambda each: not each.encrypts):
+            if rule.encrypts:
+                raise SchemaError(
+                    f"subject {subject} has the encryption rule {rule}, which kiel cannot apply. Produce with a "
+                    f"client that supports it, or set {_OPT_OUT} to write the data in clear text"
+                )
+            self._warn(rule, f"subject {subject}", "it is ignored")
+
+    def checked_reader(self, read: Callable[[bytes], Any], rules: Iterable[Rule], what: str) -> Callable[[bytes], Any]:
+        """Warn about the rules of a writer schema, and return the function that reads its records."""
+        for rule in () if self.is_ignored else rules:
+            self._warn(rule, what, "encrypted data is delivered as ciphertext" if rule.encrypts else "it is ignored")
+            if rule.kind == ENCRYPT_PAYLOAD:
+                read = _unless_encrypted(read, rule, what)
+        return read
+
+    def _warn(self, rule: Rule, what: str, effect: str) -> None:
+        text = "kiel cannot apply the rule %s of %s, so %s; set %s to accept this"
+        self._log_once.warning(text, rule, what, effect, _OPT_OUT, key=(rule, what))
+
+
+def _unless_encrypted(read: Callable[[bytes], Any], rule: Rule, what: str) -> Callable[[bytes], Any]:
+    """An encrypted payload cannot be decoded, but it is a valid record. Some payloads may be in clear text."""
+
+    def checked(data: bytes) -> Any:
+        try:
+            return read(data)
+        except Exception:  # Each codec has its own errors.
+            raise SchemaError(
+                f"cannot read a record with {what}, whose rule {rule} encrypts the payload. Consume with a client "
+                f"that supports it, or set {_OPT_OUT} to treat such records as bad"
+            ) from None
+
+    return checked

@@ -1,0 +1,172 @@
+"""Schemas with Confluent's rules, which kiel does not apply, and a registry that sends Retry-After."""
+
+import asyncio
+import email.utils
+import time
+
+import pytest
+
+import kiel
+from kiel import clock
+from kiel.schemas import Avro, JsonSchema, Protobuf, Registry, registry_transport
+from kiel.schemas.json_transcoder import JsonTranscoder
+from kiel.serde_interface import NotReady
+from kiel.testing import registry as server
+from tests.support.schemas import async_test, decode, encode, framed, nested_message, record
+
+CUSTOMER = record("Customer", ssn="string")
+VALUE = {"ssn": "123"}
+FIELDS = {"domainRules": [{"name": "pii", "kind": "TRANSFORM", "type": "ENCRYPT", "tags": ["PII"]}]}
+PAYLOAD = {"encodingRules": [{"name": "all", "kind": "TRANSFORM", "type": "ENCRYPT_PAYLOAD"}]}
+CHECK = {"domainRules": [{"name": "length", "kind": "CONDITION", "type": "CEL"}]}
+
+
+@pytest.fixture
+def rules(monkeypatch):
+    """Return {schema id: rule set}, which the embedded registry adds to its schemas."""
+    by_id = {}
+
+    def schema(self, schema_id, original=server.RegistryState.schema):
+        status, body = original(self, schema_id)
+        return status, dict(body, ruleSet=by_id.get(schema_id))
+
+    def version(self, subject, number, original=server.RegistryState.version):
+        status, body = original(self, subject, number)
+        return status, dict(body, ruleSet=by_id.get(body.get("id")))
+
+    monkeypatch.setattr(server.RegistryState, "schema", schema)
+    monkeypatch.setattr(server.RegistryState, "version", version)
+    return by_id
+
+
+@pytest.mark.parametrize("rule_set", [FIELDS, PAYLOAD])
+@pytest.mark.parametrize("schema, register", [(None, True), (CUSTOMER, True), (CUSTOMER, False), (CUSTOMER, "latest")])
+@async_test
+async def test_producer_refuses_clear_text(
+    kiel_cluster, kiel_registry, registry, rules, logbook, rule_set, schema, register
+):
+    kiel_cluster.create_topic("orders", 1)
+    rules[kiel_registry.register("orders-value", CUSTOMER)] = rule_set
+    async with kiel.Producer(kiel_cluster.brokers, serializer=Avro(registry, schema, register=register)) as producer:
+        for _ in range(2):
+            with pytest.raises(kiel.ProduceError, match="orders-value has the encryption rule.*ignore_rules=True"):
+                await producer.produce("orders", VALUE)
+    assert kiel_cluster.values("orders", bytes) == []
+    assert await encode(Avro(registry, schema, register=register, ignore_rules=True), VALUE) == framed(1, b"\x06123")
+    logbook.expect("encryption rule")
+
+
+@pytest.mark.parametrize("ruled_id", [1, 2])
+@async_test
+async def test_rule_of_own_or_latest_version_applies(kiel_registry, registry, rules, ruled_id):
+    kiel_registry.register("orders-value", CUSTOMER)
+    kiel_registry.register("orders-value", dict(CUSTOMER, doc="version 2"))
+    rules[ruled_id] = FIELDS
+    with pytest.raises(kiel.SchemaError, match="encryption rule 'pii'"):
+        await encode(Avro(registry, CUSTOMER), VALUE)
+
+
+@pytest.mark.parametrize("kind", ["json", "protobuf", "transcoder"])
+@async_test
+async def test_every_format_refuses_and_can_opt_out(kiel_registry, registry, rules, kind):
+    message = nested_message()
+    build, value = {
+        "json": (lambda **options: JsonSchema(registry, {}, **options), VALUE),
+        "protobuf": (lambda **options: Protobuf(registry, message, **options), message(id=1)),
+        "transcoder": (lambda **options: JsonTranscoder(registry, **options), b"{}"),
+    }[kind]
+    kiel_registry.register("orders-key", {}, "JSON")
+    rules.update(dict.fromkeys(range(5), FIELDS))
+    with pytest.raises(kiel.SchemaError, match="orders-key has the encryption rule"):
+        await encode(build(), value, is_key=True)
+    assert (await encode(build(ignore_rules=True), value, is_key=True))[0] == 0
+
+
+@async_test
+async def test_other_rules_are_reported_once_and_disabled_ones_never(kiel_registry, registry, rules, logbook):
+    rules[1] = dict(CHECK, encodingRules=[dict(PAYLOAD["encodingRules"][0], disabled=True)])
+    avro = Avro(registry, CUSTOMER)
+    for _ in range(2):
+        assert await decode(avro, await encode(avro, VALUE)) == VALUE
+    assert len(logbook.expect("'length' (CEL) of subject orders-value, so it is ignored")) == 1
+    assert len(logbook.expect("'length' (CEL) of schema id 1, so it is ignored")) == 1
+
+
+@async_test
+async def test_consumer_warns_of_ciphertext(kiel_registry, registry, rules, logbook):
+    rules[kiel_registry.register("orders-value", CUSTOMER)] = FIELDS
+    for avro in [Avro(registry)] * 2 + [Avro(registry, ignore_rules=True)]:
+        assert await decode(avro, framed(1, b"\x08c2Ft")) == {"ssn": "c2Ft"}
+    assert len(logbook.expect("delivered as ciphertext")) == 1
+
+
+@async_test
+async def test_encrypted_payload_is_not_a_bad_record(kiel_registry, registry, rules, logbook):
+    rules[kiel_registry.register("orders-value", CUSTOMER)] = PAYLOAD
+    avro = Avro(registry)
+    assert await decode(avro, framed(1, b"\x06123")) == VALUE
+    with pytest.raises(kiel.SchemaError, match="encrypts the payload"):
+        await decode(avro, framed(1, b"\x7f\x01"))
+    with pytest.raises(kiel.SchemaMismatchError):
+        await decode(Avro(registry, ignore_rules=True), framed(1, b"\x7f\x01"))
+    logbook.expect("delivered as ciphertext")
+
+
+@async_test
+async def test_producer_without_read_permission_warns(kiel_registry, registry, logbook):
+    await encode(Avro(registry, CUSTOMER, ignore_rules=True), VALUE)
+    kiel_registry.push_errors([403, 403])
+    assert await encode(Avro(registry, CUSTOMER), VALUE) == framed(1, b"\x06123")
+    logbook.expect("cannot check subject orders-value for encryption rules")
+
+
+@async_test
+async def test_outage_does_not_bypass_rule(kiel_registry, registry, rules, logbook):
+    rules[1] = FIELDS
+    await encode(Avro(registry, CUSTOMER, ignore_rules=True), VALUE)
+    kiel_registry.push_errors([503, 401])
+    with pytest.raises(kiel.SchemaError, match="encryption rule"):
+        await encode(Avro(registry, CUSTOMER), VALUE)
+    logbook.expect("retrying with backoff")
+
+
+@pytest.fixture
+def throttled(kiel_registry, monkeypatch, logbook):
+    """Make the registry answer its next request with 429 and a Retry-After of 200 s."""
+
+    def set_default_headers(self):
+        self.set_header("Retry-After", "200")
+
+    monkeypatch.setattr(server.RegistryHandler, "set_default_headers", set_default_headers)
+    kiel_registry.register("s", '"int"')
+    kiel_registry.register("s", '"long"')
+    kiel_registry.push_errors([429])
+    yield
+    logbook.expect("HTTP 429 (Retry-After: 200 s)")
+
+
+@async_test
+async def test_retry_after_delays_all_requests(kiel_registry, registry, throttled, monkeypatch):
+    avro = Avro(registry)
+    for schema_id in 1, 1, 1, 1, 2, 2, 2:
+        with pytest.raises(NotReady) as caught:
+            avro(framed(schema_id, b"\2"))
+        await caught.value.future
+    assert len(kiel_registry.requests()) == 1 and "Retry-After" in str(caught.value)
+    now = clock.now
+    monkeypatch.setattr(clock, "now", lambda: now() + 200)
+    assert await asyncio.gather(*[decode(avro, framed(each, b"\2")) for each in (1, 2)]) == [1, 1]
+
+
+@async_test
+async def test_retry_after_does_not_delay_other_urls(kiel_registry, throttled):
+    with server.EmbeddedRegistry() as second:
+        second.register("s", '"int"')
+        assert await decode(Avro(Registry([kiel_registry.url, second.url])), framed(1, b"\2")) == 1
+
+
+def test_retry_after_forms(monkeypatch):
+    monkeypatch.setattr(time, "time", lambda: 1.7e9)
+    date = email.utils.formatdate(1.7e9 + 30, usegmt=True)
+    headers = ["7", "0.5", date, "9" * 400, "", "-1", "soon", "Wed, 21 Oct 2015 07:28:00 GMT"]
+    assert list(map(registry_transport._retry_after, headers)) == [7, 0.5, 30, 300, 0, 0, 0, 0]
