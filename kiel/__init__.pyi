@@ -81,8 +81,11 @@ _TableKey = TypeVar("_TableKey", default=str)
 _Brokers = str | Sequence[str]
 _Data = str | bytes | bytearray | memoryview
 _Header = _Data | Sequence[object] | None  # mypy infers Sequence[object] for a mix of str and bytes
-_Serializer = Callable[[Any], _Data | None] | Serde
-_Time = datetime.datetime | int
+_OneSerializer = Callable[[Any], _Data | None] | Serde
+_Serializer = _OneSerializer | Mapping[str, _OneSerializer | None]
+# A checker cannot relate a record's topic to its type, so the values of a mapping's entries are Any.
+_ByTopic = Mapping[str, Callable[[bytes], Any] | None]
+_Time = datetime.datetime | float
 _Start = datetime.datetime | datetime.timedelta | int
 _TPs = set[tuple[str, int]]
 
@@ -122,7 +125,7 @@ class _ClientSettings(TypedDict, total=False):
     address_map: Mapping[str, str] | Callable[[str], str | None] | None
 
 class _DeliverySettings(_ClientSettings, Generic[_K], total=False):
-    key_deserializer: Callable[[bytes], Awaitable[_K]] | Callable[[bytes], _K] | None
+    key_deserializer: Callable[[bytes], Awaitable[_K]] | Callable[[bytes], _K] | _ByTopic | None
     prefetch_bytes: int
     on_error: Literal["skip", "raise"] | Callable[[Record[bytes], DeserializationError], Awaitable[None] | None]
     isolation_level: Literal["read_uncommitted", "read_committed"]
@@ -135,7 +138,7 @@ class _ReaderSettings(_DeliverySettings[_K], total=False):
     max_bytes: int
 
 class _ConsumerSettings(_ReaderSettings[_K], Generic[_V, _K], total=False):
-    deserializer: Callable[[bytes], Awaitable[_V]] | Callable[[bytes], _V] | None
+    deserializer: Callable[[bytes], Awaitable[_V]] | Callable[[bytes], _V] | _ByTopic | None
 
 class _MemberSettings(_ReaderSettings[_K], total=False):
     offset_refresh_ms: float
@@ -222,7 +225,7 @@ class SingleConsumer(_BaseConsumer[_V, _K]):
     def __init__(
         self,
         brokers: _Brokers,
-        auto_offset_reset: Literal["earliest", "latest", "none"] | Callable[[bytes], _V] | None = "earliest",
+        auto_offset_reset: Literal["earliest", "latest", "none"] | Callable[[bytes], _V] | _ByTopic | None = "earliest",
         partitions: Mapping[str, Collection[int]] | None = None,
         **options: Unpack[_ConsumerSettings[_V, _K]],
     ) -> None: ...
@@ -330,7 +333,7 @@ class ManagedConsumer(_GroupConsumer[_V, _K]):
         brokers: _Brokers,
         group: str,
         topics: _Topics,
-        deserializer: Callable[[bytes], Awaitable[_V]] | Callable[[bytes], _V] | None = None,
+        deserializer: Callable[[bytes], Awaitable[_V]] | Callable[[bytes], _V] | _ByTopic | None = None,
         membership_protocol: _Protocol | Sequence[_Protocol] = ...,
         autocommit: bool = True,
         auto_commit_interval_ms: float = 100,
@@ -359,7 +362,7 @@ class GroupedConsumer(_GroupConsumer[_V, _K]):
         brokers: _Brokers,
         group: str,
         zk_hosts: str | Sequence[str],
-        deserializer: Callable[[bytes], Awaitable[_V]] | Callable[[bytes], _V] | None = None,
+        deserializer: Callable[[bytes], Awaitable[_V]] | Callable[[bytes], _V] | _ByTopic | None = None,
         partition_allocator: _Allocator | None = None,
         autocommit: bool = True,
         max_wait_time: float = 1000,
@@ -495,8 +498,11 @@ class Table(Mapping[_TableKey, _V], Generic[_TableKey, _V]):
         self,
         brokers: _Brokers,
         topic: str,
-        deserializer: Callable[[bytes], Awaitable[_V]] | Callable[[bytes], _V] | None = None,
-        key_deserializer: Callable[[bytes], Awaitable[_TableKey]] | Callable[[bytes], _TableKey] | None = None,
+        deserializer: Callable[[bytes], Awaitable[_V]] | Callable[[bytes], _V] | _ByTopic | None = None,
+        key_deserializer: Callable[[bytes], Awaitable[_TableKey]]
+        | Callable[[bytes], _TableKey]
+        | _ByTopic
+        | None = None,
         on_change: Callable[[_TableKey, _V | None, _V | None], object] | None = None,
         load_timeout_ms: float = 300000,
         isolation_level: Literal["read_uncommitted", "read_committed"] = "read_committed",
@@ -571,7 +577,7 @@ class ShareConsumer(_Client):
         brokers: _Brokers,
         group: str,
         topics: Sequence[str],
-        deserializer: Callable[[bytes], Any] | None = None,
+        deserializer: Callable[[bytes], Any] | _ByTopic | None = None,
         max_records: int = 500,
         on_error: Literal["skip", "raise"] | Callable[[ShareRecord, DeserializationError], object] = "skip",
         max_wait_time: float = 1000,
@@ -579,7 +585,7 @@ class ShareConsumer(_Client):
         max_poll_interval_ms: int = 300000,
         rack: str | None = None,
         max_decompressed_bytes: int = 134217728,
-        key_deserializer: Callable[[bytes], Any] | None = None,
+        key_deserializer: Callable[[bytes], Any] | _ByTopic | None = None,
         **client_settings: Unpack[_ClientSettings],
     ) -> None: ...
     @property

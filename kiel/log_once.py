@@ -6,7 +6,7 @@ import logging
 from kiel import clock
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Hashable, Iterable, List, Optional, Tuple  # noqa: F401
+    from typing import Any, Hashable, Iterable, List, Optional, Set, Tuple  # noqa: F401
 
 # The usual `per_seconds` of a condition that can recur with every record or request
 INTERVAL_SECONDS = 10.0
@@ -82,3 +82,14 @@ class LogOnce(object):
         """Discard all other keys."""
         for key in set(self._keys).difference(keys):
             self.discard(key)
+
+
+_reported_mistakes = set()  # type: Set[str]
+
+
+def warn_of_mistake(logger, message, *args):
+    # type: (logging.Logger, str, *Any) -> None
+    """Warn about an argument that is probably not what was meant. It may be, so each `message` is logged once."""
+    if message not in _reported_mistakes:
+        _reported_mistakes.add(message)
+        logger.warning(message + " (further cases are not logged)", *args)

@@ -12,10 +12,12 @@ from kiel import constants, escaping, futures, generic_classes, settings
 from kiel.clients.attribute_snapshots import Allocation, OffsetsAttribute, SyncedOffsets
 from kiel.clients.lookup import OffsetLookup
 from kiel.clients.record_serialization import from_json
+from kiel.clients.serde_arguments import DESERIALIZER, check_deserializer
 from kiel.consuming import subclass_overrides
 from kiel.consuming.assignment import Assignment
 from kiel.consuming.consume_call import ConsumeCall
 from kiel.consuming.delivery import Delivery, as_records, as_values
+from kiel.consuming.deserializer_holds import marks_default_on_error
 from kiel.consuming.handover import Handover
 from kiel.consuming.iterator import RecordCall, RecordIterator
 from kiel.consuming.record_deserializer import RecordDeserializer
@@ -24,7 +26,7 @@ from kiel.coordination import arguments
 from kiel.exc import DeadlineError, UsageError
 from kiel.protocol.list_offsets import LATEST
 from kiel.protocol.records.batch import MAX_DECOMPRESSED_BYTES
-from kiel.settings import FUNCTION, Integer, Kind, Number, Setting
+from kiel.settings import Integer, Kind, Number, Setting
 
 log = escaping.logger(__name__)
 
@@ -41,8 +43,11 @@ def check_on_error(name, value):
 
 
 SETTINGS = (
-    Setting("deserializer", FUNCTION, "A function or :doc:`format <schemas>`, or JSON", also=["value.deserializer"]),
-    Setting("key_deserializer", FUNCTION, "The same for keys; None means bytes", also=["key.deserializer"]),
+    Setting(
+        "deserializer", DESERIALIZER, "A function, a :doc:`format <schemas>` or one per topic; None means JSON",
+        also=["value.deserializer"],
+    ),
+    Setting("key_deserializer", DESERIALIZER, "The same for keys; None means bytes", also=["key.deserializer"]),
     Setting("max_wait_time", Number(floor=1), "Poll timeout", ["fetch.max.wait.ms", "fetch.wait.max.ms"]),
     Setting("min_bytes", Integer(floor=1), "Minimum fetch size", ["fetch.min.bytes"]),
     Setting(
@@ -78,7 +83,8 @@ class BaseConsumer(OffsetLookup):
     :param brokers: the bootstrap servers. See :class:`~kiel.clients.client.Client` for this and the other client
         settings.
     :param deserializer: converts a record's value from bytes. The default parses JSON; ``bytes`` keeps the raw
-        value. A tombstone is delivered as None without calling it. An awaitable result is awaited, in offset order
+        value, and ``str`` decodes UTF-8. ``{topic: deserializer}`` chooses one by topic. A tombstone is delivered as
+        None without calling it. An awaitable result is awaited, in offset order
         within each partition. If it raises a network error, a timeout or ``kiel.Retry`` (see :doc:`/consuming`),
         the partition is held at that record and retried with backoff; see ``health``.
     :param max_wait_time: milliseconds that ``consume`` waits for records. Fetch requests wait half as long for
@@ -92,6 +98,8 @@ class BaseConsumer(OffsetLookup):
         logs a rate-limited warning. "raise" raises DeserializationError, and the next call resumes after the record.
         Neither skips a record after one of the transient errors above. A function or coroutine ``(record, error)``
         receives every failure, with the raw value. The record is skipped if it returns and redelivered if it raises.
+        Unlike an explicit "skip", the default holds the partition at a valid record that a format's reader schema
+        cannot resolve.
     :param auto_offset_reset: where to resume when an offset is out of range: "earliest", "latest" or "none" (raise
         NoOffsetsError).
     :param max_decompressed_bytes: a record batch that decompresses to more than this raises CorruptRecordError.
@@ -107,6 +115,7 @@ class BaseConsumer(OffsetLookup):
     # Times a delivery's slices. It is read after every record, and is cheaper than clock.now.
     _slice_clock = staticmethod(getattr(time, "monotonic", time.time))
 
+    @marks_default_on_error
     def __init__(
         self,
         brokers,
@@ -300,6 +309,9 @@ class BaseConsumer(OffsetLookup):
         check = self._overrides.check_topic(topic) if topic is not None and lookup is None else None
         current = self._deserializers
         if current.deserializer is not self.deserializer or current.key_deserializer is not self.key_deserializer:
+            # The application may have assigned either attribute.
+            self.deserializer = check_deserializer("deserializer", self.deserializer) or from_json
+            self.key_deserializer = check_deserializer("key_deserializer", self.key_deserializer)
             self._deserializers = RecordDeserializer(self.deserializer, self.key_deserializer)
         delivery = Delivery(
             self._deserializers if self._assignment.processor is None else _RAW, self.on_error, form, max_records,
@@ -490,10 +502,11 @@ class BaseConsumer(OffsetLookup):
         raise gen.Return({partition: found[topic, partition].offset for _, partition in sorted(found)})
 
     def metrics(self):
-        """Return the client's metrics, with per-partition counts under ``consumed``."""
+        """Return the client's metrics, with per-partition counts under ``consumed`` and per-topic ``skipped``."""
         fetcher, lag = self._fetcher, self._fetcher.lag if self._is_on_loop() else None
         consumed = fetcher.read_counts.snapshot(fetcher.readers, lag)
-        return dict(super(BaseConsumer, self).metrics(), consumed=consumed)
+        skipped = fetcher.holds.skip_counts(consumed)
+        return dict(super(BaseConsumer, self).metrics(), consumed=consumed, skipped=skipped)
 
     def handle_fetch_response(self, response):
         """Buffer the records of a Fetch response and handle its errors."""

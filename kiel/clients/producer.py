@@ -18,7 +18,8 @@ from kiel import compression as codecs
 from kiel.clients.client import Client
 from kiel.clients.record import RecordMetadata
 from kiel.clients.record_serialization import serialized, serialized_key, to_json
-from kiel.clients.times import milliseconds
+from kiel.clients.serde_arguments import SERIALIZER
+from kiel.clients.times import record_timestamp
 from kiel.clients.transaction import Transaction
 from kiel.clients.transaction.transaction_lock import TransactionLock
 from kiel.cluster import coordinator
@@ -29,7 +30,7 @@ from kiel.producing.batch import PendingRecord
 from kiel.producing.intake import Intake
 from kiel.producing.outcomes import Outcomes, Tally
 from kiel.producing.partitioner import BUILT_IN, BrokerAvailability, StickyPartitioner, keyed
-from kiel.producing.produce_many import ProduceMany, is_sized
+from kiel.producing.produce_many import ProduceMany, check_messages, is_sized
 from kiel.producing.sequence_numbers import SequenceNumbers, TransactionalSequenceNumbers
 from kiel.producing.spans import SpanFuture, Traced, is_traced
 from kiel.producing.transaction_manager import TransactionManager
@@ -54,8 +55,11 @@ _ACKS = {"all": -1, -1: -1, 0: 0, 1: 1}
 _PLAIN_KEYS = frozenset([bytes, six.text_type, int, type(None)])
 
 SETTINGS = (
-    Setting("serializer", FUNCTION, "A function or :doc:`format <schemas>`, or JSON", also=["value.serializer"]),
-    Setting("key_serializer", FUNCTION, "A function or format for keys", also=["key.serializer"]),
+    Setting(
+        "serializer", SERIALIZER, "A function, a :doc:`format <schemas>` or one per topic; None means JSON",
+        also=["value.serializer"],
+    ),
+    Setting("key_serializer", SERIALIZER, "The same for keys; None means no conversion", also=["key.serializer"]),
     Setting("key_maker", FUNCTION, "Derives a key from a message"),
     Setting(
         "partitioner", Kind(spellings={"consistent_random": "consistent_random", "murmur2_random": None}),
@@ -114,7 +118,8 @@ class Producer(Client):
 
     :param brokers: bootstrap brokers. See :class:`~kiel.clients.client.Client`, also for further keyword arguments
     :param serializer: ``serializer(message)`` returns bytes or a string (encoded as UTF-8). The default writes JSON
-        with sorted keys. A message of None bypasses it and becomes a tombstone
+        with sorted keys. A message of None bypasses it and becomes a tombstone. ``{topic: serializer}`` chooses one
+        by topic
     :param key_maker: ``key_maker(message)`` returns the key for a record produced without one
     :param partitioner: ``partitioner(key, sorted partition ids)`` returns the partition for a record produced without
         one. It receives integer and UUID keys unchanged and string keys as bytes. The default hashes keys like the
@@ -330,7 +335,7 @@ class Producer(Client):
 
         :raises ProduceError: the first failure, once all records have finished, with ``acknowledged`` and ``failed``
             counts
-        :raises ConfigurationError: `topic`, `partition` or `key` is invalid
+        :raises ConfigurationError: `topic`, `messages`, `partition` or `key` is invalid
         """
         future, tally = Future(), Tally()
         try:
@@ -366,6 +371,7 @@ class Producer(Client):
     @gen.coroutine
     def _read_many(self, many, tally, topic, messages, key, partition):
         _check_partition(topic, partition)
+        check_messages(messages)
         yield many.read(tally, topic, messages, partition, settings.function("key", key) or self.key_maker)
 
     def transaction(self, consumer=None, topics=None):
@@ -513,12 +519,12 @@ class Producer(Client):
                 partitioner_key = key
             else:
                 key, partitioner_key = serialized_key(key, self.key_serializer, topic)
-            timestamp = int(time.time() * 1000) if timestamp is None else milliseconds(timestamp)
+            timestamp = int(time.time() * 1000) if timestamp is None else record_timestamp(timestamp)
             if headers is not None:
                 headers = records.to_headers(headers)
                 if isinstance(self.serializer, Serde) or isinstance(self.key_serializer, Serde):
-                    headers = without_id_header(headers, self.serializer, False)
-                    headers = without_id_header(headers, self.key_serializer, True)
+                    headers = without_id_header(headers, self.serializer, False, topic)
+                    headers = without_id_header(headers, self.key_serializer, True, topic)
             if partition is not None or type(topic) is not str:
                 _check_partition(topic, partition)
             if isinstance(waiter, Traced) or type(value) is Deferred or type(key) is Deferred:

@@ -7,10 +7,12 @@ import collections
 import json
 import numbers
 import sys
+import types
 
 import six
 
-from kiel import awaitable_results, callback_errors
+from kiel import awaitable_results, callback_errors, escaping
+from kiel.log_once import warn_of_mistake
 from kiel.producing.partitioner import encode_key
 from kiel.protocol.records import to_bytes
 from kiel.serde_interface import Deferred, Serde
@@ -27,8 +29,12 @@ try:
 except ImportError:
     orjson = None
 
+log = escaping.logger(__name__)
+
 _sorting = json.JSONEncoder(sort_keys=True)
 _encode, _encode_as_it_is = _sorting.encode, json.JSONEncoder().encode
+_encode_finite = json.JSONEncoder(sort_keys=True, allow_nan=False).encode
+_encode_finite_as_it_is = json.JSONEncoder(allow_nan=False).encode
 # Reusing json's C encoders saves a third of the time for small values. On Python 2.7 they cannot sort keys.
 _make_encoder = getattr(json.encoder, "c_make_encoder", None) if six.PY3 else None
 _idle_encoders = []  # type: List[Any]
@@ -43,8 +49,16 @@ _LONG_NUMBER = b"0" * 20
 # already. A shorter value has no more than 750.
 _MAY_BE_DEEP_BYTES = 1500 if sys.version_info < (3, 12) else sys.maxsize
 
-# bytes() turns an integer into that many zeros and rejects strings. On Python 2 it is str(), which writes digits.
-_NOT_FOR_BYTES = (six.text_type,) if six.PY2 else (six.text_type, numbers.Integral)
+# bytes() turns an integer into that many zeros, a NumPy float into its memory, and rejects strings. On Python 2 it is
+# str(), which writes digits.
+_NOT_FOR_BYTES = (six.text_type,) if six.PY2 else (six.text_type, numbers.Number)
+
+_TEXT = six.text_type
+# Ruling out a Serde by isinstance() takes longer than this lookup.
+_FUNCTIONS = frozenset((types.FunctionType, types.BuiltinFunctionType))
+
+# What str() makes of the missing values of NumPy and pandas
+_MISSING = "nan", "NaT", "<NA>"
 
 
 def serialized(message, serializer, topic="", is_key=False):
@@ -53,20 +67,28 @@ def serialized(message, serializer, topic="", is_key=False):
 
     The caller handles None, which is a tombstone. A Serde needs the topic, and may return a Deferred.
     """
+    if serializer is to_json:
+        try:
+            if type(message) is str:
+                _check_not_encoded(message)
+            return to_json(message, True)
+        except (TypeError, ValueError) as error:
+            text = "cannot serialize a %s as JSON (%s); pass a serializer= that returns a string or bytes%s"
+            hint = ", such as serializer=bytes" if isinstance(message, (bytes, bytearray, memoryview)) else ""
+            raise TypeError(text % (type(message).__name__, error, hint))
     if serializer is bytes:
         if type(message) is bytes:
             return message
         if isinstance(message, _NOT_FOR_BYTES):
             return to_bytes(message, "a key with key_serializer=bytes" if is_key else "a value with serializer=bytes")
-    elif serializer is not to_json and isinstance(serializer, Serde):
+    elif serializer is _TEXT:
+        if type(message) is _TEXT:
+            return message.encode("utf-8")
+        serializer = _as_text
+    elif type(serializer) not in _FUNCTIONS and isinstance(serializer, Serde):
         return serializer.encode(message, topic, is_key)
     try:
         value = serializer(message)
-    except (TypeError, ValueError) as error:
-        if serializer is not to_json:
-            raise
-        text = "cannot serialize a %s as JSON (%s); pass a serializer= that returns a string or bytes"
-        raise TypeError(text % (type(message).__name__, error))
     except callback_errors.CANCELLED as error:
         raise callback_errors.as_failure("the serializer", error)
     if type(value) is bytes:
@@ -79,6 +101,29 @@ def serialized(message, serializer, topic="", is_key=False):
         raise
 
 
+def _check_not_encoded(message):
+    # type: (str) -> None
+    if message[:2] in ('{"', "[{") and message[-1] in "]}":
+        text = "a message that is already JSON text is encoded again, as a JSON string; pass serializer=str to avoid it"
+        warn_of_mistake(log, text)
+
+
+def _as_text(message):
+    # type: (Any) -> bytes
+    """Serialize anything but a string for ``serializer=str``."""
+    if isinstance(message, (bytes, bytearray, memoryview)):
+        return to_bytes(message)
+    text = _TEXT(message)
+    kind = type(message)  # type: Any
+    is_repr = kind.__str__ is object.__str__ and not isinstance(message, numbers.Number)
+    if text in _MISSING and not isinstance(message, six.text_type):
+        warn_of_mistake(log, "the serializer str writes a missing value as the string %r; pass None instead", text)
+    elif is_repr:
+        advice = "the serializer str writes a %s as its Python repr, which other clients cannot parse; use JSON"
+        warn_of_mistake(log, advice, kind.__name__)
+    return text.encode("utf-8")
+
+
 def serialized_key(key, serializer, topic):
     # type: (Any, Optional[Callable[[Any], Any]], str) -> Tuple[Any, Any]
     """Return (the key's bytes, Deferred or None, the key to pass to a custom partitioner)."""
@@ -87,24 +132,39 @@ def serialized_key(key, serializer, topic):
     return (key, key) if key is None or type(key) is bytes or type(key) is Deferred else encode_key(key)
 
 
-def to_json(message):
-    # type: (Any) -> bytes
-    """The default serializer: JSON with sorted keys, as UTF-8."""
+def to_json(message, warns=False):
+    # type: (Any, bool) -> bytes
+    """The default serializer: JSON with sorted keys, as UTF-8. With `warns`, it reports NaN and Infinity."""
     try:
         if _make_encoder is None:
-            return _encode(message).encode("utf-8")
+            return _encode_finite(message).encode("utf-8")
         try:
             encoder = _idle_encoders.pop()
         except IndexError:
             # (markers, default, string encoder, indent, separators, sort_keys, skipkeys, allow_nan)
-            encoder = _make_encoder({}, _refuse, _quote, None, ": ", ", ", True, False, True)
+            encoder = _make_encoder({}, _refuse, _quote, None, ": ", ", ", True, False, False)
         value = "".join(encoder(message, 0)).encode()
         # An encoder that raised is dropped, because its cycle detection still holds parts of the message.
         _idle_encoders.append(encoder)
         return value
+    except (TypeError, ValueError):
+        return _to_unusual_json(message, warns).encode("utf-8")
+
+
+def _to_unusual_json(message, warns):
+    # type: (Any, bool) -> str
+    """Encode a message that has NaN, or keys that cannot be compared. One that cannot be JSON at all fails again."""
+    try:
+        text = _encode(message)
     except TypeError:
-        # Keys can't be compared if they are numbers and texts, say. (What can't be JSON at all fails again.)
-        return _encode_as_it_is(_sorted_by_text(message)).encode("utf-8")
+        message = _sorted_by_text(message)
+        text = _encode_as_it_is(message)
+    if warns:
+        try:
+            _encode_finite_as_it_is(message)
+        except ValueError:
+            warn_of_mistake(log, "a message has NaN or Infinity, which other clients' JSON parsers reject; use None")
+    return text
 
 
 def _sorted_by_text(message):

@@ -6,6 +6,7 @@ import time
 
 from kiel import escaping
 from kiel.exc import ConfigurationError
+from kiel.log_once import warn_of_mistake
 from kiel.settings import describe
 
 log = escaping.logger(__name__)
@@ -13,16 +14,29 @@ log = escaping.logger(__name__)
 _told = []
 
 
+def record_timestamp(value):
+    """Return the milliseconds of a record's `timestamp` argument."""
+    if type(value) is int and 10 ** 10 <= value < 10 ** 14:
+        # From April 1970 to the year 5138
+        return value
+    result = milliseconds(value)
+    if result == 0:
+        # In librdkafka, 0 means the current time.
+        warn_of_mistake(
+            log, "timestamp %s is stored as 1 January 1970, so retention may delete the record within minutes; "
+            "pass None for the current time", value,
+        )
+    return result
+
+
 def milliseconds(value, what="a timestamp"):
-    """A datetime (naive means UTC) in milliseconds; a whole number is in milliseconds already.
+    """A datetime (naive means UTC) in milliseconds; a number is in milliseconds already, and loses its fraction.
 
     What was before 1970 counts as the beginning of 1970: no record is older, and Kafka takes negative numbers
     for something else.
     """
-    if type(value) is int and 0 <= value < 2 ** 63:
-        # (What most have, and so quicker.)
-        return value
-    if isinstance(value, datetime.datetime):
+    # pandas.NaT is a datetime that differs from itself.
+    if isinstance(value, datetime.datetime) and value == value:
         if value.tzinfo is None and not _told:
             # Once: it may be meant so.
             _told.append(value)
@@ -31,11 +45,27 @@ def milliseconds(value, what="a timestamp"):
                 "use an aware datetime such as datetime.now(timezone.utc)", value,
             )
         return max(0, calendar.timegm(value.utctimetuple()) * 1000 + value.microsecond // 1000)
-    if isinstance(value, numbers.Integral) and not isinstance(value, bool) and 0 <= value < 2 ** 63:
+    if isinstance(value, numbers.Real) and not isinstance(value, bool) and 0 <= value < 2 ** 63:
+        _check_unit(int(value))
         return int(value)
     raise ConfigurationError("%s must be a datetime or milliseconds since 1970, not %s" % (what, describe(value)))
 
 
+def _check_unit(number):
+    """Warn about a number that is a date from 1973 on in another unit, and implausible in milliseconds."""
+    if 10 ** 8 <= number < 10 ** 10:
+        text = (
+            "timestamp %d looks like seconds, but Kafka uses milliseconds: it means a date in 1970, and retention may "
+            "delete such a record within minutes; multiply it by 1000, or pass a datetime"
+        )
+        warn_of_mistake(log, text, number)
+    elif 10 ** 14 <= number < 2 ** 62:  # A larger number stands for "never".
+        text = "timestamp %d looks like microseconds or nanoseconds; convert it to milliseconds, or pass a datetime"
+        warn_of_mistake(log, text, number)
+
+
 def ago(delta):
     """The time a timedelta before now, in milliseconds."""
+    if delta.total_seconds() < 0:
+        warn_of_mistake(log, "a timedelta counts back from now, so a negative one is in the future; remove its sign")
     return max(0, int((time.time() - delta.total_seconds()) * 1000))

@@ -94,8 +94,8 @@ class RecordDeserializer(object):
         # type: (str) -> Tuple[Decoder, Decoder]
         """Return the functions of (data, headers) for the topic's keys and values."""
         if topic not in self._by_topic:
-            keys = _decoder(self.key_deserializer or bytes, topic, True)
-            self._by_topic[topic] = keys, _decoder(self.deserializer, topic, False)
+            keys = decoder_of(self.key_deserializer or bytes, topic, True)
+            self._by_topic[topic] = keys, decoder_of(self.deserializer, topic, False)
         return self._by_topic[topic]
 
     def record(self, raw):
@@ -136,8 +136,9 @@ class RecordDeserializer(object):
         return requests
 
 
-def _decoder(deserializer, topic, is_key):
-    # type: (Deserializer, str, bool) -> Decoder
+def decoder_of(deserializer, topic, is_key):
+    # type: (Deserializer, Optional[str], bool) -> Decoder
+    """Return ``decode(data, headers=None)`` for a Serde or a function."""
     if isinstance(deserializer, Serde):
         return deserializer.decoder(topic, is_key)
     return lambda data, headers=None: deserializer(data)

@@ -6,10 +6,23 @@ import time
 import six
 from tornado import gen
 
-from kiel import clock, constants
+from kiel import clock, constants, escaping
+from kiel.exc import ConfigurationError
+from kiel.log_once import warn_of_mistake
 from kiel.producing.batch import PendingRecord
 from kiel.protocol import records
 from kiel.serde_interface import Deferred, placeholder
+
+log = escaping.logger(__name__)
+
+
+def check_messages(messages):
+    """Refuse or report an iterable whose items are not the messages that it holds."""
+    if hasattr(type(messages), "columns") and hasattr(messages, "to_dict"):
+        raise ConfigurationError('iterating a DataFrame does not return its rows; pass frame.to_dict("records")')
+    if isinstance(messages, (six.text_type, bytes, dict)):
+        text = "produce_many() sends each key or character of a %s as a record; use produce() for a single message"
+        warn_of_mistake(log, text, type(messages).__name__)
 
 
 def is_sized(messages):

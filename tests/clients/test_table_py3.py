@@ -246,9 +246,9 @@ def test_invalid_records_are_skipped_counted_and_logged(cluster, logbook):
 
 def test_unhashable_key_raises_from_connect_and_from_waits(cluster, logbook):
     async def main():
-        async with kiel.Table(cluster.brokers, "events", key_deserializer=list) as running:
+        async with kiel.Table(cluster.brokers, "events", key_deserializer=bytes.split) as running:
             write(cluster, tea=1)
-            new = kiel.Table(cluster.brokers, "events", key_deserializer=list)
+            new = kiel.Table(cluster.brokers, "events", key_deserializer=bytes.split)
             for call in running.catch_up, new.__aenter__:
                 with pytest.raises(kiel.ConfigurationError, match="offset 0 cannot be hashed.*key_deserializer"):
                     await call()

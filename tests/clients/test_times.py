@@ -48,7 +48,7 @@ def test_the_first_time_without_a_zone_is_warned_of(logbook, monkeypatch):
     assert "2013-01-01 07:15:00" in line
 
 
-@pytest.mark.parametrize("value", [None, "2013-01-01", -1, 1.5, True, datetime.date(2013, 1, 1), datetime.timedelta(1)])
+@pytest.mark.parametrize("value", [None, "2013-01-01", -1, True, datetime.date(2013, 1, 1), datetime.timedelta(1)])
 def test_what_is_no_time(value):
     with pytest.raises(ConfigurationError, match="since_then must be a datetime"):
         milliseconds(value, "since_then")

@@ -395,7 +395,7 @@ def test_record_cannot_inject_event_fields(brokers):
     run(scenario())
 
 
-def test_nan_and_infinity_become_null(brokers):
+def test_nan_and_infinity_become_null(brokers, logbook):
     def refuse(constant):
         raise ValueError("JSON.parse refuses %s" % constant)
 
@@ -409,6 +409,7 @@ def test_nan_and_infinity_become_null(brokers):
             assert received == [dict(value, delay=None, least=[None, 1e308]), None, "next"]
 
     run(scenario())
+    logbook.allow("NaN or Infinity")
 
 
 def test_websocket_receives_and_resumes(brokers):

@@ -7,6 +7,9 @@ if False:  # Python 2.7 has no typing module.
 
     from _typeshed import MaybeNone  # noqa: F401
 
+# With two items, these would unpack like a (name, value) pair.
+_NOT_PAIRS = six.text_type, bytes, bytearray, dict, set, frozenset
+
 
 def to_bytes(data, what="a key"):
     # type: (object, str) -> Union[bytes, MaybeNone]
@@ -22,9 +25,13 @@ def to_bytes(data, what="a key"):
 
 def to_headers(headers):
     # type: (Any) -> List[Tuple[Any, Optional[bytes]]]
-    """Return a new list of (name, bytes or None) for a dict or an iterable of pairs. `record_size` checks the names."""
+    """Return a new list of (name, bytes or None) for a mapping or an iterable of pairs. `record_size` checks names."""
     converted = []
-    for name, value in headers.items() if isinstance(headers, dict) else headers:
+    for header in headers.items() if hasattr(headers, "items") else headers:
+        if type(header) is not tuple and isinstance(header, _NOT_PAIRS):
+            text = 'headers must be a dict or a list of pairs, such as [("name", "value")], but one item is a %s'
+            raise TypeError(text % type(header).__name__)
+        name, value = header
         if isinstance(name, bytes):
             name = name.decode("utf-8")
         converted.append((name, value if type(value) is bytes else to_bytes(value, "the header %s" % (name,))))

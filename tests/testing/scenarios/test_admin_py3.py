@@ -49,7 +49,7 @@ def test_topic_configs_are_enforced_on_produce(cluster, topic, logbook):
     with pytest.raises(kiel.BrokerError, match="INVALID_RECORD"):
         cluster.produce(table, 2)
     with pytest.raises(kiel.BrokerError, match="INVALID_TIMESTAMP"):
-        cluster.produce(topic, 2, timestamp=2**50)
+        cluster.produce(topic, 2, timestamp=2**45)
     with pytest.raises(kiel.BrokerError, match="MESSAGE_TOO_LARGE"):
         cluster.produce(topic, "x" * 2**20)
     with pytest.raises(kiel.ConfigurationError):

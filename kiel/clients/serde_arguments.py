@@ -1,0 +1,205 @@
+"""Validates serializer and deserializer arguments, for every call that takes one, and selects them by topic."""
+
+import inspect
+import json
+import pickle
+import re
+
+import six
+
+from kiel import escaping, settings
+from kiel.clients.record_serialization import from_json, serialized, to_json
+from kiel.consuming.record_deserializer import decoder_of
+from kiel.exc import ConfigurationError, SchemaError
+from kiel.log_once import warn_of_mistake
+from kiel.producing.partitioner import encode_key
+from kiel.serde_interface import Serde
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Dict, Iterable, Optional, Sequence, Tuple  # noqa: F401
+
+log = escaping.logger(__name__)
+
+Mapping = six.moves.collections_abc.Mapping
+
+# (function, replacement) for functions that fail on every record
+_NOT_DESERIALIZERS = (
+    (dict, "json.loads"),
+    (json.load, "json.loads"),
+    (json.dumps, "json.loads"),
+    (pickle.load, "pickle.loads"),
+    (six.text_type.encode, "str"),
+)  # type: Sequence[Tuple[Any, str]]
+
+# The marks of dataclasses, attrs classes, pydantic models, msgspec Structs, named tuples and TypedDicts
+_MODEL_MARKS = (
+    "__dataclass_fields__",
+    "__attrs_attrs__",
+    "__pydantic_validator__",
+    "__struct_fields__",
+    "_fields",
+    "__total__",
+)
+_ACCEPTS_BYTES = re.compile(r"(?i)byte|buffer|\b(any|object|_empty)\b")
+
+
+def check_serializer(name, value, topic=None):
+    # type: (str, Any, Optional[str]) -> Any
+    """Return a function, a Serde or None for the argument `name`. With a `topic`, a mapping becomes its entry."""
+    return _check(name, value, topic, _serializer)
+
+
+def check_deserializer(name, value, topic=None):
+    # type: (str, Any, Optional[str]) -> Any
+    """Like `check_serializer`, for a deserializer."""
+    return _check(name, value, topic, _deserializer)
+
+
+def _check(name, value, topic, check):
+    # type: (str, Any, Optional[str], Callable[[str, Any], Any]) -> Any
+    if callable(value) or not isinstance(value, Mapping):
+        return check(name, value)
+    by_topic = ByTopic(name, value, check)
+    try:
+        return by_topic if topic is None else by_topic.entry(topic)
+    except SchemaError as error:
+        six.raise_from(ConfigurationError(str(error)), None)
+
+
+def _serializer(name, value):
+    # type: (str, Any) -> Any
+    _refuse_unusable(name, value, "SerializeToString")
+    return value
+
+
+def _deserializer(name, value):
+    # type: (str, Any) -> Any
+    if value is six.text_type:
+        return _utf8 if six.PY2 else bytes.decode
+    for function, replacement in _NOT_DESERIALIZERS:
+        if value is function:
+            raise ConfigurationError("%s=%s cannot read bytes; use %s" % (name, function.__name__, replacement))
+    if value is list or value is tuple or value is set or value is bool:
+        text = "%s=%s receives a record's raw bytes and does not parse them; for JSON, use json.loads"
+        warn_of_mistake(log, text, name, value.__name__)
+    elif inspect.ismethod(value) and value.__name__ == "model_validate":
+        warn_of_mistake(log, "%s=model_validate does not parse JSON; use kiel.schemas.Json(Model)", name)
+    _refuse_unusable(name, value, "FromString")
+    return value
+
+
+def _utf8(data):
+    # type: (bytes) -> Any
+    return data.decode("utf-8")
+
+
+def _refuse_unusable(name, value, protobuf_method):
+    # type: (str, Any, str) -> None
+    """Raise ConfigurationError for a class or function that cannot convert any record."""
+    if value is None or isinstance(value, Serde):
+        return
+    origin = getattr(value, "__origin__", None)
+    is_container = getattr(origin, "__module__", None) in ("builtins", "typing", "collections.abc")
+    if is_container or type(value).__name__ == "UnionType":
+        raise ConfigurationError("%s must not be a type annotation; use kiel.schemas.Json(%s)" % (name, value))
+    settings.function(name, value)
+    kind = origin if isinstance(origin, type) else value
+    if isinstance(kind, type):
+        label = kind.__name__
+        if hasattr(kind, "DESCRIPTOR") and hasattr(kind, protobuf_method):
+            text = "%s must not be a Protobuf class; use kiel.schemas.Protobuf(registry, %s) or %s.%s"
+            raise ConfigurationError(text % (name, label, label, protobuf_method))
+        if any(hasattr(kind, mark) for mark in _MODEL_MARKS) and not _is_made_from_bytes(kind):
+            text = "%s must not be a model class; use %s=kiel.schemas.Json(%s), or a registry format with model=%s"
+            raise ConfigurationError(text % (name, name, label, label))
+        if label.endswith("erializer") and any("__call__" in vars(each) for each in kind.__mro__):
+            raise ConfigurationError("%s must be an instance such as %s(...), not the class" % (name, label))
+    elif _first_parameter(value) is None:
+        text = "%s must accept one argument, the key or value; to choose by topic, pass {topic: function}"
+        raise ConfigurationError(text % name)
+
+
+def _is_made_from_bytes(model):
+    # type: (Any) -> bool
+    """Whether ``model(data)`` is meant to work, as with a wrapper of raw bytes or a constructor that parses them."""
+    if getattr(model, "__pydantic_root_model__", False):
+        return model.model_fields["root"].annotation in (bytes, str, int, float)
+    # pydantic replaces the class's signature with its fields.
+    is_pydantic = hasattr(model, "__pydantic_custom_init__")
+    parameter = _first_parameter(six.create_bound_method(model.__init__, model) if is_pydantic else model)
+    return parameter is not None and not hasattr(model, "__total__") and bool(_ACCEPTS_BYTES.search(parameter))
+
+
+def _first_parameter(function):
+    # type: (Any) -> Optional[str]
+    """Return the annotation of the only argument as text, or None if `function` cannot be called with one."""
+    try:
+        signature = inspect.signature(function, follow_wrapped=False)
+    except Exception:  # Python 2.7, a built-in without a signature, or an annotation that cannot be evaluated
+        return "Any"
+    try:
+        (name,) = signature.bind(None).arguments
+    except TypeError:
+        return None
+    return str(signature.parameters[name].annotation)
+
+
+class ByTopic(Serde):
+    """The Serde for a ``{topic: format or function}`` argument. An entry of None selects the argument's default."""
+
+    def __init__(self, name, given, check):
+        # type: (str, Any, Callable[[str, Any], Any]) -> None
+        self._name = name
+        self._given = given
+        self._check = check
+        self._entries = {}  # type: Dict[str, Any]
+        for topic in list(given):
+            settings.text("each topic in %s" % name, topic)
+            self.entry(topic)
+
+    def entry(self, topic):
+        # type: (Any) -> Any
+        """Return the topic's entry. A missing one is not a record's fault, so it raises SchemaError."""
+        if topic not in self._entries:
+            try:
+                # A defaultdict supplies an entry for any topic.
+                given = self._given[topic]
+            except KeyError:
+                text = "%s has no entry for topic %s; add a format or function, or None for the default"
+                six.raise_from(SchemaError(text % (self._name, topic)), None)
+            self._entries[topic] = self._check(self._name, given)
+        return self._entries[topic]
+
+    def encode(self, value, topic, is_key):
+        # type: (Any, str, bool) -> Any
+        entry = self.entry(topic)
+        if entry is None and is_key:
+            return encode_key(value)[0]
+        return serialized(value, to_json if entry is None else entry, topic, is_key)
+
+    def decoder(self, topic, is_key):
+        # type: (Optional[str], bool) -> Callable[..., Any]
+        try:
+            entry = self.entry(topic)
+        except (ConfigurationError, SchemaError) as error:
+            message = str(error)
+
+            def refuse(data, headers=None):
+                # type: (bytes, Any) -> Any
+                raise SchemaError(message)
+
+            return refuse
+        return decoder_of((bytes if is_key else from_json) if entry is None else entry, topic, is_key)
+
+    def for_topic(self, topic):
+        # type: (Optional[str]) -> Any
+        return self._entries.get(topic or "")
+
+    def prefetch(self, upcoming, is_key, topic=None):
+        # type: (Iterable[Tuple[Optional[bytes], Any]], bool, Optional[str]) -> Sequence[Any]
+        entry = self.for_topic(topic)
+        return entry.prefetch(upcoming, is_key, topic) if isinstance(entry, Serde) else ()
+
+
+SERIALIZER = settings.Kind(check_serializer)
+DESERIALIZER = settings.Kind(check_deserializer)

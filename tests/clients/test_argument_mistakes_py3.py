@@ -1,0 +1,218 @@
+"""What users of other clients, or of pandas, pass as values, headers, times, serializers and deserializers."""
+
+import asyncio
+import dataclasses
+import datetime
+import decimal
+import functools
+import json
+import pickle
+import types
+import typing
+
+import msgspec
+import pydantic
+import pytest
+
+import kiel
+from kiel import log_once
+from kiel.clients import times
+from kiel.clients.record_serialization import serialized, to_json
+from kiel.protocol.records import conversion, to_headers
+from tests.support.schemas import nested_message
+
+NOW = 1767225600
+
+
+@pytest.fixture(autouse=True)
+def no_earlier_warnings(monkeypatch):
+    monkeypatch.setattr(log_once, "_reported_mistakes", set())
+
+
+@dataclasses.dataclass
+class Order:
+    id: int
+    item: str = ""
+
+
+class Model(pydantic.BaseModel):
+    id: int = 0
+
+
+class Struct(msgspec.Struct):
+    id: int
+
+
+class Pair(typing.NamedTuple):
+    id: int
+
+
+class Typed(typing.TypedDict):
+    id: int
+
+
+class StringDeserializer:
+    def __call__(self, value, context=None):
+        return value.decode()
+
+
+@dataclasses.dataclass
+class Raw:
+    data: bytes
+
+
+class Parsing(pydantic.BaseModel):
+    id: int
+
+    def __init__(self, data):
+        super().__init__(id=int(data))
+
+
+@pytest.mark.parametrize("name", ["deserializer", "key_deserializer", "serializer", "key_serializer"])
+@pytest.mark.parametrize(
+    "given, advice",
+    [(each, "Json(%s)" % each.__name__) for each in (Order, Model, Struct, Pair, Typed)]
+    + [
+        (pydantic.RootModel[typing.List[int]], "Json(RootModel"),
+        (typing.List[Order], "Json(typing.List["),
+        (typing.Optional[int], "type annotation"),
+        (nested_message(), "Protobuf(registry, Order)"),
+        (StringDeserializer, "StringDeserializer(...)"),
+        (lambda topic, data: data, "must accept one argument"),
+        ({"orders": Order}, "Json(Order)"),
+    ],
+)
+def test_unusable_class_or_function_is_refused(name, given, advice):
+    with pytest.raises(kiel.ConfigurationError) as caught:
+        (kiel.SingleConsumer if "deserializer" in name else kiel.Producer)("localhost", **{name: given})
+    assert advice in str(caught.value) and str(caught.value).startswith(name)
+
+
+@pytest.mark.parametrize("given", [dict, json.load, json.dumps, pickle.load, str.encode])
+def test_function_that_cannot_read_bytes_is_refused(given):
+    with pytest.raises(kiel.ConfigurationError, match="cannot read bytes; use"):
+        kiel.SingleConsumer("localhost", deserializer=given)
+
+
+@pytest.mark.parametrize("given", [list, bool, Model.model_validate])
+def test_deserializer_that_does_not_parse_is_reported(given, logbook):
+    assert kiel.SingleConsumer("localhost", deserializer=given).deserializer == given
+    logbook.expect("does not parse")
+
+
+@pytest.mark.parametrize(
+    "given",
+    [int, float, bytes, bytearray, bytes.decode, json.loads, Raw, Parsing, pydantic.RootModel[int]]
+    + [StringDeserializer(), functools.partial(int, base=16), lambda *data: data],
+)
+def test_working_deserializer_is_accepted(given):
+    assert kiel.SingleConsumer("localhost", deserializer=given).deserializer(b"12") == given(b"12")
+
+
+def test_str_deserializer_decodes_utf8(kiel_cluster, logbook):
+    kiel_cluster.produce("t", b"\xff", serializer=bytes, partition=0)
+    kiel_cluster.produce("t", "h\xe9llo", key="\xe4", serializer=str, partition=0)
+
+    async def first():
+        async with kiel.SingleConsumer(kiel_cluster.brokers, deserializer=str, key_deserializer=str) as consumer:
+            async for record in consumer.records("t", start=consumer.BEGINNING):
+                return record.key, record.value
+
+    assert asyncio.run(first()) == ("\xe4", "h\xe9llo")
+    logbook.expect("UnicodeDecodeError")
+
+
+@pytest.mark.parametrize(
+    "message, serializer, data, warning",
+    [
+        ({"a": float("nan")}, to_json, b'{"a": NaN}', "NaN or Infinity"),
+        ({1: float("inf"), "a": 2}, to_json, b'{"1": Infinity, "a": 2}', "NaN or Infinity"),
+        ({1: "NaN", "a": 2}, to_json, b'{"1": "NaN", "a": 2}', None),
+        ('{"a": 1}', to_json, b'"{\\"a\\": 1}"', "encoded again"),
+        ("{name}", to_json, b'"{name}"', None),
+        ("", to_json, b'""', None),
+        (b"raw", str, b"raw", None),
+        ({"a": None}, str, b"{'a': None}", "Python repr"),
+        (float("nan"), str, b"nan", "missing value"),
+        ("nan", str, b"nan", None),
+        (1.5, str, b"1.5", None),
+        (decimal.Decimal("1.50"), str, b"1.50", None),
+        (datetime.date(2026, 1, 2), str, b"2026-01-02", None),
+    ],
+)
+def test_value_that_others_cannot_read_is_reported_once(message, serializer, data, warning, logbook):
+    assert [serialized(message, serializer) for _ in range(2)] == [data] * 2
+    assert warning is None or len(logbook.expect(warning)) == 1
+
+
+def test_bytes_as_json_names_the_serializer():
+    with pytest.raises(TypeError, match="such as serializer=bytes"):
+        serialized(b"raw", to_json)
+
+
+@pytest.mark.parametrize("convert", [to_headers, conversion.to_headers])
+def test_headers_must_be_pairs(convert):
+    for headers in ("ab", "cd"), ["ab"], [b"ab"], "ab", [{"key": "a", "value": "b"}], [{"a", "b"}]:
+        with pytest.raises(TypeError, match="list of pairs"):
+            convert(headers)
+    for headers in [["ab", "cd"]], types.MappingProxyType({"ab": "cd"}), zip(["ab"], ["cd"]), {("ab", "cd")}:
+        assert convert(headers) == [("ab", b"cd")]
+
+
+@pytest.mark.parametrize(
+    "given, stored, warning",
+    [
+        (NOW * 1000, NOW * 1000, None),
+        (NOW * 1000 + 0.9, NOW * 1000, None),
+        (5000, 5000, None),
+        (NOW, NOW, "looks like seconds"),
+        (NOW + 0.5, NOW, "looks like seconds"),
+        (0, 0, "pass None for the current time"),
+        (datetime.datetime(1960, 1, 1, tzinfo=datetime.timezone.utc), 0, "stored as 1 January 1970"),
+    ],
+)
+def test_implausible_timestamp_is_reported_once(kiel_cluster, logbook, given, stored, warning):
+    async def produce():
+        async with kiel.Producer(kiel_cluster.brokers) as producer:
+            return [(await producer.produce("t", 1, timestamp=given)).timestamp for _ in range(2)]
+
+    assert asyncio.run(produce()) == [stored] * 2
+    assert warning is None or len(logbook.expect(warning)) == 1
+
+
+@pytest.mark.parametrize("given", [NOW * 10**6, NOW * 10**9])
+def test_timestamp_in_smaller_unit_is_reported(given, logbook):
+    assert times.record_timestamp(given) == given
+    logbook.expect("microseconds or nanoseconds")
+
+
+class NaT(datetime.datetime):
+    def __eq__(self, other):
+        return False
+
+
+@pytest.mark.parametrize("given", [float("nan"), float("inf"), -1.0, True, NaT(1, 1, 1), datetime.date.today(), "1"])
+def test_invalid_timestamp_is_refused(given):
+    with pytest.raises(kiel.ConfigurationError, match="must be a datetime or milliseconds"):
+        times.record_timestamp(given)
+
+
+def test_lookup_times_are_checked_but_may_be_extreme(logbook):
+    assert [times.milliseconds(each) for each in (0, 2**63 - 1, NOW)] == [0, 2**63 - 1, NOW]
+    logbook.expect("looks like seconds")
+    times.ago(datetime.timedelta(hours=-1))
+    logbook.expect("counts back from now")
+
+
+def test_produce_many_does_not_mistake_container_for_messages(kiel_cluster, logbook):
+    class DataFrame(list):
+        columns = to_dict = None
+
+    async def produce():
+        async with kiel.Producer(kiel_cluster.brokers) as producer:
+            with pytest.raises(kiel.ConfigurationError, match="to_dict"):
+                await producer.produce_many("t", DataFrame(["price"]))
+            return await producer.produce_many("t", {"a": 1})
+
+    assert asyncio.run(produce()) == 1 and kiel_cluster.values("t") == ["a"]
+    logbook.expect("use produce() for a single message")
