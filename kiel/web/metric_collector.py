@@ -54,6 +54,7 @@ BUFFERED = Instrument("kiel.producer.buffered", GAUGE, "By", "Bytes of buffer_by
 FETCHED_BYTES = Instrument("kiel.consumer.fetched", COUNTER, "By", "Bytes fetched")
 FETCHES = Instrument("kiel.consumer.fetches", COUNTER, "{fetch}", "Fetches that returned records")
 LAG = Instrument("kiel.consumer.lag", GAUGE, "{message}", "Consumer lag: end offset minus position")
+SKIPPED = Instrument("kiel.consumer.skipped", COUNTER, "{message}", "Records skipped without being handled")
 MEMBER = Instrument("kiel.consumer.member", GAUGE, "{member}", "1 while the consumer has a consumer group assignment")
 REBALANCES = Instrument("kiel.consumer.rebalances", COUNTER, "{rebalance}", "Consumer group rebalances")
 COMMITS = Instrument("kiel.consumer.commit.duration", HISTOGRAM, "s", "Offset commit latency")
@@ -101,6 +102,7 @@ INSTRUMENTS = (
     OLDEST_AGE,
     COMMITTED_LAG,
     BREAKER_OPEN,
+    SKIPPED,
 )
 
 # {Instrument: its key in the per-partition dicts of metrics()}
@@ -239,6 +241,8 @@ def _client_samples(name: str, snapshot: Mapping[str, Any]) -> Iterator[Tuple[In
             # The lag may be unknown.
             if numbers.get(key) is not None:
                 yield instrument, _with_operation(labels, instrument), numbers[key]
+    for topic, count in snapshot.get("skipped", {}).items():
+        yield SKIPPED, dict(common, **{TOPIC: topic}), count
     if "produced" in snapshot:
         yield from _producer_samples(common, snapshot)
     if "browsers" in snapshot:
