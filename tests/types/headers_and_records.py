@@ -29,3 +29,11 @@ async def records_without_a_topic() -> None:
     async for record in kiel.GroupedConsumer("localhost", "group", "localhost:2181", deserializer=int).records():
         assert_type(record, kiel.Record[int])
     kiel.SingleConsumer("localhost").records()  # type: ignore[call-arg]
+
+
+async def serializers_by_topic() -> None:
+    consumer = kiel.ManagedConsumer("localhost", "group", ["numbers"], deserializer={"numbers": int, "json": None})
+    print(await consumer.consume("numbers"))
+    producer = kiel.Producer("localhost", serializer={"text": str, "raw": bytes, "json": None})
+    await producer.produce("text", 1, timestamp=1767225600000.5)
+    kiel.Producer("localhost", serializer={"text": "avro"})  # type: ignore[dict-item]
