@@ -127,7 +127,9 @@ def _is_made_from_bytes(model):
     # pydantic replaces the class's signature with its fields.
     is_pydantic = hasattr(model, "__pydantic_custom_init__")
     parameter = _first_parameter(six.create_bound_method(model.__init__, model) if is_pydantic else model)
-    return parameter is not None and not hasattr(model, "__total__") and bool(_ACCEPTS_BYTES.search(parameter))
+    if parameter is None or hasattr(model, "__total__"):
+        return False
+    return hasattr(model, "__post_init__") or bool(_ACCEPTS_BYTES.search(parameter))
 
 
 def _first_parameter(function):

@@ -61,6 +61,14 @@ class Raw:
     data: bytes
 
 
+@dataclasses.dataclass
+class Converting:
+    id: int
+
+    def __post_init__(self):
+        self.id = int(self.id)
+
+
 class Parsing(pydantic.BaseModel):
     id: int
 
@@ -102,7 +110,7 @@ def test_deserializer_that_does_not_parse_is_reported(given, logbook):
 
 @pytest.mark.parametrize(
     "given",
-    [int, float, bytes, bytearray, bytes.decode, json.loads, Raw, Parsing, pydantic.RootModel[int]]
+    [int, float, bytes, bytearray, bytes.decode, json.loads, Raw, Converting, Parsing, pydantic.RootModel[int]]
     + [StringDeserializer(), functools.partial(int, base=16), lambda *data: data],
 )
 def test_working_deserializer_is_accepted(given):
