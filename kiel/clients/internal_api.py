@@ -128,10 +128,13 @@ def assignment(consumer):
     return consumer._assignment
 
 
-def find_offsets(consumer, timestamps):
-    # type: (BaseConsumer, Dict[TP, int]) -> Future[Dict[TP, OffsetAndTimestamp]]
-    """Look up offsets by timestamp. The result omits partitions whose leader is unavailable."""
-    return consumer._find_offsets(timestamps, in_part=True)
+def find_offsets(consumer, timestamps, uncommitted=False):
+    # type: (BaseConsumer, Dict[TP, int], bool) -> Future[Dict[TP, OffsetAndTimestamp]]
+    """Look up offsets by timestamp. The result omits partitions whose leader is unavailable.
+
+    With `uncommitted`, the end offset is the high watermark whatever the consumer's isolation level.
+    """
+    return consumer._find_offsets(timestamps, in_part=True, uncommitted=uncommitted)
 
 
 def until_offsets(consumer, topic, ends):

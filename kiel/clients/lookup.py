@@ -40,7 +40,7 @@ class OffsetLookup(Client):
         raise gen.Return(answer)
 
     @futures.public_coroutine
-    def _find_offsets(self, wanted, in_part=False):
+    def _find_offsets(self, wanted, in_part=False, uncommitted=False):
         """{(topic, partition): OffsetAndTimestamp} for {(topic, partition): ms, or LATEST or EARLIEST}.
 
         Tried again until `api_timeout_ms`; DeadlineError then, with the last cause. With `in_part` it is
@@ -53,7 +53,7 @@ class OffsetLookup(Client):
         found, attempt = {}, 0
         while True:
             missing = {tp: wanted[tp] for tp in wanted if tp not in found}
-            results, _ = yield offsets.ask(self, missing)
+            results, _ = yield offsets.ask(self, missing, uncommitted)
             failed = [result for result in results.values() if isinstance(result, KielError)]
             for error in failed:
                 if not (_is_unreachable(error) or retriable_errors.passes(error)):

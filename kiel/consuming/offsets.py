@@ -22,13 +22,16 @@ class OffsetAndTimestamp(collections.namedtuple("OffsetAndTimestamp", ("offset",
 
 
 @gen.coroutine
-def ask(client, wanted):
+def ask(client, wanted, uncommitted=False):
     """Ask each partition's leader once for `wanted`, {(topic, partition): timestamp in ms, LATEST or EARLIEST}.
 
     ({(topic, partition): OffsetAndTimestamp, or the KielError}, {broker_id: what its request ended with})
+
+    With `uncommitted`, LATEST is the high watermark whatever the client's isolation level.
     """
     cluster = client.cluster
-    requests = build_requests(wanted, cluster.leader, client._reads_committed, cluster.leader_epoch)
+    read_committed = client._reads_committed and not uncommitted
+    requests = build_requests(wanted, cluster.leader, read_committed, cluster.leader_epoch)
     client.heal_cluster = client.heal_cluster or not requests
     results = yield client.send(requests)
     raise gen.Return((merge(wanted, requests, results), results))
