@@ -3,7 +3,7 @@
 import asyncio
 import json
 
-from tornado import web, websocket
+from tornado import httpclient, web, websocket
 from tornado.httpserver import HTTPServer
 from tornado.testing import bind_unused_port
 
@@ -38,14 +38,15 @@ def run(coroutine):
 
 
 class Site:
-    """Serves `stream` at ``address``. `methods` override those of `handler`."""
+    """Serves `stream` at ``address``. `methods` override those of `handler`; `settings` are the Application's."""
 
-    def __init__(self, stream, handler=TopicStreamHandler, **methods):
+    def __init__(self, stream, handler=TopicStreamHandler, settings=None, ssl_options=None, **methods):
         listener, port = bind_unused_port()
         self.address = "127.0.0.1:%d/flights" % port
         self._sockets = []
         handler = type("Handler", (handler,), methods) if methods else handler
-        self.server = HTTPServer(web.Application([("/flights", handler, {"stream": stream})]))
+        application = web.Application([("/flights", handler, {"stream": stream})], **(settings or {}))
+        self.server = HTTPServer(application, ssl_options=ssl_options)
         self.server.handle_stream = self._accept
         self.server.add_socket(listener)
         _cleanups.append(self._close)
@@ -62,9 +63,9 @@ class Site:
         await self.server.close_all_connections()
 
 
-async def open_websocket(url):
+async def open_websocket(url, **options):
     """Return a Tornado WebSocket client. Its own close() leaves the socket open while messages are unread."""
-    client = await websocket.websocket_connect(url)
+    client = await websocket.websocket_connect(url, **options)
     stream = client.protocol.stream
 
     async def close():
@@ -133,7 +134,13 @@ class WebSocketPage(Page):
     """A Page that receives its records over a WebSocket."""
 
     async def _read(self, address, headers):
-        client = await open_websocket("ws://%s?last=%s" % (address, self.last or ""))
+        url = "ws://%s?last=%s" % (address, self.last or "")
+        try:
+            client = await open_websocket(httpclient.HTTPRequest(url, headers=headers, follow_redirects=False))
+        except httpclient.HTTPError as error:
+            self.code = error.code
+            return
+        self.code = 101
         try:
             while True:
                 text = await client.read_message()

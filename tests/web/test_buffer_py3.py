@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kiel.web.stream import messages
 from kiel.web.stream.buffer import StreamBuffer
 from kiel.web.stream.event_ids import MAX_LENGTH, advance, encode, format_event_id, parse_event_id
 
@@ -102,6 +103,27 @@ def test_encoded_events_are_shared_only_for_the_same_entries():
     buffer = StreamBuffer(10, 1000)
     first = buffer.add(Record(0, 0), "a")
     second = buffer.add(Record(0, 1), "b")
-    assert buffer.encode_events([first, second]) is buffer.encode_events([first, second])
-    for entries in [first], [second], [second._replace(position=("2.7",))], []:
-        assert buffer.encode_events(entries) == b"".join(entry.event for entry in entries)
+    encoder = messages.SharedEncoder(messages.server_sent_events)
+    assert encoder.encode([first, second], 0, "") is encoder.encode([first, second], 0, "")
+    for entries in [first], [second], [second._replace(position=("2.7",))]:
+        assert encoder.encode(entries, 0, "") == b"".join(entry.event for entry in entries)
+    for content in ([first], 0, ""), ([first], 3, "1"), ([first], None, "1"), ([], 0, "1"), ([], 0, "2"):
+        assert encoder.encode(*content) == messages.server_sent_events(*content)
+
+
+@given(
+    st.lists(st.tuples(st.integers(0, 2), st.integers(0, 2), st.booleans(), st.sets(st.sampled_from("abc")))),
+    st.dictionaries(st.integers(0, 3), st.integers(0, 9)),
+    st.sampled_from([None, "a", "ab", "x"]),
+)
+def test_snapshot_starts_at_first_unseen_entry(records, seen, keys):
+    buffer = StreamBuffer(6, 1000)
+    for partition, gap, is_hidden, routes in records:
+        buffer.add(Record(partition, buffer.offsets.get(partition, 0) + gap), None if is_hidden else "x", 0, routes)
+    entries = buffer.entries()
+    start = min([each.number for each in entries if each.offset >= seen.get(each.partition, 0)], default=buffer.end)
+    assert buffer.first_unseen(seen) == start
+    expected = [each for each in entries if each.number >= start and (keys is None or each.routing_keys & set(keys))]
+    snapshots = buffer.snapshot(keys, start), buffer.snapshot(keys, start, newest_first=True)
+    buffer.add(Record(3, 0), "later", 0, "a")
+    assert list(map(list, snapshots)) == [expected, expected[::-1]]

@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+import bisect
 import collections
-from typing import Collection, Deque, Dict, Hashable, List, NamedTuple, Optional, Tuple
+import heapq
+import itertools
+import operator
+from typing import Any, Collection, Deque, Dict, Hashable, Iterator, List, NamedTuple, Optional, Tuple
 
 from kiel import Record
 from kiel.web.stream import event_ids
 
 RoutingKeys = Collection[Hashable]
+
+_number = operator.attrgetter("number")
 
 
 class Entry(NamedTuple):
@@ -42,6 +48,11 @@ def _data_lines(text: str) -> bytes:
     return b"data: %s\n\n" % text.encode("utf-8", "replace")
 
 
+def _newest_first(entries: Deque[Any], start: int) -> List[Entry]:
+    """Copy the entries from number `start` on."""
+    return list(itertools.islice(reversed(entries), len(entries) - bisect.bisect_left(entries, (start,))))
+
+
 class StreamBuffer:
     """Holds the entries numbered from ``first`` up to, but excluding, ``end``.
 
@@ -63,7 +74,10 @@ class StreamBuffer:
         self._by_key: Dict[Hashable, Deque[Entry]] = collections.defaultdict(collections.deque)
         # {partition: the offset from which no record is missing}
         self._complete_from: Dict[int, int] = {}
-        self._last_encoded: Tuple[List[Entry], bytes] = ([], b"")
+        # `_entries`, newest first. The browsers that connect between two records share it.
+        self._copy: Optional[List[Entry]] = None
+        # {partition: (offset, number) of each entry}
+        self._by_partition: Dict[int, Deque[Tuple[int, int]]] = collections.defaultdict(collections.deque)
 
     def __len__(self) -> int:
         return self.end - self.first
@@ -81,6 +95,7 @@ class StreamBuffer:
         """Append a record of `size` bytes and return its entry. If `text` is None, only advance the offset."""
         partition = record.partition
         offset = record.offset
+        self._copy = None
         if offset < self.offsets.get(partition, 0):
             self._reset()
         self._complete_from.setdefault(partition, offset)
@@ -91,6 +106,7 @@ class StreamBuffer:
         # The record is kept for `accepts`, and may be much larger than its text.
         entry = Entry(self.end, partition, offset, self.position, text, data, record, max(size, len(data)), keys)
         self._entries.append(entry)
+        self._by_partition[partition].append((offset, entry.number))
         for key in keys:
             self._by_key[key].append(entry)
         self.size += entry.size
@@ -101,6 +117,7 @@ class StreamBuffer:
 
     def _evict(self) -> None:
         oldest = self._entries.popleft()
+        self._by_partition[oldest.partition].popleft()
         for key in oldest.routing_keys:
             self._by_key[key].popleft()
             if not self._by_key[key]:
@@ -114,31 +131,47 @@ class StreamBuffer:
         self.first = self.end
         self.size = 0
         self.position = ()
-        for each in self._entries, self._by_key, self.offsets, self._complete_from:
+        for each in self._entries, self._by_key, self._by_partition, self.offsets, self._complete_from:
             each.clear()
 
     def entries(self, keys: Optional[RoutingKeys] = None) -> List[Entry]:
         """Return all entries, or those with one of these routing keys, oldest first."""
-        if keys is None:
-            return list(self._entries)
-        found = {entry.number: entry for key in keys for entry in self._by_key.get(key, ())}
-        return [found[number] for number in sorted(found)]
+        return list(self.snapshot(keys))
 
-    def encode_events(self, entries: List[Entry]) -> bytes:
-        """Return entries as server-sent events. In a broadcast, consecutive browsers share one result."""
-        if entries != self._last_encoded[0]:
-            self._last_encoded = list(entries), b"".join([entry.event for entry in entries])
-        return self._last_encoded[1]
+    def snapshot(self, keys: Optional[RoutingKeys], start: int = 0, newest_first: bool = False) -> Iterator[Entry]:
+        """Iterate over the current entries from number `start` on. The call only copies references; it sorts lazily."""
+        if keys is None and start <= self.first:
+            self._copy = self._copy or _newest_first(self._entries, start)
+            copies = [self._copy]
+        elif keys is None:
+            copies = [_newest_first(self._entries, start)]
+        else:
+            copies = [_newest_first(self._by_key[key], start) for key in keys if key in self._by_key]
+        runs = [iter(each) if newest_first else reversed(each) for each in copies if each]
+        if len(runs) == 1:
+            return runs[0]
+        # An entry may have several of the keys.
+        merged = heapq.merge(*runs, key=_number, reverse=newest_first)
+        return (next(same) for _, same in itertools.groupby(merged, _number))
 
     # -- resuming; `seen` is a browser's position, {partition: next offset}
 
+    def first_unseen(self, seen: Dict[int, int]) -> int:
+        """Return the number of the first entry after `seen`, or ``end`` if there is none."""
+        numbers = [self.end]
+        for partition, index in self._by_partition.items():
+            offset = seen.get(partition, 0)
+            if index and index[-1][0] >= offset:
+                numbers.append(index[bisect.bisect_left(index, (offset,))][1])
+        return min(numbers)
+
     def ahead(self, seen: Dict[int, int]) -> Dict[int, int]:
-        """Return the offsets in `seen` that are ahead of the buffer."""
-        return {each: seen[each] for each, offset in self.offsets.items() if seen.get(each, 0) > offset}
+        """Return the offsets in `seen` that are ahead of the buffer. A partition without records yet is at 0."""
+        return {each: offset for each, offset in seen.items() if offset > self.offsets.get(each, 0)}
 
     def at_most(self, seen: Dict[int, int], partitions: List[int]) -> Dict[int, int]:
         """Return `seen` with these partitions capped at the buffer's next offsets."""
-        return {**seen, **{each: min(seen[each], self.offsets.get(each, seen[each])) for each in partitions}}
+        return {**seen, **{each: min(seen[each], self.offsets[each]) for each in partitions}}
 
     def still_seen(self, seen: Dict[int, int]) -> Dict[int, int]:
         """Return `seen` without recreated partitions, whose buffered records are all new to the browser."""

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Callable, Dict, Hashable, List
+import itertools
+from typing import Callable, Dict, Hashable, Iterable, List
 
 from kiel import clock, escaping
 from kiel.constants import SLICE_SECONDS
@@ -16,12 +17,18 @@ log = escaping.logger(__name__)
 # Writes are coalesced over this interval: with hundreds of browsers, one write per record would saturate the CPU.
 COALESCE_SECONDS = 0.01
 
+# While write passes follow each other without a pause, catching up gets this much time for each second of theirs.
+CATCH_UP_SHARE = 0.25
+
 # An ordered set
 Subscribers = Dict[Subscriber, None]
 
 
 class Fanout:
     """The subscribers of one topic; ``len()`` counts them. A write pass visits only those with new entries.
+
+    Subscribers that are catching up take turns between the passes, in one time slice per event-loop iteration. However
+    many they are, a live event waits for one slice.
 
     :param slow: the policy for a browser that falls behind
     """
@@ -33,6 +40,7 @@ class Fanout:
         self._unrouted: Subscribers = {}
         self._by_key: Dict[Hashable, Subscribers] = {}
         self._pending: Subscribers = {}
+        self._catching_up: Subscribers = {}  # those that wait for a turn, in order
         self._wakeup = asyncio.Event()
         self._pass_ended = asyncio.Event()
         self._log_once = LogOnce(log)
@@ -53,7 +61,7 @@ class Fanout:
         """Stop serving a subscriber. Calling it again is safe."""
         if subscriber not in self._all:
             return
-        for subscribers in self._all, self._unrouted, self._pending:
+        for subscribers in self._all, self._unrouted, self._pending, self._catching_up:
             subscribers.pop(subscriber, None)
         for key in subscriber.keys or ():
             del self._by_key[key][subscriber]
@@ -77,9 +85,9 @@ class Fanout:
             self.remove(subscriber)
 
     def wake(self, subscriber: Subscriber) -> None:
-        """Include a subscriber in the next write pass."""
+        """Include a subscriber in the next write pass, or queue it for a turn if it is catching up."""
         if subscriber in self._all:
-            self._pending[subscriber] = None
+            (self._catching_up if subscriber.is_catching_up else self._pending)[subscriber] = None
             self._wakeup.set()
 
     async def publish(self, entries: List[Entry]) -> None:
@@ -88,32 +96,53 @@ class Fanout:
             return
         for subscriber in self._unrouted:
             subscriber.inbox.extend(entries)
-        self._pending.update(self._unrouted)
+            (self._catching_up if subscriber.is_catching_up else self._pending)[subscriber] = None
         for entry in entries if self._by_key else ():
             for key in entry.routing_keys:
                 for subscriber in self._by_key.get(key, ()):
                     # They may have several keys in common.
                     if not subscriber.inbox or subscriber.inbox[-1] is not entry:
                         subscriber.inbox.append(entry)
-                        self._pending[subscriber] = None
+                        self.wake(subscriber)
         self._wakeup.set()
-        while any(subscriber.is_starved for subscriber in self._pending):
+        while _is_any_starved(itertools.chain(self._pending, self._catching_up)):
             self._pass_ended.clear()
             await self._pass_ended.wait()
 
     async def write(self) -> None:
-        """Run write passes until cancelled."""
+        """Run write passes, and serve the subscribers that are catching up in between, until cancelled."""
+        next_pass = clock.now()
         while True:
-            await self._wakeup.wait()
-            self._wakeup.clear()
-            next_pass = clock.now() + COALESCE_SECONDS
-            await self._for_each(self._serve, self._pending)
+            if not self._pending and not self._catching_up:
+                # A starved subscriber may have disconnected.
+                self._pass_ended.set()
+                self._wakeup.clear()
+                await self._wakeup.wait()
+            if self._pending and clock.now() >= next_pass:
+                next_pass = await self._write_pass()
+            self._catch_up()
             self._pass_ended.set()
-            is_urgent = any(subscriber.is_starved for subscriber in self._pending)
-            await asyncio.sleep(0 if is_urgent else max(0.0, next_pass - clock.now()))
+            await asyncio.sleep(0 if self._catching_up else max(0.0, next_pass - clock.now()))
+
+    async def _write_pass(self) -> float:
+        """Serve the pending subscribers, and return the time for the next pass."""
+        began = clock.now()
+        await self._for_each(self._serve, self._pending)
+        ended = clock.now()
+        earliest = ended + CATCH_UP_SHARE * (ended - began) if self._catching_up else ended
+        return earliest if _is_any_starved(self._pending) else max(earliest, began + COALESCE_SECONDS)
+
+    def _catch_up(self) -> None:
+        """Serve the subscribers that are catching up for one time slice in all, and each at most once."""
+        slice_end = clock.now() + SLICE_SECONDS
+        for subscriber in list(self._catching_up):
+            self._call(self._serve, subscriber)
+            if clock.now() >= slice_end:
+                break
 
     def _serve(self, subscriber: Subscriber) -> None:
-        del self._pending[subscriber]
+        self._pending.pop(subscriber, None)
+        self._catching_up.pop(subscriber, None)
         subscriber.serve()
         if subscriber.needs_pass:
             self.wake(subscriber)
@@ -145,3 +174,7 @@ class Fanout:
         """Log the current exception the first time that `what` fails; later ones are probably the same."""
         text = "%s failed for topic %s; %s (further errors of this kind are not logged)"
         self._log_once.exception(text, what, self._topic, consequence, key=what)
+
+
+def _is_any_starved(subscribers: Iterable[Subscriber]) -> bool:
+    return any(subscriber.is_starved for subscriber in subscribers)

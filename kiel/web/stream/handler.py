@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import json
-from typing import Any, List, Optional, Tuple
+import sys
+from functools import partial
+from typing import Any, Callable, Coroutine, List, Optional, Tuple
 
 from tornado import iostream, web, websocket
 
@@ -13,15 +14,29 @@ from kiel import awaitable_results, escaping, futures
 from kiel.exc import UsageError
 from kiel.log_once import LogOnce
 from kiel.processing.callback_results import is_work, resolve
+from kiel.web.stream import hooks
 from kiel.web.stream.buffer import Entry, RoutingKeys
 from kiel.web.stream.subscriber import RecordFilter, Subscriber
 from kiel.web.stream.topic_stream import TopicStream
+from kiel.web.stream.transports import EventStreamTransport, Transport, WebSocketTransport, is_inherited
 
 log = escaping.logger(__name__)
 _log_once = LogOnce(log)
 
+# An open() that takes longer than this is logged, because its browser receives no records meanwhile.
+SLOW_OPEN_SECONDS = 10.0
 
-class TopicStreamHandler(websocket.WebSocketHandler):
+
+def _inherited(handler: TopicStreamHandler, name: str) -> Any:
+    return hooks.inherited(TopicStreamHandler, handler, name)
+
+
+def _hook(name: str) -> Any:
+    """Return a method that passes one of Tornado's hooks on to the handler's other base classes."""
+    return lambda self, *args, **kwargs: _inherited(self, name)(*args, **kwargs)
+
+
+class TopicStreamHandler(websocket.WebSocketHandler, hooks.DefaultHooks):
     """Serves a :class:`TopicStream` to browsers: ``(r"/flights", TopicStreamHandler, {"stream": stream})``.
 
     ``new EventSource("/flights")`` receives one event per record, with the rendered text as ``data``. A "missed" event
@@ -38,18 +53,45 @@ class TopicStreamHandler(websocket.WebSocketHandler):
     #: Return this from ``routing_keys`` to receive every record of a routed stream.
     ALL_RECORDS = object()
 
-    def initialize(self, stream: TopicStream) -> None:
-        self._stream = stream
+    def __init_subclass__(cls, **kwargs: Any) -> None:
+        super().__init_subclass__(**kwargs)
+        hooks.prepare_subclass(TopicStreamHandler, cls)
+
+    def __init__(self, application: web.Application, request: Any, **kwargs: Any) -> None:
+        # An application may override initialize() and on_connection_close() without calling these.
+        if "stream" in kwargs:
+            self._stream: TopicStream = kwargs["stream"]
+        self._stream_socket: Any = getattr(request.connection, "stream", None)
+        self._stream_request: Optional[Coroutine[Any, Any, None]] = None  # the result of get()
+        self._stream_transport: Transport
         self._stream_subscriber: Optional[Subscriber] = None
         self._ended = asyncio.Event()  # set when the browser disconnects or the stream ends
         self._stream_event_id: Optional[str] = ""  # the event id to resume after; None if the browser must reconnect
         self._last = ""  # the last event id sent over the WebSocket
         self._stream_keys: Optional[RoutingKeys] = None
+        self._inherits_filter = True  # whether a base class after this one defines accepts()
         self._is_upgraded = False
         self._is_disconnected = False
         self._close_frame: Tuple[Optional[int], Optional[str]] = (None, None)
+        super().__init__(application, request, **kwargs)
+        request.connection.set_close_callback(self._report_disconnection)
 
-    # -- to be overridden
+    def initialize(self, stream: TopicStream) -> None:
+        self._stream = stream
+
+    # -- to be overridden; see hooks.py
+
+    prepare = _hook("prepare")
+    get_current_user = _hook("get_current_user")
+    get_login_url = _hook("get_login_url")
+    set_default_headers = _hook("set_default_headers")
+    select_subprotocol = _hook("select_subprotocol")
+    open = _hook("open")
+    on_close = _hook("on_close")
+    on_finish = _hook("on_finish")
+
+    def on_message(self, message: Any) -> Any:
+        return _inherited(self, "on_message")(message)
 
     def may_subscribe(self) -> Any:
         """Return whether this request may read the stream. Override this to restrict access; it may be a coroutine.
@@ -57,78 +99,107 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         Only a true value admits the request. None and other false values respond with 403, and an error with 500.
         For another response, raise ``tornado.web.HTTPError`` or finish the request, for example with ``redirect()``.
         """
-        # This default must not hide the check of a base class that is listed after TopicStreamHandler.
-        inherited = getattr(super(), "may_subscribe", None)
-        return True if inherited is None else inherited()
+        return _inherited(self, "may_subscribe")()
 
     def authorize(self) -> Any:
         """Like ``may_subscribe``, except that None admits the request and logs a warning. Use ``may_subscribe``.
 
         If a handler has both, this runs first, and both must admit the request.
         """
-        return True
+        return _inherited(self, "authorize")()
 
     def accepts(self, record: Any) -> bool:
         """Return whether this browser may see a Record. Override this to filter; it must be synchronous.
 
         If it raises, or returns an awaitable or a generator, the record is hidden and the first such error is logged.
         """
-        return True
+        return _verdict("accepts", _inherited(self, "accepts")(record))
 
     def routing_keys(self) -> Any:
         """Return this browser's routing keys as a list or set. Override this if the stream has a `route` function.
 
         It is called once, after ``may_subscribe``, and may be a coroutine. ``accepts`` applies to matching records.
         """
-        return None
+        return _inherited(self, "routing_keys")()
 
     def check_origin(self, origin: str) -> bool:
         """Return whether pages of this origin may read the stream. The default allows the application's own."""
-        # Tornado's default stopped doing that in 6.6, and its replacement is not applied to server-sent events.
+        return _verdict("check_origin", _inherited(self, "check_origin")(origin))
+
+    def check_trusted_origin(self, origin: str) -> bool:
+        # Tornado 6.6's check_origin() calls only this, and admits the application's own origin for WebSockets alone.
         site = self.request.headers.get("Sec-Fetch-Site")
         host = self.request.headers.get("Host", "")
         is_own = origin.lower().split("://")[1:] == [host.lower()] if site is None else site == "same-origin"
-        return is_own or super().check_origin(origin)
+        return is_own or getattr(super(), "check_trusted_origin", lambda _: False)(origin)
 
     # -- connection lifecycle
 
-    async def get(self, *args: Any, **kwargs: Any) -> None:
+    def get(self, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, None]:
+        self._stream_request = self._serve_stream(*args, **kwargs)
+        return self._stream_request
+
+    async def _serve_stream(self, *args: Any, **kwargs: Any) -> None:
+        if not hasattr(self, "_stream"):
+            raise UsageError("%s.initialize() must call super().initialize(stream)" % type(self).__name__)
         await self._check_access()
-        if self._finished:
+        if self._has_responded():
             # An access check has responded, for example with a redirect to a login page.
             return
-        if inspect.iscoroutinefunction(self.accepts):
+        inherited = _inherited(self, "accepts")
+        self._inherits_filter = not is_inherited(inherited, hooks.DefaultHooks.accepts)
+        if inspect.iscoroutinefunction(inherited if is_inherited(self.accepts, _ACCEPTS) else self.accepts):
             raise UsageError("%s.accepts must not be a coroutine; do lookups in may_subscribe()" % type(self).__name__)
         origin = self._allowed_origin()
         self._stream_keys = await self._resolve_routing_keys()
         last = self.request.headers.get("Last-Event-ID") or self.get_query_argument("last", "")
         self._stream_event_id = await self._stream.catch_up(last)
-        if self._finished or self._is_disconnected:
+        if self._has_responded() or self._is_disconnected:
             # Tornado reports a disconnection only once, and would still open a WebSocket.
             return
         if self.request.headers.get("Upgrade", "").lower() == "websocket":
-            serving: Any = super().get(*args, **kwargs)
-            if serving is None:
-                # Tornado 5's handshake is synchronous, and replaces finish() after detach().
-                self.__dict__.pop("finish", None)
-            else:
-                await serving
+            await self._serve_websocket(*args, **kwargs)
             return
         try:
-            await self._stream_events(origin)
+            await self._stream_events(origin, partial(self.open, *args, **kwargs))
         finally:
             # Tornado reports only a disconnection by the browser. Call on_close() in every case, as for a WebSocket.
-            self.on_connection_close()
+            self._report_disconnection()
 
-    async def _stream_events(self, origin: Optional[str]) -> None:
+    def _has_responded(self) -> bool:
+        # After set_status(403) alone, the WebSocket handshake would replace the status.
+        return self._finished or self.get_status() >= 300
+
+    async def _serve_websocket(self, *args: Any, **kwargs: Any) -> None:
+        serving: Any = super().get(*args, **kwargs)
+        if serving is not None:
+            await serving
+            if self._is_upgraded:
+                self._complete_disconnection()
+        elif self._is_upgraded:
+            # Tornado 5's handshake is synchronous, and replaces finish() and the close callback after detach().
+            self.__dict__.pop("finish", None)
+            self._stream_socket.set_close_callback(self._report_disconnection)
+
+    async def _stream_events(self, origin: Optional[str], call_open: Callable[[], Any]) -> None:
+        # Applications check credentials here too, so treat the request like a WebSocket that offers no subprotocol.
+        self.select_subprotocol([])
+        if self._has_responded():
+            return
         self._set_cors_headers(origin)
         self.set_header("Content-Type", "text/event-stream")
         self.set_header("Cache-Control", "no-store")
         # Disable nginx's response buffering.
         self.set_header("X-Accel-Buffering", "no")
+        await self._open_stream(call_open)
+        if self._has_responded() or self._is_disconnected:
+            return
+        if not is_inherited(self.write_message, _WRITE_MESSAGE):
+            text = "%s.write_message() is not called for server-sent events; check access in accepts() instead"
+            _log_once.warning(text, type(self).__name__, key=(type(self), "write_message"))
         self.write("retry: 1000\n\n")
         try:
-            await self.flush()
+            await resolve("flush", self.flush())
         except iostream.StreamClosedError:
             return
         self._begin()
@@ -136,8 +207,8 @@ class TopicStreamHandler(websocket.WebSocketHandler):
 
     def options(self, *args: Any, **kwargs: Any) -> Any:
         """Answer a CORS preflight. It has no credentials, so only ``check_origin`` applies."""
-        inherited = super().options
-        if "Origin" not in self.request.headers or getattr(inherited, "__func__", None) is not _NO_OPTIONS:
+        inherited = _inherited(self, "options")
+        if "Origin" not in self.request.headers or not is_inherited(inherited, hooks.DefaultHooks.options):
             # One of the application's base classes may handle CORS.
             return inherited(*args, **kwargs)
         self._set_cors_headers(self._allowed_origin())
@@ -176,12 +247,12 @@ class TopicStreamHandler(websocket.WebSocketHandler):
     async def _check_access(self) -> None:
         """Respond with 403 unless both hooks admit the request, or one has finished it."""
         authorized = await _final_result("authorize", self.authorize())
-        if self._finished:
+        if self._has_responded():
             return
         if authorized is not None and not authorized:
             raise web.HTTPError(403)
         allowed = await _final_result("may_subscribe", self.may_subscribe())
-        if self._finished:
+        if self._has_responded():
             return
         if not allowed:
             raise web.HTTPError(403)
@@ -194,30 +265,77 @@ class TopicStreamHandler(websocket.WebSocketHandler):
 
     def _has_record_filter(self) -> bool:
         """Whether accepts is overridden. An application can also set it on the instance, at any time."""
-        return getattr(self.accepts, "__func__", None) is not _ACCEPT_ALL
+        return self._inherits_filter or not is_inherited(self.accepts, _ACCEPTS)
 
     def _passes_record_filter(self, record: Any) -> bool:
         return _verdict("accepts", self.accepts(record))
 
-    def open(self, *args: Any, **kwargs: Any) -> None:
-        self._begin()
+    async def _open_stream(self, call_open: Callable[[], Any]) -> None:
+        """Run the application's open(). It may be an access check, so no record is sent before it returns."""
+        result = call_open()
+        if result is not None:
+            text = "%s.open() has not returned after %d s; its browser receives no records until it does"
+            warn = partial(_log_once.warning, text, type(self).__name__, SLOW_OPEN_SECONDS, key=(type(self), "open"))
+            timer = asyncio.get_running_loop().call_later(SLOW_OPEN_SECONDS, warn)
+            try:
+                await resolve("open", result)
+            finally:
+                timer.cancel()
 
-    def on_message(self, message: Any) -> None:
-        """Ignore incoming messages; some client libraries send "ping" periodically."""
+    async def _open_websocket(self, _open: Callable[..., Any], *args: Any, **kwargs: Any) -> None:
+        del self.open
+        self.__dict__.pop("finish", None)
+        try:
+            if self._stream_request is None:
+                raise UsageError("%s.get() must call super().get(), which checks access" % type(self).__name__)
+            await self._open_stream(partial(_open, *args, **kwargs))
+        except web.Finish:
+            self.finish()
+        except Exception as error:
+            # Tornado 5 would keep the connection open.
+            self.log_exception(*sys.exc_info())
+            self.send_error(error.status_code if isinstance(error, web.HTTPError) else 500)
+        self._begin()
 
     def _begin(self) -> None:
         if self._ended.is_set():
             # close() came first, for example during may_subscribe(). Browsers reconnect only if the stream has opened.
             super().close(*self._close_frame)
+            return
+        if self._is_upgraded:
+            is_overridden = not is_inherited(self.write_message, _WRITE_MESSAGE) or not is_inherited(
+                super().write_message, websocket.WebSocketHandler.write_message
+            )
+            self._stream_transport = WebSocketTransport(self, self._stream_socket, is_overridden)
         else:
-            record_filter = RecordFilter(self._has_record_filter, self._passes_record_filter)
-            self._stream_subscriber = self._stream.add(self, record_filter, self._stream_keys, self._stream_event_id)
+            self._stream_transport = EventStreamTransport(self, self._stream_socket)
+        record_filter = RecordFilter(self._has_record_filter, self._passes_record_filter)
+        self._stream_subscriber = self._stream.add(self, record_filter, self._stream_keys, self._stream_event_id)
 
     def detach(self) -> iostream.IOStream:
         # The WebSocket handshake has replaced finish() with a function that raises.
         self.__dict__.pop("finish", None)
         self._is_upgraded = True
+        # It calls open() next. An override of that need not call super().
+        self.open = partial(self._open_websocket, self.open)
         return super().detach()
+
+    # -- WebSocket methods that an open() may call for server-sent events too
+
+    def write_message(self, message: Any, binary: bool = False) -> Any:
+        if self._is_upgraded or self._ended.is_set():
+            return super().write_message(message, binary)
+        # A page would take the message for a record.
+        text = "%s.write_message() sends nothing to browsers that use server-sent events"
+        _log_once.warning(text, type(self).__name__, key=(type(self), "dropped message"))
+        return futures.resolved(None)
+
+    def ping(self, data: Any = b"") -> None:
+        if self._is_upgraded or self._ended.is_set():
+            super().ping(data)
+
+    def set_nodelay(self, value: bool) -> None:
+        self._stream_socket.set_nodelay(value)
 
     # -- ending; every method works for both transports, and more than once
 
@@ -226,6 +344,19 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         if self._stream_subscriber is not None:
             self._stream.remove(self._stream_subscriber)
             self._stream_subscriber = None
+
+    def _report_disconnection(self) -> None:
+        try:
+            if not self._is_disconnected:
+                self.on_connection_close()
+        finally:
+            self._complete_disconnection()
+
+    def _complete_disconnection(self) -> None:
+        """Clean up after an override of on_connection_close() that has not called super()."""
+        if not self._is_disconnected:
+            TopicStreamHandler.on_connection_close(self)
+        websocket.WebSocketHandler.on_connection_close(self)
 
     def on_connection_close(self) -> None:
         self._is_disconnected = True
@@ -237,9 +368,15 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         """End this browser's stream, for example at logout. Only a WebSocket receives `code` and `reason`."""
         self._close_frame = code, reason
         self._leave_stream()
-        super().close(code, reason)
+        if self._is_upgraded:
+            super().close(code, reason)
 
     def finish(self, chunk: Any = None) -> Any:
+        request = self._stream_request
+        if request is not None and inspect.getcoroutinestate(request) == inspect.CORO_CREATED:
+            request.close()
+            if not self._has_responded():
+                raise UsageError("%s.get() must return or await the result of super().get()" % type(self).__name__)
         if self._is_upgraded:
             self.close(1000)
         elif self.get_status() != 101:  # the WebSocket handshake calls finish() too
@@ -256,7 +393,12 @@ class TopicStreamHandler(websocket.WebSocketHandler):
 
     def end(self) -> None:
         """Close the connection gracefully. The browser may reconnect."""
-        self.close(1001, "the stream has ended")
+        try:
+            self.close(1001, "the stream has ended")
+        finally:
+            if not self._ended.is_set():
+                # An override has not called super().
+                TopicStreamHandler.close(self, 1001, "the stream has ended")
 
     def cut_off(self) -> None:
         """Disconnect a stalled browser without waiting for pending writes."""
@@ -274,31 +416,18 @@ class TopicStreamHandler(websocket.WebSocketHandler):
         `missed` is None if the number is unknown. `event_id` is the event id before the entries; it is used if records
         were missed or there are no entries.
         """
-        # Pages test or add up the count, so 0 would hide a gap from them.
-        count = 1 if missed is None else missed
-        if self._is_upgraded:
-            last = entries[-1].event_id if entries else event_id
-            if last == self._last and not entries and not count:
-                self.ping()
-                return futures.resolved(None)
-            self._last = last
-            message = {"records": [entry.text for entry in entries], "missed": count, "last": last}
-            return self.write_message(json.dumps(dict(message, gap=True) if missed is None else message))
-        events = [_named_event("missed", event_id, str(count))] if count else []
-        if missed is None:
-            events.append(_named_event("gap", event_id))
-        events.append(self._stream.window.encode_events(entries))
-        self.write(b"".join(events) or _named_event("position", event_id))
-        return self.flush()
+        if not self._is_upgraded:
+            return self._stream_transport.write(self._stream.event_encoder.encode(entries, missed, event_id))
+        last = entries[-1].event_id if entries else event_id
+        if last == self._last and not entries and missed == 0:
+            self.ping()
+            return futures.resolved(None)
+        self._last = last
+        return self._stream_transport.write(self._stream.websocket_encoder.encode(entries, missed, event_id))
 
 
-_ACCEPT_ALL = TopicStreamHandler.accepts
-_NO_OPTIONS = web.RequestHandler.options
-
-
-def _named_event(name: str, event_id: str, data: str = "{}") -> bytes:
-    """Encode a server-sent event that bypasses ``onmessage``. Without data, no listener would receive it."""
-    return ("id: %s\nevent: %s\ndata: %s\n\n" % (event_id, name, data)).encode("ascii")
+_ACCEPTS = TopicStreamHandler.accepts
+_WRITE_MESSAGE = TopicStreamHandler.write_message
 
 
 async def _final_result(name: str, result: Any) -> Any:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from functools import partial
-from typing import Any, Callable, Dict, Iterable, List, Optional, Sequence, Tuple, Union
+from typing import Any, Callable, Dict, Iterable, List, Optional, Sequence, Set, Tuple, Union
 
 from kiel import Record, awaitable_results, clock, escaping, futures, settings
 from kiel.clients import internal_api
@@ -16,13 +16,15 @@ from kiel.exc import ClosedError, KielError, UsageError
 from kiel.log_once import LogOnce
 from kiel.serde_interface import Serde
 from kiel.type_aliases import TP
-from kiel.web.stream import event_ids
+from kiel.web.stream import event_ids, messages
 from kiel.web.stream.buffer import Entry, RoutingKeys, StreamBuffer
 from kiel.web.stream.fanout import Fanout
 from kiel.web.stream.startup_backfill import SizedRecord, StartupBackfill
 from kiel.web.stream.subscriber import CALLBACK_ERRORS, DISCONNECT, SKIP, BrowserConnection, RecordFilter, Subscriber
 
 log = escaping.logger(__name__)
+
+CONSUMER_DEFAULTS = {"auto_offset_reset": "earliest", "isolation_level": "read_committed"}
 
 RETRY_SECONDS = 1.0
 # A process usually lags another only briefly. After the first limit it fetches end offsets: a browser position beyond
@@ -39,7 +41,8 @@ class TopicStream:
 
     Use it with ``async with``, or call ``connect()`` and ``close()``.
 
-    :param brokers: as for :class:`~kiel.SingleConsumer`, which also receives any other keyword arguments
+    :param brokers: as for :class:`~kiel.SingleConsumer`, which also receives any other keyword arguments.
+        Here, ``isolation_level`` defaults to "read_committed"
     :param render: a synchronous function that returns the text to send for a Record, or None to hide it from everyone.
         The default is the value as JSON, with null for NaN and Infinity, which ``JSON.parse`` rejects
     :param latest: how many recent records a new browser receives
@@ -78,7 +81,7 @@ class TopicStream:
         self._kept_bytes = settings.whole("kept_bytes", kept_bytes, 1)
         self.window = StreamBuffer(self._kept, self._kept_bytes)
         deserialize = settings.function("deserializer", options.pop("deserializer", None)) or from_json
-        options = {"auto_offset_reset": "earliest", **options, "deserializer": _sizing(deserialize)}
+        options = {**CONSUMER_DEFAULTS, **options, "deserializer": _sizing(deserialize)}
         if settings.function("key_deserializer", options.get("key_deserializer")):
             options["key_deserializer"] = _sizing(options["key_deserializer"])
         encode = deserialize.to_json if isinstance(deserialize, Serde) else to_json
@@ -89,6 +92,8 @@ class TopicStream:
         self.on_new_client: List[Callable[[SingleConsumer], None]] = []
         self._route = settings.function("route", route)
         self._fanout = Fanout(topic, self.slow)
+        self.event_encoder = messages.SharedEncoder(messages.server_sent_events)
+        self.websocket_encoder = messages.SharedEncoder(messages.websocket_message)
         self._jobs: List[asyncio.Future[None]] = []
         self._log_once = LogOnce(log)
         self._consume_count = 0  # incremented once all records consumed so far are in the buffer
@@ -248,12 +253,45 @@ class TopicStream:
             # Wait for the backfill.
             pass
         seen = event_ids.parse_event_id(event_id) or {}
+        if self._jobs and self._unavailable(seen):
+            try:
+                seen = await self._discover_partitions(seen)
+            except KielError as error:
+                self._warn_of_reconnect(error)
+                return None
+            # An empty event id would start with the latest records instead.
+            event_id = event_ids.format_event_id(seen or {0: 0})
         began = clock.now()
-        while self.window.ahead(seen) and not (self._consumer.closing or self.failure):
+        while self.window.ahead(seen) and self._is_running:
             if clock.now() >= began + BEHIND_SECONDS:
                 return await self._catch_up_to_end_offsets(seen, began)
             await self._until_next_poll(POLL_SECONDS / 10)
         return event_id
+
+    @property
+    def _is_running(self) -> bool:
+        return bool(self._jobs) and not (self._consumer.closing or self.failure)
+
+    def _unavailable(self, seen: Dict[int, int]) -> Set[int]:
+        """Return the partitions in `seen` of which this process knows neither an offset nor a leader."""
+        leader = self._consumer.cluster.leader
+        unread = self.window.ahead(seen).keys() - self.window.offsets.keys()
+        return {partition for partition in unread if leader(self.topic, partition) is None}
+
+    async def _discover_partitions(self, seen: Dict[int, int]) -> Dict[int, int]:
+        """Refresh the metadata, so that the consumer starts new partitions. Return `seen` without those it cannot."""
+        # The first response may be older than the browser's request, or come from a broker that is behind.
+        for pause in 0, BEHIND_SECONDS:
+            await self._until_next_poll(pause)
+            await futures.shielded(self._consumer.cluster.refresh())
+            unavailable = self._unavailable(seen)
+            if not unavailable:
+                break
+        return {partition: offset for partition, offset in seen.items() if partition not in unavailable}
+
+    def _warn_of_reconnect(self, cause: object) -> None:
+        if self._is_running:
+            log.warning("a browser is ahead of this process on topic %s and must reconnect: %s", self.topic, cause)
 
     async def _until_next_poll(self, seconds: float) -> None:
         self._waiting += 1
@@ -263,11 +301,14 @@ class TopicStream:
             self._waiting -= 1
 
     def _end_offsets(self, since: float) -> asyncio.Future[Dict[TP, Any]]:
-        """Return a Future of end offsets that were requested after `since`. Waiting browsers share the request."""
+        """Return a Future of high watermarks that were requested after `since`. Waiting browsers share the request."""
         if self._ends_requested_at <= since:
-            wanted = {(self.topic, partition): self._consumer.END for partition in self.window.offsets}
+            consumer = self._consumer
+            partitions = consumer.cluster.topics.get(self.topic) or self.window.offsets
+            wanted = {(self.topic, partition): consumer.END for partition in partitions}
             self._ends_requested_at = clock.now()
-            self._ends = futures.keep_quiet(internal_api.find_offsets(self._consumer, wanted))
+            # A browser from a process that reads uncommitted records may be beyond the last stable offset.
+            self._ends = futures.keep_quiet(internal_api.find_offsets(consumer, wanted, uncommitted=True))
         return self._ends
 
     async def _catch_up_to_end_offsets(self, seen: Dict[int, int], began: float) -> Optional[str]:
@@ -280,8 +321,7 @@ class TopicStream:
         while ahead and not consumer.closing:
             error = lookup.exception() if lookup.done() else None
             if error is not None or clock.now() >= deadline:
-                text = "a browser is ahead of this process on topic %s and must reconnect: %s"
-                log.warning(text, topic, error or "timed out catching up")
+                self._warn_of_reconnect(error or "timed out catching up")
                 return None
             consume_count = self._consume_count
             positions = consumer.offsets.get(topic, {})
@@ -289,6 +329,7 @@ class TopicStream:
             if self._consume_count > consume_count:
                 # Transaction markers may follow the last buffered record; they never enter the buffer.
                 passed = [partition for partition, offset in ahead.items() if positions.get(partition, 0) >= offset]
+                self.window.begin({each: seen[each] for each in passed if each not in self.window.offsets})
                 seen = self.window.at_most(seen, passed)
             ends = lookup.result() if lookup.done() and lookup.exception() is None else {}
             ahead = {
@@ -306,7 +347,7 @@ class TopicStream:
         event_id: Optional[str],
     ) -> Optional[Subscriber]:
         """Subscribe a browser, or disconnect it if that is impossible. `event_id` is the result of ``catch_up``."""
-        if event_id is None or self._consumer.closing or self.failure or not self._jobs:
+        if event_id is None or not self._is_running:
             # A keep-alive connection can bring a request after close(), or connect() failed. The browser may retry.
             handler.end()
             return None

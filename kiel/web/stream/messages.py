@@ -1,0 +1,72 @@
+"""Encodes entries for browsers. In a broadcast, consecutive browsers share one result. No I/O or clocks."""
+
+from __future__ import annotations
+
+import functools
+import json
+import struct
+from typing import Callable, List, Optional, Tuple
+
+from kiel.web.stream.buffer import Entry
+
+# The first byte of a complete WebSocket text message (RFC 6455, section 5.2)
+_FINAL_TEXT_FRAME = 0x81
+
+# entries, the number of missed records or None if it is unknown, and the event id before the entries
+Content = Tuple[List[Entry], Optional[int], str]
+
+
+class SharedEncoder:
+    """Remembers the latest result of `encode`."""
+
+    def __init__(self, encode: Callable[[List[Entry], Optional[int], str], bytes]) -> None:
+        self._encode = encode
+        self._content: Optional[Content] = None
+        self._message = b""
+
+    def encode(self, entries: List[Entry], missed: Optional[int], event_id: str) -> bytes:
+        if (entries, missed, event_id) != self._content:
+            self._message = self._encode(entries, missed, event_id)
+            self._content = list(entries), missed, event_id
+        return self._message
+
+
+def server_sent_events(entries: List[Entry], missed: Optional[int], event_id: str) -> bytes:
+    events = [_named_event("missed", event_id, str(_count(missed)))] if missed != 0 else []
+    if missed is None:
+        events.append(_named_event("gap", event_id))
+    events += [entry.event for entry in entries]
+    return b"".join(events) or _named_event("position", event_id)
+
+
+def websocket_message(entries: List[Entry], missed: Optional[int], event_id: str) -> bytes:
+    last = entries[-1].event_id if entries else event_id
+    message = {"records": [entry.text for entry in entries], "missed": _count(missed), "last": last}
+    return json.dumps(dict(message, gap=True) if missed is None else message).encode("ascii")
+
+
+def _count(missed: Optional[int]) -> int:
+    # Pages test or add up the count, so 0 would hide a gap from them.
+    return 1 if missed is None else missed
+
+
+def _named_event(name: str, event_id: str, data: str = "{}") -> bytes:
+    """Encode a server-sent event that bypasses ``onmessage``. Without data, no listener would receive it."""
+    return ("id: %s\nevent: %s\ndata: %s\n\n" % (event_id, name, data)).encode("ascii")
+
+
+@functools.lru_cache(maxsize=1)
+def http_chunk(message: bytes) -> bytes:
+    """Frame a message for HTTP/1.1's chunked transfer coding."""
+    return b"%x\r\n%s\r\n" % (len(message), message)
+
+
+@functools.lru_cache(maxsize=1)
+def websocket_frame(message: bytes) -> bytes:
+    """Frame a server's uncompressed text message."""
+    size = len(message)
+    if size < 126:
+        return struct.pack("!BB", _FINAL_TEXT_FRAME, size) + message
+    if size < 2**16:
+        return struct.pack("!BBH", _FINAL_TEXT_FRAME, 126, size) + message
+    return struct.pack("!BBQ", _FINAL_TEXT_FRAME, 127, size) + message

@@ -1,0 +1,228 @@
+"""Browsers see only committed records, resume on any process, and catch up without delaying live events."""
+
+import asyncio
+import contextlib
+
+import pytest
+
+import kiel
+from kiel import clock
+from kiel.web import TopicStream, TopicStreamHandler
+from kiel.web.stream import event_ids
+from kiel.web.stream import topic_stream as web_stream
+from tests.support import batches
+from tests.support.processing_helpers import until
+from tests.support.scripted import KAFKA_0_10, ScriptedCluster
+from tests.support.stream_clients import Page, Site, WebSocketPage, run
+
+both_transports = pytest.mark.parametrize("transport", [Page, WebSocketPage])
+
+
+@pytest.fixture(autouse=True)
+def short_waits(monkeypatch):
+    monkeypatch.setattr(web_stream, "BEHIND_SECONDS", 0.05)
+
+
+async def produce(producer, partition, *values):
+    for value in values:
+        await producer.produce("flights", value, partition=partition)
+
+
+@contextlib.asynccontextmanager
+async def transaction(brokers, commit):
+    async with kiel.Producer(brokers, transactional_id="payments") as producer:
+        with contextlib.suppress(LookupError):
+            async with producer.transaction():
+                yield producer
+                if not commit:
+                    raise LookupError
+
+
+@pytest.mark.parametrize(
+    "options, expected", [({}, ["2", "4"]), ({"isolation_level": "read_uncommitted"}, list("1234"))]
+)
+def test_only_committed_records_reach_browsers_by_default(kiel_cluster, options, expected):
+    kiel_cluster.create_topic("flights", 1)
+
+    async def abort_and_commit(*values):
+        for commit, value in enumerate(values):
+            async with transaction(kiel_cluster.brokers, commit) as producer:
+                await produce(producer, 0, value)
+
+    async def scenario():
+        await abort_and_commit(1, 2)
+        async with TopicStream(kiel_cluster.brokers, "flights", **options) as stream:
+            page = Page(Site(stream))
+            await abort_and_commit(3, 4)
+            await until(lambda: "4" in page.data)
+            assert page.data == expected
+
+    run(scenario())
+
+
+def test_default_isolation_level_works_on_brokers_without_transactions():
+    async def scenario():
+        with ScriptedCluster(versions=KAFKA_0_10) as cluster:
+            cluster.topics["flights"] = {0: 1}
+            cluster.put_messages("flights", 0, [b"1"])
+            async with TopicStream(cluster.addresses, "flights") as stream:
+                page = Page(Site(stream))
+                cluster.put_messages("flights", 0, [b"2"])
+                await page.until(2)
+                assert page.data == ["1", "2"]
+
+    run(scenario())
+
+
+async def produce_history(brokers):
+    async with kiel.Producer(brokers) as producer:
+        await produce(producer, 0, 1, 2)
+        await produce(producer, 2, 3)
+
+
+# Commit fbe42f62 issued these ids for the records of produce_history(), and for two more in an open transaction.
+# For the compact form, its MAX_LENGTH was 10.
+OLD_IDS = {3: "2.0.1", 50: "~0.Z1VVVVVVVVVVVVVV~0.AwAAAAAA"}
+OLD_ID_IN_TRANSACTION = "4.0.1"
+
+
+@both_transports
+@pytest.mark.parametrize("partitions", OLD_IDS)
+def test_event_id_of_earlier_version_resumes(kiel_cluster, transport, partitions):
+    kiel_cluster.create_topic("flights", partitions)
+
+    async def scenario():
+        await produce_history(kiel_cluster.brokers)
+        async with kiel.Producer(kiel_cluster.brokers) as producer:
+            await produce(producer, 0, 4)
+            async with TopicStream(kiel_cluster.brokers, "flights") as stream:
+                page = transport(Site(stream), OLD_IDS[partitions])
+                await produce(producer, 2, 5)
+                await until(lambda: "5" in page.data)
+                assert (page.data, page.missed) == (["4", "5"], 0)
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("commit", [True, False])
+def test_event_id_of_earlier_version_resumes_beyond_last_stable_offset(kiel_cluster, commit):
+    kiel_cluster.create_topic("flights", 3)
+    brokers = kiel_cluster.brokers
+
+    async def scenario():
+        await produce_history(brokers)
+        async with TopicStream(brokers, "flights", max_wait_time=20) as stream, kiel.Producer(brokers) as other:
+            async with transaction(brokers, commit) as producer:
+                await produce(producer, 0, 4, 5)
+                page = Page(Site(stream), OLD_ID_IN_TRANSACTION)
+                await until(lambda: hasattr(stream, "_ends") and stream._ends.done())
+                await asyncio.sleep(3 * web_stream.POLL_SECONDS)
+            await until(lambda: stream.spectator_count)
+            await produce(other, 0, 6)
+            await until(lambda: "6" in page.data)
+            assert (page.data, page.missed) == (["6"], 0)
+
+    run(scenario())
+
+
+@both_transports
+@pytest.mark.parametrize("commit", [True, False])
+def test_event_id_survives_process_that_knows_fewer_partitions(kiel_cluster, transport, commit):
+    kiel_cluster.create_topic("flights", 1)
+    brokers = kiel_cluster.brokers
+
+    async def scenario():
+        async with TopicStream(brokers, "flights", max_wait_time=20) as older, kiel.Admin(brokers) as admin:
+            await admin.create_partitions({"flights": 2})
+            # After an abort, the new partition has an offset but no record for the buffer.
+            async with transaction(brokers, commit) as producer:
+                await produce(producer, 1, 1, 2)
+            assert list(older.offsets) == [0]
+            page = transport(Site(older), "0.2")
+            await until(lambda: older.spectator_count)
+            async with kiel.Producer(brokers) as producer:
+                await produce(producer, 0, 3)
+                await page.until(1)
+                assert page.last == "1.2"
+                await produce(producer, 1, 4)
+            await until(lambda: "4" in page.data)
+            assert (page.data, page.missed) == (["3", "4"], 0)
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("event_id, expected", [("1.7", ["2"]), (".7", ["1", "2"])])
+def test_partition_that_does_not_exist_is_dropped_from_event_id(kiel_cluster, event_id, expected):
+    kiel_cluster.create_topic("flights", 1)
+    for value in 1, 2:
+        kiel_cluster.produce("flights", value)
+
+    async def scenario():
+        async with TopicStream(kiel_cluster.brokers, "flights", latest=0, max_wait_time=20) as stream:
+            page = Page(Site(stream), event_id)
+            await until(lambda: page.last == "2")
+            assert page.data == expected
+
+    run(scenario())
+
+
+@contextlib.asynccontextmanager
+async def full_stream(size, **options):
+    """Yield a stream with `size` records in its buffer, and a function that appends a record."""
+    with ScriptedCluster() as cluster:
+        cluster.topics["flights"] = {0: 1, 1: 1}
+        cluster.append("flights", 0, batches.batch([b"0"] * size))
+        async with TopicStream(cluster.addresses, "flights", kept=size, **options) as stream:
+            yield stream, lambda value: cluster.append("flights", 0, batches.batch([b"%d" % value]))
+
+
+def test_page_that_missed_nothing_does_not_scan_buffer():
+    async def scenario():
+        async with full_stream(100) as (stream, append):
+            snapshot = stream.window.snapshot
+            sizes = []
+            stream.window.snapshot = lambda *args: sizes.append(len(list(snapshot(*args)))) or snapshot(*args)
+            pages = [Page(Site(stream), event_ids.format_event_id({0: offset, 1: 0})) for offset in (100, 97)]
+            await until(lambda: stream.spectator_count == 2)
+            append(1)
+            await until(lambda: all("1" in page.data for page in pages))
+            assert [len(page.data) for page in pages] == [1, 4] and sizes == [3]
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("last, accepted", [(None, False), ("0.0", True)], ids=["new", "resuming at oldest record"])
+def test_live_events_do_not_wait_for_pages_that_catch_up(monkeypatch, last, accepted):
+    """The clock advances by 1 ms for each filtered record, so a slice holds two."""
+    pages = 40
+    calls = []
+    real_time = clock.now
+    monkeypatch.setattr(clock, "now", lambda: real_time() + len(calls) / 1000)
+    rendered = {}
+    waits = []
+
+    def render(record):
+        rendered[record.value] = len(calls)
+        return "%d%s" % (record.value, " " * 300)
+
+    def send(self, entries, *args):
+        waits.extend(len(calls) - rendered[entry.record.value] for entry in entries)
+        return TopicStreamHandler.send(self, entries, *args)
+
+    async def scenario():
+        async with full_stream(2000, render=render) as (stream, append):
+            live = Page(Site(stream, send=send), "2000.0")
+            await until(lambda: stream.spectator_count)
+            site = Site(stream, accepts=lambda self, record: calls.append(self) or accepted)
+            for _ in range(pages):
+                Page(site, last)
+            await until(lambda: len(set(calls)) == pages)
+            before = len(calls)
+            for value in 1, 2, 3:
+                append(value)
+                await live.until(value)
+            assert max(waits) < pages / 2
+            # They take turns, and are far from done.
+            assert before < len(calls) < 1000 * pages
+
+    run(scenario())
