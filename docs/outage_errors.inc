@@ -1,0 +1,52 @@
+Add your library's classes to ``outage_errors=(ConnectionError, TimeoutError)`` to cover refused, dropped and silent connections, and failed DNS
+lookups. Before Python 3.11, also add ``asyncio.TimeoutError`` and ``socket.timeout``. The table does not cover an HTTP status such as 503, so
+raise ConnectionError for it in your handler.
+
+.. list-table::
+   :header-rows: 1
+
+   * - Library
+     - Add
+     - Bad records that also match
+   * - psycopg 3
+     - ``psycopg.OperationalError``
+     - A value too large for its index. Add ``psycopg.errors.ProgramLimitExceeded`` to ``dont_retry``.
+   * - psycopg2
+     - ``psycopg2.OperationalError``
+     - A value too large for its index. Add ``psycopg2.errors.ProgramLimitExceeded`` to ``dont_retry``.
+   * - asyncpg
+     - ``asyncpg.ConnectionDoesNotExistError``, ``asyncpg.CannotConnectNowError``, ``socket.gaierror``
+     -
+   * - PyMySQL, aiomysql
+     - ``pymysql.OperationalError``
+     - Some invalid values, such as a date (``error.args[0] == 1292``). Raise ``kiel.Reject`` for those codes.
+   * - SQLAlchemy, Django
+     - The driver's classes
+     - The same as for the driver.
+   * - PyMongo
+     - ``pymongo.errors.AutoReconnect``
+     -
+   * - redis-py
+     - ``redis.ConnectionError``
+     -
+   * - Elasticsearch
+     - ``elasticsearch.ConnectionError``
+     -
+   * - Tornado's AsyncHTTPClient
+     - ``tornado.simple_httpclient.HTTPStreamClosedError``, ``tornado.simple_httpclient.HTTPTimeoutError``, ``socket.gaierror``
+     -
+   * - httpx
+     - ``httpx.NetworkError``, ``httpx.RemoteProtocolError``
+     -
+   * - aiohttp
+     - ``aiohttp.ClientConnectionError``, ``aiohttp.ClientPayloadError``
+     -
+   * - requests
+     - ``requests.ConnectionError``, ``requests.exceptions.ChunkedEncodingError``
+     -
+   * - boto3
+     - ``botocore.exceptions.EndpointConnectionError``, ``botocore.exceptions.ConnectionClosedError``
+     -
+   * - grpcio
+     - ``grpc.RpcError``
+     - Every status matches. Raise ``kiel.Reject`` if ``error.code()`` blames the record, as INVALID_ARGUMENT does.
