@@ -41,7 +41,7 @@ def _accept_original_arguments(initialize):
 
     @six.wraps(initialize)
     def accept(self, *arguments, **options):
-        if len(arguments) > 1 and (arguments[1] is None or callable(arguments[1])):
+        if len(arguments) > 1 and (arguments[1] is None or callable(arguments[1]) or hasattr(arguments[1], "items")):
             if len(arguments) > 1 + len(ORIGINAL_ARGUMENTS):
                 raise ConfigurationError("pass SingleConsumer's arguments after max_bytes by keyword")
             return initialize(self, arguments[0], **dict(options, **dict(zip(ORIGINAL_ARGUMENTS, arguments[1:]))))
