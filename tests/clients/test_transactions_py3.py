@@ -125,6 +125,28 @@ async def test_abort_after_cancelled_commit_raises_already_committed(delay):
 
 
 @on_asyncio
+async def test_abort_raises_if_the_caller_was_cancelled_just_after_its_commit_succeeded():
+    with scripted_cluster() as cluster:
+        producer = await connected_producer(cluster)
+        transaction = await producer.transaction().begin()
+        await transaction.produce("t", b"x")
+
+        async def commit():
+            committing = transaction.commit()
+            # asyncio.timeout() does this if it expires in the same iteration.
+            committing.add_done_callback(lambda _: task.cancel())
+            await committing
+
+        task = asyncio.ensure_future(commit())
+        await asyncio.wait([task])
+        assert task.cancelled()
+        with pytest.raises(exc.UsageError, match="already been committed"):
+            await transaction.abort()
+        assert completed_transactions(cluster) == [("committed", [b"x"])]
+        await close_and_check(producer, cluster)
+
+
+@on_asyncio
 async def test_abort_after_cancelled_block_exit_raises_already_committed():
     with scripted_cluster() as cluster:
         producer = await connected_producer(cluster)
