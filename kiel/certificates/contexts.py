@@ -35,9 +35,10 @@ def context(name, value, password=None):
     """Return the SSLContext for the setting `name`, or None without TLS. Raise ConfigurationError if it is invalid.
 
     True selects the system's CA certificates. A dict has the keys of Tornado's ``ssl_options``, but the certificate
-    and host name are verified unless its "cert_reqs" is ssl.CERT_NONE. An SSLContext is used unchanged.
+    and host name are verified unless its "cert_reqs" is ssl.CERT_NONE. An SSLContext keeps its settings.
     `password` returns the password of an encrypted key, if the dict has none.
     """
+    _follow_patching(value)
     if value is None or isinstance(value, ssl.SSLContext):
         return value
     if value is True:
@@ -67,8 +68,19 @@ def current(original):
     # type: (ssl.SSLContext) -> Any
     """Return the SSLContext for a new connection: `original`, or its replacement if its files have changed."""
     loader = _loaders.get(original)
-    if loader is None:
-        raise gen.Return(original)
-    if loader.is_stale:
+    if loader is not None and loader.is_stale:
         yield ioloop.IOLoop.current().run_in_executor(None, loader.reload)
-    raise gen.Return(loader.renewed or original)
+    latest = (loader and loader.renewed) or original
+    _follow_patching(latest)
+    raise gen.Return(latest)
+
+
+def _follow_patching(value):
+    # type: (object) -> None
+    """Give an SSLContext that predates the patching of gevent or eventlet their class, which adds no state.
+
+    The original class cannot wrap a socket any more, and a context cannot be copied.
+    """
+    patched = ssl.SSLContext
+    if patched.__module__.startswith(("gevent.", "eventlet.")) and type(value) is patched.__base__:
+        value.__class__ = patched

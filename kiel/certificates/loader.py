@@ -56,7 +56,8 @@ class CertificateLoader(object):
                 self._add(key, options[key])
         self._loaded_state = None  # type: Optional[List[FileVersion]]
         self._failed_state = None  # type: Optional[List[FileVersion]]
-        self._lock = threading.Lock()
+        # {process id: lock}. A lock created now could predate a fork, or the patching of gevent.
+        self._locks = {}  # type: Dict[int, threading.Lock]
 
     def _add(self, key, value):
         # type: (str, Any) -> None
@@ -101,7 +102,7 @@ class CertificateLoader(object):
     def reload(self):
         # type: () -> None
         """Update ``renewed``, unless the files are unusable, as in the middle of a renewal. Runs in a thread."""
-        with self._lock:
+        with self._locks.setdefault(os.getpid(), threading.Lock()):
             state = self._file_state()
             if state == self._loaded_state:
                 return

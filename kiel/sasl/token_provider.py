@@ -10,7 +10,6 @@ loop, and is aborted when all of its callers have released it.
 import base64
 import collections
 import random
-import threading
 import time
 
 from tornado import ioloop
@@ -23,7 +22,7 @@ from kiel.sasl.token_sources import TokenEndpoint, TokenError, TokenFile, parse_
 if False:  # Python 2.7 has no typing module.
     import os  # noqa: F401
     import ssl  # noqa: F401
-    from typing import Any, Callable, Dict, Optional, Set, Union  # noqa: F401
+    from typing import Any, Callable, Dict, Optional, Set, Tuple, Union  # noqa: F401
 
     from kiel.sasl.token_sources import IssuedToken  # noqa: F401
 
@@ -193,7 +192,8 @@ class _TokenCache(object):
         self.timeout = timeout
         self._token = None  # type: Optional[_Token]
         self._failure = None  # type: Optional[_Failure]
-        self._local = threading.local()
+        # {(process id, event loop): its pending request}. Green threads could share a threading.local.
+        self.requests = {}  # type: Dict[Tuple[int, ioloop.IOLoop], _TokenRequest]
 
     def valid_token(self):
         # type: () -> Optional[_Token]
@@ -211,11 +211,10 @@ class _TokenCache(object):
         elif failure is not None and clock.now() < failure.retry_at:
             self.fall_back(lease, failure)
         else:
-            request = getattr(self._local, "request", None)
-            if request is None or not request.is_pending_here:
-                request = _TokenRequest(self)
-                self._local.request = request
-            request.join(lease)
+            key = loop_affinity.process_id(), ioloop.IOLoop.current()
+            if key not in self.requests:
+                self.requests[key] = _TokenRequest(self)
+            self.requests[key].join(lease)
         return lease
 
     def fall_back(self, lease, failure):
@@ -271,15 +270,6 @@ class _TokenRequest(object):
         self._timeout.set_in(cache.timeout)
         self._loop.add_future(cache.source.fetch(self._on_abort), self._fetched)
 
-    @property
-    def is_pending_here(self):
-        # type: () -> bool
-        return (
-            not self._has_ended
-            and self._loop is ioloop.IOLoop.current()
-            and self._process == loop_affinity.process_id()
-        )
-
     def join(self, lease):
         # type: (TokenLease) -> None
         lease.request = self
@@ -334,6 +324,8 @@ class _TokenRequest(object):
     def _end(self):
         # type: () -> Set[TokenLease]
         """Stop the timers, close the socket, and return the remaining leases."""
+        if not self._has_ended:
+            del self._cache.requests[self._process, self._loop]
         leases = self._leases
         abort = self._abort
         self._leases = set()

@@ -81,6 +81,11 @@ class BlockingProducer:
     def _thread(self) -> ProducerThread:
         pid = os.getpid()
         thread = self._threads.get(pid) or self._threads.setdefault(pid, ProducerThread(self._new_producer()))
+        if thread.close_if_patched():
+            replacement = ProducerThread(self._new_producer())
+            if self._threads[pid] is thread:
+                self._threads[pid] = replacement
+            thread = self._threads[pid]
         if self._close_timeout_ms is not None:
             thread.begin_closing(self._close_timeout_ms)
         return thread

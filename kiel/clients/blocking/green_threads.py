@@ -33,13 +33,25 @@ def are_from_eventlet() -> bool:
     return patcher is not None and patcher.is_monkey_patched("thread")
 
 
+def _are_from_gevent() -> bool:
+    gevent = sys.modules.get("gevent.monkey")
+    return gevent is not None and gevent.is_module_patched("threading")
+
+
+def are_in_use() -> bool:
+    return _are_from_gevent() or are_from_eventlet()
+
+
 def selector() -> selectors.BaseSelector:
     """Return a selector that suits a thread that starts now. kiel may have been imported before the patching."""
     gevent = sys.modules.get("gevent.monkey")
-    if gevent is not None and gevent.is_module_patched("threading"):
+    if _are_from_gevent():
         from gevent.selectors import DefaultSelector
     elif are_from_eventlet():
         from eventlet.green.selectors import DefaultSelector
+    elif gevent is not None:
+        # gevent's selector belongs to the OS thread that creates it, and this one is for another.
+        DefaultSelector = gevent.get_original("selectors", "DefaultSelector")
     else:
         from selectors import DefaultSelector
     return DefaultSelector()

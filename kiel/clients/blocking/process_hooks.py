@@ -6,7 +6,7 @@ import atexit
 import os
 import sys
 import threading
-from typing import TYPE_CHECKING, List, Set
+from typing import TYPE_CHECKING, Dict, List, Set, Tuple
 
 from kiel import escaping
 from kiel.clients.blocking import green_threads
@@ -14,6 +14,7 @@ from kiel.exc import DeadlineError, UsageError
 
 if TYPE_CHECKING:
     from kiel.clients.blocking.producer_thread import ProducerThread
+    from kiel.clients.blocking.threads import DaemonThread
 
 log = escaping.logger(__package__)
 
@@ -25,7 +26,9 @@ FORK_TIMEOUT_SECONDS = 5.0
 
 # A forked child keeps its parent's entries: finalizing their event loops would disturb the parent's sockets.
 _open_threads: Set[ProducerThread] = set()
-_forking = threading.local()
+# {id of a forking thread: (the threads that it has paused, those that stayed busy)}. A threading.local that
+# predates monkey-patching would be shared by all green threads.
+_forks: Dict[int, Tuple[List[DaemonThread], List[DaemonThread]]] = {}
 # The ids of the multiprocessing children that close their producers at exit
 _watched: Set[int] = set()
 _EXIT_THREAD = "kiel-producer-exit"
@@ -55,21 +58,19 @@ def _own_threads() -> List[ProducerThread]:
 
 def _before_fork() -> None:
     """Pause the threads while they are idle. A lock that one holds, such as an import's, stays locked in the child."""
-    _forking.paused = []
-    _forking.is_late = False
+    _forks[threading.get_ident()] = [], []
+    paused, late = _forks[threading.get_ident()]
     for owner in sorted(_own_threads(), key=id):
         # The first two may be waiting for the last.
         for thread in owner.callbacks.thread, owner.logs.worker.thread, owner.thread:
-            if thread.busy.acquire(timeout=FORK_TIMEOUT_SECONDS):
-                _forking.paused.append(thread)
-            else:
-                _forking.is_late = True
+            (paused if thread.busy.acquire(timeout=FORK_TIMEOUT_SECONDS) else late).append(thread)
 
 
 def _after_fork_in_parent() -> None:
-    for thread in _forking.paused:
+    paused, late = _forks.pop(threading.get_ident())
+    for thread in paused:
         thread.busy.release()
-    if _forking.is_late:
+    if late:
         log.warning("forked while a callback blocked a producer's thread; the child may be unable to produce")
 
 

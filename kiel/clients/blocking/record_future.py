@@ -66,6 +66,7 @@ class RecordFuture(concurrent.futures.Future):  # type: ignore[type-arg]  # gene
             if self._owner.pid != os.getpid():
                 raise UsageError("this record was produced before a fork; only the parent process gets its result")
             self._owner.refuse_own_thread("waiting for a record")
+            self._owner.close_if_patched()
             latch = Latch()
             self._listen(latch.set)
             if not latch.wait(timeout):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import collections
 import concurrent.futures
+import contextlib
 import contextvars
 import os
 import threading
@@ -53,6 +54,8 @@ class DaemonThread:
         self._ended = Latch()
         self._thread: Optional[threading.Thread] = None
         self._ident: Optional[int] = None
+        # Monkey-patching replaces this function.
+        self._get_ident = threading.get_ident
 
     def start(self, function: Callable[[], None]) -> None:
         """Call `function` in the thread. It runs only once, so an interrupted call can be repeated."""
@@ -62,17 +65,24 @@ class DaemonThread:
         if not self._claim.acquire(blocking=False):
             return
         self._thread = threading.current_thread()
-        self._ident = threading.get_ident()
+        self._ident = self._get_ident()
+        # eventlet's patching replaces existing RLocks, so a with statement could release the wrong one.
+        self.busy.acquire()
         try:
-            with self.busy:
-                function()
+            function()
         finally:
+            self.busy.release()
             self._ident = None
             self._ended.set()
 
     def is_current(self) -> bool:
         # After a fork by uWSGI, current_thread() can return an object that belongs to one of the parent's threads.
-        return threading.get_ident() == self._ident
+        return self._get_ident() == self._ident
+
+    @property
+    def predates_patching(self) -> bool:
+        """Whether gevent or eventlet has patched threads since. Their locks cannot wait for an OS thread."""
+        return self._get_ident is not threading.get_ident and green_threads.are_in_use()
 
     def join(self, seconds: Optional[float]) -> bool:
         """Return whether the thread has ended within `seconds`."""
@@ -89,7 +99,8 @@ class Worker:
     def __init__(self, name: str) -> None:
         self.thread = DaemonThread(name)
         self.calls: Deque[Optional[Callable[[], None]]] = collections.deque()
-        self._has_calls = threading.Event()
+        # Releasing it wakes the thread. An Event would create a lock for each wait, possibly after monkey-patching.
+        self._wakeup = threading.Lock()
         self._pid = os.getpid()
 
     def start(self) -> None:
@@ -98,16 +109,16 @@ class Worker:
     def submit(self, call: Optional[Callable[[], None]]) -> None:
         """Queue `call`. None ends the thread."""
         self.calls.append(call)
-        if not self._has_calls.is_set():
-            self._has_calls.set()
+        if self._wakeup.locked():
+            with contextlib.suppress(RuntimeError):  # another caller was faster
+                self._wakeup.release()
 
     def _run(self) -> None:
         while True:
             self.thread.busy.release()
             try:
                 if not self.calls:
-                    self._has_calls.wait()
-                    self._has_calls.clear()
+                    self._wakeup.acquire()
                 green_threads.suspend_if_forked(self._pid)
             finally:
                 self.thread.busy.acquire()
@@ -133,6 +144,10 @@ class Executor(concurrent.futures.ThreadPoolExecutor):
     flush may need one, and a uWSGI worker would wait forever for those of its parent.
     """
 
+    def __init__(self, owner: DaemonThread) -> None:
+        super().__init__()
+        self._owner = owner
+
     def submit(self, function: Callable[..., Any], *arguments: Any) -> concurrent.futures.Future[Any]:  # type: ignore[override]
         future: concurrent.futures.Future[Any] = concurrent.futures.Future()
         context = contextvars.copy_context()
@@ -144,6 +159,9 @@ class Executor(concurrent.futures.ThreadPoolExecutor):
                 except BaseException as error:  # the caller raises it
                     future.set_exception(error)
 
+        if self._owner.predates_patching:  # Its event loop would never yield to a green thread.
+            run()
+            return future
         try:
             threading.Thread(target=run, name="kiel-producer-executor", daemon=True).start()
         except RuntimeError:  # Some Python versions start no thread at exit.
