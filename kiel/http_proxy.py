@@ -130,9 +130,9 @@ def _from_environment(url):
     if six.PY2:
         import urllib as library
     else:
-        import urllib.request as library  # type: ignore[no-redef]
+        import urllib.request as library
     parts = urlsplit(url)
-    found = library.getproxies_environment().get(parts.scheme)  # type: ignore[attr-defined]
-    if not found or library.proxy_bypass_environment(parts.netloc):  # type: ignore[attr-defined]
+    found = library.getproxies_environment().get(parts.scheme)
+    if not found or library.proxy_bypass_environment(parts.netloc):
         return None
     return Proxy(found, parts.scheme + "_proxy")

@@ -111,7 +111,7 @@ def test_child_of_a_fork_without_hooks_flushes_and_exits(cluster):
         import ctypes, time
 
         def is_idle(frame):
-            return frame.f_code.co_name in ("select", "wait", "<module>")
+            return frame.f_code.co_name in ("select", "_wait_for_calls", "<module>")
 
         producer.produce("orders", "connected")
         producer.flush()

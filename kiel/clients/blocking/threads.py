@@ -113,12 +113,15 @@ class Worker:
             with contextlib.suppress(RuntimeError):  # another caller was faster
                 self._wakeup.release()
 
+    def _wait_for_calls(self) -> None:
+        if not self.calls:
+            self._wakeup.acquire()
+
     def _run(self) -> None:
         while True:
             self.thread.busy.release()
             try:
-                if not self.calls:
-                    self._wakeup.acquire()
+                self._wait_for_calls()
                 green_threads.suspend_if_forked(self._pid)
             finally:
                 self.thread.busy.acquire()
