@@ -402,7 +402,7 @@ def test_tls_and_sasl_examples_run_without_errors(application, code, tmp_path, m
     asyncio.run(scenario())
 
 
-@with_blocks("docs/security.rst", "ca_password", "sasl.TokenProvider")
+@with_blocks("docs/security.rst", "ca_password", "logicalCluster")
 def test_pkcs12_and_token_provider_examples_run_without_errors(application, code, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     Authority(str(tmp_path)).issue("keystore")
@@ -416,6 +416,12 @@ def test_pkcs12_and_token_provider_examples_run_without_errors(application, code
             assert [await names["tokens"]()] == issuer.tokens
 
     asyncio.run(scenario())
+
+
+@with_blocks("docs/security.rst", "proxy=")
+def test_proxy_example_creates_a_token_provider(application, code):
+    names = asyncio.run(application.run_block(code[0], sasl=sasl, client_secret=PASSWORD))
+    assert isinstance(names["tokens"], sasl.TokenProvider)
 
 
 @with_blocks("docs/security.rst", "sasl.GSSAPI")
