@@ -5,9 +5,12 @@ import json
 import pytest
 
 from kiel.testing import EmbeddedRegistry
+from tests.schemas import test_rules_py3
 from tests.support.schemas import framed, record
 
 ORDER = record("Order", id="int")
+
+rules = test_rules_py3.rules
 
 
 @pytest.fixture
@@ -125,3 +128,12 @@ def test_invalid_registry_option_is_refused_without_its_value(run, kiel_registry
     ini.write("[DEFAULT]\nschema-registry = %s\n%s\n" % (kiel_registry.url, text))
     status, _, err = run("consume orders -e")
     assert status == 1 and "schema-" in err and "hunter2" not in err
+
+
+def test_encryption_rule_is_refused_unless_it_is_ignored(run, kiel_cluster, kiel_registry, ini, rules):
+    rules[kiel_registry.register("orders-value", ORDER)] = test_rules_py3.FIELDS
+    ini.write("[DEFAULT]\nschema-registry = %s\n" % kiel_registry.url)
+    status, _, err = run("produce orders", '{"id": 7}')
+    assert status == 1 and "--schema-ignore-rules" in err and "--no-schema-registry" not in err
+    assert run("produce orders --schema-ignore-rules", '{"id": 8}')[0] == 0
+    assert kiel_cluster.values("orders", bytes) == [framed(1, b"\x10")]

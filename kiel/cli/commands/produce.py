@@ -248,6 +248,9 @@ class ProduceCommand:
         try:
             return await self._transcoder.encode(records, self._reader.kind.startswith("CSV"))
         except SchemaError as error:
+            # Sending without the registry is no remedy for other errors, such as an encryption rule.
+            if not text_of(error).startswith("cannot find"):
+                raise
             raise KielError(text_of(error) + self._transcoder.hint) from error
 
     def _with_target_partitions(self, records: Records) -> Records:

@@ -45,6 +45,11 @@ def add_to(parser: argparse.ArgumentParser, action: str, is_producer: bool = Fal
         help="a top-level Avro decimal has the length prefix that earlier versions of kiel wrote",
     )
     group.add_argument("--schema-no-validate", action="store_true", help="do not check values against a JSON Schema")
+    group.add_argument(
+        "--schema-ignore-rules",
+        action="store_true",
+        help="ignore the schemas' data contract rules; produce then writes clear text despite an encryption rule",
+    )
     parser.set_defaults(schema_file=None)
 
 
@@ -81,14 +86,19 @@ class RecordTranscoder:
         self.hint = "" if args.schema_registry else STORED_HINT
         path = args.schema_file
         source = None
-        legacy_bytes = args.schema_legacy_bytes
-        validate = not args.schema_no_validate
         if path:
             text = _read(path)
             is_avro = path.endswith(".avsc") or json_transcoder.is_avro_text(text)
             source = base_format.json_source("AVRO" if is_avro else "JSON", text, None)
-        self.values = json_transcoder.JsonTranscoder(registry, source, legacy_bytes, validate)
-        self.keys = json_transcoder.JsonTranscoder(registry, None, legacy_bytes, validate) if args.schema_keys else None
+        create = functools.partial(
+            json_transcoder.JsonTranscoder,
+            registry,
+            legacy_bytes=args.schema_legacy_bytes,
+            validate=not args.schema_no_validate,
+            ignore_rules=args.schema_ignore_rules,
+        )
+        self.values = create(source)
+        self.keys = create() if args.schema_keys else None
         self._topic = args.topic
         self._timeout_ms = args.timeout_ms
         self._json_text = json_transcoder.json_text
