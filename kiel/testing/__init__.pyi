@@ -1,5 +1,5 @@
 from asyncio import Future
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 from typing import Any, Literal, NamedTuple
 
@@ -12,6 +12,8 @@ from kiel.testing.registry import EmbeddedRegistry as EmbeddedRegistry
 _Api = type[Any] | str | int
 # A code, a name, or a row of kiel.protocol.errors.
 _Error = int | str | tuple[Any, ...]
+_Serializer = Callable[[Any], Any] | Mapping[str, Callable[[Any], Any] | None]
+_Deserializer = Callable[[bytes], Any] | Mapping[str, Callable[[bytes], Any] | None]
 _Isolation = Literal["read_committed", "read_uncommitted"]
 
 class SeenRequest(NamedTuple):
@@ -45,8 +47,8 @@ class EmbeddedCluster:
         partition: int | None = None,
         timestamp: int | datetime | None = None,
         headers: Any = None,
-        serializer: Callable[[Any], Any] = ...,
-        key_serializer: Callable[[Any], Any] | None = None,
+        serializer: _Serializer = ...,
+        key_serializer: _Serializer | None = None,
     ) -> None: ...
     def produce_many(
         self,
@@ -54,15 +56,15 @@ class EmbeddedCluster:
         messages: Iterable[Any],
         key: Callable[[Any], Any] | None = None,
         partition: int | None = None,
-        serializer: Callable[[Any], Any] = ...,
-        key_serializer: Callable[[Any], Any] | None = None,
+        serializer: _Serializer = ...,
+        key_serializer: _Serializer | None = None,
     ) -> None: ...
     def records(
-        self, topic: str, deserializer: Callable[[bytes], Any] = ..., isolation_level: _Isolation = "read_committed",
-        key_deserializer: Callable[[bytes], Any] | None = None,
+        self, topic: str, deserializer: _Deserializer = ..., isolation_level: _Isolation = "read_committed",
+        key_deserializer: _Deserializer | None = None,
     ) -> list[Record[Any, Any]]: ...
     def values(
-        self, topic: str, deserializer: Callable[[bytes], Any] = ..., isolation_level: _Isolation = "read_committed"
+        self, topic: str, deserializer: _Deserializer = ..., isolation_level: _Isolation = "read_committed"
     ) -> list[Any]: ...
     def caught_up(self, group: str, topics: str | Sequence[str], timeout_ms: float = 30000) -> Future[None]: ...
     def wait_until_caught_up(self, group: str, topics: str | Sequence[str], timeout_ms: float = 30000) -> None: ...

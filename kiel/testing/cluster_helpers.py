@@ -12,10 +12,12 @@ from tornado.concurrent import Future
 
 from kiel import awaitable_results, clock, futures, serde_interface, settings
 from kiel.clients.record_serialization import from_json, serialized, to_json
-from kiel.clients.times import milliseconds
+from kiel.clients.serde_arguments import check_deserializer, check_serializer
+from kiel.clients.times import record_timestamp
 from kiel.exc import ConfigurationError, DeadlineError, DeserializationError, SchemaError, UsageError
 from kiel.producing import partitioner
-from kiel.protocol.records import to_bytes
+from kiel.producing.produce_many import check_messages
+from kiel.protocol.records import to_headers
 from kiel.testing.cluster_loop import InlineExecutor, LoopThread
 from kiel.testing.state.errors import ApiError
 
@@ -159,17 +161,18 @@ class ClusterHelpers(object):
         A missing topic is created with ``num.partitions`` partitions, four by default. A record without a key or
         partition goes to partition 0.
         """
-        settings.function("serializer", serializer)
+        serializer, key_serializer = _serializers(topic, serializer, key_serializer)
         self._append(topic, partition, [_encode(topic, message, key, timestamp, headers, serializer, key_serializer)])
 
     def produce_many(self, topic, messages, key=None, partition=None, serializer=to_json, key_serializer=None):
         # type: (str, Iterable[Any], Optional[Callable[[Any], Any]], Optional[int], Callable[[Any], Any], Any) -> None
         """Append a record for each message, as ``produce()`` does. ``key(message)`` returns its key."""
-        settings.function("serializer", serializer)
+        serializer, key_serializer = _serializers(topic, serializer, key_serializer)
         if key is not None:
             settings.function("key", key)
         if isinstance(messages, (bytes, six.text_type, dict)) or not hasattr(messages, "__iter__"):
             raise ConfigurationError("messages must be a list or another iterable; use produce() for one message")
+        check_messages(messages)
         rows = [_encode(topic, each, key and key(each), None, None, serializer, key_serializer) for each in messages]
         self._append(topic, partition, rows)
 
@@ -192,6 +195,8 @@ class ClusterHelpers(object):
         :param isolation_level: "read_uncommitted" includes open and aborted transactions
         :raises ConfigurationError: the topic does not exist
         """
+        deserializer = _value_deserializer(topic, deserializer)
+        key_deserializer = check_deserializer("key_deserializer", key_deserializer, topic)
         decode_value = _decoder(deserializer, False)
         decode_key = _decoder(key_deserializer, True)
 
@@ -204,13 +209,13 @@ class ClusterHelpers(object):
     def values(self, topic, deserializer=from_json, isolation_level="read_committed"):
         # type: (str, Callable[[bytes], Any], str) -> List[Any]
         """Return the values of ``records()``."""
+        deserializer = _value_deserializer(topic, deserializer)
         return self._read(topic, isolation_level, _decoder(deserializer, False), deserializer, None)
 
     def _read(self, topic, isolation_level, convert, deserializer, key_deserializer):
         # type: (str, str, Callable[[Record], Any], Callable[[bytes], Any], Any) -> List[Any]
         """Convert each record as it is read, so that only the result stays in memory."""
         settings.check_topic(topic)
-        settings.function("deserializer", deserializer)
         settings.one_of("isolation_level", isolation_level, ("read_committed", "read_uncommitted"))
         with self._scan(topic, isolation_level) as records:
             collect = _collector(records, convert)
@@ -284,21 +289,33 @@ class CatchUpWait(object):
         raise gen.Return(True)
 
 
+def _serializers(topic, serializer, key_serializer):
+    # type: (str, Any, Any) -> Tuple[Any, Any]
+    """Return the topic's value and key serializers."""
+    for_values = check_serializer("serializer", serializer, topic) or to_json
+    return for_values, check_serializer("key_serializer", key_serializer, topic)
+
+
+def _value_deserializer(topic, given):
+    # type: (str, Any) -> Any
+    """None keeps the raw bytes, but as an entry of a mapping it means JSON, as in a consumer."""
+    return None if given is None else check_deserializer("deserializer", given, topic) or from_json
+
+
 def _encode(topic, message, key, timestamp, headers, serializer, key_serializer):
     # type: (str, Any, Any, Any, Any, Callable[[Any], Any], Any) -> Row
     awaitable_results.refuse_awaitable("key", key)
     headers = serde_interface.without_id_header(
         serde_interface.without_id_header(headers, serializer, False), key_serializer, True
     )
-    pairs = headers.items() if isinstance(headers, dict) else headers or ()
     try:
         if key is not None and key_serializer is not None:
             key = _serialize(key, key_serializer, topic, True)
         return (
-            int(time.time() * 1000) if timestamp is None else milliseconds(timestamp),
+            int(time.time() * 1000) if timestamp is None else record_timestamp(timestamp),
             None if key is None else partitioner.encode_key(key)[0],
             None if message is None else _serialize(message, serializer, topic, False),
-            [(six.ensure_text(name), to_bytes(value, "a header")) for name, value in pairs] or None,
+            [(six.ensure_text(name), value) for name, value in to_headers(headers or ())] or None,
         )
     except (TypeError, ValueError) as error:
         raise ConfigurationError("cannot encode the record: %s" % error)
