@@ -10,6 +10,7 @@ from typing import Any, Callable, Dict, Iterable, List, Optional, Sequence, Set,
 from kiel import Record, awaitable_results, clock, escaping, futures, settings
 from kiel.clients import internal_api
 from kiel.clients.record_serialization import from_json, to_json
+from kiel.clients.serde_arguments import check_deserializer
 from kiel.clients.single import SingleConsumer
 from kiel.constants import SLICE_SECONDS
 from kiel.exc import ClosedError, KielError, UsageError
@@ -80,10 +81,10 @@ class TopicStream:
         self._kept = settings.whole("kept", kept, 1)
         self._kept_bytes = settings.whole("kept_bytes", kept_bytes, 1)
         self.window = StreamBuffer(self._kept, self._kept_bytes)
-        deserialize = settings.function("deserializer", options.pop("deserializer", None)) or from_json
+        deserialize = check_deserializer("deserializer", options.pop("deserializer", None), topic) or from_json
         options = {**CONSUMER_DEFAULTS, **options, "deserializer": _sizing(deserialize)}
-        if settings.function("key_deserializer", options.get("key_deserializer")):
-            options["key_deserializer"] = _sizing(options["key_deserializer"])
+        deserialize_key = check_deserializer("key_deserializer", options.get("key_deserializer"), topic)
+        options["key_deserializer"] = deserialize_key and _sizing(deserialize_key)
         encode = deserialize.to_json if isinstance(deserialize, Serde) else to_json
         self._render = settings.function("render", render) or partial(_as_json, encode)
         self._new_consumer = partial(SingleConsumer, brokers, **options)
