@@ -133,6 +133,6 @@ def _from_environment(url):
         import urllib.request as library
     parts = urlsplit(url)
     found = library.getproxies_environment().get(parts.scheme)
-    if not found or library.proxy_bypass_environment(parts.netloc):
+    if not found or library.proxy_bypass_environment(parts.netloc):  # type: ignore[attr-defined]
         return None
     return Proxy(found, parts.scheme + "_proxy")
