@@ -526,9 +526,14 @@ async def browse(trial, stream, route, expected):
         await server.close_all_connections()
 
 
-@scenario(
-    ["TopicStreamHandler"], ["get", "send", "may_subscribe", "authorize", "routing_keys", "finish", "options"], "get"
-)
+# These return what the application's hook or Tornado's method returns.
+STREAM_HOOKS = """
+    may_subscribe authorize routing_keys options prepare open on_message on_close on_finish get_current_user
+    get_login_url set_default_headers select_subprotocol write_message finish
+""".split()
+
+
+@scenario(["TopicStreamHandler"], ["get", "send", *STREAM_HOOKS], "get")
 async def stream_request(trial):
     stream = await trial.connected("TopicStream")
     await browse(trial, stream, (kiel.web.TopicStreamHandler, {"stream": stream}), b"data: 3")
@@ -539,3 +544,13 @@ async def metrics_request(trial):
     stream = await trial.connected("TopicStream")
     with mock.patch("kiel.constants.SLICE_SECONDS", 0):  # flushes after every metric
         await browse(trial, stream, (kiel.web.MetricsHandler, {"clients": [stream]}), b"200 OK")
+
+
+@scenario(["kiel"], stride=7)
+async def prometheus_text(trial):
+    consumer = await trial.connected("ManagedConsumer")
+    with mock.patch("kiel.constants.SLICE_SECONDS", 0):  # yields after every metric
+        await trial.interrupt(consumer, lambda: kiel.web.prometheus_text([consumer]))
+    assert b"kiel_consumer_member" in await kiel.web.prometheus_text([consumer])
+    if not trial.has_closed:
+        assert await next_batch(consumer) == VALUES
