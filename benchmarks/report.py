@@ -127,20 +127,26 @@ def text(scenario, clients):
 
 
 def suite_text(suite):
-    _, *rows = _lines(list(_suite_rows(suite)))
+    rows = list(_lines(list(_suite_rows(suite))))
     return "\n".join([suite["title"], textwrap.fill(suite["description"], 120)] + rows)
 
 
 def _suite_rows(suite):
-    yield ["\\", "measured", "goal"]
+    yield ["\\", *_suite_headings(suite["rows"]), "goal"]
     for row in suite["rows"]:
         value, bounds = row["value"], (row.get("at_least"), row.get("at_most"))
         goal = "" if bounds == (None, None) else "%s: %s" % goals.verdict(value, *bounds)
-        yield [row["label"], _suite_value(row), goal]
+        yield [row["label"], *_suite_cells(row), goal]
 
 
-def _suite_value(row):
-    return ("{:,.0f} {}" if abs(row["value"]) >= 100 else "{:.3g} {}").format(row["value"], row["unit"])
+def _suite_headings(rows):
+    return ["kiel", "baseline", "ratio"] if any("baseline" in row for row in rows) else ["measured"]
+
+
+def _suite_cells(row):
+    values = [row[key] for key in ("value", "baseline") if key in row]
+    cells = [("{:,.0f} {}" if abs(value) >= 100 else "{:.3g} {}").format(value, row["unit"]) for value in values]
+    return cells + (["%.2f" % (row["value"] / row["baseline"])] if "baseline" in row else [])
 
 
 def _lines(rows):
@@ -181,7 +187,7 @@ def rst(saved):
     parts.update((name, _rst_table(_comparison(saved["results"], chosen, marks))) for name, chosen in TABLES.items())
     for name in suites.PUBLISHED:
         rows = [row for row in (saved["suites"].get(name) or {}).get("rows", ()) if row.get("is_published")]
-        table = [["\\", "measured"]] + [[row["label"] + marks[name], _suite_value(row)] for row in rows]
+        table = [["\\", *_suite_headings(rows)]] + [[row["label"] + marks[name], *_suite_cells(row)] for row in rows]
         parts[name] = _rst_table(table) if rows else "The latest run produced no result."
     for name, part in parts.items():
         yield ".. begin %s\n\n%s\n\n.. end %s\n" % (name, part, name)

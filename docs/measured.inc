@@ -2,6 +2,8 @@
 
 Measured on 2026-12-27 with kiel 0.10.0 (compiled record codec); confluent-kafka 2.16.2, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.2, orjson 3.13.0; Python 3.11.17 (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores.
 
+Rows marked [1] were measured on 2026-12-28 with kiel 0.10.0 (compiled record codec); confluent-kafka 2.16.2, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.2, orjson 3.13.0; Python 3.11.17 (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores.
+
 .. end machine
 
 .. begin service-cpu
@@ -107,15 +109,23 @@ limit 2,000: confluent-kafka  267,605 records/s
 
 .. end share_group
 
-.. begin web_deployment
+.. begin browser_streams
 
-=================================================================  ================
-\                                                                          measured
-=================================================================  ================
-2,000 per-user streams, 5,000 records/s: p99 latency                         857 ms
-2,000 per-user streams, 5,000 records/s: server CPU                89.8 % of a core
-200 broadcast streams (100 stalled), 1,000 records/s: p99 latency           69.5 ms
-200 broadcast streams (100 stalled), 1,000 records/s: server CPU   92.2 % of a core
-=================================================================  ================
+=======================================================  ========  ========  =====
+\                                                            kiel  baseline  ratio
+=======================================================  ========  ========  =====
+SSE, 1,000 pages: CPU time [1]                            28.6 µs   45.1 µs   0.64
+SSE, 1,000 pages: p99 delay [1]                            573 ms  1,283 ms   0.45
+SSE, 5,000 pages: CPU time [1]                            34.5 µs     38 µs   0.91
+SSE, 5,000 pages: p99 delay [1]                            965 ms  1,071 ms   0.90
+WebSocket, 1,000 pages: CPU time [1]                      34.5 µs   78.1 µs   0.44
+WebSocket, 1,000 pages: p99 delay [1]                      349 ms  2,206 ms   0.16
+WebSocket, 5,000 pages: CPU time [1]                      42.7 µs    104 µs   0.41
+WebSocket, 5,000 pages: p99 delay [1]                    1,170 ms  3,127 ms   0.37
+SSE, 1,000 resuming pages: longest live delay [1]        3,926 ms  3,510 ms   1.12
+SSE, 1,000 new pages: longest live delay [1]             4,411 ms  4,191 ms   1.05
+WebSocket, 1,000 resuming pages: longest live delay [1]  2,945 ms  3,571 ms   0.82
+WebSocket, 1,000 new pages: longest live delay [1]       3,491 ms  4,284 ms   0.81
+=======================================================  ========  ========  =====
 
-.. end web_deployment
+.. end browser_streams

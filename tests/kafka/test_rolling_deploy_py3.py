@@ -1,4 +1,4 @@
-"""A rolling deploy of a consumer group. benchmarks/suites/web_deployment.py measures its stalls."""
+"""A rolling deploy of a consumer group. benchmarks/suites/rolling_deploy.py measures its stalls."""
 
 import asyncio
 

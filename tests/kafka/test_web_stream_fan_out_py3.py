@@ -1,4 +1,4 @@
-"""One consumer serves hundreds of browsers. benchmarks/suites/web_deployment.py measures latency and memory."""
+"""One consumer serves hundreds of browsers. benchmarks/suites/browser_streams.py measures the cost."""
 
 import asyncio
 
@@ -13,5 +13,4 @@ def test_every_stream_client_receives_its_records_once(kafka, per_user):
     topic = "many-streams-%s" % per_user
     kafka.create_topic(topic, partitions=4)
     load = StreamLoad(kafka.bootstrap[0], topic, rate=1000, readers=100, stalled=100, per_user=per_user)
-    result = asyncio.run(load.run(warm_up=0, count=500))
-    assert len(result.latencies) == (500 if per_user else 500 * 100)
+    assert asyncio.run(load.run(500)) == (500 if per_user else 500 * 100)

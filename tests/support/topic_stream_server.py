@@ -1,4 +1,4 @@
-"""Streams a topic at /events, and reports resource usage at /state.
+"""Streams a topic at /events, and reports its counts at /state.
 
     python -m tests.support.topic_stream_server BROKER TOPIC PORT
 
@@ -6,9 +6,7 @@ With ?user=NUMBER, a client receives only that user's records.
 """
 
 import asyncio
-import resource
 import sys
-import time
 
 from tornado import web
 
@@ -23,11 +21,9 @@ class Events(TopicStreamHandler):
 
 class State(web.RequestHandler):
     def get(self):
-        with open("/proc/self/statm") as source:
-            resident = int(source.read().split()[1]) * resource.getpagesize()
         stream = self.settings["stream"]
         consumed = sum(each["records"] for each in stream.metrics()["consumed"][stream.topic].values())
-        self.write(dict(bytes=resident, cpu=time.process_time(), consumed=consumed, browsers=stream.spectator_count))
+        self.write(dict(consumed=consumed, browsers=stream.spectator_count))
 
 
 async def main(broker, topic, port):
