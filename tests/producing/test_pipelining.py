@@ -6,7 +6,7 @@ import random
 import pytest
 from tornado.concurrent import Future
 
-from kiel import ConfigurationError, Producer, TransactionAbortedError
+from kiel import ConfigurationError, KielError, Producer, TransactionAbortedError
 from kiel.producing.pipelining import CONFIRMED_SECONDS, PipelineWindow
 from tests.producing.test_batching import accumulator, answered, leader_is, put
 from tests.producing.test_sender import connected, one_topic
@@ -167,3 +167,13 @@ def test_pipelined_transaction_retries_or_aborts_when_first_batch_fails(protocol
             and len(cluster.seen("init_producer_id")) == 1
         )
         yield producer.close()
+
+
+def test_overtaken_batch_reports_why_it_is_not_retried():
+    acc = acknowledged_accumulator()
+    put(acc, b"a", b"b")
+    rejected, accepted = send_all(acc)
+    assert answered(acc, rejected, "UNKNOWN_TOPIC_OR_PARTITION") == []
+    failed, acknowledged = answered(acc, accepted, "NONE", offset=0)
+    assert acknowledged.error is None and type(failed.error) is KielError
+    assert "a retry would reorder" in str(failed.error) and "UNKNOWN_TOPIC_OR_PARTITION" in str(failed.error)

@@ -67,6 +67,14 @@ def _is_pipelining_failure(history, record):
         return False
     if record.topic in _subjects(history, record, STATE_LOST):
         return True
+    # "A broker that has just lost the producer's state can reject one batch and accept the next."
+    is_overtaken = any(each.id > record.id and each.outcome == ACKNOWLEDGED for each in _neighbours(history, record))
+    if (
+        is_overtaken
+        and record.cause == "KielError"
+        and record.topic in history.subjects(STATE_LOST, 0, record.finished_at)
+    ):
+        return True
     follows_failure = any(each.id < record.id and each.outcome != ACKNOWLEDGED for each in _neighbours(history, record))
     return record.outcome == UNCERTAIN and (follows_failure or record.topic in _subjects(history, record, READ_DENIED))
 
