@@ -429,7 +429,7 @@ class BaseConsumer(OffsetLookup):
 
         The partitions need not be assigned. A pause lasts through rebalances, and that of a whole topic also covers
         partitions that are assigned or created later. A pending call still returns the records that it has already
-        taken.
+        taken. Under ``process()``, running handlers finish, and no others start.
 
         :raises UsageError: this consumer does not consume the topic, or the topic has no such partition
         """
@@ -442,8 +442,6 @@ class BaseConsumer(OffsetLookup):
         partitions = self._check_pausable(topic, partitions)
         self._fetcher.paused.resume(topic, partitions, self._source.possible_partitions(topic))
         self._fetcher.apply_pauses(topic, partitions)
-        if self._assignment.processor is not None:
-            self._assignment.processor.partitions_resumed()
 
     def _check_pausable(self, topic, partitions):
         """Return `partitions` as a set, or None for the whole topic."""

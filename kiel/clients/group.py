@@ -8,6 +8,7 @@ from tornado import gen
 from kiel import clock, escaping, futures, settings
 from kiel.clients.attribute_snapshots import ReportingSet
 from kiel.clients.consumer import BaseConsumer
+from kiel.clients.serde_arguments import check_serializer
 from kiel.cluster import coordinator
 from kiel.consuming import subclass_overrides
 from kiel.consuming.delivered_offsets import UncommittedOffsets
@@ -293,13 +294,6 @@ class GroupConsumer(BaseConsumer):
         """The topic was deleted and made again."""
         self._group.ownership.begin_anew([(topic, partition) for partition in self._fetcher.readers[topic]])
 
-    def seek(self, topic, partition, offset):
-        """Set the partition's position and acknowledged offset to `offset`."""
-        super(GroupConsumer, self).seek(topic, partition, offset)
-        self._assignment.unacked.get(topic, {}).pop(partition, None)
-        self._assignment.uncommitted.mark_for_redelivery((topic, partition), offset)
-        self._assignment.acknowledge(topic, {partition: offset})
-
     def check_usable(self):
         """As for any client; but a callback or override may commit the partitions that close() revokes."""
         if self.closing and self._group.is_calling_back:
@@ -315,7 +309,8 @@ class GroupConsumer(BaseConsumer):
         if self._group.ownership is not None and self._close_ended is None:
             seconds = timeout_ms / 1000.0
             self._group.ownership.commits_end = clock.now() + max(seconds / 2, seconds - PARTING_SECONDS)
-        yield super(GroupConsumer, self)._close(timeout_ms, acknowledge)
+        close = functools.partial(super(GroupConsumer, self)._close, timeout_ms, acknowledge)
+        yield close() if self._processing is None else self._processing.until_closed(close)
 
     # -- delivering
 
@@ -374,7 +369,7 @@ class GroupConsumer(BaseConsumer):
             ordered after the failed one wait
         :param dont_retry: non-retriable exception classes
         :param outage_errors: exception classes that mean a dependency is unavailable. They use no attempts, so the
-            record is retried until it succeeds. If an error also matches `dont_retry`, the more specific class applies
+            record is retried until it succeeds. Both these and `dont_retry` also match an error that wraps them
         :param on_failure: what to do with a permanently failed record: "dead-letter" sends it to the dead-letter topic
             ``dlq.GROUP.TOPIC``; "skip" skips it; "raise" stops process() with the error, and the record is redelivered.
             Or a callback (record, error), which may be a coroutine
@@ -382,7 +377,8 @@ class GroupConsumer(BaseConsumer):
             through before `on_failure` applies. It gets `max_attempts` again after each delay. Raises
             ConfigurationError with ``ordering="partition"``, because retry topics would break that order
         :param batch_size: pass the handler lists of up to this many Records: with distinct keys if `ordering` is "key",
-            or from one partition if it is "partition". The records of a failed batch are retried individually
+            or from one partition if it is "partition". The records of a failed batch are retried individually,
+            unless it raised one of the `outage_errors`
         :param batch_wait_ms: how long to wait for a batch to fill
         :param on_event: callback that receives a :class:`~kiel.ProcessingEvent` for each finished record and each
             failed attempt. It may be a coroutine
@@ -428,7 +424,7 @@ class GroupConsumer(BaseConsumer):
             raise ConfigurationError(text % MOST_COMMIT_INTERVAL_MS)
         self._processing = processing.Processing(
             self, self._group, self._take_raw, options.check_handler(handler, executor), chosen, transactional_id,
-            settings.function("serializer", serializer), settings.function("key_serializer", key_serializer),
+            check_serializer("serializer", serializer), check_serializer("key_serializer", key_serializer),
         )  # fmt: skip
         self._processing_failed = None
         self._group.begin_processing()

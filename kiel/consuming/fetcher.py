@@ -63,6 +63,7 @@ class Fetcher(object):
         self.paused = PausedPartitions()
         self.loops = {}
         self.changes = 0  # of any reader
+        self.last_error = None, None  # the topic and the result of the latest take_error that found one
         self.on_log_start = None  # a Table's callback for each fetched (partition, log start offset or -1)
         self.room = futures.Bell()
         self._client, self._tasks = client, tasks
@@ -162,6 +163,7 @@ class Fetcher(object):
                 readers[partition].set_paused(APPLICATION, (topic, partition) in self.paused)
         self.wake()
         self.bells.ring(topic)
+        self.assignment.delivery_changed()
 
     def reads_committed(self):
         """Whether fetches use the isolation level read_committed."""
@@ -198,6 +200,12 @@ class Fetcher(object):
         for topic in {topic for topic, _ in before ^ tps}:
             self.assignment.end_cursor(topic)
             self.bells.ring(topic)
+        if before != tps:
+            self.assignment.delivery_changed()
+
+    def may_deliver(self, tp):
+        """Whether the (topic, partition) is neither paused by the application nor withheld by the consumer group."""
+        return not (tp in self._gate.withheld or tp in self.paused)
 
     @property
     def topics_with_news(self):
@@ -243,6 +251,7 @@ class Fetcher(object):
                         each.error = None
                         each.not_before = clock.now() + ERROR_PAUSE_SECONDS
                 self.wake()
+                self.last_error = topic, error
                 return error
         return None
 

@@ -139,6 +139,11 @@ class BrokerMember(Member):
         return self.machine.owned if self.machine.is_in_doubt else frozenset()
 
     @property
+    def is_session_valid(self):  # type: ignore[override]
+        # type: () -> bool
+        return self.machine.is_session_valid(clock.now())
+
+    @property
     def is_assigned(self):  # type: ignore[override]
         # type: () -> bool
         return self.machine.is_settled

@@ -132,6 +132,11 @@ class BaseStateMachine(object):
         """When the owned partitions come into doubt unless the coordinator responds, or None."""
         return self._renewed_until if self.owned and not self.is_in_doubt else None
 
+    def is_session_valid(self, now):
+        # type: (float) -> bool
+        """Whether the coordinator has responded recently enough that it cannot have expired the session."""
+        return now < self._renewed_until
+
     @property
     def is_settled(self):
         # type: () -> bool
@@ -206,7 +211,7 @@ class BaseStateMachine(object):
     def _watch_session(self):
         # type: () -> None
         was_in_doubt = self.is_in_doubt
-        self.is_in_doubt = bool(self.owned) and self.now >= self._renewed_until
+        self.is_in_doubt = bool(self.owned) and not self.is_session_valid(self.now)
         if self.is_in_doubt and not was_in_doubt:
             self._suspend()
         elif was_in_doubt and self.owned and not self.is_in_doubt:

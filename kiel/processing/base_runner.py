@@ -9,12 +9,13 @@ from typing import Any, Awaitable, Callable, Dict, List, Optional
 
 from tornado.ioloop import IOLoop
 
-from kiel import clock, escaping
-from kiel.exc import HandlerTimeoutError, KielError, Retry, SchemaError
+from kiel import clock, escaping, futures
+from kiel.exc import HandlerTimeoutError, KielError, SchemaError
 from kiel.log_once import INTERVAL_SECONDS, LogOnce
 from kiel.processing import events
 from kiel.processing.callback_results import RefusedResultError
 from kiel.processing.context import ProcessingContext
+from kiel.processing.error_classifier import OUTAGE, PERMANENT, Verdict
 from kiel.processing.events import describe, summarize
 from kiel.processing.failure_policy import FailurePolicy
 from kiel.processing.handler_batches import HandlerBatches
@@ -124,40 +125,68 @@ class BaseRunner:
         now = clock.now()
         self._reporter.time(tasks, now - job.since, error)
         self._tracker.note_error(tasks, summarize(error))
-        if len(job.tasks) == 1:
-            return self._failed(job, error, now)
-        text = "group %s: the handler failed for a batch of %d records; retrying them one by one: %s"
-        is_outage = self._options.is_outage(error)
-        warn = self._outage_warnings.warning if is_outage else log.warning
-        warn(text, self._context.group_name, len(job.tasks), describe(error))
-        backoff = self._options.backoff(1) if is_outage else 0.0
-        self._tracker.split(tasks, now, max(backoff, _retry_delay(error)))
+        verdict = self._options.classify(error)
+        if verdict.kind == OUTAGE:
+            self._outage(job, tasks, error, verdict.after, now)
+        elif len(job.tasks) == 1:
+            self._failed(job, error, verdict, now)
+        else:
+            text = "group %s: the handler failed for a batch of %d records; retrying them one by one: %s"
+            log.warning(text, self._context.group_name, len(job.tasks), describe(error))
+            self._tracker.split(tasks, now, verdict.after)
 
-    def _failed(self, job: Job, error: BaseException, now: float) -> None:
+    def _failed(self, job: Job, error: BaseException, verdict: Verdict, now: float) -> None:
         (task,) = job.tasks
-        is_outage = self._options.is_outage(error)
-        is_final = not is_outage and isinstance(error, self._options.dont_retry)
+        is_final = verdict.kind == PERMANENT
         # The handler's context has its trace.
         later = partial(contextvars.copy_context().run, self._handle_failure, task, error)
-        is_exhausted = self._tracker.failed(task, now, _retry_delay(error), is_final, is_outage, later)
-        if not job.is_stuck:
-            kind = events.TIMED_OUT if isinstance(error, HandlerTimeoutError) else events.FAILED
-            self._reporter.emit(kind, task, error, now - job.since)
+        is_exhausted = self._tracker.failed(task, now, verdict.after, is_final, later)
+        self._report_failure(job, job.tasks, error, now)
         if is_exhausted:
             self._handle_failure(task, error, is_final)
         elif task.state != UNDECIDED and not self._tracker.breaker.is_open:
-            what = "group %s: the handler failed for %s" % (self._context.group_name, events.origin(task))
-            if is_outage:
-                text = "%s with one of the outage_errors; retrying without using an attempt: %s"
-                self._outage_warnings.warning(text, what, describe(error), key=task.record.topic)
-            else:
-                log.warning("%s; retrying: %s", what, describe(error))
-        self._breaker_log.failed(error)
+            text = "group %s: the handler failed for %s; retrying: %s"
+            log.warning(text, self._context.group_name, events.origin(task), describe(error))
+        self._breaker_log.failed(error, is_outage=False)
+
+    def _outage(self, job: Job, tasks: List[Task], error: BaseException, after: float, now: float) -> None:
+        first = tasks[0]
+        delay = self._context.retries.next_delay(first.partition.delay)
+        # A retry topic must not shorten the delay that a Retry requests.
+        can_move = len(job.tasks) == 1 and delay is not None and delay >= after * 1000
+        must_move = self._tracker.outage(tasks, now, after, can_move)
+        self._report_failure(job, tasks, error, now)
+        if must_move:
+            self._failure_policy.begin(first, error, delay)
+        elif not self._tracker.breaker.is_open:
+            what = events.origin(first) if len(tasks) == 1 else "a batch of %d records" % len(tasks)
+            text = "group %s: the handler failed for %s with one of the outage_errors; retrying without using an "
+            text += "attempt: %s"
+            self._outage_warnings.warning(text, self._context.group_name, what, describe(error), key=first.record.topic)
+        self._breaker_log.failed(error, is_outage=True)
+
+    def _report_failure(self, job: Job, tasks: List[Task], error: BaseException, now: float) -> None:
+        kind = events.TIMED_OUT if isinstance(error, HandlerTimeoutError) else events.FAILED
+        for task in () if job.is_stuck and len(job.tasks) == 1 else tasks:
+            self._reporter.emit(kind, task, error, now - job.since)
 
     def _handle_failure(self, task: Task, error: BaseException, is_final: bool = False) -> None:
         """Send the record to its next retry topic. Apply `on_failure` if there is none or the error `is_final`."""
         delay = None if is_final else self._context.retries.next_delay(task.partition.delay)
         self._failure_policy.begin(task, error, delay)
+
+    def until_closed(self, close: Callable[[], asyncio.Future[None]]) -> asyncio.Future[None]:
+        """Call `close`, and return its Future. A callback that close() waits for gets a completed one instead."""
+        is_awaited = self._handlers.is_caller or self._failure_policy.is_caller
+        closing = close()
+        if not is_awaited:
+            return closing
+        closing.add_done_callback(self._log_close_failure)
+        return futures.resolved(None)
+
+    def _log_close_failure(self, closing: asyncio.Future[None]) -> None:
+        if not closing.cancelled() and closing.exception() is not None:
+            log.warning("group %s: close() in a handler failed: %s", self._context.group_name, closing.exception())
 
     def health(self) -> Dict[str, Any]:
         """Return the status in docs/processing_reference.rst, with the keys of INITIAL_HEALTH."""
@@ -174,7 +203,8 @@ class BaseRunner:
             is_outage=self._tracker.breaker.is_open,
             held=self._handlers.deserialization.health(),
             events=self._reporter.counts(),
-            partitions=events.partitions(self._tracker),
+            partitions=events.partitions(self._tracker, self._handlers.unbounded()),
+            **self._context.errors.health(),
         )
 
 
@@ -186,9 +216,6 @@ INITIAL_HEALTH = dict(
     held={},
     events=dict.fromkeys(events.KINDS, 0),
     partitions={},
+    errors=[],
+    unreadable={},
 )
-
-
-def _retry_delay(error: BaseException) -> float:
-    """Return the minimum retry delay that the error requests, in seconds."""
-    return error.after_ms / 1000.0 if isinstance(error, Retry) else 0.0

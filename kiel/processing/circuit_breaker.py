@@ -140,6 +140,14 @@ class CircuitBreaker:
         """Whether the record's last failure may still turn out to belong to an outage."""
         return (task.partition.source, task.origin) in self._unproven
 
+    def has_succeeded_since(self, sequence: int) -> bool:
+        """Whether a call that began at or after this ``sequence`` has succeeded."""
+        return self._proven >= sequence
+
+    @property
+    def can_expire(self) -> bool:
+        return self._max_open != math.inf
+
     def could_open(self, more: int) -> bool:
         """Whether it would open if the suspended records and this many `more` failed."""
         return len(self._suspected) + len(self.suspended) + more >= self._threshold

@@ -3,19 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Callable, Dict, Optional, Set
+from typing import Callable, Dict, Optional, Set
 
 from kiel import clock, escaping, futures
 from kiel.exc import CommitFailedError, FencedError, KielError, TransactionAbortedError
 from kiel.processing import commit_metadata
+from kiel.processing.context import GroupProcessingContext
 from kiel.processing.partition_state import Commit
-from kiel.processing.record_tracker import RecordTracker
 from kiel.processing.transactional_output import Outbox
 from kiel.type_aliases import TP
-
-if TYPE_CHECKING:
-    from kiel.coordination.group_context import GroupContext
-    from kiel.processing.client_interfaces import GroupConsumer
 
 log = escaping.logger(__name__)
 
@@ -25,6 +21,7 @@ COMMIT_SECONDS = 1.0
 # The backoff after a failed commit
 RETRY_SECONDS = 0.2
 
+_STEP = "offset commit"
 _METADATA_TOO_LARGE = "OFFSET_METADATA_TOO_LARGE"
 
 # How long the final commit before a revocation is retried
@@ -35,16 +32,13 @@ TOO_LONG_SECONDS = 30.0
 
 
 class Committer:
-    """Commits offsets without transactions.
+    """Commits offsets without transactions. It leaves out unreadable topics, whose commits the broker would deny."""
 
-    :param consumer: the connected group consumer
-    :param group: its GroupContext
-    """
-
-    def __init__(self, consumer: GroupConsumer, group: GroupContext, tracker: RecordTracker) -> None:
-        self._consumer = consumer
-        self._group = group
-        self._tracker = tracker
+    def __init__(self, context: GroupProcessingContext) -> None:
+        self._consumer = context.consumer
+        self._group = context.group
+        self._tracker = context.tracker
+        self._errors = context.errors
         self._lock = asyncio.Lock()
         self._changed = asyncio.Event()
 
@@ -54,17 +48,15 @@ class Committer:
 
     async def run(self, committed: Callable[[], None]) -> None:
         """Commit at most every `auto_commit_interval_ms`. Call `committed` afterwards to start waiting records."""
-        is_failing = False
         while True:
             await self._changed.wait()
             self._changed.clear()
             try:
                 await self._commit()
-                is_failing = False
+                self._errors.succeeded(_STEP)
             except KielError as error:
-                if not (is_failing or isinstance(error, CommitFailedError)):
-                    log.warning("group %s: offset commit failed; retrying: %s", self._group.name, error)
-                is_failing = True
+                if not isinstance(error, CommitFailedError):
+                    self._errors.retrying(_STEP, error)
                 self._changed.set()
                 await asyncio.sleep(RETRY_SECONDS)
             committed()
@@ -93,7 +85,7 @@ class Committer:
 
     async def _commit_now(self) -> None:
         offsets = self._group.offsets
-        pending = self._tracker.commits()
+        pending = self._tracker.commits(self._errors.unreadable())
         if not pending:
             return
         done: Set[TP] = set()
@@ -126,8 +118,8 @@ class TransactionalCommitter(Committer):
     the maximum length to discover the brokers' limit.
     """
 
-    def __init__(self, consumer: GroupConsumer, group: GroupContext, tracker: RecordTracker, outbox: Outbox) -> None:
-        super().__init__(consumer, group, tracker)
+    def __init__(self, context: GroupProcessingContext, outbox: Outbox) -> None:
+        super().__init__(context)
         self._outbox = outbox
         self._abort_requested = asyncio.Event()
         self._is_known = False  # whether the brokers' metadata limit is known
@@ -158,7 +150,7 @@ class TransactionalCommitter(Committer):
 
         def make() -> Dict[TP, Commit]:
             nonlocal pending
-            pending = self._tracker.commits()
+            pending = self._tracker.commits(self._errors.unreadable())
             return pending if self._is_known else self._with_padding(pending)
 
         while True:

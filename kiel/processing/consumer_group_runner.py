@@ -12,7 +12,7 @@ from kiel.processing.base_runner import BaseRunner
 from kiel.processing.committer import Committer, TransactionalCommitter
 from kiel.processing.context import GroupProcessingContext
 from kiel.processing.output_records import to_messages, with_schema_ids
-from kiel.processing.partition_state import Task
+from kiel.processing.partition_state import PartitionState, Task
 from kiel.processing.rebalance_listener import TOPIC_CHANGED, RebalanceListener
 from kiel.processing.record_feeder import RETRY_SECONDS, RecordFeeder
 from kiel.processing.retry_consumer import RetryConsumer
@@ -57,14 +57,21 @@ class ConsumerGroupRunner(BaseRunner):
     ) -> None:
         super().__init__(context, handler, self._send if transactions is not None else None)
         self._consumer = context.consumer
-        self._committer = Committer(context.consumer, context.group, context.tracker)
+        self._committer = Committer(context)
         self._outbox = None
         if transactions is not None:
             self._serialize = transactions.serialize
             producer = context.topics.producer
             source_of = context.tracker.source_of
-            outbox = Outbox(producer, transactions.send_offsets, source_of, lambda: committer.hurry(), context.stop)
-            committer = TransactionalCommitter(context.consumer, context.group, context.tracker, outbox)
+            outbox = Outbox(
+                producer,
+                transactions.send_offsets,
+                source_of,
+                lambda: committer.hurry(),
+                context.stop,
+                context.errors.retrying,
+            )
+            committer = TransactionalCommitter(context, outbox)
             # Retries and dead letters join the transaction too.
             context.topics.send = lambda message, origin, stored: outbox.send([origin], [message], stored)
             self._outbox = outbox
@@ -122,8 +129,19 @@ class ConsumerGroupRunner(BaseRunner):
             # An open breaker has its own warning.
             if blocked and self._options.ordering != "partition" and not self._tracker.breaker.is_open:
                 text = "group %s: failing records fill the buffer or commit metadata of %s[%d] (%d partitions in all), "
-                text += "so other keys wait; set retry_later_ms, or lower max_attempts"
-                log.warning(text, self._context.group_name, *blocked[0], len(blocked))
+                text += "so other keys wait; %s"
+                advice = self._advice(self._tracker.partition(blocked[0]))
+                log.warning(text, self._context.group_name, *blocked[0], len(blocked), advice)
+
+    def _advice(self, partition: PartitionState) -> str:
+        """Return what would unblock a partition, given why its oldest record fails and the current options."""
+        options = self._options
+        remedies = [] if options.retry_later else ["set retry_later_ms"]
+        if next(iter(partition.tasks.values())).outage_since:
+            remedies.insert(0, "they raise outage_errors, so restore that dependency")
+        else:
+            remedies += ["lower max_attempts"] if options.max_attempts > 1 else []
+        return ", or ".join(remedies or ["shorten their backoff"])
 
     def _release_partitions(self) -> None:
         """Rewind the consumer to the first unfinished record of each partition."""
@@ -155,5 +173,4 @@ class ConsumerGroupRunner(BaseRunner):
             self._committer.wake()
 
     def partitions_resumed(self) -> None:
-        """Deliver the records from retry topics that became due while their source partition was paused."""
-        self._context.start_soon()
+        self._context.reopen()

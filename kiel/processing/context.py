@@ -17,6 +17,7 @@ from kiel.processing.events import EventReporter
 from kiel.processing.failure_producer import FailureProducer
 from kiel.processing.options import DEAD_LETTER, Options
 from kiel.processing.record_tracker import RecordTracker
+from kiel.processing.recurring_errors import RecurringErrors
 from kiel.processing.retry_topics import RetryTopics
 from kiel.protocol.records import content_size
 from kiel.type_aliases import TP
@@ -68,6 +69,7 @@ class ProcessingContext:
         self.retries = RetryTopics(options.names, topics, options.retry_later, lambda: consumer.subscribed)
         self.dead_letters = DeadLetters(options.names, topics) if options.on_failure == DEAD_LETTER else None
         self.reporter = EventReporter(options.on_event, durations, self.start_soon)
+        self.errors = RecurringErrors(self.group_name)
         self.loop = asyncio.get_running_loop()
         # It may fail before the runner awaits it.
         self.stopped: asyncio.Future[None] = futures.keep_quiet(self.loop.create_future())
@@ -75,6 +77,19 @@ class ProcessingContext:
         self.is_halted = False
         self._variables = contextvars.copy_context()
         self._is_start_scheduled = False
+        tracker.is_open = self.is_open
+
+    def is_open(self, source: TP) -> bool:
+        """The gate: whether a handler may start for a record of this source partition, from whichever buffer or topic.
+
+        It changes nothing, because an executor's thread may call it.
+        """
+        return not (self.is_halted or self.consumer.closing or self.stopped.done())
+
+    def reopen(self) -> None:
+        """Signal that the gate may have opened."""
+        self.tracker.reopen()
+        self.start_soon()
 
     def stop(self, error: BaseException) -> None:
         """Make ``process()`` raise `error`."""
@@ -124,6 +139,7 @@ class GroupProcessingContext(ProcessingContext):
         is_transactional: bool,
     ) -> None:
         self.group = group
+        self.is_transactional = is_transactional
         self.sources: Dict[TP, Source] = {}
         self.key_of = _KEY_FUNCTIONS[options.ordering]
         self.capacity = max(MIN_BUFFERED_RECORDS, 2 * options.slots)
@@ -135,6 +151,16 @@ class GroupProcessingContext(ProcessingContext):
             options.slots, options.max_attempts, options.new_schedule(), is_exact=is_transactional, buffer=buffer
         )
         super().__init__(consumer, options, topics, durations, group.assignment.fetcher.holds, tracker)
+
+    def is_open(self, source: TP) -> bool:
+        """A consumer group's partition must also be assigned and not paused, and the member's session valid."""
+        group = self.group
+        return (
+            super().is_open(source)
+            and source in group.ownership.tps
+            and group.assignment.fetcher.may_deliver(source)
+            and group.member.is_session_valid
+        )
 
     def is_owned(self, tp: TP) -> bool:
         """Whether a source partition is assigned, and neither being revoked nor lost."""

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import builtins
 import logging
 import os
 import sysconfig
 from traceback import walk_tb
 from types import FrameType
-from typing import Any, Callable, Dict, Iterable, List, NamedTuple, Optional, Sequence, Set, Tuple
+from typing import Any, Callable, Dict, Iterable, List, NamedTuple, Optional, Set, Tuple
 
 from tornado import gen
 
@@ -18,7 +17,8 @@ from kiel.exc import text_of
 from kiel.log_once import LogOnce
 from kiel.metrics.latency_histograms import HANDLER, LatencyHistograms
 from kiel.processing.circuit_breaker import CircuitBreaker
-from kiel.processing.partition_state import Task
+from kiel.processing.error_classifier import grouped_errors
+from kiel.processing.partition_state import WAITING, Task
 from kiel.processing.record_tracker import RecordTracker
 
 log = escaping.logger(__name__)
@@ -39,6 +39,11 @@ EVENT_DRAIN_SECONDS = 1.0
 
 # The shortest time between two warnings about an open circuit breaker
 BREAKER_WARNING_SECONDS = 30.0
+
+_BREAKER_SETTINGS = ", add the error to dont_retry, or set circuit_breaker_max_open_ms"
+
+# The reported state of a record that waits because its partition is paused or the session is in doubt
+WITHHELD = "withheld"
 
 # Directories that do not contain application code
 _KIEL = os.path.dirname(os.path.dirname(os.path.abspath(__file__))) + os.sep
@@ -163,8 +168,8 @@ class BreakerLog:
         self._log_once = LogOnce(log, BREAKER_WARNING_SECONDS)
         self._expiry_logged_for: Optional[float] = None
 
-    def failed(self, error: BaseException) -> None:
-        """Call this after each handler failure."""
+    def failed(self, error: BaseException, is_outage: bool) -> None:
+        """Call this after each handler failure. `is_outage` means that it is one of the ``outage_errors``."""
         breaker = self._breaker
         now = clock.now()
         if breaker.is_expired and self._expiry_logged_for != breaker.opened_at:
@@ -175,15 +180,16 @@ class BreakerLog:
         suppressed = self._log_once.admit(None) if breaker.is_open else None
         if suppressed is not None:
             self.reported = describe(error)
+            advice = "Bad records at the head of every key look the same as an outage. For those, raise kiel.Reject"
+            advice += ", or add the error to dont_retry" if breaker.can_expire else _BREAKER_SETTINGS
             log.warning(
                 "group %s: circuit breaker open for %d s because no record succeeds; retrying without counting "
-                "attempts (%d failures since the last warning): %s. Bad records at the head of every key look the same "
-                "as an outage. For those, raise kiel.Reject, add the error to dont_retry, or set "
-                "circuit_breaker_max_open_ms",
+                "attempts (%d failures since the last warning): %s. %s",
                 self._group,
                 now - breaker.opened_at,
                 suppressed + 1,
                 self.reported,
+                "It is one of the outage_errors; check that dependency" if is_outage else advice,
             )
 
     def succeeded(self) -> None:
@@ -207,11 +213,6 @@ def summarize(error: BaseException) -> str:
     return "%s: %s" % (type(error).__name__, message_of(error))
 
 
-def grouped_errors(error: BaseException) -> Sequence[BaseException]:
-    """Return the errors of an exception group (Python 3.11), and none for any other error."""
-    return getattr(error, "exceptions", ()) if isinstance(error, getattr(builtins, "BaseExceptionGroup", ())) else ()
-
-
 def describe(error: BaseException) -> str:
     """Return the error's summary and the line of application code that raised it."""
     for first in grouped_errors(error)[:1]:
@@ -232,8 +233,11 @@ def origin(task: Task) -> str:
     return "%s[%d] at offset %d" % (task.record.topic, task.record.partition, task.record.offset)
 
 
-def partitions(tracker: RecordTracker) -> Dict[str, Dict[int, Dict[str, Any]]]:
-    """Return {topic: {partition: its progress and the state of its oldest unfinished record}}."""
+def partitions(tracker: RecordTracker, unbounded: Set[Task]) -> Dict[str, Dict[int, Dict[str, Any]]]:
+    """Return {topic: {partition: its progress and the state of its oldest unfinished record}}.
+
+    `unbounded` are the running records that no limit of process() applies to at the moment.
+    """
     found: Dict[str, Dict[int, Dict[str, Any]]] = {}
     for partition in tracker.partitions():
         status: Dict[str, Any] = {
@@ -242,14 +246,16 @@ def partitions(tracker: RecordTracker) -> Dict[str, Dict[int, Dict[str, Any]]]:
         }
         oldest = partition.tasks[min(partition.tasks)] if partition.tasks else None
         if oldest is not None:
+            is_waiting = oldest.state == WAITING
             status["oldest"] = {
                 "offset": oldest.offset,
-                "state": oldest.state,
+                "state": WITHHELD if is_waiting and not tracker.is_open(partition.source) else oldest.state,
                 "seconds": round(clock.now() - oldest.since, 3),
                 "attempts": oldest.attempts,
                 "outages": oldest.outages,
                 "error": oldest.error,
                 "waits_for_key": partition.queues.head(oldest.key) not in (None, oldest),
+                "is_within_limits": tracker.waits_for_slot(partition) if is_waiting else oldest not in unbounded,
             }
         found.setdefault(partition.tp[0], {})[partition.tp[1]] = status
     return found

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any, Awaitable, Callable, Collection, Dict, List, Optional
+import contextvars
+from typing import TYPE_CHECKING, Any, Awaitable, Callable, Collection, Dict, List, Optional, Set
 
-from kiel import escaping, futures
+from kiel import clock, escaping, futures
 from kiel.exc import AuthorizationError, ConfigurationError, KielError, UnsupportedVersionError
+from kiel.log_once import INTERVAL_SECONDS, LogOnce
 from kiel.processing import events
 from kiel.processing.callback_results import RefusedResultError, resolve
 from kiel.processing.context import ProcessingContext
@@ -25,6 +27,11 @@ log = escaping.logger(__name__)
 # process() ends after a write is refused this often. A new ACL or topic config takes a moment to reach every broker.
 MAX_REFUSALS = 3
 
+_STEP = "failure handling (dead-letter topic, retry topic or on_failure)"
+
+# The task that runs the current `on_failure` callback
+_CALLBACK: contextvars.ContextVar[Any] = contextvars.ContextVar("kiel.processing.on_failure")
+
 
 class FailurePolicy:
     """Sends records to retry topics or applies `on_failure`. Its length is the number of records in flight.
@@ -38,6 +45,8 @@ class FailurePolicy:
         self._on_failure = context.options.on_failure
         self.on_retry_stored: Callable[[TP, int], None] = lambda tp, offset: None
         self._in_flight: Dict[asyncio.Future[None], Task] = {}
+        self._outage_warnings = LogOnce(log, INTERVAL_SECONDS)
+        self._callbacks: Set[object] = set()
 
     def __len__(self) -> int:
         return len(self._in_flight)
@@ -58,6 +67,12 @@ class FailurePolicy:
         self._tracker.reset_attempts(task)
         self._context.stop(error)
 
+    @property
+    def is_caller(self) -> bool:
+        """Whether a running `on_failure` callback is calling."""
+        callback = _CALLBACK.get(None)
+        return callback in self._callbacks and asyncio.current_task() in (None, callback)
+
     def of(self, tps: Collection[TP]) -> List[asyncio.Future[None]]:
         """Return the jobs in flight for these partitions."""
         return [job for job, task in self._in_flight.items() if task.tp in tps]
@@ -72,6 +87,7 @@ class FailurePolicy:
     async def _handle(self, task: Task, error: Optional[BaseException], delay: Optional[int]) -> None:
         attempt = 0
         refusals = 0
+        topic = task.record.topic
         what = "group %s: %s" % (self._context.group_name, events.origin(task))
         while not task.partition.is_over:
             try:
@@ -85,6 +101,10 @@ class FailurePolicy:
                 if isinstance(cause, (UnsupportedVersionError, RefusedResultError)):
                     # Retrying cannot help: headers require Kafka 0.11, and a generator never runs.
                     return self._context.stop(failure)
+                if is_too_large(cause) and delay is not None and error is not None and task.outage_since:
+                    # An outage never fails a record permanently.
+                    self._tracker.keep(task, clock.now())
+                    return self._context.start_soon()
                 if is_too_large(cause) and delay is not None:
                     # The retry topic cannot store it, so it fails permanently.
                     return self.begin(task, error or cause)
@@ -94,9 +114,12 @@ class FailurePolicy:
                 refusals = refusals + (fatal is not None)
                 if fatal is not None and refusals >= MAX_REFUSALS:
                     return self._end_with(task, fatal)
-                text = "%s: failure handling (dead-letter topic, retry topic or on_failure) failed; retrying: %s"
-                log.warning(text, what, describe(failure))
-                await asyncio.sleep(self._context.options.backoff(attempt))
+                pause = self._context.options.backoff(attempt)
+                detail = "%s, for %s" % (describe(failure), events.origin(task))
+                self._context.errors.retrying(_STEP, failure, topic, pause, detail)
+                await asyncio.sleep(pause)
+        if attempt:
+            self._context.errors.succeeded(_STEP, topic)
         self._tracker.done(task)
         self._context.start_soon()
 
@@ -110,7 +133,8 @@ class FailurePolicy:
         await self._context.retries.put(task, delay, stored)
         if error is not None:
             text = "%s failed and was sent to the retry topic (delay %g s): %s"
-            log.warning(text, what, delay / 1000.0, describe(error))
+            warn = self._outage_warnings.warning if task.outage_since else log.warning
+            warn(text, what, delay / 1000.0, describe(error))
         self._context.reporter.emit(events.PUT_OFF, task, error)
 
     async def dead_letter(self, task: Task, error: BaseException) -> None:
@@ -126,10 +150,20 @@ class FailurePolicy:
         if self._context.dead_letters is not None:
             return await self.dead_letter(task, error)
         if callable(self._on_failure):
-            await _ended(_call_on_failure(self._on_failure, task.record, error))
+            await _ended(self._call(self._on_failure, task.record, error))
         else:
             log.warning("%s failed and was skipped: %s", what, describe(error))
+        self._context.holds.skipped[task.record.topic] += 1
         self._context.reporter.emit(events.SKIPPED, task, error)
+
+    async def _call(self, on_failure: Callable[..., Any], record: Record, error: BaseException) -> None:
+        callback = asyncio.current_task()
+        _CALLBACK.set(callback)
+        self._callbacks.add(callback)
+        try:
+            await resolve("on_failure", on_failure(record, error), futures.shielded)
+        finally:
+            self._callbacks.remove(callback)
 
 
 def _refusal(failure: Exception, what: str) -> Optional[Exception]:
@@ -150,10 +184,6 @@ def _refusal(failure: Exception, what: str) -> Optional[Exception]:
         return None
     error.__cause__ = failure
     return error
-
-
-async def _call_on_failure(on_failure: Callable[..., Any], record: Record, error: BaseException) -> None:
-    await resolve("on_failure", on_failure(record, error), futures.shielded)
 
 
 async def _ended(result: Awaitable[None]) -> None:

@@ -10,6 +10,7 @@ from kiel.processing.failure_topic_admin import FailureTopicAdmin
 from kiel.processing.failure_topic_names import RENAME, FailureTopicNames
 from kiel.processing.output_records import Message
 from kiel.processing.partition_state import PartitionState
+from kiel.type_aliases import TP
 
 if TYPE_CHECKING:
     from kiel.processing.client_interfaces import Admin, OutputProducer
@@ -45,6 +46,12 @@ class FailureProducer:
         await self._admin.connect()
         self.has_connected = True
         await self.producer.connect()
+
+    async def end_offset(self, tp: TP) -> int:
+        """Look up a partition's end offset. Raises KielError on failure."""
+        topic, partition = tp
+        await self._admin.connect()
+        return (await self._admin.list_offsets({topic: [partition]}))[topic][partition][1]
 
     async def check_other_groups(
         self, names: FailureTopicNames, sources: List[str], delays: Sequence[int], has_dead_letters: bool

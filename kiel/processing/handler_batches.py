@@ -39,7 +39,7 @@ class HandlerBatches:
     def add(self, task: Task, now: float) -> None:
         """Queue a record that is ready for its handler."""
         # A possible poison pill or failing record must not make other records fail with it.
-        if task.is_alone or task.is_counted or self._tracker.breaker.is_open:
+        if task.is_alone or task.is_counted or self._tracker.suspects_records:
             self._alone.append(task)
         else:
             self._opened_at = self._opened_at if self._waiting else now
@@ -52,8 +52,7 @@ class HandlerBatches:
             tasks = [self._alone.popleft()] if self._alone else self._gather(now)
             if not tasks:
                 break
-            # No handler starts for a partition that is being revoked.
-            tasks = [task for task in tasks if not task.partition.is_closing]
+            tasks = self._tracker.admit(tasks)
             if tasks:
                 found.append(tasks)
         return found

@@ -10,7 +10,20 @@ import threading
 import traceback
 from functools import partial
 from types import CoroutineType, FrameType
-from typing import TYPE_CHECKING, Any, Awaitable, Callable, Collection, Dict, Iterable, List, Optional, Tuple, Union
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Awaitable,
+    Callable,
+    Collection,
+    Dict,
+    Iterable,
+    List,
+    Optional,
+    Set,
+    Tuple,
+    Union,
+)
 
 from kiel import clock, escaping, futures
 from kiel.exc import DeserializationError, HandlerTimeoutError, KielError
@@ -42,6 +55,8 @@ class Job:
     handling: asyncio.Future[None]
     has_returned = False  # the handler's result is being produced
     is_cancelled = False  # kiel has cancelled it for a rebalance or shutdown
+    is_paced = False  # it has reached the rate limiter
+    is_refused = False  # the gate closed before the handler could be called
     timeout: Optional[HandlerTimeoutError] = None  # set once it has exceeded the timeout
     is_stuck = False  # it has ignored the timeout's cancellation, and the timeout has been reported
     span: Any = None
@@ -78,7 +93,8 @@ class HandlerCalls:
 
     :param handler: the application's callback
     :param succeeded: called with the Tasks and the duration in seconds
-    :param ended: called instead with the Job and the error, which is CancelledError if kiel cancelled the call
+    :param ended: called instead with the Job and the error, which is CancelledError if kiel cancelled or
+        omitted the call
     :param send: produces a handler's result; None without transactions
     """
 
@@ -142,19 +158,18 @@ class HandlerCalls:
                     # An asynchronous deserializer may release many calls at once.
                     await self._slices.wait()
                     now = clock.now()
-                if self._executor is None:
-                    if self._pacer is not None:
-                        await self._pacer.wait(len(tasks))
-                        now = clock.now()
-                    job.is_called = True
-                    job.since = now
-                    if tasks[0].began != self._tracker.breaker.sequence:
-                        self._tracker.called(tasks)
+                if self._executor is None and self._pacer is not None:
+                    job.is_paced = True
+                    await self._pacer.wait(len(tasks))
+                    now = clock.now()
                 if is_traced:
                     job.span = await self._spans.begin([task.record for task in tasks])
                 CURRENT_TASKS.set(tasks)
                 argument = records if self._takes_batches else records[0]
-                result = self._handler(argument) if self._executor is None else await self._submit(job, argument)
+                if self._executor is None:
+                    result = self._call(job, argument, now)
+                else:
+                    result = await self._submit(job, argument)
                 if type(result) is CoroutineType:
                     # The usual case avoids the cost of resolve().
                     result = await result
@@ -186,6 +201,18 @@ class HandlerCalls:
             # A done callback would delay the key's next record by one event-loop iteration.
             self._handled(job, error)
 
+    def _call(self, job: Job, argument: Union[Record, List[Record]], now: float) -> Any:
+        """Call the handler, unless the gate has closed while the job waited. This is the only place that calls it."""
+        for task in job.tasks:
+            if not self._tracker.may_start(task):
+                job.is_refused = True
+                return None
+        if job.tasks[0].began != self._tracker.breaker.sequence:
+            self._tracker.called(job.tasks)
+        job.since = now
+        job.is_called = True
+        return self._handler(argument)
+
     async def _submit(self, job: Job, argument: Union[Record, List[Record]]) -> Any:
         """Return the handler's result from the executor."""
         assert self._executor is not None
@@ -211,13 +238,10 @@ class HandlerCalls:
     def _call_in_thread(self, job: Job, argument: Union[Record, List[Record]]) -> Any:
         if self._pacer is not None and not self._pacer.wait_in_thread(len(job.tasks), lambda: job.is_cancelled):
             return None
-        self._tracker.called(job.tasks)
         job.thread = threading.get_ident()
-        # The wait for a free thread does not count towards the timeout.
-        job.since = clock.now()
-        job.is_called = True
         try:
-            return self._handler(argument)
+            # The wait for a free thread does not count towards the timeout.
+            return self._call(job, argument, clock.now())
         except StopIteration as error:
             # A Future cannot hold a StopIteration.
             raise RuntimeError("the handler raised %r" % error) from error
@@ -248,6 +272,8 @@ class HandlerCalls:
         del self._active[job]
         if job.timeout is not None:
             error = job.timeout
+        elif job.is_refused:
+            error = asyncio.CancelledError()
         elif error is not None and isinstance(error, asyncio.CancelledError):
             # A shutdown may cancel what the handlers of its revoked partitions await.
             if not (job.is_cancelled or all(task.partition.is_closing for task in job.tasks)):
@@ -262,6 +288,18 @@ class HandlerCalls:
             if job.holds_thread:
                 self._abandoned.append(job)
             self._ended(job, error)
+
+    def unbounded(self) -> Set[Task]:
+        """Return the records that wait for their deserializer or their output. No timeout applies to those steps."""
+        jobs = [job for job in self._active if job.has_returned or not (job.is_called or job.is_paced or job.submitted)]
+        return {task for job in jobs for task in job.tasks}
+
+    @property
+    def is_caller(self) -> bool:
+        """Whether a running handler is calling. One in a thread can reach the event loop only through another task."""
+        tasks = CURRENT_TASKS.get(None)
+        jobs = [job for job in self._active if job.tasks is tasks]
+        return any(job.holds_thread or asyncio.current_task() in (None, job.handling) for job in jobs)
 
     def of(self, tasks: Iterable[Task]) -> List[Job]:
         """Return the jobs that contain any of these tasks."""

@@ -7,15 +7,16 @@ import inspect
 import random
 import sys
 import time
-from typing import TYPE_CHECKING, Any, Callable, List, Optional, Sequence, Tuple, Type, TypeVar, Union
+from typing import TYPE_CHECKING, Any, Callable, List, Optional, Sequence, TypeVar, Union
 
 from tornado import gen
 
 from kiel import backoff, clock, settings
-from kiel.exc import ConfigurationError, DeserializationError, Reject
+from kiel.exc import ConfigurationError
 from kiel.processing import events
 from kiel.processing.backoff_scheduler import BackoffScheduler
 from kiel.processing.circuit_breaker import CircuitBreaker
+from kiel.processing.error_classifier import ErrorClassifier
 from kiel.processing.failure_topic_names import FailureTopicNames, check_template
 
 if TYPE_CHECKING:
@@ -59,12 +60,7 @@ class Options:
     ) -> None:
         self._backoff_ms = settings.number("backoff_ms", backoff_ms, 1)
         self._backoff_max_ms = settings.number("backoff_max_ms", backoff_max_ms, 1)
-        self.dont_retry = (Reject, DeserializationError, *_error_classes("dont_retry", dont_retry))
-        self.outage_errors = _error_classes("outage_errors", outage_errors)
-        both = [each.__name__ for each in self.outage_errors if each in self.dont_retry]
-        if both:
-            text = "%s is non-retriable (by default, or through dont_retry), so it cannot also be in outage_errors"
-            raise ConfigurationError(text % both[0])
+        self.classify = ErrorClassifier(dont_retry, outage_errors).classify
         self.concurrency = settings.whole("concurrency", concurrency, 1)
         self.ordering = settings.one_of("ordering", ordering, ORDERINGS)
         self.timeout = settings.number("timeout_ms", timeout_ms, 1) / 1000.0
@@ -102,17 +98,6 @@ class Options:
         breaker = CircuitBreaker(self.backoff, self._threshold, self._max_open_ms and self._max_open_ms / 1000.0)
         return BackoffScheduler(self.backoff, breaker, self.rate, lambda when: time.time() + when - clock.now())
 
-    def is_outage(self, error: BaseException) -> bool:
-        """Whether the error matches ``outage_errors``, and no more specific class in ``dont_retry``.
-
-        An exception group, as ``asyncio.TaskGroup`` raises, matches if one of its errors does.
-        """
-        if any(map(self.is_outage, events.grouped_errors(error))):
-            return True
-        final = [each for each in self.dont_retry if isinstance(error, each)]
-        outages = [each for each in self.outage_errors if isinstance(error, each)]
-        return any(not any(issubclass(each, outage) for each in final) for outage in outages)
-
 
 def _optional(check: Callable[[str, Any, Any], N], name: str, value: Optional[N], minimum: N) -> Optional[N]:
     return None if value is None else check(name, value, minimum)
@@ -129,13 +114,6 @@ def check_handler(handler: object, executor: Optional[concurrent.futures.Executo
     if executor is not None and (inspect.iscoroutinefunction(handler) or gen.is_coroutine_function(handler)):
         raise ConfigurationError("an executor runs plain functions, but the handler is a coroutine; remove executor")
     return handler
-
-
-def _error_classes(name: str, given: Any) -> Tuple[Type[Exception], ...]:
-    classes = tuple(given) if isinstance(given, (tuple, list)) else (given,)
-    if not all(isinstance(each, type) and issubclass(each, Exception) for each in classes):
-        raise ConfigurationError("%s must be an exception class, or a tuple or list of them" % name)
-    return classes
 
 
 def _delays(given: Any, ordering: str) -> List[int]:

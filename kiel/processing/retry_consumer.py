@@ -17,7 +17,7 @@ from kiel.processing import commit_metadata
 from kiel.processing.context import GroupProcessingContext
 from kiel.processing.delay_queue import DelayQueue, DueTimes
 from kiel.processing.failure_topic_admin import needs_permission
-from kiel.processing.record_feeder import next_records
+from kiel.processing.record_feeder import next_records, retry_or_raise
 from kiel.processing.retry_topics import PendingRetryScan, is_follower, original
 from kiel.protocol.records import content_size
 from kiel.type_aliases import TP
@@ -43,6 +43,8 @@ PARTITIONS_PER_ITERATION = 50
 
 # How often to check for new retry topics, which a replay may create
 CHECK_SECONDS = 10.0
+
+_LOOKUP = "looking up the retry topics"
 
 
 class RetryConsumer:
@@ -89,8 +91,9 @@ class RetryConsumer:
             try:
                 started = [tp for tp in self._tracker.sources() if self._tracker.has(tp) and self._context.is_owned(tp)]
                 await self._discover(dict.fromkeys(started))
+                self._context.errors.succeeded(_LOOKUP)
             except KielError as error:
-                log.warning("group %s: cannot look up the retry topics; retrying: %s", self._group.name, error)
+                self._context.errors.retrying(_LOOKUP, error, pause=CHECK_SECONDS)
             if clock.now() > committed_at + self._group.client.offset_refresh_ms / 1000.0:
                 # Kafka expires the offsets of unsubscribed topics even while the group has members.
                 committed_at = clock.now()
@@ -150,8 +153,10 @@ class RetryConsumer:
         if not self._reader.is_connected:
             await self._reader.connect()
         with needs_permission("Read", ", ".join(sorted({name for name, _ in new}))):
-            extents = await self._reader.extents(new)
-            known = await futures.shielded(self._group.offsets.fetch(extents, self._reader.api_timeout_ms / 1000.0))
+            led = await self._reader.with_leaders(new)
+            known = await futures.shielded(self._group.offsets.fetch(led, self._reader.api_timeout_ms / 1000.0))
+            # The previous owner's last transaction was decided before its offsets could be fetched.
+            extents = await self._reader.extents(led)
         redelivered = await self._redelivered({source: committed[source] for source, _ in new.values()})
         for count, (tp, (first, end)) in enumerate(extents.items()):
             if count % PARTITIONS_PER_ITERATION == 0:
@@ -239,9 +244,12 @@ class RetryConsumer:
         def read() -> asyncio.Future[List[Record]]:
             return self._reader.consume_records(name, max_records=self._limit(name))
 
+        def failed(error: KielError) -> float:
+            return retry_or_raise(self._context.errors, error, name)
+
         with needs_permission("Read", name):
             while True:
-                records = await next_records(self._group, read, lambda: self._reader.closing)
+                records = await next_records(read, lambda: self._reader.closing, failed)
                 if records is None:
                     return
                 self._take(name, records)
@@ -322,7 +330,7 @@ class RetryConsumer:
             self._context.start_soon()
 
     def resume_ready(self) -> None:
-        """Deliver due records that were waiting for buffer space or for ``resume()``."""
+        """Deliver due records that were waiting for buffer space."""
         if self._due.are_held:
             self.deliver_due()
 
@@ -330,12 +338,10 @@ class RetryConsumer:
         """Deliver the due records that have buffer space, and schedule the next delivery."""
         now = clock.now()
         unscanned = self._unscanned()
-        paused = self._group.assignment.fetcher.paused
 
         def has_space(tp: TP) -> bool:
-            source = self._tracker.source_of(tp)
             # An unscanned retry partition may hold older records of the same key.
-            is_held = source in unscanned or source in paused
+            is_held = self._tracker.source_of(tp) in unscanned
             return not (is_held or self._tracker.is_full(tp, self._context.capacity, now))
 
         for tp in self._due.take(now, has_space, self._deliver):

@@ -113,7 +113,9 @@ def original(record: Record, topic: str, group: str) -> Optional[Original]:
 
 def is_follower(record: Record) -> bool:
     """Whether a retry record has never failed: it only follows an older record of its key."""
-    return dict(record.headers).get(ATTEMPTS) == b"0"
+    headers = dict(record.headers)
+    # An outage uses no attempts, but leaves its error.
+    return headers.get(ATTEMPTS) == b"0" and ERROR not in headers
 
 
 def header_number(value: Optional[bytes]) -> Optional[int]:

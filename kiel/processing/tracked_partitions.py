@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import collections
 import math
-from typing import TYPE_CHECKING, Collection, Dict, Hashable, Iterable, List, Optional, Set
+from typing import TYPE_CHECKING, Callable, Collection, Dict, Hashable, Iterable, List, Optional, Set
 
 from kiel.processing import commit_metadata
 from kiel.processing.backoff_scheduler import BackoffScheduler
@@ -19,6 +19,9 @@ if TYPE_CHECKING:
 
 class TrackedPartitions:
     """The part of the RecordTracker that starts no records.
+
+    ``is_open`` is the gate: it returns whether handlers may start for a source partition. Its owner sets it, and calls
+    ``reopen`` when it may have become true.
 
     :param concurrency: maximum number of running records
     :param max_attempts: number of attempts before a record's retries are exhausted
@@ -47,6 +50,9 @@ class TrackedPartitions:
         self.running = 0
         # Partitions with ready records, in round-robin order
         self._turns: collections.OrderedDict[PartitionState, None] = collections.OrderedDict()
+        self.is_open: Callable[[TP], bool] = lambda source: True
+        # Partitions that have given up their turn because the gate was closed
+        self._withheld: Dict[PartitionState, None] = {}
         self._partitions: Dict[TP, PartitionState] = {}
         self._queues: Dict[TP, KeyQueues] = {}
         # Partitions that may have changed since their last commit
@@ -86,12 +92,34 @@ class TrackedPartitions:
         closing = [self._partitions[tp] for tp in tps]
         for partition in closing:
             partition.is_closing = True
-            if partition.announced is not None:
-                # Its attempt was counted in advance, and will not be made.
-                refund_attempts([partition.announced])
-            self._turns.pop(partition, None)
+            self._withhold(partition)
             self._dirty[partition] = None
         return [task for partition in closing for task in partition.tasks.values() if task.state == RUNNING]
+
+    def may_start(self, task: Task) -> bool:
+        """Whether the record's handler may be called now. An executor's thread may ask."""
+        return not task.partition.is_closing and self.is_open(task.partition.source)
+
+    def _withhold(self, partition: PartitionState) -> None:
+        if partition.announced is not None:
+            # Its attempt was counted in advance, and will not be made.
+            refund_attempts([partition.announced])
+            partition.announced = None
+            self._dirty[partition] = None
+        self._turns.pop(partition, None)
+        self._withheld[partition] = None
+
+    def reopen(self) -> None:
+        """Return their turns to the partitions whose gate has opened."""
+        for partition in [each for each in self._withheld if not each.is_closing and self.is_open(each.source)]:
+            del self._withheld[partition]
+            self._restore_order(partition)
+
+    def _restore_order(self, partition: PartitionState) -> None:
+        """Records that were put back went to the end of the queue."""
+        first = partition.hold and partition.hold.task
+        partition.ready = collections.deque(sorted(partition.ready, key=lambda each: (each is not first, each.offset)))
+        self._give_turn(partition)
 
     def drop(self, tps: Iterable[TP]) -> None:
         """Stop tracking these partitions, free their concurrency slots, and ignore their handlers' outcomes."""
@@ -103,6 +131,7 @@ class TrackedPartitions:
             self.buffer.load -= partition.load
             self.buffer.parked -= partition.parked
             self._turns.pop(partition, None)
+            self._withheld.pop(partition, None)
             self._dirty.pop(partition, None)
         for partition in dropped:
             for task in partition.queues.drop(partition):
@@ -273,20 +302,24 @@ class TrackedPartitions:
         self._make_ready(task)
 
     def _give_turn(self, partition: PartitionState) -> None:
-        if partition.ready and not (partition.is_closing or partition.is_held):
+        if partition.ready and not (partition.is_held or partition in self._withheld or partition.is_over):
             self._turns[partition] = None
 
     def is_full(self, tp: TP, capacity: int, now: float) -> bool:
         """Whether the partition has used its part of a buffer with a total weight of `capacity`."""
         return self.buffer.is_full(self._partitions[tp], capacity, len(self._partitions), now)
 
+    def waits_for_slot(self, partition: PartitionState) -> bool:
+        """Whether the partition's ready records wait only for a concurrency slot or the rate limit."""
+        return partition in self._turns
+
     def blocked(self) -> List[TP]:
         """Return the partitions in which failing records have filled the commit metadata or their buffer."""
         found = []
         for tp, each in self._partitions.items():
-            lacks_budget = each.ready and not (each in self._turns or each.is_held or each.is_closing or each.hold)
+            lacks_budget = each.ready and not (each in self._turns or each.is_held or each.hold)
             is_full = lacks_budget or self.buffer.is_parked_full(each, len(self._partitions))
-            if is_full and each.tasks and next(iter(each.tasks.values())).has_failed:
+            if is_full and each not in self._withheld and each.tasks and next(iter(each.tasks.values())).has_failed:
                 found.append(tp)
         return found
 
@@ -305,10 +338,10 @@ class TrackedPartitions:
         """Whether ``commits`` may return anything."""
         return bool(self._dirty)
 
-    def commits(self) -> Dict[TP, Commit]:
-        """Return a Commit for each partition that has changed since its last commit."""
+    def commits(self, excluded: Collection[str] = ()) -> Dict[TP, Commit]:
+        """Return a Commit for each partition that has changed since its last commit, except for some source topics."""
         found = {}
-        for partition in list(self._dirty):
+        for partition in [each for each in self._dirty if each.source[0] not in excluded]:
             metadata = partition.metadata()
             # The metadata shows a later consume() that records may be waiting in retry topics.
             has_retries = partition.delay == NONE and len(partition.queues.partitions) > 1

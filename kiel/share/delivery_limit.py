@@ -20,6 +20,7 @@ log = escaping.logger(__name__)
 # Kafka's default, and its minimum
 DEFAULT_LIMIT = 5
 MIN_LIMIT = 2
+DEFAULT_WINDOW = 2000
 
 # Kafka's config resource types
 BROKER = 4
@@ -27,6 +28,7 @@ GROUP = 32
 
 GROUP_CONFIG = "share.delivery.count.limit"
 BROKER_CONFIG = "group.share.delivery.count.limit"
+WINDOW_CONFIG = "share.partition.max.record.locks"
 
 
 def read_limit(response: DescribeConfigsResponse) -> Union[int, KielError, None]:
@@ -41,14 +43,23 @@ def read_limit(response: DescribeConfigsResponse) -> Union[int, KielError, None]
 
 
 class DeliveryLimit:
-    """``value`` is the group's limit, or Kafka's default. ``is_ready`` means that the first lookup has ended."""
+    """``value`` is the group's limit, or Kafka's default. ``is_ready`` means that the first lookup has ended.
+
+    The same lookup reads ``window``, the number of offsets that a partition delivers from its oldest unfinished one.
+    """
 
     def __init__(self, client: ShareConsumer, tasks: BackgroundTasks, ready: Callable[[], None]) -> None:
         self._client = client
         self._tasks = tasks
         self._ready = ready
         self.value = DEFAULT_LIMIT
+        self.window = DEFAULT_WINDOW
         self.is_ready = False
+
+    def note_window(self, response: DescribeConfigsResponse) -> None:
+        for config in (each for result in response.results for each in result.configs):
+            if config.name.endswith(WINDOW_CONFIG) and (config.value or "").isdecimal():
+                self.window = int(config.value)
 
     def is_last(self, delivery_count: int) -> bool:
         return delivery_count >= self.value
@@ -90,8 +101,9 @@ class DeliveryLimit:
             return errors.exception(errors.named("LEADER_NOT_AVAILABLE").code, "the metadata lists no broker")
         broker_id = cluster.in_turn(GROUP_CONFIG)[0]
         cluster.was_asked(GROUP_CONFIG, broker_id)
-        name, key = (self._client.group_name, GROUP_CONFIG) if kind == GROUP else (str(broker_id), BROKER_CONFIG)
-        resource = DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=[key])
+        name = self._client.group_name if kind == GROUP else str(broker_id)
+        keys = [GROUP_CONFIG, WINDOW_CONFIG] if kind == GROUP else [BROKER_CONFIG, "group." + WINDOW_CONFIG]
+        resource = DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=keys)
         try:
             results = yield self._client.send({broker_id: DescribeConfigsRequest(resources=[resource])})
         except KielError as error:

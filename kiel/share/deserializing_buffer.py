@@ -153,6 +153,7 @@ class DeserializingBuffer:
     def _failed(self, raw: RawSlice, cause: Exception) -> None:
         record = next(raw.records.records())
         on_error = self._client.on_error
+        cause = self._holds.effective_error(cause, on_error)
         kind = classify(cause)
         if kind != BAD_RECORD:
             raw.hold = raw.hold or HoldStatus(self._holds, (record.topic, record.partition), record.offset)
@@ -179,6 +180,8 @@ class DeserializingBuffer:
 
     def _discard(self, raw: RawSlice, error: Optional[Exception]) -> None:
         """Reject the first record, or release it and raise `error`."""
+        if error is None:
+            self._holds.skipped[raw.records.acquisition.tp[0]] += 1
         raw.take(1).acknowledge(REJECT if error is None else RELEASE)
         if error is not None:
             raise callback_errors.as_failure("on_error", error)

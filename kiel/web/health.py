@@ -137,6 +137,10 @@ def _member_problems(consumer: Member, stuck_ms: float) -> Iterable[Problem]:
     processing = health.get("processing")
     for record in processing["stuck_at"] if processing is not None else ():
         yield Problem("the handler for %s is still running after cancellation" % record, is_fatal=True)
+    for each in processing["errors"] if processing is not None else ():
+        if each["seconds"] * 1000 > stuck_ms:
+            what = each["step"] + ("" if each["topic"] is None else " for topic %s" % each["topic"])
+            yield Problem("%s has been failing for %d s; see the log" % (what, each["seconds"]))
     if processing is not None:
         positions = _processing_positions(processing)
     elif isinstance(consumer, ShareConsumer):
@@ -208,7 +212,7 @@ def _processing_positions(processing: Dict[str, Any]) -> Dict[TP, object]:
     """Return each partition's (offset, failures), except during a retry backoff or with the circuit breaker open.
 
     A partition's oldest record can wait for its key only behind a record from a retry topic, whose partition is
-    checked instead.
+    checked instead. A record within the limits of process(), such as `timeout_ms`, is not stalled.
     """
     if processing["is_outage"] or processing["held"]:
         return {}
@@ -216,7 +220,8 @@ def _processing_positions(processing: Dict[str, Any]) -> Dict[TP, object]:
         (topic, partition): (report["oldest"]["offset"], report["oldest"]["attempts"] + report["oldest"]["outages"])
         for topic, held in processing["partitions"].items()
         for partition, report in held.items()
-        if report.get("oldest", {}).get("state") in (RUNNING, WAITING) and not report["oldest"]["waits_for_key"]
+        if report.get("oldest", {}).get("state") in (RUNNING, WAITING)
+        and not (report["oldest"]["waits_for_key"] or report["oldest"]["is_within_limits"])
     }
 
 

@@ -55,8 +55,9 @@ def test_pause_and_backpressure_are_independent(orders):
             consumer.pause("orders", [0])
             buffered = consumer.position("orders", 0)
             release.set()
-            await until(lambda: consumer.health()["processing"]["events"]["done"] >= buffered)
+            await until(lambda: consumer.health()["processing"]["running"] == 0)
             assert consumer.paused("orders") == [0]
+            assert consumer.health()["processing"]["events"]["done"] < buffered
             assert consumer.position("orders", 0) == buffered < BACKLOG
 
             consumer.resume("orders")

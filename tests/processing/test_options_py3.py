@@ -139,7 +139,7 @@ def test_attempt_number_continues_across_retry_topics(orders, logbook, batch_siz
 def test_open_circuit_breaker_logs_advice_and_expires_after_max_open_ms(orders, logbook):
     options = dict(circuit_breaker_threshold=1, circuit_breaker_max_open_ms=100, max_attempts=1)
     run_process(orders, lambda record: 1 / (record.value > 2), 6, 3, keys=3, **options)
-    for text in "or set circuit_breaker_max_open_ms", "failures count again", "dead-letter topic":
+    for text in "or add the error to dont_retry", "failures count again", "dead-letter topic":
         logbook.expect(text)
 
 

@@ -51,7 +51,7 @@ def test_outage_fails_no_record_while_others_are_ignored(orders, logbook, mode, 
         await until(lambda: events(consumer)["done"] == 60 and events(consumer)["failed"] > 2 * keys)
         is_down = False
         await until(lambda: events(consumer)["done"] == 120)
-        assert events(consumer)["put_off"] == 0
+        assert (events(consumer)["put_off"] > 0) == (mode == "retry topics")
         await consumer.close()
         await processing
         assert await dead_letters(orders) == [] and await total_committed(orders) == 120
@@ -140,7 +140,7 @@ def test_opening_breaker_refunds_no_attempt_for_an_outage_error():
         tracker.add(TP, offset, None, b"")
     tasks = tracker.take(0)
     for task in tasks:
-        tracker.failed(task, 0, is_outage=True)
+        tracker.outage([task], 0)
     assert tracker.breaker.is_open and {task.attempts for task in tasks} == {0}
 
 
@@ -162,5 +162,4 @@ def test_outage_inside_an_exception_group_uses_no_attempt_and_logs_once(orders, 
         await processing
 
     asyncio.run(scenario())
-    assert len(logbook.expect("for a batch")) == 1
-    logbook.expect("ValueError: sibling")
+    assert len(logbook.expect("ValueError: sibling")) == 1

@@ -14,6 +14,7 @@ from kiel.processing.backoff_scheduler import BackoffScheduler
 from kiel.processing.committer import TransactionalCommitter
 from kiel.processing.output_records import Message
 from kiel.processing.record_tracker import RecordTracker
+from kiel.processing.recurring_errors import RecurringErrors
 from kiel.processing.transactional_output import Outbox
 from kiel.protocol import errors
 from tests.support.fake_transactional_producer import FakeTransactionalProducer
@@ -50,6 +51,7 @@ class Member:
             self.tracker.source_of,
             lambda: None,
             cluster.fatal_errors.append,
+            lambda step, error: None,
         )
         self.lock = asyncio.Lock()
         for tp in tps:
@@ -137,7 +139,8 @@ def test_cancelled_commit_is_not_repeated():
         member = await new_member(cluster, TPS[:1])
         consumer = SimpleNamespace(auto_commit_interval_ms=1)
         group = SimpleNamespace(name="g", offsets=SimpleNamespace(shortest_refused_text=None))
-        committer = TransactionalCommitter(consumer, group, member.tracker, member.outbox)
+        context = SimpleNamespace(consumer=consumer, group=group, tracker=member.tracker, errors=RecurringErrors("g"))
+        committer = TransactionalCommitter(context, member.outbox)
         await asyncio.ensure_future(member.handle(member.tracker.take(0.0)[:1]))
         committer.wake()
         running = asyncio.ensure_future(committer.run(lambda: None))

@@ -70,9 +70,11 @@ async def test_last_two_deliveries_are_acquired_and_processed_one_at_a_time(queu
     assert calls.started[-1] == (6, [3, 4, 5])
 
 
-@pytest.mark.parametrize("used, order, batch_size", [(3, [0, 1, 2], None), (4, [2, 1, 0], 5)])
+@pytest.mark.parametrize(
+    "used, order, batch_size, rate", [(3, [0, 1, 2], None, None), (4, [2, 1, 0], 5, None), (4, [2, 1, 0], 5, 50)]
+)
 @scenario()
-async def test_last_two_deliveries_of_a_batch_run_serially_in_opposite_orders(queue, used, order, batch_size):
+async def test_last_two_deliveries_of_a_batch_run_serially_in_opposite_orders(queue, used, order, batch_size, rate):
     await queue.put(range(3))
     await raise_delivery_count(queue, used - 1, 3)
     other = await queue.consumer()
@@ -80,7 +82,7 @@ async def test_last_two_deliveries_of_a_batch_run_serially_in_opposite_orders(qu
     await queue.put([3])
     consumer = await queue.consumer()
     calls = RecordingHandler(3)
-    processing = consumer.process(calls, batch_size=batch_size, batch_wait_ms=0)
+    processing = consumer.process(calls, batch_size=batch_size, batch_wait_ms=0, max_records_per_second=rate)
     await until(lambda: calls.started)
     await other.close()
     await until(lambda: len(calls.finished) == 4)

@@ -6,8 +6,8 @@ import pytest
 
 from tests.support import commands, process
 
-COMMITS = "7f657d3", "92f1678", "7a6a3ee"
-FORMAT_2, FORMAT_3, FORMAT_4 = COMMITS
+COMMITS = "7f657d3", "92f1678", "7a6a3ee", "fbe42f62"
+FORMAT_2, FORMAT_3, FORMAT_4 = COMMITS[:3]
 
 
 def export(directory, commit):

@@ -159,8 +159,9 @@ class Processing(Processor):
             key = serialized(key, self._key_serializer, output.topic, True)
         if value is not None:
             value = serialized(value, self._serializer, output.topic)
-        headers = without_id_header(output.headers, self._serializer, False)
-        return output._replace(key=key, message=value, headers=without_id_header(headers, self._key_serializer, True))
+        headers = without_id_header(output.headers, self._serializer, False, output.topic)
+        headers = without_id_header(headers, self._key_serializer, True, output.topic)
+        return output._replace(key=key, message=value, headers=headers)
 
     async def run(self, client_settings: Dict[str, Any]) -> None:
         """Process records until the consumer closes or a fatal error is raised."""
@@ -241,6 +242,10 @@ class Processing(Processor):
     def partitions_resumed(self) -> None:
         if self._runner is not None:
             self._runner.partitions_resumed()
+
+    def until_closed(self, close: Callable[[], asyncio.Future[None]]) -> asyncio.Future[None]:
+        """Call `close`, and return what its caller may wait for."""
+        return close() if self._runner is None else self._runner.until_closed(close)
 
     def retry_topics(self, names: Set[str]) -> Set[str]:
         return set().union(*self._options.names.retry_topics(self._consumer.subscribed, names).values())

@@ -36,14 +36,21 @@ class RetryTopicReader(BaseConsumer):
         callbacks: List[Callable[[str], None]] = self._assignment.on_topic_recreated
         return callbacks
 
-    async def extents(self, tps: Iterable[TP]) -> Dict[TP, Tuple[int, int]]:
-        """Return {(topic, partition): (start offset, end offset)} for the partitions that have a leader."""
+    async def with_leaders(self, tps: Iterable[TP]) -> List[TP]:
+        """Return those of the partitions that have a leader."""
         wanted = list(tps)
         for topic in {topic for topic, _ in wanted}:
             await self.cluster.topic(topic, self.api_timeout_ms)
-        existing = [tp for tp in wanted if self.cluster.leader(*tp) is not None]
+        return [tp for tp in wanted if self.cluster.leader(*tp) is not None]
+
+    async def extents(self, tps: Iterable[TP]) -> Dict[TP, Tuple[int, int]]:
+        """Return {(topic, partition): (start offset, high watermark)} for the partitions that have a leader.
+
+        The last stable offset would omit a committed transaction whose marker has not arrived yet.
+        """
+        existing = await self.with_leaders(tps)
         first = await self._find_offsets(dict.fromkeys(existing, EARLIEST), in_part=True)
-        ends = await self._find_offsets(dict.fromkeys(existing, LATEST), in_part=True)
+        ends = await self._find_offsets(dict.fromkeys(existing, LATEST), in_part=True, uncommitted=True)
         return {tp: (first[tp].offset, ends[tp].offset) for tp in existing if tp in first and tp in ends}
 
     def end(self, tp: TP) -> Optional[int]:

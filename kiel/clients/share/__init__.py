@@ -13,10 +13,11 @@ from kiel import clock, constants, escaping, settings
 from kiel.clients.client import Client
 from kiel.clients.group import PARTING_SECONDS
 from kiel.clients.record_serialization import from_json
+from kiel.clients.serde_arguments import check_deserializer
 from kiel.clients.share import unsupported_settings
 from kiel.cluster import coordinator
 from kiel.consuming.consume_call import closed_error
-from kiel.consuming.deserializer_holds import DeserializerHolds
+from kiel.consuming.deserializer_holds import DeserializerHolds, marks_default_on_error
 from kiel.coordination.subscription import Subscription
 from kiel.exc import CommitFailedError, ConfigurationError, DeadlineError, KielError, UsageError
 from kiel.metrics.latency_histograms import HANDLER
@@ -65,6 +66,7 @@ class ShareConsumer(Client):
     The other arguments are those of :class:`~kiel.clients.client.Client`.
     """
 
+    @marks_default_on_error
     @settings.hints_required
     def __init__(
         self,
@@ -88,8 +90,8 @@ class ShareConsumer(Client):
         if not isinstance(topics, (list, tuple, set, frozenset)) or not topics:
             raise ConfigurationError("topics must be a non-empty list of names; share groups do not support patterns")
         self._subscription = Subscription(topics)
-        self.deserializer = settings.function("deserializer", deserializer) or from_json
-        self.key_deserializer = settings.function("key_deserializer", key_deserializer)
+        self.deserializer = check_deserializer("deserializer", deserializer) or from_json
+        self.key_deserializer = check_deserializer("key_deserializer", key_deserializer)
         self.max_records: int = settings.whole("max_records", max_records, 1, unsupported_settings.MAX_RECORDS)
         self.on_error = on_error if callable(on_error) else settings.one_of("on_error", on_error, ("skip", "raise"))
         self.max_wait_time = settings.number("max_wait_time", max_wait_time, 1)
@@ -142,7 +144,7 @@ class ShareConsumer(Client):
         self._group.member.start()
 
     def close(self, acknowledge: bool = False, timeout_ms: float = 30000) -> asyncio.Future[None]:  # type: ignore[override]
-        """Wait for running ``process()`` handlers, send the acknowledgements, and leave the group.
+        """Leave the group, wait for running ``process()`` handlers, and send the acknowledgements.
 
         The rest of the current batch is released, or accepted if `acknowledge` is true.
         """
@@ -152,6 +154,11 @@ class ShareConsumer(Client):
     @gen.coroutine
     def _close(self, timeout_ms: float, acknowledge: bool = False) -> Any:
         settings.number("timeout_ms", timeout_ms)
+        close = functools.partial(self._release_and_close, timeout_ms, acknowledge)
+        yield close() if self._processing is None else self._processing.until_closed(close)
+
+    @gen.coroutine
+    def _release_and_close(self, timeout_ms: float, acknowledge: bool) -> Any:
         if not self.closing:
             self._close_seconds = timeout_ms / 1000.0
             self._delivery.settle(ACCEPT if acknowledge else RELEASE)
@@ -165,14 +172,16 @@ class ShareConsumer(Client):
 
     @gen.coroutine
     def wind_down(self) -> Any:
-        """Drain the handlers, release the remaining records, and leave the group."""
+        """Leave the group, drain the handlers, and release the remaining records."""
         seconds = self._close_seconds
         began = clock.now()
+        # Locks belong to the share sessions, so other members can have the partitions while the handlers finish.
+        leaving = self._group.member.leave() if self._has_started else None
         if self._processing is not None:
             yield self._processing.drain(began + max(seconds / 2, seconds - PARTING_SECONDS), began + seconds)
         if self._has_started:
             yield self._fetcher.close(began + seconds)
-            yield self._group.member.leave()
+            yield leaving
 
     # -- consuming
 
@@ -302,6 +311,7 @@ class ShareConsumer(Client):
         found: Dict[str, Any] = dict(super().metrics(), consumed={}, acknowledgements=dict(self._fetcher.outcomes))
         for (topic, partition), counts in self._fetcher.consumed.items():
             found["consumed"].setdefault(topic, {})[partition] = dict(counts)
+        found["skipped"] = self._holds.skip_counts(self.subscribed)
         group = self._group
         is_member = self._group.member.is_assigned
         found["group"] = dict(name=group.name, is_member=is_member, rebalances=group.rebalances, commits={})
@@ -322,6 +332,7 @@ class ShareConsumer(Client):
 
     def handle_describe_configs_response(self, response: DescribeConfigsResponse) -> Union[int, KielError, None]:
         """Return the group's delivery limit, the BrokerError, or None if the broker does not report the limit."""
+        self._fetcher.limit.note_window(response)
         return read_limit(response)
 
     def handle_share_group_heartbeat_response(self, response: ShareGroupHeartbeatResponse) -> None:

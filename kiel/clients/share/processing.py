@@ -97,6 +97,10 @@ class ShareProcessing:
         """Stop processing. Return a Future that resolves when every record is acknowledged or released."""
         return futures.resolved(None) if self._runner is None else self._runner.drain(handler_deadline, deadline)
 
+    def until_closed(self, close: Callable[[], asyncio.Future[None]]) -> asyncio.Future[None]:
+        """Call `close`, and return what its caller may wait for."""
+        return close() if self._runner is None else self._runner.until_closed(close)
+
     def health(self) -> Dict[str, Any]:
         return dict(INITIAL_HEALTH) if self._runner is None else self._runner.health()
 

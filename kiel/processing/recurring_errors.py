@@ -1,0 +1,74 @@
+"""Keeps the errors that ``process()`` retries outside handlers, so that health checks see those that never end."""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import Any, Dict, Hashable, List, Optional, Set, Tuple
+
+from kiel import clock, escaping
+from kiel.log_once import INTERVAL_SECONDS, LogOnce
+from kiel.processing.events import summarize
+
+log = escaping.logger(__name__)
+
+# An error has ended if its step is overdue by this long and has not failed again. That covers a request timeout.
+QUIET_SECONDS = 40.0
+
+# The same for an unreadable topic, which is fetched every second
+READABLE_SECONDS = 5.0
+
+
+@dataclasses.dataclass
+class _Recurrence:
+    text: str
+    first_at: float
+    last_at: float
+    expires_at: float
+
+
+class RecurringErrors:
+    """The failing steps, and the topics that a pattern matches but the member may not read."""
+
+    def __init__(self, group: str) -> None:
+        self._group = group
+        self._steps: Dict[Tuple[str, Hashable], _Recurrence] = {}
+        self._unreadable: Dict[str, Tuple[str, float]] = {}  # {topic: (error, expiry)}
+        self._warnings = LogOnce(log, INTERVAL_SECONDS)
+
+    def retrying(
+        self, step: str, error: BaseException, topic: Optional[str] = None, pause: float = 0.0, detail: str = ""
+    ) -> None:
+        """Log and keep the failure of a `step` that is repeated after `pause` seconds. The log prefers `detail`."""
+        now = clock.now()
+        key = step, topic
+        self._steps = {key: each for key, each in self._steps.items() if each.expires_at > now}
+        first_at = self._steps[key].first_at if key in self._steps else now
+        self._steps[key] = _Recurrence(summarize(error), first_at, now, now + pause + QUIET_SECONDS)
+        text = "group %s: %s failed; retrying: %s"
+        self._warnings.warning(text, self._group, step, detail or error, key=(key, type(error)))
+
+    def succeeded(self, step: str, topic: Optional[str] = None) -> None:
+        self._steps.pop((step, topic), None)
+
+    def note_unreadable(self, topic: str, error: BaseException, pause: float) -> None:
+        """Note that reading `topic` was denied. It is fetched again after at most `pause` seconds."""
+        if topic not in self.unreadable():
+            text = "group %s: cannot read topic %s, which matches the pattern; the other topics continue. Grant the "
+            log.warning(text + "Read permission on it, or narrow the pattern: %s", self._group, topic, error)
+        self._unreadable[topic] = summarize(error), clock.now() + pause + READABLE_SECONDS
+
+    def unreadable(self) -> Set[str]:
+        if self._unreadable:
+            now = clock.now()
+            self._unreadable = {topic: each for topic, each in self._unreadable.items() if each[1] > now}
+        return set(self._unreadable)
+
+    def health(self) -> Dict[str, Any]:
+        """Return the ``errors`` and ``unreadable`` entries of the status."""
+        now = clock.now()
+        errors: List[Dict[str, Any]] = [
+            {"step": step, "topic": topic, "error": each.text, "seconds": round(each.last_at - each.first_at, 3)}
+            for (step, topic), each in self._steps.items()
+            if each.expires_at > now
+        ]
+        return {"errors": errors, "unreadable": {topic: self._unreadable[topic][0] for topic in self.unreadable()}}

@@ -1,0 +1,250 @@
+"""A handler can stop its consumer, and an error that never ends stops process() or fails a probe."""
+
+import asyncio
+import re
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from tornado import gen
+
+import kiel
+from kiel import clock
+from kiel.protocol import errors
+from kiel.testing.state.errors import InjectedError
+from kiel.web import health
+from tests.support.processing_helpers import CONSUMER_DEFAULTS, SHORT_BACKOFF, member, total_committed, until
+from tests.support.scripted import ScriptedCluster
+
+DENIED = errors.named("TOPIC_AUTHORIZATION_FAILED").code
+READS = "fetch", "offset_commit", "txn_offset_commit"
+
+
+async def produce(brokers, count):
+    async with kiel.Producer(brokers) as producer:
+        await asyncio.gather(*[producer.produce("orders", value, partition=0) for value in range(count)])
+
+
+def status(consumer):
+    return consumer.health()["processing"]
+
+
+@pytest.mark.embedded
+@pytest.mark.parametrize("caller", ["coroutine", "wait_for", "tornado", "thread", "transaction", "on_failure"])
+def test_handler_closes_its_consumer_and_its_record_is_committed(orders, logbook, caller):
+    handled = []
+
+    async def scenario(pool):
+        await produce(orders, 20)
+        consumer = member(orders)
+        loop = asyncio.get_running_loop()
+
+        def is_last(record):
+            handled.append(record.value)
+            return record.value == 9
+
+        async def close(*_):
+            await (asyncio.wait_for(consumer.close(), 60) if caller == "wait_for" else consumer.close())
+            await asyncio.sleep(0.05)
+
+        async def native(record):
+            if is_last(record):
+                await close()
+
+        @gen.coroutine
+        def tornado(record):
+            yield gen.sleep(0.001)
+            if is_last(record):
+                yield consumer.close()
+
+        def thread(record):
+            if is_last(record):
+                asyncio.run_coroutine_threadsafe(close(), loop).result(60)
+
+        handler, options = {
+            "tornado": (tornado, {}),
+            "thread": (thread, {"executor": pool}),
+            "transaction": (native, {"transactional_id": "billing"}),
+            "on_failure": (lambda record: 1 / (not is_last(record)) and None, {"on_failure": close, "max_attempts": 1}),
+        }.get(caller, (native, {}))
+        await consumer.process(handler, ordering="partition", **options)
+        await consumer.close()
+        assert await total_committed(orders) == 10
+
+    with ThreadPoolExecutor(1) as pool:
+        asyncio.run(scenario(pool))
+    assert handled == list(range(10))
+
+
+@pytest.mark.embedded
+def test_task_that_a_handler_starts_waits_for_the_whole_close(orders):
+    steps = []
+
+    async def scenario():
+        await produce(orders, 1)
+        consumer = member(orders)
+        tasks = []
+
+        async def shut_down():
+            await consumer.close()
+            steps.append("closed")
+
+        async def handle(record):
+            tasks.append(asyncio.ensure_future(shut_down()))
+            await asyncio.sleep(0.5)
+            steps.append("handled")
+
+        await consumer.process(handle)
+        await tasks[0]
+
+    asyncio.run(scenario())
+    assert steps == ["handled", "closed"]
+
+
+@pytest.mark.embedded
+def test_missing_offset_ends_process(orders, logbook):
+    async def scenario():
+        await produce(orders, 3)
+        async with member(orders, auto_offset_reset="none") as consumer:
+            with pytest.raises(kiel.NoOffsetsError, match="no committed offset"):
+                await consumer.process(print)
+
+    asyncio.run(scenario())
+    logbook.expect("process() stopped with an error")
+
+
+def scripted(*topics):
+    cluster = ScriptedCluster()
+    for topic in topics:
+        cluster.topics[topic] = {0: 1}
+        cluster.put_messages(topic, 0, [b"1", b"2"])
+    return cluster
+
+
+def inject(cluster, apis, code, topics):
+    """Fail these topics in every request of `apis`. A code of 0 ends that."""
+    broker = cluster.brokers[0]
+    for api in apis:
+        broker.on(api, (lambda call: broker.usual(call, InjectedError(code, topics))) if code else None)
+
+
+@pytest.mark.parametrize(
+    "api, name, step",
+    [
+        ("fetch", "CORRUPT_MESSAGE", "consuming for topic orders"),
+        ("offset_commit", "INVALID_COMMIT_OFFSET_SIZE", "offset commit"),
+        (None, None, "failure handling (dead-letter topic, retry topic or on_failure) for topic orders"),
+    ],
+)
+def test_error_that_keeps_recurring_fails_readiness_until_it_ends(logbook, api, name, step):
+    is_broken = True
+
+    def on_failure(record, error):
+        if is_broken:
+            raise OSError("the disk is full")
+
+    async def scenario():
+        nonlocal is_broken
+        with scripted("orders") as cluster:
+            if api:
+                inject(cluster, [api], errors.named(name).code, {"orders"})
+            consumer = member(cluster.addresses)
+            handler = (lambda record: None) if api else (lambda record: 1 / 0)
+            processing = consumer.process(handler, max_attempts=1, on_failure=on_failure, **SHORT_BACKOFF)
+
+            def problems():
+                return [each for each in health.problems(consumer, stuck_ms=2000) if "failing" in each.text]
+
+            await until(problems)
+            (problem,) = problems()
+            assert problem.text.startswith(step + " has been failing for ") and not problem.is_fatal
+            assert (name or "the disk is full") in status(consumer)["errors"][0]["error"]
+            is_broken = False
+            inject(cluster, [api] if api else [], 0, ())
+            await until(lambda: not status(consumer)["errors"])
+            await consumer.close()
+            await processing
+
+    asyncio.run(scenario())
+    assert len(logbook.expect("failed; retrying")) == 1
+
+
+@pytest.mark.parametrize("reset", ["earliest", "latest"])
+@pytest.mark.parametrize("transactional_id", [None, "billing"])
+def test_unreadable_match_of_a_pattern_leaves_the_other_topics_running(logbook, transactional_id, reset):
+    handled = []
+
+    async def scenario():
+        with scripted("orders.eu", "orders.secret") as cluster:
+            inject(cluster, READS, DENIED, {"orders.secret"})
+            settings = dict(CONSUMER_DEFAULTS, auto_offset_reset=reset)
+            consumer = kiel.ManagedConsumer(cluster.addresses, "billing", re.compile(r"orders\."), **settings)
+            processing = consumer.process(handled.append, on_failure="skip", transactional_id=transactional_id)
+            offsets = cluster.group("billing").offsets
+            await until(lambda: status(consumer)["unreadable"] and ("orders.eu", 0) in offsets)
+            for end in range(3, 13):
+                started_at = clock.now()
+                cluster.put_messages("orders.eu", 0, [b"3"])
+                await until(lambda end=end: offsets["orders.eu", 0][0] == end)
+                assert clock.now() - started_at < 0.9
+                await asyncio.sleep(1)
+            assert list(status(consumer)["unreadable"]) == ["orders.secret"]
+            assert "TOPIC_AUTHORIZATION_FAILED" in status(consumer)["unreadable"]["orders.secret"]
+            assert health.problems(consumer, stuck_ms=3000) == []
+            inject(cluster, READS, 0, ())
+            cluster.put_messages("orders.secret", 0, [b"3"])
+            await until(lambda: offsets.get(("orders.secret", 0), [0])[0] == 3)
+            assert status(consumer)["unreadable"] == {}
+            await consumer.close()
+            await processing
+
+    asyncio.run(scenario())
+    assert len(logbook.expect("cannot read topic orders.secret")) == 1
+    logbook.allow("offset commit failed")
+
+
+def test_unreadable_listed_topic_ends_process(logbook):
+    async def scenario():
+        with scripted("orders") as cluster:
+            inject(cluster, ["fetch"], DENIED, {"orders"})
+            async with member(cluster.addresses) as consumer:
+                with pytest.raises(kiel.AuthorizationError):
+                    await consumer.process(print, on_failure="skip")
+
+    asyncio.run(scenario())
+    logbook.expect("process() stopped with an error")
+
+
+@pytest.mark.embedded
+@pytest.mark.parametrize(
+    "options", [{"concurrency": 1}, {"max_records_per_second": 0.01}, {"batch_size": 50, "batch_wait_ms": 600000}]
+)
+def test_records_within_the_limits_of_process_pass_both_probes(orders, options):
+    async def scenario():
+        async with kiel.Producer(orders) as producer:
+            await asyncio.gather(*[producer.produce("orders", value, partition=value % 2) for value in range(4)])
+        consumer = member(orders)
+        release = asyncio.Event()
+        processing = consumer.process(lambda record: release.wait(), timeout_ms=3600000, **options)
+        await until(lambda: status(consumer)["running"] + status(consumer)["waiting"] == 4)
+        await asyncio.sleep(1)
+        for _ in range(5):
+            assert health.problems(consumer, stuck_ms=1000) == []
+            await asyncio.sleep(1)
+        release.set()
+        await consumer.close()
+        await processing
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.embedded
+def test_stalled_deserializer_still_fails_liveness(orders, logbook):
+    async def scenario():
+        await produce(orders, 1)
+        consumer = member(orders, deserializer=lambda value: asyncio.Event().wait())
+        processing = consumer.process(print, timeout_ms=3600000)
+        await until(lambda: any(each.is_fatal for each in health.problems(consumer, stuck_ms=1000)))
+        await consumer.close()
+        await processing
+
+    asyncio.run(scenario())
