@@ -34,6 +34,7 @@ DISTURBED = "disturbed"  # the process: it crashed, froze, stalled, was removed 
 OUTAGE = "outage"  # the handlers' dependency
 STALLED = "stalled"  # the deserializer
 PAUSED = "paused"  # the process, which has paused its input
+ENCOUNTER = "encounter"  # a process() member, and what it met; see checks/processing_pairs.py
 FENCED = "fenced"  # the process, which has received FencedError
 STATE_EXPIRED = "producer state expired"  # the topic and partition
 
@@ -42,7 +43,7 @@ SUCCEEDED = "succeeded"
 
 Event = collections.namedtuple("Event", "time actor text is_routine")
 Entry = collections.namedtuple("Entry", "offset record_id state")
-# A record was sent to a retry or dead-letter topic. `kind` is that of the ProcessingEvent.
+# A record was sent to a retry or dead-letter topic, or skipped. `kind` is that of the ProcessingEvent.
 Routing = collections.namedtuple("Routing", "time process record_id kind")
 # An unclean election removed a partition's last records. `before` is its whole Log until then, and `lost` their Log.
 Truncation = collections.namedtuple("Truncation", "time before lost")
@@ -104,7 +105,9 @@ class HandlerCall:
     """`options` are the arguments of process(). `assignment` counts the process's rebalances.
 
     `is_breaker_open` is the circuit breaker's state when the call began. `has_outage_error` means that it failed with
-    one of the ``outage_errors``.
+    one of the ``outage_errors``, and `is_permanent` with a ``dont_retry`` error. `outage` is the kind of outage during
+    which it began. `is_assigned` and `is_paused` are what the application then knew of its records' partitions, and
+    `silent_seconds` is the time since the coordinator had last heard from the process.
     """
 
     process: str
@@ -117,6 +120,11 @@ class HandlerCall:
     outcome: str = PENDING
     is_breaker_open: bool = False
     has_outage_error: bool = False
+    is_permanent: bool = False
+    outage: Optional[str] = None
+    is_assigned: bool = True
+    is_paused: bool = False
+    silent_seconds: float = 0.0
 
 
 @dataclasses.dataclass

@@ -69,6 +69,10 @@ class Process:
 
     # For faults
 
+    def run(self, function, *arguments):
+        """Call `function` as this process, so that the client's reaction is attributed to it."""
+        return self._context.copy().run(function, *arguments)
+
     def cancel(self, call):
         """Cancel one of ``calls`` in this process's context, so that the client's reaction is attributed to it."""
         if self._context.run(call.cancel):

@@ -13,7 +13,6 @@ from tests.simulation.history import (
     FAILED,
     FAULT,
     OUTAGE,
-    PAUSED,
     SUCCEEDED,
     Condition,
     Entry,
@@ -27,7 +26,8 @@ from tests.simulation.request_trace import Batch, Commit, Request
 from tests.simulation.settings import choose
 
 OPTIONS = dict(ordering="key", circuit_breaker_threshold=2, max_records_per_second=None)
-OPTIONS.update(concurrency=10, has_small_buffer=False, transactional_id=None)
+OPTIONS.update(concurrency=10, has_small_buffer=False, transactional_id=None, circuit_breaker_max_open_ms=None)
+OPTIONS.update(executor=None, on_failure="dead-letter")
 
 
 def call(job_id, at, outcome=SUCCEEDED, attempt=1, **options):
@@ -113,9 +113,33 @@ def test_open_circuit_breaker_must_not_delay_a_new_key(at, found):
     assert kinds(history, processing.breaker_delays_no_first_attempt) == found
 
 
-@pytest.mark.parametrize("process, found", [("member", {"paused record handled"}), ("other", set())])
-def test_paused_member_must_not_handle_new_records(process, found):
-    assert violations([call(0, 1), call(1, 3)], conditions=[Condition(PAUSED, process, -1, 2)]) == found
+@pytest.mark.parametrize(
+    "state, found",
+    [
+        ({"silent_seconds": 3}, set()),
+        ({"silent_seconds": 7}, {"record handled without a session"}),
+        ({"is_paused": True}, {"paused record handled"}),
+        ({"is_assigned": False}, {"unassigned record handled"}),
+    ],
+)
+def test_handler_behind_a_closed_gate_is_a_violation(state, found):
+    assert violations([dataclasses.replace(call(0, 1), **state), call(1, 2)]) == found
+
+
+@pytest.mark.parametrize("is_permanent, found", [(False, set()), (True, {"permanent error retried"})])
+def test_retry_after_a_permanent_error_is_a_violation(is_permanent, found):
+    failed = dataclasses.replace(call(0, 1, FAILED), is_permanent=is_permanent)
+    assert violations([failed, call(0, 2, attempt=2), call(1, 3)]) == found
+
+
+@pytest.mark.parametrize("retried, found", [([[0, 1]], set()), ([[0], [1]], {"outage split a batch"})])
+def test_batch_that_is_split_by_its_first_outage_error_is_a_violation(retried, found):
+    def batch(ids, at, outcome):
+        made = call(0, at, outcome, circuit_breaker_threshold=None)
+        return dataclasses.replace(made, record_ids=ids, has_outage_error=outcome == FAILED)
+
+    calls = [batch([0, 1], 1, FAILED)] + [batch(ids, at, SUCCEEDED) for at, ids in enumerate(retried, 2)]
+    assert violations(calls) == found
 
 
 # Commits

@@ -5,7 +5,7 @@ import itertools
 import math
 
 from tests.simulation.checks.exemptions import faults_during, is_disturbed
-from tests.simulation.checks.processing_commits import committed_writes, is_retry_topic
+from tests.simulation.checks.processing_commits import committed_writes, is_retry_topic, skipped
 from tests.simulation.history import APPLIED, DISTURBED, FAILED, OUTAGE, PAUSED, STALLED, SUCCEEDED, Violation
 
 # The rate limiter allows a burst of this length, which includes a few iterations between admission and handler call.
@@ -13,6 +13,8 @@ BURST_SECONDS = 0.02 + 0.03
 # A fetch, a commit interval and a few round trips. It is less than the retry delay of a key that has not recovered.
 PROMPT_SECONDS = 0.65
 MAX_TRANSACTIONAL_LATENCY = 0.01
+# The simulated clock advances with each reading, also between the gate and the handler.
+CLOCK_SECONDS = 0.005
 
 
 def _calls_by_process(history):
@@ -23,15 +25,15 @@ def _calls_by_process(history):
 
 
 def _outcomes_are_timed(call):
-    """With transactions, a call succeeds only when its output is acknowledged, some time after its ``ended_at``."""
-    return call.options["transactional_id"] is None
+    """kiel learns an outcome after its ``ended_at`` from an executor, or once transactional output is acknowledged."""
+    return call.options["transactional_id"] is None and call.options["executor"] is None
 
 
 def every_job_is_finished(history):
     handled = {each for call in history.calls if call.outcome == SUCCEEDED for each in call.record_ids}
     if history.jobs:
         yield APPLIED
-    for job_id in sorted(history.jobs.keys() - handled - history.dead_letters):
+    for job_id in sorted(history.jobs.keys() - handled - history.dead_letters - skipped(history).keys()):
         yield Violation("record not handled", f"r{job_id} neither succeeded nor is in the dead-letter topic")
 
 
@@ -49,7 +51,7 @@ def keys_keep_their_order(history):
     """A record may be redelivered, but never starts before the older records of its key have finished once."""
     finished = collections.defaultdict(lambda: math.inf)
     ends = [(each, call.ended_at) for call in history.calls if call.outcome == SUCCEEDED for each in call.record_ids]
-    ends += [(each.record_id, each.time) for each in history.routings if each.kind == "dead_lettered"]
+    ends += [(each.record_id, each.time) for each in history.routings if each.kind != "put_off"]
     for job_id, time in ends:
         finished[job_id] = min(time, finished[job_id])
     previous = {}
@@ -81,10 +83,21 @@ def _outage_calls(history):
     for outage in (each for each in history.conditions if each.kind == OUTAGE):
         groups = collections.defaultdict(list)
         for call in history.calls:
+            if call.options["circuit_breaker_threshold"] is None or call.options["circuit_breaker_max_open_ms"]:
+                # docs/processing_reference.rst: "After that time, failures use attempts until the next success".
+                continue
             if outage.start < call.began_at < outage.end and len(call.record_ids) == 1 and call.outcome == FAILED:
                 groups[call.process, call.assignment].append(call)
         for calls in groups.values():
             yield outage, calls, [call for call in calls if first[call.record_ids[0]] is call and call.attempt == 1]
+
+
+def _is_partial_outage(history, routing, call):
+    """Whether the record went to a retry topic under docs/processing.rst's rule "while other records succeed"."""
+    own = [each for each in history.calls if each.process == call.process and each.began_at <= routing.time]
+    first = next(each for each in own if each.has_outage_error and routing.record_id in each.record_ids or each is call)
+    has_success = any(each.outcome == SUCCEEDED and each.began_at >= first.ended_at for each in own)
+    return routing.kind == "put_off" and call.has_outage_error and has_success
 
 
 def outage_exhausts_no_record(history):
@@ -102,6 +115,7 @@ def outage_exhausts_no_record(history):
                 and call.began_at < routing.time
             ]
             is_in_outage = record_calls and record_calls[-1] in calls and routing.time < outage.end
+            is_in_outage = is_in_outage and not _is_partial_outage(history, routing, record_calls[-1])
             if is_in_outage and first_attempts[threshold - 1].began_at < record_calls[-1].ended_at < routing.time:
                 yield Violation("outage exhausted a record", f"r{routing.record_id} was {routing.kind}")
 
@@ -141,7 +155,8 @@ def outage_errors_use_no_attempts(history):
             end = math.inf if following is None else following.began_at
             for each in history.routings:
                 if (each.process, each.record_id) == (call.process, job_id) and call.ended_at <= each.time < end:
-                    if not is_disturbed(history, call.process, calls[0].began_at, each.time):
+                    is_excused = is_disturbed(history, call.process, calls[0].began_at, each.time)
+                    if not (is_excused or _is_partial_outage(history, each, call)):
                         yield Violation("outage error exhausted a record", f"r{job_id} was {each.kind}")
             if following is None or job_id in copied or len(following.record_ids) > 1:
                 continue
@@ -157,6 +172,9 @@ def only_new_failures_open_the_breaker(history):
     This checks the first opening. Records that were suspended in an outage may cause later ones.
     """
     for process, calls in _calls_by_process(history).items():
+        if calls[0].options["on_failure"] == "raise":
+            # Each call of process() has a new circuit breaker.
+            continue
         earlier = list(itertools.takewhile(lambda call: not call.is_breaker_open, calls))
         # The breaker opened after the last of these calls began.
         proven = [call for call in earlier if call.outcome == SUCCEEDED and call.ended_at < earlier[-1].began_at]
@@ -165,16 +183,24 @@ def only_new_failures_open_the_breaker(history):
         yield APPLIED
         first_success_at = min(call.ended_at for call in proven)
         last_proven_at = max(call.began_at for call in proven)
-        failed = [call for call in earlier if call.outcome == FAILED and len(call.record_ids) == 1]
-        new = {call.record_ids[0] for call in failed if call.attempt == 1 or call.ended_at <= first_success_at}
-        suspected = new.intersection(call.record_ids[0] for call in failed if call.ended_at >= last_proven_at)
+        # A call that timed out stays pending. Only an outage error counts for each record of a batch.
+        failed = [call for call in earlier if call.outcome != SUCCEEDED]
+        failed = [
+            (each, call)
+            for call in failed
+            for each in call.record_ids
+            if call.has_outage_error or len(call.record_ids) == 1
+        ]
+        new = {each for each, call in failed if call.attempt == 1 or call.ended_at <= first_success_at}
+        new |= {each for each, call in failed if call.has_outage_error and len(call.record_ids) > 1}
+        suspected = new.intersection(each for each, call in failed if call.ended_at >= last_proven_at)
         if len(suspected) < calls[0].options["circuit_breaker_threshold"]:
             yield Violation("breaker opened without an outage", f"{process} after {len(suspected)} new failures")
 
 
 def dead_letters_have_failed(history):
     """Only a crash or a lost partition can use attempts without a failed call."""
-    failed = {each for call in history.calls if call.outcome == FAILED for each in call.record_ids}
+    failed = {each for call in history.calls if call.outcome != SUCCEEDED for each in call.record_ids}
     routed_at = {each.record_id: each.time for each in history.routings if each.kind == "dead_lettered"}
     for job_id in sorted(history.dead_letters):
         period = history.jobs[job_id].produced_at, routed_at.get(job_id, math.inf)
@@ -226,18 +252,61 @@ def breaker_delays_no_first_attempt(history):
                     )
 
 
-def pause_holds_back_new_records(history):
-    """process() never resumes what the application has paused."""
-    for pause in (each for each in history.conditions if each.kind == PAUSED):
-        new = {job.id for job in history.jobs.values() if pause.start < job.produced_at < pause.end}
-        if new:
-            yield APPLIED
-        for call in history.calls:
-            if call.began_at < pause.end and new.intersection(call.record_ids):
-                if call.process == pause.subject:
-                    yield Violation("paused record handled", f"{call.process} at {call.began_at:.3f}")
-                # Another member may send the record to a retry topic, which is not paused.
-                new.difference_update(call.record_ids)
+def handlers_start_behind_an_open_gate(history):
+    """A handler starts only if its partition is assigned and not paused, and the member's session is valid."""
+    for call in history.calls:
+        yield APPLIED
+        text = f"{call.process} started {call.record_ids} at {call.began_at:.3f}"
+        if call.is_paused:
+            yield Violation("paused record handled", text)
+        if not call.is_assigned:
+            yield Violation("unassigned record handled", text)
+        if call.silent_seconds > history.settings.consumer["session_timeout_ms"] / 1000 + CLOCK_SECONDS:
+            yield Violation("record handled without a session", text)
+
+
+def _consecutive_calls(history):
+    """Yield (job id, call, the next call with that job) where both belong to the same assignment of a process."""
+    last = {}
+    for call in history.calls:
+        for job_id in call.record_ids:
+            before = last.get(job_id)
+            last[job_id] = call
+            if before is not None and (before.process, before.assignment) == (call.process, call.assignment):
+                yield job_id, before, call
+
+
+def permanent_errors_are_not_retried(history):
+    """A ``dont_retry`` error ends its record's attempts, also if a library has wrapped it."""
+    if any(call.is_permanent for call in history.calls):
+        yield APPLIED
+    for job_id, before, call in _consecutive_calls(history):
+        if before.is_permanent and len(before.record_ids) == 1:
+            if not is_disturbed(history, call.process, history.jobs[job_id].produced_at, call.began_at):
+                yield Violation("permanent error retried", f"r{job_id} at {call.began_at:.3f}")
+
+
+def outages_keep_batches_together(history):
+    """In a full outage, the first retry of a batch is a batch, unless the circuit breaker probes."""
+    first = {}
+    for call in history.calls:
+        for job_id in call.record_ids:
+            first.setdefault(job_id, call)
+    for job_id, before, call in _consecutive_calls(history):
+        is_new = len(before.record_ids) > 1 and all(first[each] is before for each in before.record_ids)
+        is_limited = call.options["circuit_breaker_threshold"] or call.options["max_records_per_second"]
+        if is_new and before.has_outage_error and job_id == before.record_ids[0] and not is_limited:
+            if before.attempt == call.attempt == 1 and len(call.record_ids) > 1:
+                yield APPLIED
+            elif not _may_be_alone(history, job_id, before, call):
+                yield Violation("outage split a batch", f"r{job_id} at {call.began_at:.3f}")
+
+
+def _may_be_alone(history, job_id, before, call):
+    """Full batches may leave one record over, and a crash makes a member run records one at a time."""
+    others = [each for each in history.calls if each.process == call.process and each not in (before, call)]
+    has_others = any(before.began_at <= each.ended_at and each.began_at <= call.began_at for each in others)
+    return has_others or is_disturbed(history, call.process, history.jobs[job_id].produced_at, call.began_at)
 
 
 def rate_limit_holds(history):
@@ -263,6 +332,8 @@ CHECKS = (
     dead_letters_have_failed,
     busy_key_recovers,
     breaker_delays_no_first_attempt,
-    pause_holds_back_new_records,
+    handlers_start_behind_an_open_gate,
+    permanent_errors_are_not_retried,
+    outages_keep_batches_together,
     rate_limit_holds,
 )

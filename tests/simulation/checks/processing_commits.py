@@ -8,8 +8,8 @@ import zlib
 
 from kiel.protocol.records import varints
 from tests.simulation import request_trace
-from tests.simulation.checks.exemptions import AFTERMATH_SECONDS, is_disturbed
-from tests.simulation.history import APPLIED, COMMITTED, FROZEN, SUCCEEDED, Violation, format_ids
+from tests.simulation.checks.exemptions import is_disturbed
+from tests.simulation.history import APPLIED, COMMITTED, SUCCEEDED, Violation, format_ids
 
 METADATA_PREFIX = "kiel1:"
 
@@ -48,6 +48,11 @@ def is_retry_topic(topic):
     return topic.startswith("retry.")
 
 
+def skipped(history):
+    """Return {job id: when `on_failure` first skipped it}."""
+    return {each.record_id: each.time for each in reversed(history.routings) if each.kind == "skipped"}
+
+
 def _is_transactional(history):
     return any(call.options["transactional_id"] for call in history.calls)
 
@@ -69,6 +74,7 @@ def _copies(history):
 def _finish_times(history):
     """Return {job id: time}. With transactions, only a committed output or dead letter finishes a job."""
     ends = [(job_id, copy.time) for job_id, _, copy in committed_writes(history) if not is_retry_topic(copy.topic)]
+    ends += skipped(history).items()
     for call in () if _is_transactional(history) else history.calls:
         ends += [(job_id, call.ended_at) for job_id in call.record_ids if call.outcome == SUCCEEDED]
     return dict(sorted(ends, key=lambda each: -each[1]))
@@ -143,7 +149,7 @@ def jobs_have_one_result(history):
         results = [log.entries for log in history.written if not is_retry_topic(log.topic)]
         counts = collections.Counter(each.record_id for each in itertools.chain(*results) if each.state == COMMITTED)
         for job_id in history.jobs:
-            if counts[job_id] != 1:
+            if counts[job_id] > 1 or not (counts[job_id] or job_id in skipped(history)):
                 kind = "output duplicated" if counts[job_id] else "output lost"
                 yield Violation(kind, f"r{job_id} has {counts[job_id]} committed results")
 
@@ -170,9 +176,6 @@ def finished_jobs_are_not_repeated(history):
 
 
 def _may_repeat(history, job_id, copies, first, success, repeat):
-    # A member that thaws may start records that it had before it lost their partition.
-    if repeat.process in history.subjects(FROZEN, repeat.began_at - AFTERMATH_SECONDS, repeat.began_at):
-        return True
     if len(copies) == 1:
         return is_disturbed(history, success.process, success.ended_at, repeat.began_at)
     writers = {request.process for each, request, _ in committed_writes(history) if each == job_id}

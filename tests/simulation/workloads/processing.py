@@ -1,14 +1,14 @@
 """A consumer group runs process() through downstream outages, deploys that change its settings, and clock steps."""
 
 import asyncio
-import collections
 import contextlib
-import contextvars
 import functools
 import itertools
 
 import kiel
 from kiel.web import health
+from tests.simulation import situations
+from tests.simulation.checks import processing_pairs as pairs
 from tests.simulation.checks.exemptions import faults_during
 from tests.simulation.cluster import read_entries
 from tests.simulation.faults.producing import rejected_offsets
@@ -17,12 +17,11 @@ from tests.simulation.history import (
     ACKNOWLEDGED,
     COMMITTED,
     DISTURBED,
-    FAILED,
+    ENCOUNTER,
     OUTAGE,
     PAUSED,
     STALLED,
     SUCCEEDED,
-    HandlerCall,
     Job,
     Log,
     Routing,
@@ -32,42 +31,38 @@ from tests.simulation.history import (
 from tests.simulation.process import supervise
 from tests.simulation.request_trace import RequestTrace
 from tests.simulation.workloads.groups import GROUP, INPUT, OUTPUT, connect_consumer
+from tests.simulation.workloads.processing_handlers import (
+    CRASHING,
+    FLAKY,
+    HEALTHY,
+    IGNORED,
+    POISON,
+    SLOW,
+    THROTTLED,
+    DependencyDown,
+    Handlers,
+    Member,
+)
 from tests.simulation.workloads.transactions import record_fencing
-
-# Kinds of job. FLAKY fails until it reaches a retry topic, and THROTTLED until it has asked for a long backoff.
-# The handler returns early for IGNORED, even during an outage, which misleads the circuit breaker.
-HEALTHY = "healthy"
-SLOW = "slow"
-FLAKY = "flaky"
-THROTTLED = "throttled"
-POISON = "poison"
-CRASHING = "crashing"
-IGNORED = "ignored"
 
 # Each crash costs a session timeout.
 CATCH_UP_SECONDS = 110
 CLOCK_STEP_SECONDS = 3600
 STUCK_SECONDS = 3
-THROTTLE_MS = 5000
 MAX_DELAY_MS = 2000
 BUSY_KEY = b"busy"
-DEAD_LETTERS = f"dlq.{GROUP}.{INPUT}"
 SMALL_BUFFER_BYTES = 2**12
 BACKLOG_RECORDS = 50
 FAVOURED_FAULTS = ("eviction_in_commit", "freeze")
 # process() must not change these.
 CONSUMER_SETTINGS = ("autocommit", "auto_commit_interval_ms", "max_bytes", "max_wait_time", "prefetch_bytes")
+# The requests that renew a session
+GROUP_APIS = ("heartbeat", "join_group", "sync_group", "consumer_group_heartbeat")
 
-_is_in_handler = contextvars.ContextVar("is_in_handler", default=False)
-
-
-class DependencyDown(ConnectionError):
-    """Some services list this in ``outage_errors``."""
+DEAD_LETTER_REFUSED = situations.declare("process() ended because a dead letter was too large")
 
 
 async def run(world):
-    RequestTrace(world, GROUP).start()
-    world.cluster.state.ensure_topic(OUTPUT, 2)
     await Service(world).run()
 
 
@@ -77,6 +72,7 @@ class Service:
     def __init__(self, world):
         self._world = world
         self._history = world.history
+        self._now = world.now
         random = world.random("service")
         self._random = random
         self._kinds = [HEALTHY] * 20 + random.choice([[], [SLOW] * 4, [SLOW, FLAKY, POISON], [FLAKY, THROTTLED]])
@@ -84,29 +80,38 @@ class Service:
         self._orderings = random.choice([["key"], ["key"], ["key", "partition"], ["key", "unordered"]])
         wants_transactions = random.random() < 0.3 or "eviction_in_commit" in world.settings.faults
         self._is_transactional = wants_transactions and world.settings.kafka != "2.4"
-        self._crashes = random.choice([0] * 6 + [1, 6])
+        self._handlers = Handlers(world, crashes=random.choice([0] * 6 + [1, 6]))
         self._outage_errors = world.random("outage errors").choice([(), (), (DependencyDown,)])
-        self._failures = collections.Counter()
         # {member: the arguments of its latest process() call}
         self._options = {}
         self._should_pause = False
-        self._is_down = False
+        self._members = []
+        self._retired = set()
+        self._late_members = []
         self._can_deserialize = asyncio.Event()
         self._can_deserialize.set()
         self._finished = asyncio.Event()
 
-    async def run(self):
-        world = self._world
+    def _work(self):
+        """Return the coroutines of the input, the members and the application's own faults."""
         random = self._random
         faults = [self._outage, self._outage, self._deploy, self._clock_step, self._deserializer_stall, self._pause]
         chosen = random.sample(faults, random.randint(1, len(faults))) + [self._abort] * self._is_transactional
-        delays = [0] + [random.uniform(0, world.faults_end_at) for _ in range(random.choice([0, 0, 1, 2]))]
-        await asyncio.gather(
+        delays = [0] + [random.uniform(0, self._world.faults_end_at) for _ in range(random.choice([0, 0, 1, 2]))]
+        return [
             self._feed(),
             *(self._repeat(each) for each in dict.fromkeys(chosen)),
             *(self._run_member(f"member{number}", each) for number, each in enumerate(delays)),
-        )
-        self._history.dead_letters = self._committed_ids(DEAD_LETTERS)
+        ]
+
+    async def run(self):
+        world = self._world
+        RequestTrace(world, GROUP).start()
+        world.cluster.state.ensure_topic(OUTPUT, 2)
+        world.cluster.on_response.append(self._note_group_request)
+        await asyncio.gather(*self._work())
+        await asyncio.gather(*self._late_members)
+        self._history.dead_letters = self._dead_letters()
         self._history.written = [
             Log(topic, partition, read_entries(world.cluster.state.log(topic, partition)))
             for topic, partition in world.cluster.partitions()
@@ -127,7 +132,7 @@ class Service:
     @contextlib.contextmanager
     def _dependency_down(self):
         self._history.log("fault", "the dependency is down")
-        with overridden(self, "_is_down", True), self._history.during(OUTAGE, "dependency"):
+        with overridden(self._handlers, "is_down", True), self._history.during(OUTAGE, "dependency"):
             yield
         self._history.log("fault", "over: the dependency is down")
 
@@ -152,17 +157,33 @@ class Service:
         self._history.log("fault", f"the wall clock steps by {step} s")
         self._world.network.loop.wall_clock_offset += step
 
-    async def _deserializer_stall(self, random):
+    @contextlib.contextmanager
+    def _deserializer_stalled(self):
         self._history.log("fault", "the deserializer stalls")
         self._can_deserialize.clear()
         with self._history.during(STALLED, "deserializer"):
-            await self._world.sleep(random.uniform(0.2, 2))
+            yield
         self._can_deserialize.set()
 
-    async def _pause(self, random):
-        """Make the members pause at their next poll."""
+    async def _deserializer_stall(self, random):
+        with self._deserializer_stalled():
+            await self._world.sleep(random.uniform(0.2, 2))
+
+    @contextlib.contextmanager
+    def _pausing(self):
+        """Make the running members pause now, and others once they have started."""
         with overridden(self, "_should_pause", True):
+            self._follow_pauses()
+            yield
+        self._follow_pauses()
+
+    async def _pause(self, random):
+        with self._pausing():
             await self._world.sleep(random.uniform(0.5, 3))
+
+    def _note_group_request(self, channel, call, response):
+        if call.api in GROUP_APIS:
+            self._handlers.heard_at[channel.connection.socket.process] = self._world.now()
 
     # Input
 
@@ -183,7 +204,7 @@ class Service:
     async def _feed(self):
         world = self._world
         random = self._random
-        if self._crashes:
+        if self._handlers.crashes:
             self._append(random.choice(self._keys), CRASHING)
         while not world.have_faults_ended:
             for _ in range(random.choice([1, 3, 25])):
@@ -239,7 +260,11 @@ class Service:
     def _committed_ids(self, topic):
         return {entry.record_id for entry in self._world.cluster.read_topic(topic) if entry.state == COMMITTED}
 
-    async def _catch_up(self, seconds):
+    def _dead_letters(self):
+        topics = [topic for topic in self._world.cluster.state.topics if topic.startswith("dlq.")]
+        return set().union(*map(self._committed_ids, topics))
+
+    async def _catch_up(self, seconds, interval=1):
         """New records keep arriving, because only a successful call closes the circuit breaker."""
         history = self._history
         deadline = self._world.now() + seconds
@@ -247,21 +272,24 @@ class Service:
         for number in itertools.count():
             handled = {each for call in history.calls if call.outcome == SUCCEEDED for each in call.record_ids}
             finished = self._committed_ids(OUTPUT) if self._is_transactional else handled
-            finished |= self._committed_ids(DEAD_LETTERS)
+            finished |= self._dead_letters() | {each.record_id for each in history.routings if each.kind == "skipped"}
             if set(history.jobs) <= finished:
                 return True
             if self._world.now() > deadline:
                 history.violate("no recovery", f"r{min(set(history.jobs) - finished)} is unfinished after {seconds} s")
                 return False
-            if not awaited <= finished:
+            if not awaited <= finished and (number * interval) % 1 == 0:
                 self._append(b"new %d" % number)
-            await asyncio.sleep(1)
+            await asyncio.sleep(interval)
 
     # Members
 
     async def _run_member(self, name, delay):
         await self._world.sleep(delay)
         await supervise(self._world, name, functools.partial(self._main, name))
+
+    def _start_member(self, name):
+        self._late_members.append(asyncio.ensure_future(self._run_member(name, 0)))
 
     def _choose_options(self, name, pick):
         # Poison records at the head of every partition would look like an outage forever.
@@ -280,15 +308,25 @@ class Service:
             max_records_per_second=pick([None, None, 40]),
             transactional_id=name if self._is_transactional else None,
             serializer=bytes if self._is_transactional else None,
+            timeout_ms=300000,
+            dont_retry=(),
+            on_failure="dead-letter",
+            executor=None,
+            retry_topic=None,
+            dead_letter_topic=None,
+            circuit_breaker_max_open_ms=None,
+            is_on_event_async=False,
         )
 
     async def _main(self, name, process):
+        if name in self._retired:
+            return
         options = self._choose_options(name, process.random.choice)
-        process.log(f"starts with {options}")
-        assignments = []
+        process.log(f"starts with {dict(options, executor=bool(options['executor']))}")
         has_small_buffer = process.random.random() < 1 / 3
         self._options[name] = dict(options, has_small_buffer=has_small_buffer)
-        consumer = await connect_consumer(
+        member = Member(process, self._options[name])
+        member.consumer = await connect_consumer(
             process,
             [INPUT],
             deserializer=self._deserialize,
@@ -296,29 +334,86 @@ class Service:
             auto_commit_interval_ms=100,
             prefetch_bytes=SMALL_BUFFER_BYTES if has_small_buffer else 2**24,
             max_bytes=2**11,
+            pre_rebalance_callback=functools.partial(self._revoked, member),
+            post_rebalance_callback=functools.partial(self._assigned, member),
         )
-        consumer.post_rebalance_callback = lambda *_: assignments.append(None)
-        handler = functools.partial(self._handle, process, consumer, self._options[name], assignments)
+        self._members.append(member)
+        process.stopping.add_done_callback(lambda _: self._note_if_pending(member, pairs.CLOSE))
+        try:
+            while await self._process_records(member, options):
+                member.assignment += 1
+        except kiel.KielError as error:
+            record_fencing(process, error)
+            if "max.message.bytes" in str(error) and "dead_letter_limit" in faults_during(self._history, self._now()):
+                self._history.reach(DEAD_LETTER_REFUSED)
+                process.close(10000)
+            if not (process.stopping.done() or isinstance(error, (kiel.AuthorizationError, kiel.FencedError))):
+                self._history.violate("process() ended", f"{process.name}: {error!r}")
+            raise
+        finally:
+            self._members.remove(member)
+
+    async def _process_records(self, member, options):
+        """Run process() until it ends. Return whether to call it again, after on_failure="raise" has ended it."""
+        process = member.process
+        consumer = member.consumer
         settings = [getattr(consumer, each) for each in CONSUMER_SETTINGS]
-        running = consumer.process(handler, on_event=functools.partial(self._record_event, process), **options)
-        pause = None
+        arguments = dict(options, on_event=functools.partial(self._record_event, member))
+        del arguments["is_on_event_async"]
+        if options["on_failure"] == "callback":
+            arguments["on_failure"] = lambda record, error: asyncio.sleep(0.01)
+        running = consumer.process(functools.partial(self._handlers.handle, member), **arguments)
         while not (running.done() or self._finished.is_set() or process.stopping.done()):
             await asyncio.wait([running, process.stopping], timeout=1, return_when=asyncio.FIRST_COMPLETED)
             self._probe_liveness(process, consumer)
             if not (process.stopping.done() or running.done()):
-                self._check_consumer(process, consumer, settings, pause is not None)
-                pause = self._follow_pause(process, consumer, pause)
+                self._check_consumer(process, consumer, settings, member.pause is not None)
+                self._follow_pauses()
             if self._world.have_faults_ended and POISON in self._kinds and options["ordering"] == "partition":
                 process.close(10000)
         if not (running.done() or process.stopping.done()):
             await consumer.close()
-        try:
-            await running
-        except kiel.KielError as error:
-            record_fencing(process, error)
-            if not (process.stopping.done() or isinstance(error, (kiel.AuthorizationError, kiel.FencedError))):
-                self._history.violate("process() ended", f"{process.name}: {error!r}")
-            raise
+        await asyncio.wait([running])
+        if options["on_failure"] != "raise" or not self._is_record_error(running.exception()):
+            return await running
+        self._history.mark(ENCOUNTER, (process.name, pairs.RAISED))
+        if self._is_transactional:
+            # The end of process() cancels the calls whose output is still in flight.
+            self._history.mark(DISTURBED, process.name)
+        failed = [call for call in self._history.calls if call.process == process.name and call.outcome != SUCCEEDED]
+        self._handlers.repaired.update(each for call in failed for each in call.record_ids)
+        await asyncio.sleep(0.1)
+        return not (process.stopping.done() or consumer.closing)
+
+    @staticmethod
+    def _is_record_error(error):
+        is_handler_error = isinstance(error, (kiel.Retry, kiel.HandlerTimeoutError)) or "retries exhausted" in str(
+            error
+        )
+        return is_handler_error or not (error is None or isinstance(error, kiel.KielError))
+
+    def _assigned(self, member, consumer, old, new):
+        member.assignment += 1
+        member.partitions = {partition for _, partition in new}
+
+    def _revoked(self, member, consumer, revoked):
+        partitions = {partition for _, partition in revoked}
+        member.partitions -= partitions
+        started = {each for call in self._history.calls for each in call.record_ids}
+        jobs = [job for job in self._history.jobs.values() if job.id not in started]
+        if not consumer.closing and any(job.partition in partitions for job in jobs):
+            self._history.mark(ENCOUNTER, (member.process.name, pairs.REVOCATION))
+
+    def _note_if_pending(self, member, event):
+        status = member.consumer.health().get("processing")
+        if status is not None and status["running"] + status["waiting"] + status["retrying"]:
+            self._history.mark(ENCOUNTER, (member.process.name, event))
+
+    def _note_expired_sessions(self):
+        for member in self._members:
+            silence = self._now() - self._handlers.heard_at.get(member.process, self._now())
+            if silence > self._world.settings.consumer["session_timeout_ms"] / 1000:
+                self._note_if_pending(member, pairs.SESSION_EXPIRY)
 
     def _check_consumer(self, process, consumer, settings, is_paused):
         if [getattr(consumer, each) for each in CONSUMER_SETTINGS] != settings:
@@ -327,18 +422,22 @@ class Service:
         if paused and not is_paused:
             self._history.violate("pause changed", f"{process.name} has paused {paused}")
 
-    def _follow_pause(self, process, consumer, pause):
-        """Pause or resume the input. Take and return the Condition of the member's pause, or None."""
-        if self._should_pause and pause is None:
-            process.log("pauses")
-            consumer.pause(INPUT)
-            return self._history.begin(PAUSED, process.name)
-        if pause is not None and not self._should_pause:
-            process.log("resumes")
-            consumer.resume(INPUT)
-            pause.end = self._world.now()
-            return None
-        return pause
+    def _follow_pauses(self):
+        """Pause or resume each running member's input, unless it already has."""
+        for member in self._members:
+            process = member.process
+            if process.stopping.done() or process.is_frozen or member.consumer.closing:
+                continue
+            if self._should_pause and member.pause is None:
+                process.log("pauses")
+                process.run(member.consumer.pause, INPUT)
+                member.pause = self._history.begin(PAUSED, process.name)
+                self._note_if_pending(member, pairs.PAUSE)
+            elif member.pause is not None and not self._should_pause:
+                process.log("resumes")
+                member.pause.end = self._now()
+                member.pause = None
+                process.run(member.consumer.resume, INPUT)
 
     def _probe_liveness(self, process, consumer):
         """Without broker faults and handler calls, records wait only for a backoff or a retry delay."""
@@ -359,57 +458,13 @@ class Service:
 
         return record_id(value) if self._can_deserialize.is_set() else later()
 
-    def _record_event(self, process, event):
-        if event.kind in ("put_off", "dead_lettered") and event.error is not None and not process.has_crashed:
+    def _record_event(self, member, event):
+        process = member.process
+        if event.kind not in member.events:
+            member.events.add(event.kind)
+            self._history.mark(ENCOUNTER, (process.name, event.kind))
+        if event.kind in ("put_off", "dead_lettered", "skipped") and event.error is not None:
             jobs = [job for job in self._history.jobs.values() if job.partition == event.partition]
-            self._history.routings.append(Routing(self._world.now(), process.name, jobs[event.offset].id, event.kind))
-
-    async def _handle(self, process, consumer, options, assignments, argument):
-        ids = [record.value for record in (argument if options["batch_size"] else [argument])]
-        if _is_in_handler.get():
-            self._history.violate("handler context shared", f"{process.name} at {ids}")
-        _is_in_handler.set(True)
-        attempt = kiel.current_attempt().number
-        call = HandlerCall(process.name, options, len(assignments), ids, attempt, self._world.now())
-        call.is_breaker_open = consumer.health()["processing"]["is_outage"]
-        if not process.has_crashed:
-            self._history.calls.append(call)
-        try:
-            await self._work(process, [self._history.jobs[each] for each in ids], options)
-        except (ConnectionError, ValueError, kiel.Retry) as error:
-            call.has_outage_error = isinstance(error, self._outage_errors)
-            self._end(process, call, FAILED)
-            raise
-        self._end(process, call, SUCCEEDED)
-        return [kiel.Message(OUTPUT, b"%d:" % each) for each in ids] if self._is_transactional else None
-
-    def _end(self, process, call, outcome):
-        if not process.has_crashed:
-            call.outcome = outcome
-            call.ended_at = self._world.now()
-            process.log(f"attempt {call.attempt} at {call.record_ids} from {call.began_at:.3f} {outcome}")
-
-    async def _work(self, process, jobs, options):
-        """The dependency is called first, so a slow call may succeed well into an outage."""
-        random = process.random
-        if process.has_crashed or all(job.kind == IGNORED for job in jobs):
-            return
-        if self._is_down:
-            await asyncio.sleep(random.choice([0, 0, 0.01, 0.3]))
-            raise DependencyDown("the dependency is down")
-        for job in jobs:
-            if job.kind == SLOW:
-                await asyncio.sleep(random.uniform(0.1, 2))
-            elif job.kind == POISON:
-                raise ValueError("poison")
-            elif job.kind == CRASHING and self._crashes:
-                self._crashes -= 1
-                self._history.mark(DISTURBED, process.name)
-                process.crash()
-            elif job.kind in (FLAKY, THROTTLED):
-                self._failures[job.id] += 1
-                extra_failures = self._failures[job.id] - options["max_attempts"]
-                if extra_failures <= 0:
-                    raise ConnectionError("flaky")
-                if extra_failures == 1 and job.kind == THROTTLED:
-                    raise kiel.Retry(after_ms=THROTTLE_MS)
+            if not process.has_crashed:
+                self._history.routings.append(Routing(self._now(), process.name, jobs[event.offset].id, event.kind))
+        return asyncio.sleep(0.01) if member.options["is_on_event_async"] else None

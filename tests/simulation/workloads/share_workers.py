@@ -5,6 +5,7 @@ import contextlib
 import functools
 
 import kiel
+from tests.simulation import situations
 from tests.simulation.checks.share_locks import RACE_SECONDS
 from tests.simulation.process import CallCancelled
 from tests.simulation.share_history import (
@@ -24,6 +25,8 @@ from tests.simulation.share_history import (
 from tests.simulation.workloads.share_observer import GROUP, TOPIC, ObservedConsumer, job_id
 
 CLOSE_MS = 10000
+
+CANCELLED_LATE = situations.declare("a share consume() was cancelled after it had taken records")
 
 
 class PoisonJob(Exception):
@@ -117,6 +120,7 @@ class ProcessApplication(Application):
         if self._process.has_crashed:
             return
         deliveries = [self._delivery(record) for record in records]
+        self._check_gate(deliveries)
         with self._running(deliveries):
             try:
                 for each in deliveries:
@@ -125,6 +129,15 @@ class ProcessApplication(Application):
                 # Runs with outages also cover Reject.
                 raise kiel.Reject("poison job") if self._queue.has_outages else error from None
         self._finish(records, ACCEPT)
+
+    def _check_gate(self, deliveries):
+        """A handler starts only in an open worker that holds the job's lock, or for the job's last delivery."""
+        history = self._process.world.history
+        locks = self.consumer.health()["locks"].get(TOPIC, ())
+        for each in deliveries:
+            is_last = max(other.count for other in self._deliveries(each.job.id)) >= self._observer.run.limit
+            if self.consumer.closing or not (is_last or each.job.partition[1] in locks):
+                history.violate("job handled without a lock", f"{self.worker} started {each}")
 
     def _finish(self, records, verdict):
         """A job that was reacquired meanwhile has continued under its new lock."""
@@ -177,6 +190,8 @@ class ConsumeApplication(Application):
         if self._random.random() < 0.2 and not self._process.world.have_faults_ended:
             # Like a short timeout, this leaves a fetch in flight.
             call.cancel()
+        elif self._random.random() < 0.2 and not self._process.world.have_faults_ended:
+            call.add_done_callback(self._cancel_late)
         try:
             result = await self._process.call(call)
         finally:
@@ -185,6 +200,13 @@ class ConsumeApplication(Application):
         if len(result) > max_records:
             self._process.world.history.violate("batch too large", f"{self.worker} got {len(result)} of {max_records}")
         return [(self._deliveries(each)[-1], None) if as_values else (self._delivery(each), each) for each in result]
+
+    def _cancel_late(self, call):
+        """Cancel the task that awaits a completed call before it resumes, as an expiring timeout can."""
+        if not call.cancelled() and call.exception() is None and call.result():
+            for task in list(self._process.calls):
+                self._process.world.history.reach(CANCELLED_LATE)
+                self._process.cancel(task)
 
     async def _handle(self, batch):
         """Run the jobs, and release or reject those that fail."""
