@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+from unittest import mock
 
 import pytest
 
@@ -10,6 +11,8 @@ from kiel import clock
 from kiel.web import TopicStream, TopicStreamHandler
 from kiel.web.stream import event_ids
 from kiel.web.stream import topic_stream as web_stream
+from kiel.web.stream.buffer import StreamBuffer
+from kiel.web.stream.subscriber import RecordFilter, Subscriber
 from tests.support import batches
 from tests.support.processing_helpers import until
 from tests.support.scripted import KAFKA_0_10, ScriptedCluster
@@ -226,3 +229,21 @@ def test_live_events_do_not_wait_for_pages_that_catch_up(monkeypatch, last, acce
             assert before < len(calls) < 1000 * pages
 
     run(scenario())
+
+
+def test_replay_holds_back_the_stream_only_after_a_further_buffer_of_records(monkeypatch):
+    monkeypatch.setattr(clock, "now", lambda: 0.0)
+    buffer = StreamBuffer(100, 2**30)
+
+    def add(count):
+        for _ in range(count):
+            buffer.add(mock.Mock(partition=0, offset=buffer.end), "x" * 10000)
+
+    add(100)
+    subscriber = Subscriber(mock.Mock(), buffer, mock.Mock(), RecordFilter(lambda: False, bool), None)
+    subscriber.resume({0: 0})
+    subscriber.serve()
+    add(50)
+    assert subscriber.is_catching_up and not subscriber.is_starved
+    add(100)
+    assert subscriber.is_starved

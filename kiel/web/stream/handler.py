@@ -31,11 +31,6 @@ def _inherited(handler: TopicStreamHandler, name: str) -> Any:
     return hooks.inherited(TopicStreamHandler, handler, name)
 
 
-def _hook(name: str) -> Any:
-    """Return a method that passes one of Tornado's hooks on to the handler's other base classes."""
-    return lambda self, *args, **kwargs: _inherited(self, name)(*args, **kwargs)
-
-
 class TopicStreamHandler(websocket.WebSocketHandler, hooks.DefaultHooks):
     """Serves a :class:`TopicStream` to browsers: ``(r"/flights", TopicStreamHandler, {"stream": stream})``.
 
@@ -45,6 +40,8 @@ class TopicStreamHandler(websocket.WebSocketHandler, hooks.DefaultHooks):
 
     ``new WebSocket(...)`` receives JSON messages, ``{"records": [text, ...], "missed": number, "last": id}``, some of
     them without records. To resume, reconnect with ``?last=`` and the last id.
+
+    Access rules apply to both transports, in a subclass or in any of its other base classes.
 
     Record text is not escaped: insert it with ``textContent``, never as HTML. Cross-origin requests are refused unless
     ``check_origin``, which must be synchronous, allows them. Allowed origins receive CORS headers.
@@ -81,18 +78,6 @@ class TopicStreamHandler(websocket.WebSocketHandler, hooks.DefaultHooks):
 
     # -- to be overridden; see hooks.py
 
-    prepare = _hook("prepare")
-    get_current_user = _hook("get_current_user")
-    get_login_url = _hook("get_login_url")
-    set_default_headers = _hook("set_default_headers")
-    select_subprotocol = _hook("select_subprotocol")
-    open = _hook("open")
-    on_close = _hook("on_close")
-    on_finish = _hook("on_finish")
-
-    def on_message(self, message: Any) -> Any:
-        return _inherited(self, "on_message")(message)
-
     def may_subscribe(self) -> Any:
         """Return whether this request may read the stream. Override this to restrict access; it may be a coroutine.
 
@@ -121,6 +106,10 @@ class TopicStreamHandler(websocket.WebSocketHandler, hooks.DefaultHooks):
         It is called once, after ``may_subscribe``, and may be a coroutine. ``accepts`` applies to matching records.
         """
         return _inherited(self, "routing_keys")()
+
+    def on_message(self, message: Any) -> Any:
+        """Ignore a WebSocket's incoming messages, unless another base class handles them."""
+        return _inherited(self, "on_message")(message)
 
     def check_origin(self, origin: str) -> bool:
         """Return whether pages of this origin may read the stream. The default allows the application's own."""
@@ -208,7 +197,7 @@ class TopicStreamHandler(websocket.WebSocketHandler, hooks.DefaultHooks):
     def options(self, *args: Any, **kwargs: Any) -> Any:
         """Answer a CORS preflight. It has no credentials, so only ``check_origin`` applies."""
         inherited = _inherited(self, "options")
-        if "Origin" not in self.request.headers or not is_inherited(inherited, hooks.DefaultHooks.options):
+        if "Origin" not in self.request.headers or not is_inherited(inherited, _DEFAULT_OPTIONS):
             # One of the application's base classes may handle CORS.
             return inherited(*args, **kwargs)
         self._set_cors_headers(self._allowed_origin())
@@ -426,6 +415,8 @@ class TopicStreamHandler(websocket.WebSocketHandler, hooks.DefaultHooks):
         return self._stream_transport.write(self._stream.websocket_encoder.encode(entries, missed, event_id))
 
 
+hooks.add_tornado_hooks(TopicStreamHandler)
+_DEFAULT_OPTIONS = vars(hooks.DefaultHooks)["options"]
 _ACCEPTS = TopicStreamHandler.accepts
 _WRITE_MESSAGE = TopicStreamHandler.write_message
 

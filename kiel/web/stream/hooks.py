@@ -7,7 +7,7 @@ Tornado's classes and ends at DefaultHooks.
 
 from __future__ import annotations
 
-from typing import Any, Callable, List
+from typing import Any, List
 
 from tornado import websocket
 
@@ -17,11 +17,10 @@ _TORNADO_CLASSES = frozenset(websocket.WebSocketHandler.__mro__)
 
 # Tornado's hooks that can refuse a request
 _TORNADO_CHECKS = ("prepare", "check_origin", "select_subprotocol", "open")
-
-
-def _tornado_default(name: str) -> Callable[..., Any]:
-    # Tracing libraries patch Tornado's classes at any time.
-    return lambda self, *args, **kwargs: getattr(websocket.WebSocketHandler, name)(self, *args, **kwargs)
+_TORNADO_HOOKS = (
+    *_TORNADO_CHECKS,
+    *("get_current_user", "get_login_url", "set_default_headers", "options", "on_message", "on_close", "on_finish"),
+)
 
 
 class DefaultHooks:
@@ -45,15 +44,24 @@ class DefaultHooks:
     def check_origin(self: Any, origin: str) -> bool:
         return bool(self.check_trusted_origin(origin) or websocket.WebSocketHandler.check_origin(self, origin))
 
-    prepare = _tornado_default("prepare")
-    get_current_user = _tornado_default("get_current_user")
-    get_login_url = _tornado_default("get_login_url")
-    set_default_headers = _tornado_default("set_default_headers")
-    select_subprotocol = _tornado_default("select_subprotocol")
-    options = _tornado_default("options")
-    open = _tornado_default("open")
-    on_close = _tornado_default("on_close")
-    on_finish = _tornado_default("on_finish")
+
+def add_tornado_hooks(base: type) -> None:
+    """Make `base` pass the hooks in _TORNADO_HOOKS on to `inherited`, with Tornado's methods as their defaults."""
+
+    def add(name: str) -> None:
+        def hook(self: object, *args: Any, **kwargs: Any) -> Any:
+            return inherited(base, self, name)(*args, **kwargs)
+
+        def default(self: object, *args: Any, **kwargs: Any) -> Any:
+            # Tracing libraries patch Tornado's classes at any time.
+            return getattr(websocket.WebSocketHandler, name)(self, *args, **kwargs)
+
+        for owner, method in (base, hook), (DefaultHooks, default):
+            if name not in vars(owner):
+                setattr(owner, name, method)
+
+    for each in _TORNADO_HOOKS:
+        add(each)
 
 
 def inherited(base: type, handler: object, name: str) -> Any:
