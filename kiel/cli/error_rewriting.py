@@ -3,6 +3,9 @@
 import logging
 import re
 
+if False:  # Python 2.7 has no typing module.
+    from typing import Sequence, Tuple  # noqa: F401
+
 # The flag for each client setting that a message may name.
 FLAGS = (
     ("ssl_options", "--tls"),
@@ -14,6 +17,9 @@ FLAGS = (
     ("api_timeout_ms", "--api-timeout-ms"),
     ("zk_hosts", "--zookeeper"),
 )
+
+# A Registry's settings have the same names as a client's.
+REGISTRY_FLAGS = (("ssl_options", "--schema-ca"), ("ca_certs", "--schema-ca"))
 
 _PHRASES = (
     (r"\b(set|remove) sasl\b(?!\.\w)", r"\1 --sasl-mechanism"),
@@ -34,12 +40,12 @@ _PHRASES = (
 _SETTING = r"(?<![^\s(])%s(?![^\s),;:=])"
 
 
-def with_flags(text):
-    # type: (str) -> str
+def with_flags(text, flags=FLAGS):
+    # type: (str, Sequence[Tuple[str, str]]) -> str
     """Return a message with flags in place of Python argument names."""
     for pattern, replacement in _PHRASES:
         text = re.sub(pattern, replacement, text)
-    for name, flag in FLAGS:
+    for name, flag in flags:
         text = re.sub(_SETTING % name, flag, text)
     return text
 

@@ -34,6 +34,7 @@ CONTENT_TYPE = "application/vnd.schemaregistry.v1+json"
 TIMEOUT_SECONDS = 10.0
 MAX_CONCURRENT_REQUESTS = 4
 NOT_FOUND_CODES = (40401, 40402, 40403)  # subject, version, schema
+PRIVATE_CA_HINT = "; if a private CA signed its certificate, set ca_certs (--schema-ca) to the CA's file"
 
 # A registry's or proxy's mistake must not stop kiel for longer than this.
 MAX_RETRY_AFTER_SECONDS = 300.0
@@ -51,7 +52,7 @@ class RegistryTransport:
         self._preferred = 0
         uses_tls = any(urlsplit(each).scheme == "https" for each in self._urls)
         if ssl_options is not None and not uses_tls:
-            raise ConfigurationError("TLS options require a registry URL that starts with https://")
+            raise ConfigurationError("ssl_options requires a registry URL that starts with https://")
         self._context = tls.context("ssl_options", True if uses_tls and ssl_options is None else ssl_options)
         self._proxies = ProxySelector(proxy)
         self._token_provider = auth if callable(auth) else None
@@ -173,7 +174,8 @@ class RegistryTransport:
                 headers=headers,
             )
         except Exception as error:  # Tornado raises socket, TLS, HTTP and decompression errors.
-            raise self._failed(url, f"is unreachable ({type(error).__name__}: {error})") from None
+            hint = PRIVATE_CA_HINT if isinstance(error, ssl.SSLCertVerificationError) else ""
+            raise self._failed(url, f"is unreachable ({type(error).__name__}: {error}){hint}") from None
 
     async def _bearer(self, url: str, token: object) -> str:
         """Return the Authorization header for the result of the application's callback."""

@@ -4,9 +4,13 @@ import json
 
 import pytest
 
+from kiel.cli.error_rewriting import with_flags
+from kiel.schemas import Avro, Registry
 from kiel.testing import EmbeddedRegistry
 from tests.schemas import test_rules_py3
-from tests.support.schemas import framed, record
+from tests.schemas.test_registry_py3 import failure_after
+from tests.support.certificates import Authority, server_context
+from tests.support.schemas import async_test, framed, record
 
 ORDER = record("Order", id="int")
 
@@ -137,3 +141,27 @@ def test_encryption_rule_is_refused_unless_it_is_ignored(run, kiel_cluster, kiel
     assert status == 1 and "--schema-ignore-rules" in err and "--no-schema-registry" not in err
     assert run("produce orders --schema-ignore-rules", '{"id": 8}')[0] == 0
     assert kiel_cluster.values("orders", bytes) == [framed(1, b"\x10")]
+
+
+def test_registry_tls_errors_name_the_registry_flag(run, ini, tmp_path):
+    authority = Authority(str(tmp_path))
+    with EmbeddedRegistry("token", server_context(authority.issue("registry"))) as server:
+        server.register("orders-value", ORDER)
+        ini.write("[DEFAULT]\nschema-registry = %s\nschema-registry-token = token\n" % server.url)
+        for flags in (
+            "--schema-ca %s" % (tmp_path / "missing.pem"),
+            "--schema-ca %s" % ini,
+            "--schema-ca %s --schema-registry %s" % (authority.path, server.url.replace("https", "http")),
+        ):
+            status, _, err = run("consume orders -e " + flags)
+            assert status == 1 and "--schema-ca" in err and "--tls" not in err and "--ca" not in err
+        ini.write("schema-ca = %s\n" % authority.path, "a")
+        assert run("produce orders", '{"id": 7}')[0] == 0
+
+
+@async_test
+async def test_untrusted_registry_certificate_names_the_registry_flag(tmp_path, logbook):
+    with EmbeddedRegistry(ssl_options=server_context(Authority(str(tmp_path)).issue("registry"))) as server:
+        assert "set --schema-ca to" in with_flags(await failure_after(1, Avro(Registry(server.url))))
+    logbook.expect("unreachable")
+    logbook.allow_tls_failures()

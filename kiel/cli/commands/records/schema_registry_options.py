@@ -9,6 +9,7 @@ import os
 from typing import Callable, Dict, Mapping, Optional, Sequence, Tuple, TypeVar, Union
 
 from kiel import Record, serde_interface, settings
+from kiel.cli import error_rewriting
 from kiel.cli.commands.files.line_formats import Attributes, Records
 from kiel.exc import ConfigurationError, SchemaMismatchError
 
@@ -82,7 +83,10 @@ class RecordTranscoder:
         if not all("=" in each for each in lines):
             raise ConfigurationError("--schema-header must be NAME=VALUE")
         headers = dict(each.split("=", 1) for each in lines)
-        registry = Registry(url, _auth(stored, args.cluster), {"ca_certs": ca} if ca else None, headers=headers)
+        try:
+            registry = Registry(url, _auth(stored, args.cluster), {"ca_certs": ca} if ca else None, headers=headers)
+        except ConfigurationError as error:
+            raise ConfigurationError(error_rewriting.with_flags(str(error), error_rewriting.REGISTRY_FLAGS)) from None
         self.hint = "" if args.schema_registry else STORED_HINT
         path = args.schema_file
         source = None
