@@ -79,7 +79,7 @@ def serialized(message, serializer, topic="", is_key=False):
     if serializer is bytes:
         if type(message) is bytes:
             return message
-        if isinstance(message, _NOT_FOR_BYTES):
+        if isinstance(message, _NOT_FOR_BYTES) or _holds_objects(message):
             return to_bytes(message, "a key with key_serializer=bytes" if is_key else "a value with serializer=bytes")
     elif serializer is _TEXT:
         if type(message) is _TEXT:
@@ -99,6 +99,12 @@ def serialized(message, serializer, topic="", is_key=False):
     except TypeError:
         awaitable_results.refuse_awaitable(name, value)
         raise
+
+
+def _holds_objects(message):
+    # type: (Any) -> bool
+    """Whether it is a NumPy array of Python objects, such as a DataFrame's row. bytes() would copy their addresses."""
+    return getattr(getattr(message, "dtype", None), "hasobject", False) is True
 
 
 def _check_not_encoded(message):

@@ -1,5 +1,6 @@
 """What users of other clients, or of pandas, pass as values, headers, times, serializers and deserializers."""
 
+import array
 import asyncio
 import dataclasses
 import datetime
@@ -224,3 +225,14 @@ def test_produce_many_does_not_mistake_container_for_messages(kiel_cluster, logb
 
     assert asyncio.run(produce()) == 1 and kiel_cluster.values("t") == ["a"]
     logbook.expect("use produce() for a single message")
+
+
+def test_bytes_serializer_refuses_an_array_of_objects():
+    class Array(array.array):
+        dtype = types.SimpleNamespace(hasobject=False)
+
+    row = Array("B", [1, 2])
+    assert serialized(row, bytes) == b"\1\2"
+    row.dtype = types.SimpleNamespace(hasobject=True)
+    with pytest.raises(TypeError, match="serializer=bytes must be"):
+        serialized(row, bytes)
