@@ -201,3 +201,17 @@ def test_only_a_first_password_can_be_undone(real, monkeypatch):
     for each in line, "users delete-password undo-ann --mechanism SCRAM-SHA-512 --yes":
         status, _, err = real(each)
         assert status == 0 and "cannot be undone" in err and not printed_commands(err)
+
+
+def test_restored_group_can_be_reset_after_a_consumer_joins(real):
+    real.cluster.create_topic("undo-restored", 1)
+    produce_raw_records(real.cluster, "undo-restored", [{"message": b"x"}])
+    consume = "consume undo-restored -e --from beginning --group undo-restored"
+    reset = "groups reset undo-restored --to beginning --yes"
+    assert real(consume)[:2] == (0, "x\n")
+    real.run_printed(real("groups delete undo-restored --yes")[2])
+    # Kafka now describes it like a GroupedConsumer group, whose members it cannot see.
+    status, _, err = real(reset)
+    assert status == 1 and "start and stop one of its consumers" in err
+    assert real(consume)[:2] == (0, "")
+    assert real(reset)[0] == 0

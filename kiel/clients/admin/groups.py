@@ -336,8 +336,9 @@ class GroupAdmin(TopicAdmin):
                 return error
             if any(each.metadata.startswith(COMMIT_METADATA_PREFIXES) for each in commits.values()):
                 return UsageError(
-                    "cannot check whether GroupedConsumer group %s is active, because its members register in "
-                    "ZooKeeper; set zk_hosts (--zookeeper)" % name
+                    "cannot check whether group %s is active: no member has joined it through Kafka. If it is a "
+                    "GroupedConsumer group, set zk_hosts (--zookeeper). If it was deleted and restored, start and "
+                    "stop one of its consumers first" % name
                 )
             return None
 

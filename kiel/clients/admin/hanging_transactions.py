@@ -132,8 +132,9 @@ class HangingTransactionAdmin(TopicAdmin, TransactionAdmin):
         hanging: List[HangingTransaction] = checked(await self._hanging({tp: candidates}, deadline))[tp]
         if not hanging:
             raise UsageError(
-                "the transaction of producer %d at offset %d of %s[%d] is not hanging; wait for its producer or its "
-                "transaction timeout to end it" % (candidates[0].producer_id, start_offset, topic, partition)
+                "the transaction of producer %d at offset %d of %s[%d] is not hanging; unless it has just ended, "
+                "wait for its producer or its transaction timeout to end it"
+                % (candidates[0].producer_id, start_offset, topic, partition)
             )
         return hanging[0]
 
