@@ -405,7 +405,7 @@ class Service:
             self._history.mark(ENCOUNTER, (member.process.name, pairs.REVOCATION))
 
     def _note_if_pending(self, member, event):
-        status = member.consumer.health().get("processing")
+        status = member.process.run(member.consumer.health).get("processing")
         if status is not None and status["running"] + status["waiting"] + status["retrying"]:
             self._history.mark(ENCOUNTER, (member.process.name, event))
 
