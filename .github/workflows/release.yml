@@ -64,7 +64,7 @@ jobs:
           # Many of the other tests rely on POSIX signals or process groups.
           - os: windows-2025
             tests: >-
-              -k "not fork" tests/protocol tests/compression tests/groups tests/cluster tests/producing
+              tests/protocol tests/compression tests/groups tests/cluster tests/producing
               tests/consuming tests/processing tests/share tests/metrics
     steps:
       - uses: actions/checkout@v4

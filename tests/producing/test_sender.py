@@ -84,6 +84,7 @@ def test_an_answer_that_is_overdue_is_not_waited_for():
         yield producer.close()
 
 
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="Windows has no fork")
 @on_loop(timeout=10)
 def test_a_forked_child_sends_nothing_of_what_its_parent_has_produced():
     with one_topic() as cluster:

@@ -210,7 +210,8 @@ def installed():
     patches.setattr(time, "sleep", virtual.sleep)
     wrap(threading.Thread, "start", virtual.start_thread)
     wrap(subprocess.Popen, "__init__", start_process)
-    wrap(os, "fork", start_process)
+    if hasattr(os, "fork"):
+        wrap(os, "fork", start_process)
     if six.PY2:
         wrap(ioloop.PollIOLoop, "initialize", initialize_loop)
         # Closing a loop fails while another thread wakes it. Tornado sleeps and retries, which takes no real time here.
