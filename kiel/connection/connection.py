@@ -205,7 +205,7 @@ class Connection(object):
         except gen.TimeoutError:
             raise BrokerConnectionError(self.address, "connect", "the connection attempt timed out" + self._via)
         except (IOError, iostream.StreamClosedError) as error:
-            reason = getattr(error, "real_error", None) or error
+            reason = reaching.describe_failure(getattr(error, "real_error", None) or error)
             raise BrokerConnectionError(self.address, "connect", "cannot connect%s: %s" % (self._via, reason))
         finally:
             abandoned.set_result(None)

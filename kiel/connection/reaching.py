@@ -1,5 +1,6 @@
 """From a broker's name to a connected stream, in two steps that can fail each for itself."""
 import socket
+import sys
 
 from tornado import gen, tcpclient
 
@@ -79,6 +80,16 @@ def _connect(address, seconds, abandoned):
             stream.close()
         raise gen.Return((address, error))
     raise gen.Return(((stream, address), None))
+
+
+def describe_failure(error):
+    # type: (Exception) -> str
+    """Tornado takes the text of a failed connect from ``os.strerror``, which knows none of Windows' socket errors."""
+    if sys.platform == "win32" and getattr(error, "strerror", None) == "Unknown error":
+        import ctypes
+
+        return "[WinError %d] %s" % (error.errno, ctypes.FormatError(error.errno))
+    return "%s" % error
 
 
 def set_options(sock):

@@ -223,6 +223,9 @@ def installed():
         import selectors
 
         patches.setattr(time, "monotonic", functools.partial(virtual.read, time.monotonic()))
+        # Windows' default event loop has no selector, so Tornado would add a thread, which ends virtual time.
+        for module in (asyncio, asyncio.events) if os.name == "nt" else ():
+            patches.setattr(module, "new_event_loop", asyncio.SelectorEventLoop)
         wrap(selectors.DefaultSelector, "select", select)
         wrap(asyncio.BaseEventLoop, "run_in_executor", virtual.run_in_executor)
     try:
