@@ -27,6 +27,8 @@ MAX_STEP_SECONDS = 0.003
 # After skipping this much time, the loop really waits for a moment, because the kernel may still be moving data.
 SKIP_SECONDS = 0.02
 SETTLE_SECONDS = 0.001
+# Windows reports socket events asynchronously, so there the loop waits before every skip.
+IS_WINDOWS = os.name == "nt"
 # While the default executor has a job, the clock advances one step per real wait.
 JOB_STEP_SECONDS = 0.001
 JOB_WAIT_SECONDS = 0.005
@@ -157,7 +159,7 @@ class VirtualClock(object):
             events = real_poll(JOB_WAIT_SECONDS)
             self._elapsed += 0 if events else min(timeout, JOB_STEP_SECONDS)
             return events
-        must_settle = self._skipped >= SKIP_SECONDS
+        must_settle = IS_WINDOWS or self._skipped >= SKIP_SECONDS
         events = real_poll(SETTLE_SECONDS if must_settle else 0)
         if not events:
             step = min(timeout, SKIP_SECONDS)
@@ -224,7 +226,7 @@ def installed():
 
         patches.setattr(time, "monotonic", functools.partial(virtual.read, time.monotonic()))
         # Windows' default event loop has no selector, so Tornado would add a thread, which ends virtual time.
-        for module in (asyncio, asyncio.events) if os.name == "nt" else ():
+        for module in (asyncio, asyncio.events) if IS_WINDOWS else ():
             patches.setattr(module, "new_event_loop", asyncio.SelectorEventLoop)
         wrap(selectors.DefaultSelector, "select", select)
         wrap(asyncio.BaseEventLoop, "run_in_executor", virtual.run_in_executor)
