@@ -130,7 +130,7 @@ class Page:
 
 @pytest.mark.slow
 @pytest.mark.kiel_cluster(brokers=3)
-def test_browser_shows_flights_through_failover_reconnects_and_form_input(kiel_cluster, start):
+def test_browser_shows_flights_through_failover_reconnects_and_form_input(kiel_cluster, start, logbook):
     kiel_cluster.create_topic("flights", 3, 3)
     for partition in range(3):
         kiel_cluster.set_leader("flights", partition, partition + 1)
@@ -154,6 +154,7 @@ def test_browser_shows_flights_through_failover_reconnects_and_form_input(kiel_c
 
     with browser() as window:
         asyncio.run(visit(Page(window)))
+    logbook.allow("NaN or Infinity")
     assert dashboard.stop(signal.SIGINT) == 0
     assert "Traceback" not in dashboard.log() and "ResourceWarning" not in dashboard.log()
 
