@@ -77,12 +77,23 @@ class Channel:
         if call.api == "end_txn" and not self.connection.is_open:
             cluster.history.mark(LATE_END_TXN, call.body.transactional_id)
         error = next(filter(None, (inject(call) for inject in cluster.error_sources)), NO_ERROR)
+        if call.api == "produce" and call.body.acks == 0:
+            self._handle_without_response(call, error)
+            return
         response = apis.HANDLERS[call.api](self.broker, call, error)
         if is_future(response):
             self._is_busy = True
             response.add_done_callback(lambda done: self._resume(call, done.result()))
         else:
             self._respond(call, response)
+
+    def _handle_without_response(self, call, error):
+        """A broker can report an error only by closing the connection. The history shows the result anyway."""
+        call.body.acks = 1
+        response = apis.HANDLERS["produce"](self.broker, call, error)
+        self._log(f"acks=0 {request_log.describe(call, response)}")
+        if any(each.error_code for topic in response.responses for each in topic.partition_responses):
+            self.close()
 
     def _reject_request(self, reason):
         self._log(f"is closed after an invalid request: {reason}")

@@ -2,6 +2,7 @@
 
 import collections
 import itertools
+import zlib
 
 from kiel.protocol import records
 from kiel.testing import apis
@@ -16,6 +17,7 @@ from tests.simulation.history import (
     COMMITTED,
     OPEN,
     STATE_LOST,
+    Contents,
     Entry,
     Log,
     Truncation,
@@ -36,12 +38,18 @@ _KAFKA_2_4 = dict(produce=8, fetch=11, offset=5, metadata=9, offset_commit=8, of
 _KAFKA_2_4.update(join_group=6, sync_group=4, leave_group=4, api_versions=3, offset_for_leader_epoch=3)
 _KAFKA_2_4.update(init_producer_id=2, add_partitions_to_txn=1, add_offsets_to_txn=1, end_txn=1, txn_offset_commit=2)
 _KAFKA_2_4.update(describe_transactions=None, list_transactions=None, consumer_group_heartbeat=None)
+_KAFKA_2_0 = dict(_KAFKA_2_4, produce=6, fetch=8, offset=3, metadata=6, offset_commit=4, offset_fetch=4, heartbeat=2)
+_KAFKA_2_0.update(group_coordinator=2, join_group=3, sync_group=2, leave_group=2, api_versions=2, init_producer_id=1)
+_KAFKA_2_0.update(offset_for_leader_epoch=1, txn_offset_commit=1)
+_KAFKA_0_10 = dict(_KAFKA_2_0, produce=2, fetch=3, offset=1, metadata=2, api_versions=0, init_producer_id=None)
 
 # {release: (highest API versions, finalized features)}
 RELEASES = {
     "4": ({}, {"transaction.version": 2, "group.version": 1}),
     "3.9": (_KAFKA_3_9, {}),
     "2.4": (_KAFKA_2_4, {}),
+    "2.0": (_KAFKA_2_0, {}),
+    "0.10": (_KAFKA_0_10, {}),
 }
 
 
@@ -189,8 +197,9 @@ def read_entries(stored):
             for index in undecided.pop(batch.producer_id, ()):
                 entries[index] = entries[index]._replace(state=state)
             continue
-        for offset, _, _, value, _ in batch_format.rows(batch):
+        for offset, timestamp, key, value, headers in batch_format.rows(batch):
             if batch.is_transactional:
                 undecided[batch.producer_id].append(len(entries))
-            entries.append(Entry(offset, record_id(value), OPEN if batch.is_transactional else COMMITTED))
+            contents = Contents(key, zlib.crc32(value or b""), tuple(map(tuple, headers or ())), timestamp)
+            entries.append(Entry(offset, record_id(value), OPEN if batch.is_transactional else COMMITTED, contents))
     return entries

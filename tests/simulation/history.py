@@ -22,10 +22,13 @@ ABORTED = "aborted"
 FAULT = "fault"  # the fault's name
 STARTED = "started"  # the process
 CLOSING = "closing"  # the process
+CLOSE_EXPIRED = "close() timed out"  # the process
 WRITE_DENIED = "Write denied"  # the topic
 READ_DENIED = "Read denied"  # the topic
 BATCH_LIMIT = "max.message.bytes"  # the limit
 REQUEST_LIMIT = "socket.request.max.bytes"  # the limit
+RECORD_LIMIT = "max_request_bytes or buffer_bytes"  # the limit
+KEY_REQUIRED = "compacted"  # the topic
 STATE_LOST = "producer state lost"  # the topic, which was recreated alone or with its cluster
 LATE_END_TXN = "late EndTxn"  # the transactional id; the client had already closed the request's connection
 FROZEN = "frozen"  # the process
@@ -42,7 +45,11 @@ STATE_EXPIRED = "producer state expired"  # the topic and partition
 SUCCEEDED = "succeeded"
 
 Event = collections.namedtuple("Event", "time actor text is_routine")
-Entry = collections.namedtuple("Entry", "offset record_id state")
+# `value` is a checksum. The application leaves `timestamp` None to have the current time.
+Contents = collections.namedtuple("Contents", "key value headers timestamp")
+Entry = collections.namedtuple("Entry", "offset record_id state contents", defaults=(None,))
+# produce_many() raised a ProduceError with these counts, after it had read `records`.
+BulkFailure = collections.namedtuple("BulkFailure", "records acknowledged failed")
 # A record was sent to a retry or dead-letter topic, or skipped. `kind` is that of the ProcessingEvent.
 Routing = collections.namedtuple("Routing", "time process record_id kind")
 # An unclean election removed a partition's last records. `before` is its whole Log until then, and `lost` their Log.
@@ -54,7 +61,10 @@ APPLIED = "applied"
 
 @dataclasses.dataclass
 class Record:
-    """Ids follow call order. A fresh record is produced after the faults. `source` is the id of its input record."""
+    """Ids follow call order. A fresh record is produced after the faults. `source` is the id of its input record.
+
+    `chosen_partition` is the application's choice, and `partition` is the one that the producer reported.
+    """
 
     id: int
     producer: str
@@ -69,6 +79,8 @@ class Record:
     is_transactional: bool = False
     is_fresh: bool = False
     source: Optional[int] = None
+    contents: Optional[Contents] = None
+    chosen_partition: Optional[int] = None
 
     def __str__(self):
         return f"r{self.id}"
@@ -159,6 +171,7 @@ class History:
         self.now = lambda: 0.0
         self.events = []
         self.records = []
+        self.bulk_failures = []
         self.transactions = []
         self.consumer_events = []
         self.jobs = {}

@@ -6,13 +6,15 @@ import itertools
 
 import kiel
 from tests.simulation.cluster import BOOTSTRAP
-from tests.simulation.history import CLOSING, DISTURBED, FROZEN, STARTED
+from tests.simulation.history import CLOSE_EXPIRED, CLOSING, DISTURBED, FROZEN, STARTED
 from tests.simulation.virtual_loop import current_process
 
 # A close() may exceed its timeout by this much.
 CLOSE_GRACE_SECONDS = 2.0
 # With less time than this, close() may be unable to commit.
 GRACEFUL_CLOSE_MS = 2000
+# A client needs at most this many iterations to react to a call or a response.
+MAX_ITERATIONS = 10
 
 
 class CallCancelled(Exception):
@@ -67,6 +69,21 @@ class Process:
             raise CallCancelled()
         return task.result()
 
+    def cancel_soon(self, call):
+        """Cancel a call after a random number of iterations, counted from now or from one of the next responses."""
+        loop = asyncio.get_running_loop()
+
+        def count_down(count):
+            if count:
+                loop.call_soon(count_down, count - 1)
+            elif not self.is_frozen:
+                self.cancel(call)
+
+        round_trips = self.random.choice([0, 0, 0, 1, 1, 2, 3])
+        iterations = self.random.randrange(MAX_ITERATIONS * (1 + round_trips))
+        network = self.world.network
+        network.call_at(self.world.now() + 2 * round_trips * network.latency, count_down, iterations)
+
     # For faults
 
     def run(self, function, *arguments):
@@ -83,6 +100,7 @@ class Process:
         if not self.stopping.done():
             self.log(f"close(timeout_ms={timeout_ms})")
             self.world.history.begin(CLOSING, self.name)
+            self.world.history.begin(CLOSE_EXPIRED, self.name).start += timeout_ms / 1000
             if timeout_ms < GRACEFUL_CLOSE_MS:
                 self.world.history.mark(DISTURBED, self.name)
             self.stopping.set_result(timeout_ms)

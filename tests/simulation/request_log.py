@@ -1,8 +1,8 @@
 """Describes a request and its response in one line of the history."""
 
 from kiel.protocol import errors
-from kiel.testing.state import batch_format
-from tests.simulation.history import format_ids, record_id
+from tests.simulation.history import format_ids
+from tests.simulation.request_trace import read_batch
 
 _ROUTINE = {"api_versions", "metadata", "group_coordinator", "fetch", "heartbeat", "consumer_group_heartbeat", "offset"}
 _ROUTINE |= {"share_fetch", "share_group_heartbeat"}
@@ -29,11 +29,11 @@ def _describe_produce(request, response):
     parts = []
     for topic, results in zip(request.topic_data, response.responses):
         for data, result in zip(topic.partition_data, results.partition_responses):
-            (batch,) = batch_format.parse(data.records.tobytes())
-            ids = format_ids(record_id(row[3]) for row in batch_format.rows(batch))
+            batch = read_batch(topic.name, data, result)
+            ids = format_ids(batch.record_ids)
             outcome = _name(result.error_code) if result.error_code else f"offset {result.base_offset}"
-            producer = f"{batch.producer_id}/{batch.producer_epoch}"
-            parts.append(f"{topic.name}[{data.index}] {ids} as {producer} seq {batch.base_sequence} -> {outcome}")
+            producer = "/".join(map(str, batch.producer))
+            parts.append(f"{topic.name}[{data.index}] {ids} as {producer} seq {batch.sequence} -> {outcome}")
     return "; ".join(parts)
 
 

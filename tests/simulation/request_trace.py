@@ -15,7 +15,7 @@ TRANSACTION_APIS = ("add_partitions_to_txn", "add_offsets_to_txn", "txn_offset_c
 _TRACED_APIS = ("produce", "init_producer_id", *TRANSACTION_APIS)
 
 # `producer` is an id and an epoch. `offset` is None unless the broker stored the batch, now or earlier.
-Batch = collections.namedtuple("Batch", "topic partition producer sequence record_ids offset")
+Batch = collections.namedtuple("Batch", "topic partition producer sequence record_ids offset size", defaults=(0,))
 # The group's committed offset or its metadata changed. A late commit arrived after its client had disconnected.
 Commit = collections.namedtuple("Commit", "time process topic partition offset metadata is_late")
 
@@ -144,11 +144,18 @@ def _read_contents(request, body, response):
 def _read_batches(body, response):
     for topic, results in zip(body.topic_data, response.responses):
         for data, result in zip(topic.partition_data, results.partition_responses):
-            (batch,) = batch_format.parse(data.records.tobytes())
-            ids = tuple(record_id(row[3]) for row in batch_format.rows(batch))
-            offset = None if result.error_code else result.base_offset
-            producer = batch.producer_id, batch.producer_epoch
-            yield Batch(topic.name, data.index, producer, batch.base_sequence, ids, offset)
+            yield read_batch(topic.name, data, result)
+
+
+def read_batch(topic, data, result):
+    """Return the Batch of one partition in a produce request. Before Kafka 0.11, it is a sequence of messages."""
+    encoded = data.records.tobytes()
+    parsed = batch_format.parse(encoded)
+    ids = tuple(record_id(row[3]) for each in parsed for row in batch_format.rows(each))
+    offset = None if result.error_code else result.base_offset
+    first = parsed[0]
+    producer = first.producer_id, first.producer_epoch
+    return Batch(topic, data.index, producer, first.base_sequence, ids, offset, len(encoded))
 
 
 def batches(history):

@@ -19,7 +19,7 @@ from tests.simulation.workloads import WORKLOADS
 from tests.simulation.world import World
 
 # Every application must have finished this long after the faults.
-FINISH_SECONDS = 150
+FINISH_SECONDS = 400
 # Callbacks that close() has already scheduled get this long to run.
 SETTLE_SECONDS = 0.01
 LOGGERS = ("kiel", "tornado", "asyncio")
@@ -84,7 +84,8 @@ def _run_loop(seed, history):
 
 async def _run_world(seed, history, network):
     world = World(seed, history, network)
-    tasks = [asyncio.ensure_future(faults.repeat(world, name)) for name in world.settings.faults]
+    is_aimed = WORKLOADS[world.settings.workload].is_varied
+    tasks = [asyncio.ensure_future(faults.repeat(world, name, is_aimed)) for name in world.settings.faults]
     tasks.append(asyncio.ensure_future(_run_workload(world)))
     try:
         done, pending = await asyncio.wait(

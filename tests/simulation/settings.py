@@ -1,9 +1,13 @@
-"""Chooses the settings of a run from its seed. Timeouts are short, so that a few seconds of faults exceed them."""
+"""Chooses the settings of a run from its seed.
+
+Every workload gets short timeouts, which a few seconds of faults exceed. A varied one then draws from whole ranges.
+"""
 
 import dataclasses
 import random
 from typing import Optional
 
+from tests.simulation import setting_ranges
 from tests.simulation.faults import FAULTS, OPTIONAL_FAULTS
 from tests.simulation.workloads import WORKLOADS
 from tests.simulation.workloads.groups import GROUP
@@ -33,6 +37,16 @@ class Settings:
     producer: dict
     consumer: dict
 
+    @property
+    def has_record_batches(self):
+        """Whether the brokers have the format of Kafka 0.11, which added headers and sequence numbers."""
+        return self.kafka != "0.10"
+
+    @property
+    def is_idempotent(self):
+        is_enabled = self.producer.get("enable_idempotence", True) and self.producer.get("required_acks", -1) == -1
+        return is_enabled and self.has_record_batches
+
 
 def choose(seed):
     source = random.Random(f"{seed} settings")
@@ -41,14 +55,14 @@ def choose(seed):
     workload = WORKLOADS[name]
     kafka = pick(workload.releases)
     possible_faults = [each for each in FAULTS if each not in (*workload.excluded_faults, *OPTIONAL_FAULTS)]
-    possible_faults += workload.favoured_faults * FAVOUR
+    possible_faults += workload.extra_faults + workload.favoured_faults * FAVOUR
     faults = sorted(set(source.sample(possible_faults, pick([0, 1, 2, 2, 3, 3, 3, 4, 4, 5, 6, 8]))))
     # Only a run without faults shows that an oversized record fails alone.
     has_request_limit = source.random() < (0.08 if faults else 0.7)
     request_timeout_ms = pick([500, 1000, 2000])
     # With KIP-848, it must exceed the default heartbeat_interval_ms.
     session_timeout_ms = pick([3500, 6000])
-    return Settings(
+    settings = Settings(
         workload=name,
         faults=faults,
         fault_seconds=pick(workload.fault_seconds),
@@ -94,3 +108,20 @@ def choose(seed):
             max_bytes=pick([2000, 2**20]),
         ),
     )
+    if workload.is_varied:
+        _draw_from_ranges(settings, source)
+    return settings
+
+
+def _draw_from_ranges(settings, source):
+    settings.client.update(setting_ranges.draw(source, setting_ranges.CLIENT))
+    settings.consumer.update(setting_ranges.draw(source, setting_ranges.CONSUMER))
+    settings.group_configs[GROUP]["consumer.session.timeout.ms"] = settings.consumer["session_timeout_ms"]
+    producer = setting_ranges.draw(source, setting_ranges.PRODUCER)
+    if settings.socket_request_max_bytes:
+        # The manual asks for this. Each record above the limit then takes its whole delivery timeout to fail.
+        producer["batch_bytes"] = min(producer["batch_bytes"], settings.producer["batch_bytes"])
+        del producer["delivery_timeout_ms"]
+    if producer["compression"] == "zstd" and settings.kafka in ("2.0", "0.10"):
+        producer["compression"] = "gzip"
+    settings.producer.update(producer)

@@ -12,7 +12,10 @@ RECOVERY_SECONDS = 5.0
 
 
 class World:
-    """Faults end at ``faults_end_at``. ``processes`` are all that were ever started."""
+    """Faults end at ``faults_end_at``. ``processes`` are all that were ever started.
+
+    ``busy_process`` is the one whose step a fault last waited for, or None.
+    """
 
     def __init__(self, seed, history, network):
         settings = history.settings
@@ -23,6 +26,7 @@ class World:
         self.history = history
         self.cluster = Cluster(settings, network, self.history)
         self.processes = []
+        self.busy_process = None
         self._seed = seed
         if settings.socket_request_max_bytes:
             self.history.begin(REQUEST_LIMIT, settings.socket_request_max_bytes)

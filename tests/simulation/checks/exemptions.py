@@ -3,8 +3,10 @@
 from tests.simulation import request_trace
 from tests.simulation.history import DISTURBED, FAULT, STATE_EXPIRED
 
-# Timeouts and backoff prolong a fault's effects by up to this much.
+# Backoff, and a short request timeout, prolong a fault's effects by up to this much.
 AFTERMATH_SECONDS = 3.0
+# With a longer request timeout, a client waits up to this long for a request that a fault has held back.
+MAX_HOLD_SECONDS = 8.0
 
 # These affect only their own process, which DISTURBED then names.
 _PROCESS_FAULTS = ("cancellation", "close", "crash", "freeze")
@@ -12,7 +14,9 @@ _PROCESS_FAULTS = ("cancellation", "close", "crash", "freeze")
 
 def faults_during(history, start, end=None):
     """Return the names of the faults whose effects may be felt at `start`, or at any time from then to `end`."""
-    return history.subjects(FAULT, start - AFTERMATH_SECONDS, start if end is None else end)
+    timeout = max(history.settings.client[name] for name in ("request_timeout_ms", "connect_timeout_ms")) / 1000
+    aftermath = max(AFTERMATH_SECONDS, min(timeout, MAX_HOLD_SECONDS) + 1)
+    return history.subjects(FAULT, start - aftermath, start if end is None else end)
 
 
 def is_disturbed(history, process, start, end):

@@ -7,11 +7,14 @@ from tests.simulation.history import (
     ACKNOWLEDGED,
     APPLIED,
     BATCH_LIMIT,
+    CLOSE_EXPIRED,
     CLOSING,
     FAILED,
     FROZEN,
+    KEY_REQUIRED,
     PENDING,
     READ_DENIED,
+    RECORD_LIMIT,
     REQUEST_LIMIT,
     STATE_LOST,
     UNCERTAIN,
@@ -22,6 +25,8 @@ from tests.simulation.history import (
 
 # A record's key and headers, and the headers of its batch and request
 OVERHEAD_BYTES = 250
+# A record's Future counts towards buffer_bytes.
+FUTURE_BYTES = 256
 # A deadline may be missed by this much in either direction.
 TOLERANCE_SECONDS = 0.1
 MIN_TIMEOUT_FOR_OVERSIZED_MS = 3000
@@ -32,7 +37,7 @@ def _subjects(history, record, kind):
 
 
 def _is_oversized(history, record):
-    limits = _subjects(history, record, BATCH_LIMIT) + _subjects(history, record, REQUEST_LIMIT)
+    limits = [each for kind in (BATCH_LIMIT, REQUEST_LIMIT, RECORD_LIMIT) for each in _subjects(history, record, kind)]
     return any(record.size + OVERHEAD_BYTES > limit for limit in limits)
 
 
@@ -41,11 +46,28 @@ def _is_large(history, record):
     return record.size + OVERHEAD_BYTES > history.settings.producer["batch_bytes"]
 
 
+def _is_invalid(history, record):
+    """Exempt: "An unserializable or oversized record fails alone". So does one that the broker names (KIP-467)."""
+    lacks_key = record.topic in _subjects(history, record, KEY_REQUIRED) and record.contents.key is None
+    return lacks_key or _is_oversized(history, record)
+
+
+def _is_refused(history, record):
+    """Exempt: "try_produce raises BufferFullError instead of waiting", and a closing producer takes no records."""
+    is_closing = record.producer in history.subjects(CLOSING, record.produced_at, record.produced_at)
+    return is_closing or record.cause == "BufferFullError"
+
+
+def _has_outlasted_close(history, record):
+    """Exempt: "After its timeout_ms (30 s), close() fails the remaining records"."""
+    return record.producer in history.subjects(CLOSE_EXPIRED, 0, record.finished_at + TOLERANCE_SECONDS)
+
+
 def _failures(history):
-    """Yield the failed records, except those whose transaction, size or closing producer explains the failure."""
+    """Yield the failed records, except those whose transaction, contents or producer explains the failure."""
     for record in history.records:
         if record.outcome in (FAILED, UNCERTAIN) and not record.is_transactional:
-            if not _is_oversized(history, record) and record.producer not in _subjects(history, record, CLOSING):
+            if not any(explains(history, record) for explains in (_is_invalid, _is_refused, _has_outlasted_close)):
                 yield record
 
 
@@ -101,6 +123,7 @@ def _cannot_be_retried(history, record):
     """Whether an uncertain record's batch may have been non-retriable for a documented reason."""
     batch_bytes = sum(each.size + OVERHEAD_BYTES for each in _neighbours(history, record))
     is_rejected = any(batch_bytes > limit for limit in _subjects(history, record, BATCH_LIMIT))
+    is_rejected = is_rejected or record.topic in _subjects(history, record, KEY_REQUIRED)
     return record.outcome == UNCERTAIN and (
         is_rejected or _is_large(history, record) or _has_lost_state(history, record)
     )
@@ -182,7 +205,22 @@ def fresh_records_are_acknowledged(history):
                 yield Violation("no recovery", f"{record} followed the faults, but is {record.outcome}: {record.cause}")
 
 
+def only_a_full_buffer_refuses_records(history):
+    """The records that a producer held when try_produce() raised BufferFullError could fill its buffer."""
+    for record in (each for each in history.records if each.cause == "BufferFullError"):
+        yield APPLIED
+        held = sum(
+            each.size + OVERHEAD_BYTES + FUTURE_BYTES
+            for each in history.records[: record.id]
+            if each.producer == record.producer and each.cause != "BufferFullError"
+            if each.outcome == UNOBSERVED or each.finished_at >= record.produced_at
+        )
+        if held < history.settings.producer["buffer_bytes"]:
+            yield Violation("buffer space leaked", f"{record} was refused with at most {held} bytes in the buffer")
+
+
 CHECKS = (
+    only_a_full_buffer_refuses_records,
     retriable_errors_are_retried,
     only_faults_fail_records,
     records_finish_in_time,

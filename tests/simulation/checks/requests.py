@@ -14,6 +14,8 @@ from tests.simulation.request_trace import TRANSACTION_APIS
 
 # Brokers recognize duplicates of this many batches.
 MAX_IN_FLIGHT_BATCHES = 5
+# A batch's header, and the framing of its codec
+BATCH_OVERHEAD_BYTES = 150
 # A producer that bumps its epoch right after EndTxn needs at most this long.
 BUMP_SECONDS = 0.1
 DELAYING_FAULTS = {"delay", "slow_link", "congested_link", "network_partition", "throttling", "freeze"}
@@ -49,8 +51,35 @@ def pipelining_follows_an_acknowledgement(history):
             (each.broker, its.producer) != (request.broker, batch.producer) for each, its in ahead
         ):
             yield Violation("pipelined before an acknowledgement", _describe(request, batch))
-        if len(ahead) >= MAX_IN_FLIGHT_BATCHES:
+        if len(ahead) >= (MAX_IN_FLIGHT_BATCHES if history.settings.is_idempotent else 1):
             yield Violation("too many batches in flight", _describe(request, batch))
+
+
+@situations.observed("a batch was split")
+def _has_split_batch(history):
+    rejected = [set(batch.record_ids) for _, batch in request_trace.batches(history) if batch.offset is None]
+    stored = [set(batch.record_ids) for _, batch in request_trace.batches(history) if batch.offset is not None]
+    return any(sum(part < whole for part in stored) > 1 for whole in rejected if len(whole) > 1)
+
+
+situations.logged("a broker rejected single records of a batch", "INVALID_RECORD")
+
+
+def requests_respect_their_limits(history):
+    """Only a single record may exceed batch_bytes. Compression can add a few bytes to a batch."""
+    limits = history.settings.producer
+    for request in (each for each in history.requests if each.batches and not history.jobs):
+        yield APPLIED
+        for batch in request.batches:
+            most_bytes = min(limits["batch_bytes"], limits.get("max_request_bytes", math.inf)) + BATCH_OVERHEAD_BYTES
+            if len(batch.record_ids) > (limits["batch_size"] if batch.size <= most_bytes else 1):
+                yield Violation("batch too large", f"{_describe(request, batch)}, in {batch.size} bytes")
+        size = sum(batch.size - BATCH_OVERHEAD_BYTES for batch in request.batches)
+        if size > limits.get("max_request_bytes", math.inf):
+            yield Violation("request too large", f"{request.process} sent {size} bytes at {request.sent_at:.3f}")
+        ahead = [each for each in request.in_flight if (each.api, each.connection) == ("produce", request.connection)]
+        if len(ahead) >= limits["max_in_flight_requests"]:
+            yield Violation("too many requests in flight", f"{request.process} at {request.sent_at:.3f}")
 
 
 def retries_are_sent_alone(history):
@@ -80,8 +109,8 @@ def batches_use_verified_ids(history):
 
 
 def _record_batches(history):
-    """Return the traced batches if each record id belongs to one produce() call. process() resends its output."""
-    return [] if history.jobs else request_trace.batches(history)
+    """Return an idempotent producer's batches, if each record id has one produce() call. process() resends output."""
+    return [] if history.jobs or not history.settings.is_idempotent else request_trace.batches(history)
 
 
 def batches_in_doubt_keep_their_sequence(history):
@@ -202,6 +231,7 @@ def lost_request_ends_its_epoch(history):
 
 
 CHECKS = (
+    requests_respect_their_limits,
     pipelining_follows_an_acknowledgement,
     retries_are_sent_alone,
     batches_use_verified_ids,

@@ -4,6 +4,8 @@
 def _some_process(world, random):
     """Return a list of one running process, or of none."""
     running = [process for process in world.processes if not (process.stopping.done() or process.is_frozen)]
+    if world.busy_process in running and random.random() < 0.7:
+        return [world.busy_process]
     return random.sample(running, min(1, len(running)))
 
 

@@ -4,9 +4,11 @@ import asyncio
 import contextlib
 import weakref
 
+from kiel.protocol.produce import BatchIndexAndErrorMessage
+from kiel.testing.state import batch_format
 from kiel.testing.state.errors import InjectedError, codes
-from tests.simulation.faults.scope import overridden, registered
-from tests.simulation.history import STATE_EXPIRED, STATE_LOST, WRITE_DENIED
+from tests.simulation.faults.scope import fault_period, overridden, registered
+from tests.simulation.history import KEY_REQUIRED, STATE_EXPIRED, STATE_LOST, WRITE_DENIED
 from tests.simulation.request_trace import TRANSACTION_APIS
 
 # A fault ends if the moment that it waits for has not come by then.
@@ -194,4 +196,36 @@ async def eviction_in_commit(world, random):
         await world.sleep(random.uniform(0, 0.2))
 
 
-FAULTS = (held_request, rejected_retry, restart_in_pipeline, expiry_in_pipeline, rejected_offsets, eviction_in_commit)
+async def compacted_topic(world, random):
+    """Reject batches that have a record without a key, and name those records (KIP-467, Kafka 2.4)."""
+    if not world.settings.has_record_batches:
+        return
+    name = random.choice(list(world.settings.topics))
+    state = world.cluster.state
+
+    def on_response(channel, call, response):
+        for topic, results in zip(call.body.topic_data, response.responses) if call.api == "produce" else ():
+            for data, result in zip(topic.partition_data, results.partition_responses):
+                if result.error_code == codes.INVALID_RECORD:
+                    rows = batch_format.rows(*batch_format.parse(data.records.tobytes()))
+                    result.record_errors = [
+                        BatchIndexAndErrorMessage(batch_index=index, batch_index_error_message="no key")
+                        for index, row in enumerate(rows)
+                        if row[2] is None
+                    ]
+
+    state.topic_configs[name] = {"cleanup.policy": "compact"}
+    with registered(world.cluster.on_response, on_response), world.history.during(KEY_REQUIRED, name):
+        await fault_period(world, random, f"{name} is compacted")
+    state.topic_configs.pop(name, None)
+
+
+FAULTS = (
+    held_request,
+    rejected_retry,
+    restart_in_pipeline,
+    expiry_in_pipeline,
+    rejected_offsets,
+    eviction_in_commit,
+    compacted_topic,
+)

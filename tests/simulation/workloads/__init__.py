@@ -21,7 +21,9 @@ from tests.simulation.workloads import (
 class Workload:
     """``run(world)`` returns when its applications have finished.
 
-    A seed picks one of ``releases`` and of ``fault_seconds``. It picks ``favoured_faults`` more often than others.
+    A seed picks one of ``releases`` and of ``fault_seconds``. It picks ``favoured_faults`` more often than others, and
+    ``extra_faults`` as often. If the workload ``is_varied``, its settings come from ``setting_ranges``, and its faults
+    aim at single steps of the clients.
     """
 
     run: Callable
@@ -31,6 +33,8 @@ class Workload:
     excluded_faults: tuple = ()
     favoured_faults: tuple = ()
     fault_seconds: tuple = (5, 10, 15)
+    extra_faults: tuple = ()
+    is_varied: bool = False
 
 
 # Consumers have no guarantee for a log that is replaced under their offsets.
@@ -38,8 +42,23 @@ _LOG_REPLACEMENTS = ("recreated_topic", "replaced_cluster")
 _PRODUCER_FAULTS = ("message_size_limit", "request_size_limit", "write_denied", "slow_replication")
 
 WORKLOADS = {
-    "produce": Workload(producers.run, 13, producers.TOPICS, favoured_faults=producers.FAVOURED_FAULTS),
-    "transactions": Workload(transactions.run, 16, producers.TOPICS, favoured_faults=transactions.FAVOURED_FAULTS),
+    "produce": Workload(
+        producers.run,
+        13,
+        producers.TOPICS,
+        producers.RELEASES,
+        favoured_faults=producers.FAVOURED_FAULTS,
+        extra_faults=producers.EXTRA_FAULTS,
+        is_varied=True,
+    ),
+    "transactions": Workload(
+        transactions.run,
+        16,
+        producers.TOPICS,
+        favoured_faults=transactions.FAVOURED_FAULTS,
+        extra_faults=producers.EXTRA_FAULTS,
+        is_varied=True,
+    ),
     "group": Workload(
         group_members.run,
         15,
@@ -58,7 +77,7 @@ WORKLOADS = {
     ),
     # Kafka cannot fence the group members of a transaction before 2.5.
     "transform": Workload(
-        transform.run, 8, transform.TOPICS, ("4", "3.9"), _LOG_REPLACEMENTS, transform.FAVOURED_FAULTS
+        transform.run, 8, transform.TOPICS, ("4", "3.9"), _LOG_REPLACEMENTS, transform.FAVOURED_FAULTS, is_varied=True
     ),
     # process() ends with an error if a dead letter exceeds a size limit.
     "process": Workload(

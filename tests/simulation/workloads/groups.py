@@ -32,17 +32,24 @@ async def run_members(world, writing, main, has_caught_up, counts=(1, 2, 2, 3, 3
 
     async def finish():
         await writing
-        deadline = world.now() + CATCH_UP_SECONDS
+        seconds = _catch_up_seconds(world.settings)
+        deadline = world.now() + seconds
         while not has_caught_up() and world.now() < deadline:
             await asyncio.sleep(1)
         if not has_caught_up():
-            world.history.violate("no recovery", f"the group has not caught up after {CATCH_UP_SECONDS} s")
+            world.history.violate("no recovery", f"the group has not caught up after {seconds} s")
         finished.set()
 
     delays = [0] + [
         random.choice([0, random.uniform(0, world.faults_end_at)]) for _ in range(random.choice(counts) - 1)
     ]
     await asyncio.gather(finish(), *(run_member(f"member{number}", each) for number, each in enumerate(delays)))
+
+
+def _catch_up_seconds(settings):
+    """A crashed member can hold up its group for a session, and its open transaction until that times out."""
+    timeouts_ms = 2 * settings.consumer["session_timeout_ms"] + settings.producer["transaction_timeout_ms"]
+    return max(CATCH_UP_SECONDS, timeouts_ms / 1000 + 15)
 
 
 async def feed(world, topics):

@@ -1,21 +1,33 @@
-"""Idempotent producers that write bursts of records during the faults, and fresh records after them."""
+"""Producers that write bursts of records during the faults, and fresh records after them."""
 
 import asyncio
 
 import kiel
+from tests.simulation.checks.failures import FUTURE_BYTES
+from tests.simulation.history import BATCH_LIMIT, RECORD_LIMIT
 from tests.simulation.process import CallCancelled, supervise
 from tests.simulation.request_trace import RequestTrace
-from tests.simulation.workloads.record_writer import RecordWriter
+from tests.simulation.workloads.record_writer import RecordWriter, WriterHabits
+from tests.simulation.world import log_uniform
 
 TOPICS = ("orders", "stock")
 BURSTS = 14
 PIPELINE_FAULTS = ("restart_in_pipeline", "expiry_in_pipeline")
 FAVOURED_FAULTS = ("rejected_retry", "replaced_cluster", *PIPELINE_FAULTS)
+EXTRA_FAULTS = ("compacted_topic", "compacted_topic", "freeze")
+RELEASES = ("4", "4", "4", "3.9", "3.9", "2.4", "0.10")
+ACKNOWLEDGEMENTS = [{}] * 9 + [dict(enable_idempotence=False), dict(required_acks=1), dict(required_acks=0)]
+# After this long, a producer forgets unused topics and tries larger batches again.
+IDLE_SECONDS = 65
 
 
 async def run(world):
-    RequestTrace(world).start()
     random = world.random("producers")
+    world.settings.producer.update(random.choice(ACKNOWLEDGEMENTS))
+    # The trace pairs each request with its response.
+    if world.settings.producer.get("required_acks") != 0:
+        RequestTrace(world).start()
+    limit_sizes(world)
     count = random.choice([1, 1, 1, 2])
     if _needs_pipelining(world):
         # Full batches are pipelined on any link.
@@ -25,12 +37,24 @@ async def run(world):
     await asyncio.gather(*(supervise(world, f"producer{number}", produce) for number in range(count)))
 
 
+def limit_sizes(world):
+    """Note the producer's own size limit. In some runs, give the topics a limit below the size of a burst."""
+    random = world.random("size limits")
+    producer = world.settings.producer
+    world.history.begin(RECORD_LIMIT, min(producer["max_request_bytes"], producer["buffer_bytes"] - FUTURE_BYTES))
+    if random.random() < 0.25 and "message_size_limit" not in world.settings.faults:
+        limit = int(log_uniform(random, 500, 500 + 2 * world.settings.max_value_bytes))
+        world.cluster.state.default_configs["max.message.bytes"] = str(limit)
+        world.history.begin(BATCH_LIMIT, limit)
+
+
 def _needs_pipelining(world):
     return any(each in world.settings.faults for each in PIPELINE_FAULTS)
 
 
 async def connect_producer(process, **settings):
-    return await process.connect(kiel.Producer, serializer=bytes, **process.world.settings.producer, **settings)
+    callbacks = WriterHabits.choose(process.world).producer_settings(process)
+    return await process.connect(kiel.Producer, **callbacks, **process.world.settings.producer, **settings)
 
 
 def choose_topics(process):
@@ -63,16 +87,19 @@ async def produce(process):
         else:
             writer.produce_some(topics)
         if process.random.random() < waits:
-            await _flush(process, producer)
+            await _flush(process, writer)
         await pause(process, BURSTS)
     await world.recovery()
-    await producer.flush()
+    await writer.flush()
+    await writer.wait()
+    if process.random.random() < 0.2:
+        await asyncio.sleep(IDLE_SECONDS)
     produce_fresh(process, writer, topics)
     await writer.wait()
 
 
-async def _flush(process, producer):
+async def _flush(process, writer):
     try:
-        await process.call(producer.flush())
-    except CallCancelled as error:
+        await process.call(writer.flush(process.random.choice([None, None, 5, 500])))
+    except (CallCancelled, kiel.DeadlineError) as error:
         process.log_or_raise(error)

@@ -1,21 +1,92 @@
 """Produces random records, and stores the outcome that the producer reports for each in the history."""
 
 import asyncio
+import dataclasses
 import functools
+import time
+import uuid
+import zlib
+from typing import Optional
 
 import kiel
+from tests.simulation import situations
 from tests.simulation.history import (
     ACKNOWLEDGED,
     FAILED,
+    PENDING,
     UNCERTAIN,
     UNOBSERVED,
+    BulkFailure,
+    Contents,
     format_ids,
+    record_id,
     record_value,
 )
+from tests.simulation.workloads.slow_schemas import SlowSchemas
 from tests.simulation.world import log_uniform
 
-KEYS = (None, None, "apple", "pear", "plum")
-HEADERS = (None, None, {"trace": "0af7651916cd43dd", "empty": None})
+KEYS = (None, None, None, None, "apple", "pear", b"plum", 7, uuid.UUID(int=7))
+HEADERS = (None, None, None, {"trace": "0af7651916cd43dd", "empty": None}, [("tag", b"a"), ("tag", b"b")])
+# More than the producer reports in one step
+MAX_BURST = 600
+
+BUFFER_FULL = situations.declare("try_produce() found the buffer full")
+BULK_FAILED = situations.declare("produce_many() failed for only some of its records")
+
+
+@dataclasses.dataclass
+class WriterHabits:
+    """What a run's producers do. All processes agree, so that a key has one partition."""
+
+    partitioner: Optional[str]
+    has_key_maker: bool
+    has_key_serializer: bool
+    has_schemas: bool
+    tries: bool
+    max_burst: int
+
+    @classmethod
+    def choose(cls, world):
+        random = world.random("writer habits")
+        return cls(
+            partitioner=random.choice([None, None, None, None, "consistent_random", "callback"]),
+            has_key_maker=random.random() < 0.15,
+            has_key_serializer=random.random() < 0.15,
+            has_schemas=random.random() < 0.15,
+            tries=random.random() < 0.3,
+            max_burst=random.choice([6] * 12 + [30] * 6 + [MAX_BURST]),
+        )
+
+    def producer_settings(self, process):
+        return dict(
+            serializer=SlowSchemas(process) if self.has_schemas else bytes,
+            key_serializer=_serialize_key if self.has_key_serializer else None,
+            key_maker=_make_key if self.has_key_maker else None,
+            partitioner=_choose_partition if self.partitioner == "callback" else self.partitioner,
+        )
+
+    def stored_key(self, key, value):
+        if key is None and self.has_key_maker:
+            key = _make_key(value)
+        if key is None:
+            return None
+        return _serialize_key(key) if self.has_key_serializer else _to_bytes(key)
+
+
+def _to_bytes(value):
+    return value if value is None or isinstance(value, bytes) else str(value).encode()
+
+
+def _serialize_key(key):
+    return b"<%s>" % _to_bytes(key)
+
+
+def _make_key(value):
+    return f"key{record_id(value) % 3}"
+
+
+def _choose_partition(key, partitions):
+    return partitions[len(_to_bytes(key) or b"") % len(partitions)]
 
 
 class Messages:
@@ -44,11 +115,13 @@ class RecordWriter:
         self._random = process.random
         self._history = process.world.history
         self._settings = process.world.settings
+        self._habits = WriterHabits.choose(process.world)
         self._target = target
         self._transaction = transaction
-        self._pending = []
+        self._pending = {}
+        self._has_written_large_burst = False
 
-    def _create(self, topic, is_small=False, **fields):
+    def _create(self, topic, partition=None, key=None, headers=None, timestamp=None, is_small=False, **fields):
         is_small = is_small or self._random.random() < 0.5
         max_bytes = self._settings.max_value_bytes
         size = 10 if is_small else int(log_uniform(self._random, max_bytes / 8, max_bytes))
@@ -60,57 +133,93 @@ class RecordWriter:
         )
         if is_transactional:
             self._transaction.records.append(record)
-        return record, record_value(record, padding)
+        value = record_value(record, padding)
+        pairs = headers.items() if isinstance(headers, dict) else headers or ()
+        stored_headers = tuple((name, _to_bytes(each)) for name, each in pairs)
+        record.contents = Contents(self._habits.stored_key(key, value), zlib.crc32(value), stored_headers, timestamp)
+        record.chosen_partition = partition
+        if partition is None and self._habits.partitioner == "callback":
+            record.chosen_partition = _choose_partition(record.contents.key, range(self._settings.topics[topic]))
+        return record, value
+
+    def _some_partition(self, topic):
+        return self._random.randrange(self._settings.topics[topic]) if self._random.random() < 0.15 else None
 
     def produce(self, topic, partition=None, **fields):
-        """Call produce(). `fields` go to the history's Record."""
-        record, value = self._create(topic, **fields)
-        key = self._random.choice(KEYS)
-        headers = self._random.choice(HEADERS)
+        """Call produce() or try_produce(). `fields` go to the history's Record."""
+        random = self._random
+        options = dict(
+            key=random.choice(KEYS),
+            partition=partition,
+            headers=random.choice(HEADERS) if self._settings.has_record_batches else None,
+            timestamp=int(time.time() * 1000) - random.randrange(5000) if random.random() < 0.2 else None,
+        )
+        record, value = self._create(topic, **options, **fields)
         self._process.log(f"produces {record} to {topic}, {record.size} bytes")
+        tries = self._habits.tries and self._transaction is None and not record.is_fresh
         try:
-            future = self._target.produce(topic, value, key=key, partition=partition, headers=headers)
+            future = (self._target.try_produce if tries else self._target.produce)(topic, value, **options)
+        except kiel.BufferFullError as error:
+            self._history.reach(BUFFER_FULL)
+            self._finish([record], FAILED, error)
         except kiel.KielError as error:
             self._finish([record], FAILED, error)
             raise
-        self._watch(future, functools.partial(self._produced, record))
+        else:
+            self._watch(future, record, self._produced)
 
     def produce_invalid(self, topic):
         """Produce a record that the serializer rejects."""
         future = self._target.produce(topic, -1)
         record, _ = self._create(topic, is_small=True)
         self._process.log(f"produces {record} to {topic}, which cannot be serialized")
-        self._watch(future, functools.partial(self._produced_invalid, record))
+        self._watch(future, record, self._produced_invalid)
 
     def _produced_invalid(self, record, future):
         self._finish([record], UNOBSERVED if future.cancelled() or future.exception() is None else FAILED)
 
-    def produce_many(self, topic, count):
-        messages = Messages(count, functools.partial(self._create, topic))
+    def produce_many(self, topic, count, is_small=False):
+        partition = self._some_partition(topic)
+        messages = Messages(count, functools.partial(self._create, topic, partition, is_small=is_small))
         self._process.log(f"calls produce_many() with {count} records for {topic}")
-        future = self._target.produce_many(topic, messages if self._random.random() < 0.5 else iter(messages))
-        self._watch(future, functools.partial(self._produced_many, messages))
+        iterable = messages if self._random.random() < 0.5 else iter(messages)
+        self._watch(self._target.produce_many(topic, iterable, partition=partition), messages, self._produced_many)
 
     def produce_some(self, topics):
         """Produce a random burst of records."""
-        if self._random.random() < 0.15:
-            self.produce_many(self._random.choice(topics), self._random.randint(1, 6))
+        random = self._random
+        count = random.choice([1, 1, 2, 3, 6])
+        # Each burst of single records needs as many requests.
+        if random.random() < 0.3 and not self._has_written_large_burst:
+            most = min(self._habits.max_burst, 12 * self._settings.producer["batch_size"])
+            count = random.randint(most // 2, most)
+            self._has_written_large_burst = count > 30
+        if random.random() < 0.2:
+            self.produce_many(random.choice(topics), count, is_small=count > 12)
         else:
-            for _ in range(self._random.choice([1, 1, 2, 3, 6])):
-                self.produce(self._random.choice(topics))
+            for _ in range(count):
+                topic = random.choice(topics)
+                self.produce(topic, self._some_partition(topic), is_small=count > 12)
 
     async def wait(self):
         """Wait until every record has an outcome."""
         while self._pending:
             await asyncio.wait(self._pending)
 
-    def _watch(self, future, record_outcome):
-        def finished(_):
-            self._pending.remove(future)
-            self._process.calls.remove(future)
-            record_outcome(future)
+    async def flush(self, timeout_ms=None):
+        earlier = [(future, each) for future, each in self._pending.items() if not isinstance(each, Messages)]
+        await self._target.flush(timeout_ms)
+        for future, record in earlier:
+            if not future.done() and record.outcome == PENDING:
+                self._history.violate("flush() returned early", f"{record} has no outcome")
 
-        self._pending.append(future)
+    def _watch(self, future, subject, record_outcome):
+        def finished(_):
+            del self._pending[future]
+            self._process.calls.remove(future)
+            record_outcome(subject, future)
+
+        self._pending[future] = subject
         self._process.calls.append(future)
         future.add_done_callback(finished)
 
@@ -119,7 +228,8 @@ class RecordWriter:
             self._finish([record], UNOBSERVED)
         elif future.exception() is None:
             record.partition = future.result().partition
-            record.offset = future.result().offset
+            # With required_acks=0, it is -1.
+            record.offset = None if self._settings.producer.get("required_acks") == 0 else future.result().offset
             self._finish([record], ACKNOWLEDGED)
         else:
             record.partition = future.exception().partition
@@ -128,14 +238,17 @@ class RecordWriter:
             self._finish([record], UNCERTAIN if is_uncertain else FAILED, cause)
 
     def _produced_many(self, messages, future):
-        if future.cancelled():
-            self._finish(messages.records, UNOBSERVED)
-        elif future.exception() is not None:
-            self._finish(messages.records, UNOBSERVED, future.exception())
+        error = None if future.cancelled() else future.exception()
+        if future.cancelled() or error is not None:
+            self._finish(messages.records, UNOBSERVED, error)
         else:
             if future.result() != len(messages):
                 self._history.violate("wrong count", f"produce_many() returned {future.result()} of {len(messages)}")
             self._finish(messages.records, ACKNOWLEDGED)
+        if isinstance(error, kiel.ProduceError) and not self._process.has_crashed:
+            self._history.bulk_failures.append(BulkFailure(messages.records, error.acknowledged, error.failed))
+            if error.acknowledged:
+                self._history.reach(BULK_FAILED)
 
     def _finish(self, records, outcome, cause=None):
         if not isinstance(cause, (kiel.KielError, type(None))):

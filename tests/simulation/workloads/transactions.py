@@ -1,9 +1,12 @@
 """Transactional producers that commit and abort during the faults, and commit a fresh transaction after them."""
 
 import asyncio
+import contextlib
+import contextvars
 import functools
 
 import kiel
+from tests.simulation import situations
 from tests.simulation.history import ABORTED, COMMITTED, FENCED, OPEN, UNCERTAIN, Transaction
 from tests.simulation.process import CallCancelled, supervise
 from tests.simulation.request_trace import RequestTrace
@@ -15,6 +18,11 @@ FAVOURED_FAULTS = ("held_request", "held_request", "held_request", "rejected_ret
 # The first transaction after the faults may still abort, when it finds that its epoch or producer id is stale.
 FRESH_ATTEMPTS = 2
 
+BEGIN_CANCELLED = situations.declare("a transaction was cancelled before it had begun")
+COMMIT_CANCELLED = situations.declare("abort() reported that a cancelled commit had succeeded")
+COMMIT_REPEATED = situations.declare("the outcome of a commit was unknown")
+LATE_RECORD = situations.declare("code from an ended transaction produced during the next one")
+
 
 class Rollback(Exception):
     """The application aborts its transaction."""
@@ -22,6 +30,7 @@ class Rollback(Exception):
 
 async def run(world):
     RequestTrace(world).start()
+    producers.limit_sizes(world)
     names = [f"writer{number}" for number in range(world.random("writers").choice([1, 1, 1, 2]))]
     await asyncio.gather(*(supervise(world, name, functools.partial(write, name)) for name in names))
 
@@ -31,43 +40,130 @@ def record_fencing(process, error):
         process.world.history.mark(FENCED, process.name)
 
 
-async def transact(process, producer, body, consumer=None):
-    """Run ``body(writer)`` in a transaction, and record its outcome in the history. Return whether it committed."""
-    history = process.world.history
-    recorded = Transaction(len(history.transactions), producer.transactional_id, history.now())
-    history.transactions.append(recorded)
+class Transactor:
+    """Runs a producer's transactions in each of the manual's styles, and records their outcomes in the history."""
 
-    def set_outcome(outcome):
-        if not process.has_crashed:
+    def __init__(self, process, producer):
+        self._process = process
+        self._producer = producer
+        self._history = process.world.history
+        random = process.world.random("transaction habits")
+        self._manual_share = random.choice([0, 0, 0.5, 1])
+        self._cancel_share = random.choice([0, 0, 0.1, 0.3])
+        self._mistake_share = random.choice([0, 0, 0.3])
+        # (Transaction, a function that produces a record as code that it has left behind)
+        self._leftovers = []
+
+    def _is_unlucky(self, probability):
+        return not self._process.world.have_faults_ended and self._process.random.random() < probability
+
+    def _maybe_cancel(self):
+        if self._is_unlucky(self._cancel_share):
+            self._process.cancel_soon(asyncio.current_task())
+
+    def _maybe_cancel_late(self, call):
+        """Cancel the caller after its call has completed, but before it resumes."""
+        if self._is_unlucky(self._cancel_share):
+            task = asyncio.current_task()
+            call.add_done_callback(lambda _: task.cancel())
+        return call
+
+    def _set_outcome(self, recorded, outcome):
+        if not self._process.has_crashed:
             recorded.outcome = outcome
             if recorded.records:
-                process.log(f"{recorded} is {outcome}")
+                self._process.log(f"{recorded} is {outcome}")
 
-    async def block():
-        async with producer.transaction(consumer) as transaction:
-            await body(RecordWriter(process, transaction, recorded))
-            set_outcome(UNCERTAIN)
-        set_outcome(COMMITTED)
+    async def transact(self, body, *arguments, **options):
+        """Run ``body(transaction, writer)`` in ``transaction(*arguments, **options)``. Return whether it committed."""
+        process = self._process
+        recorded = Transaction(len(self._history.transactions), self._producer.transactional_id, self._history.now())
+        self._history.transactions.append(recorded)
+        style = self._begin_and_commit if process.random.random() < self._manual_share else self._in_block
+        try:
+            transaction = self._producer.transaction(*arguments, **options)
+            await process.call(style(transaction, recorded, body))
+        except Rollback:
+            self._set_outcome(recorded, ABORTED)
+        except (kiel.KielError, CallCancelled) as error:
+            if recorded.outcome == OPEN or isinstance(error, kiel.TransactionAbortedError):
+                self._set_outcome(recorded, ABORTED)
+            if isinstance(error, kiel.UncertainError):
+                self._history.reach(COMMIT_REPEATED)
+            record_fencing(process, error)
+            process.log_or_raise(error)
+        return recorded.outcome == COMMITTED
 
-    try:
-        await process.call(block())
-    except Rollback:
-        set_outcome(ABORTED)
-    except (kiel.KielError, CallCancelled) as error:
-        if recorded.outcome == OPEN or isinstance(error, kiel.TransactionAbortedError):
-            set_outcome(ABORTED)
-        record_fencing(process, error)
-        process.log_or_raise(error)
-    return recorded.outcome == COMMITTED
+    async def _in_block(self, transaction, recorded, body):
+        self._maybe_cancel()
+        async with transaction:
+            target = self._process.random.choice([transaction, transaction, self._producer])
+            await self._run_body(transaction, target, recorded, body)
+        self._set_outcome(recorded, COMMITTED)
+
+    async def _begin_and_commit(self, transaction, recorded, body):
+        has_begun = False
+        try:
+            self._maybe_cancel()
+            await self._maybe_cancel_late(transaction.begin())
+            has_begun = True
+            await self._run_body(transaction, transaction, recorded, body)
+            try:
+                await self._maybe_cancel_late(transaction.commit())
+            except kiel.UncertainError:
+                self._history.reach(COMMIT_REPEATED)
+                await transaction.commit()
+            self._set_outcome(recorded, COMMITTED)
+        except asyncio.CancelledError:
+            if not has_begun:
+                self._history.reach(BEGIN_CANCELLED)
+            await self._learn_outcome(transaction, recorded)
+            raise
+        except (Rollback, kiel.KielError):
+            await transaction.abort()
+            raise
+
+    async def _learn_outcome(self, transaction, recorded):
+        """After a cancellation, abort() "raises if the commit succeeded or may have succeeded"."""
+        try:
+            await transaction.abort()
+        except kiel.UsageError:
+            self._history.reach(COMMIT_CANCELLED)
+            self._set_outcome(recorded, COMMITTED)
+        else:
+            self._set_outcome(recorded, ABORTED)
+
+    async def _run_body(self, transaction, target, recorded, body):
+        writer = RecordWriter(self._process, target, recorded)
+        await self._make_mistakes()
+        if self._is_unlucky(self._mistake_share):
+            produce = functools.partial(writer.produce, list(self._process.world.settings.topics)[-1], is_small=True)
+            self._leftovers.append((recorded, functools.partial(contextvars.copy_context().run, produce)))
+        await body(transaction, writer)
+        self._set_outcome(recorded, UNCERTAIN)
+        self._maybe_cancel()
+
+    async def _make_mistakes(self):
+        """Neither mistake may affect the open transaction."""
+        while self._leftovers:
+            recorded, produce = self._leftovers.pop()
+            if recorded.outcome == ABORTED:
+                self._history.reach(LATE_RECORD)
+                with contextlib.suppress(kiel.UsageError):
+                    produce()
+        if self._is_unlucky(self._mistake_share / 3):
+            with contextlib.suppress(kiel.UsageError):
+                await self._producer.transaction().begin()
+                self._history.violate("overlapping transactions", f"{self._process.name} has begun a second one")
 
 
 async def write(transactional_id, process):
     world = process.world
     random = process.random
-    producer = await producers.connect_producer(process, transactional_id=transactional_id)
+    transactor = Transactor(process, await producers.connect_producer(process, transactional_id=transactional_id))
     topics = producers.choose_topics(process)
 
-    async def write_some(writer):
+    async def write_some(transaction, writer):
         for _ in range(random.randint(1, 2)):
             writer.produce_some(topics)
             if random.random() < 0.04:
@@ -82,14 +178,15 @@ async def write(transactional_id, process):
         if random.random() < 0.25:
             raise Rollback()
 
-    async def write_fresh(writer):
+    async def write_fresh(transaction, writer):
         producers.produce_fresh(process, writer, topics)
 
     while not world.have_faults_ended:
-        await transact(process, producer, write_some)
-        await producers.pause(process, 2 * TRANSACTIONS)
+        await transactor.transact(write_some)
+        if random.random() < 0.8:
+            await producers.pause(process, 2 * TRANSACTIONS)
     await world.recovery()
     for _ in range(FRESH_ATTEMPTS):
-        if await transact(process, producer, write_fresh):
+        if await transactor.transact(write_fresh):
             return
     world.history.violate("no recovery", f"{process.name} cannot commit a transaction after the faults")

@@ -1,8 +1,11 @@
 """A consumer group that transforms its input exactly once, until it has caught up after the faults."""
 
 import asyncio
+import functools
 
-from tests.simulation.history import format_ids, record_id
+import kiel
+from tests.simulation import situations
+from tests.simulation.history import FAULT, format_ids, record_id
 from tests.simulation.request_trace import RequestTrace
 from tests.simulation.workloads import producers, transactions
 from tests.simulation.workloads.groups import (
@@ -16,43 +19,130 @@ from tests.simulation.workloads.groups import (
     work,
 )
 
-TOPICS = (INPUT, OUTPUT)
+INPUTS = (INPUT, "input2")
+TOPICS = (*INPUTS, OUTPUT)
 FAVOURED_FAULTS = ("eviction_in_commit",) * 3 + ("held_request", "rejected_offsets", "freeze")
 # A filter drops runs of this many records, so that some transactions commit offsets without output.
 FILTERED_RUN = 4
 
+# The ways in docs/transactions.rst and docs/transaction_reference.rst to add input to a transaction
+INSIDE = "consumes inside the transaction"
+BEFORE = "consumes before the transaction"
+SEND_OFFSETS = "calls send_offsets() at the start and at the end"
+EXPLICIT = "sends explicit offsets, and restarts after a failure"
+TASK_PER_TOPIC = "has a task per topic, which consumes inside the transaction"
+NAMED_TOPICS = "has a task per topic, which consumes before the transaction and names its topic"
+WAYS = (INSIDE, INSIDE, BEFORE, BEFORE, SEND_OFFSETS, EXPLICIT, TASK_PER_TOPIC, NAMED_TOPICS)
+
+REVOKED = situations.declare("input was revoked inside a transaction")
+
 
 async def run(world):
     RequestTrace(world, GROUP).start()
+    way = world.random("transform").choice(WAYS)
+    topics = INPUTS if way in (TASK_PER_TOPIC, NAMED_TOPICS) else INPUTS[:1]
+    world.history.log("workload", way)
 
     def has_caught_up():
         state = world.cluster.state
         offsets = state.group(GROUP, create=False).offsets
-        return all(offsets.get((INPUT, each), (0,))[0] == state.log(INPUT, each).end for each in state.topics[INPUT])
+        tps = [(topic, partition) for topic in topics for partition in state.topics[topic]]
+        return all(offsets.get(tp, (0,))[0] == state.log(*tp).end for tp in tps)
 
-    await run_members(world, feed(world, [INPUT]), transform, has_caught_up)
+    async def main(name, finished, process):
+        await Transformer(process, way).main(name, topics, finished)
+
+    await run_members(world, feed(world, topics), main, has_caught_up)
 
 
-async def transform(name, finished, process):
-    producer = await producers.connect_producer(process, transactional_id=name)
-    consumer = await connect_consumer(process, [INPUT], autocommit=False)
-    max_records = process.random.choice([None, None, 2])
-    has_filter = process.world.random("filter").random() < 0.5
+class Transformer:
+    def __init__(self, process, way):
+        self._process = process
+        self._world = process.world
+        self._way = way
+        self._max_records = process.random.choice([None, None, 2])
+        self._has_filter = self._world.random("filter").random() < 0.5
+        self._eviction_share = self._world.random("evictions").choice([0, 0.1, 0.2])
+        self._lock = asyncio.Lock()
+        self._consumer = None
+        self._transactor = None
 
-    async def copy(writer):
-        records = await consumer.consume_records(INPUT, max_records=max_records)
+    async def main(self, name, topics, finished):
+        process = self._process
+        producer = await producers.connect_producer(process, transactional_id=name)
+        self._transactor = transactions.Transactor(process, producer)
+        self._consumer = await connect_consumer(process, topics, autocommit=False)
+        loops = [asyncio.ensure_future(self._loop(topic, finished)) for topic in topics]
+        await asyncio.wait(loops)
+        await asyncio.gather(*loops)
+
+    async def _loop(self, topic, finished):
+        try:
+            while not (finished.is_set() or self._process.stopping.done()):
+                if not await self._transform_batch(topic):
+                    if self._way == EXPLICIT:
+                        raise kiel.KielError("explicit offsets do not rewind the consumer")
+                    await asyncio.sleep(RETRY_SECONDS)
+        except kiel.KielError as error:
+            self._process.check_error(error)
+            self._process.close(10000)
+            raise
+
+    def _consume(self, topic):
+        return self._consumer.consume_records(topic, max_records=self._max_records)
+
+    async def _transform_batch(self, topic):
+        """Return whether the transaction committed, or none was needed."""
+        records = None
+        if self._way in (BEFORE, EXPLICIT, NAMED_TOPICS):
+            try:
+                records = await self._consume(topic)
+            except kiel.KielError as error:
+                self._process.log_or_raise(error)
+                return False
+            if not records:
+                return True
+        arguments = () if self._way in (SEND_OFFSETS, EXPLICIT) else (self._consumer,)
+        options = dict(topics=[topic]) if self._way == NAMED_TOPICS else {}
+        async with self._lock:
+            return await self._transactor.transact(functools.partial(self._copy, topic, records), *arguments, **options)
+
+    async def _copy(self, topic, records, transaction, writer):
+        process = self._process
+        if self._way == SEND_OFFSETS:
+            await transaction.send_offsets(self._consumer)
+        if records is None:
+            records = await self._consume(topic)
         if records:
             process.log(f"transforms {format_ids(record_id(record.value) for record in records)}")
         for record in records:
             source = record_id(record.value)
-            if has_filter and source // FILTERED_RUN % 2:
-                process.world.history.filtered.add(source)
+            if self._has_filter and source // FILTERED_RUN % 2:
+                self._world.history.filtered.add(source)
             else:
                 writer.produce(OUTPUT, is_small=True, source=source)
             await work(process)
-        if records and not process.world.have_faults_ended and process.random.random() < 0.15:
-            raise transactions.Rollback()
+        if records and not self._world.have_faults_ended:
+            if process.random.random() < self._eviction_share:
+                await self._lose_membership(records)
+            elif process.random.random() < 0.15:
+                raise transactions.Rollback()
+        if self._way == SEND_OFFSETS:
+            await transaction.send_offsets(self._consumer, metadata="sent")
+        elif self._way == EXPLICIT:
+            await transaction.send_offsets(
+                self._consumer, {topic: {each.partition: each.offset + 1 for each in records}}
+            )
 
-    while not finished.is_set():
-        if not await transactions.transact(process, producer, copy, consumer):
-            await asyncio.sleep(RETRY_SECONDS)
+    async def _lose_membership(self, records):
+        """Remove the member from its group in mid-transaction. It may notice, and even rejoin, before it commits."""
+        world = self._world
+        group = world.cluster.state.group(GROUP, create=False)
+        member_id = self._consumer.health()["member_id"] if not self._consumer.closing else None
+        if member_id in group.members:
+            world.history.log("fault", f"{self._process.name} is removed from its group")
+            group.remove(member_id)
+            with world.history.during(FAULT, "member_removal"):
+                await world.sleep(self._process.random.uniform(0, 2))
+            if not self._consumer.closing and records[0].partition not in self._consumer.allocation[records[0].topic]:
+                world.history.reach(REVOKED)
