@@ -68,6 +68,8 @@ class Cluster:
         self.on_response = []
         self._settings = settings
         self._incarnations = []
+        # {PartitionLog: the entries that retention has deleted}
+        self._deleted = {}
         self._host_numbers = itertools.count(1)
         self._create(self._new_hosts())
 
@@ -140,11 +142,39 @@ class Cluster:
         lost = Log(topic, partition, [entry for entry in entries if entry.offset >= stored.end])
         self.history.truncations.append(Truncation(self.history.now(), Log(topic, partition, entries), lost))
 
-    def create_topic(self, topic):
-        self.state.ensure_topic(topic, self._settings.topics[topic])
+    def delete_records(self, topic, partition, offset):
+        """Advance the log start offset. The history keeps the deleted entries."""
+        stored = self.state.log(topic, partition)
+        self.history.log("fault", f"{topic}[{partition}] starts at offset {offset}")
+        self._deleted[stored] = [entry for entry in self._entries(stored) if entry.offset < offset]
+        self.state.delete_records(topic, partition, offset)
+
+    def create_topic(self, topic, partition_count=None):
+        self.state.ensure_topic(topic, partition_count or self._settings.topics[topic])
         for partition in self.state.topics[topic]:
-            log = Log(topic, partition, [], self.history.now())
-            self._incarnations.append((log, self.state.log(topic, partition)))
+            self._add_log(topic, partition)
+
+    def add_partition(self, topic):
+        self.state.add_partitions(topic, self.state.place_replicas(1))
+        partition = max(self.state.topics[topic])
+        self._add_log(topic, partition)
+        return partition
+
+    def _add_log(self, topic, partition):
+        self._incarnations.append((Log(topic, partition, [], self.history.now()), self.state.log(topic, partition)))
+
+    def created_at(self, topic, partition):
+        return max(log.created_at for log, _ in self._incarnations if (log.topic, log.partition) == (topic, partition))
+
+    def delete_input(self, topic):
+        """Delete a topic and return its partition count. To the consumers' checks, that truncates it to offset 0."""
+        for log in self.read_logs():
+            if log.topic == topic and log.entries:
+                self.history.truncations.append(Truncation(self.history.now(), log, log))
+        self._incarnations = [each for each in self._incarnations if each[0].topic != topic]
+        count = len(self.state.topics[topic])
+        self.delete_topic(topic)
+        return count
 
     def delete_topic(self, topic):
         for log, stored in self._incarnations:
@@ -162,18 +192,23 @@ class Cluster:
             builder.append(self.state.timers.timestamp(), key, value, None)
         return self.state.write(topic, partition, builder.build(*producer))
 
-    def feed(self, topic, partition, count, codec=0, producer_id=-1):
-        """Add records to the history and write them without a client. A `producer_id` makes them transactional."""
+    def feed(self, topic, partition, count, codec=0, producer_id=-1, has_keys=False):
+        """Add records to the history, write them without a client and return them.
+
+        A `producer_id` makes them transactional. With `has_keys`, each record's key is its id.
+        """
         history = self.history
         builder = records.BatchBuilder(codec)
         fields = dict(partition=partition, outcome=ACKNOWLEDGED, finished_at=history.now())
         added = [history.add_record("feed", topic, **fields) for _ in range(count)]
         for record in added:
-            builder.append(self.state.timers.timestamp(), None, record_value(record, bytes(FEED_BYTES)), None)
+            key = b"%d:" % record.id if has_keys else None
+            builder.append(self.state.timers.timestamp(), key, record_value(record, bytes(FEED_BYTES)), None)
         producer = self.state.log(topic, partition).producers.get(producer_id)
         transaction = (producer_id, 0, producer.next_sequence if producer else 0, True) if producer_id >= 0 else ()
         offset = self.state.write(topic, partition, builder.build(*transaction))
         history.log("feed", f"{format_ids(each.id for each in added)} at {topic}[{partition}] offset {offset}")
+        return added
 
     def read_topic(self, topic):
         """Return the entries of all partitions of a topic that a client may have created."""
@@ -183,8 +218,12 @@ class Cluster:
     def read_logs(self):
         """Return a Log of every incarnation of every partition."""
         for log, stored in self._incarnations:
-            log.entries = read_entries(stored)
+            log.entries = self._entries(stored)
         return [log for log, _ in self._incarnations]
+
+    def _entries(self, stored):
+        deleted = self._deleted.get(stored, [])
+        return deleted + [each for each in read_entries(stored) if not deleted or each.offset > deleted[-1].offset]
 
 
 def read_entries(stored):

@@ -2,7 +2,7 @@
 
 import collections
 
-from kiel.protocol.consumer_protocol import ConsumerProtocolAssignment
+from kiel.protocol.consumer_protocol import ConsumerProtocolAssignment, ConsumerProtocolSubscription
 
 # Kinds of ConsumerEvent that an application notes
 STARTED = "starts"  # The partition was assigned, and has no position yet.
@@ -14,6 +14,8 @@ GIVEN_BACK = "gives back"  # The record is the partition's first unhandled one.
 SOUGHT = "seeks"
 PAUSED = "pauses"
 RESUMED = "resumes"
+POSITIONED = "has the position"  # A member with autocommit has seen it, and no seek has set it.
+REPORTED = "skips the invalid"  # It has received the DeserializationError.
 SAVED = "saves"  # The offset is in the application's own store.
 REQUESTED = "asks to commit"
 CONFIRMED = "has committed"  # A manual commit that began at `since` has returned.
@@ -21,7 +23,8 @@ ABANDONED = "abandons its commit of"  # A manual commit was cancelled, or preven
 BOUNDED = "reads until"  # A bounded loop will stop before the offset. None ends the loop.
 REACHED = "has read until"  # A bounded loop that began at `since` has completed.
 
-# Kinds that the coordinator notes
+# Kinds that the brokers note
+RESET = "may start at"  # The process has no valid offset, and has looked this one up.
 GRANTED = "is assigned"
 STORED = "commits"
 STORED_LATE = "commits late"  # The client had already closed the request's connection.
@@ -30,6 +33,9 @@ ConsumerEvent = collections.namedtuple(
     "ConsumerEvent", "time process kind tp offset record_id since connection", defaults=(None,) * 4
 )
 
+# `subscriptions` is {member id: topics}, and `partitions` is {member id: [(topic, partition)]}.
+Assignment = collections.namedtuple("Assignment", "time assignor subscriptions partitions")
+
 
 def note(process, kind, tp, offset=None, record_id=None, since=None, connection=None):
     history = process.world.history
@@ -37,6 +43,33 @@ def note(process, kind, tp, offset=None, record_id=None, since=None, connection=
     history.consumer_events.append(event)
     details = ("" if offset is None else f" offset {offset}") + ("" if record_id is None else f", r{record_id}")
     history.log(process.name, f"{kind} {tp[0]}[{tp[1]}]{details}", is_routine=kind in (GRANTED, STORED))
+
+
+class AssignmentObserver:
+    """Adds what the leaders of a classic group compute to ``History.assignments``."""
+
+    def __init__(self, history):
+        self._history = history
+        # {generation: the leader's JoinGroup response}
+        self._joins = {}
+
+    def observe(self, channel, call, response):
+        if call.api == "join_group" and response.members:
+            self._joins[response.generation_id] = response
+        elif call.api == "sync_group" and call.body.assignments:
+            join = self._joins[call.body.generation_id]
+            subscriptions = {
+                each.member_id: ConsumerProtocolSubscription.from_bytes(each.metadata).topics for each in join.members
+            }
+            partitions = {each.member_id: _assigned(each.assignment) for each in call.body.assignments}
+            self._history.assignments.append(
+                Assignment(self._history.now(), join.protocol_name, subscriptions, partitions)
+            )
+
+
+def _assigned(data):
+    topics = ConsumerProtocolAssignment.from_bytes(data).assigned_partitions
+    return [(topic.topic, partition) for topic in topics for partition in topic.partitions]
 
 
 def observe_coordinator(channel, call, response):
@@ -51,10 +84,9 @@ def observe_coordinator(channel, call, response):
                     tp = results.name, each.partition_index
                     note(process, kind, tp, each.committed_offset, connection=channel.connection.name)
     elif call.api == "sync_group" and response.assignment:
-        for topic in ConsumerProtocolAssignment.from_bytes(response.assignment).assigned_partitions:
-            for partition in topic.partitions:
-                note(process, GRANTED, (topic.topic, partition))
+        for tp in _assigned(response.assignment):
+            note(process, GRANTED, tp)
     elif call.api == "consumer_group_heartbeat" and response.assignment is not None:
         for topic in response.assignment.topic_partitions:
-            for partition in topic.partitions:
+            for partition in topic.partitions if topic.topic_id in names else ():
                 note(process, GRANTED, (names[topic.topic_id], partition))

@@ -31,6 +31,7 @@ RECORD_LIMIT = "max_request_bytes or buffer_bytes"  # the limit
 KEY_REQUIRED = "compacted"  # the topic
 STATE_LOST = "producer state lost"  # the topic, which was recreated alone or with its cluster
 LATE_END_TXN = "late EndTxn"  # the transactional id; the client had already closed the request's connection
+DISCOVERED = "has the metadata"  # the process and the topic
 FROZEN = "frozen"  # the process
 REMOVED = "removed from its group"  # the process
 DISTURBED = "disturbed"  # the process: it crashed, froze, stalled, was removed or had too little time to close
@@ -164,7 +165,11 @@ class Condition:
 
 
 class History:
-    """The runner sets ``now`` to its clock. Workloads add the ``violations`` that they detect during the run."""
+    """The runner sets ``now`` to its clock. Workloads add the ``violations`` that they detect during the run.
+
+    Consumers cannot deserialize the ``invalid_records``. Unless a partition without an offset ``starts_at_beginning``,
+    only a RESET event gives it a position.
+    """
 
     def __init__(self, settings):
         self.settings = settings
@@ -174,6 +179,9 @@ class History:
         self.bulk_failures = []
         self.transactions = []
         self.consumer_events = []
+        self.assignments = []
+        self.invalid_records = set()
+        self.starts_at_beginning = True
         self.jobs = {}
         self.calls = []
         self.routings = []
@@ -233,6 +241,10 @@ class History:
         return [
             each.subject for each in self.conditions if each.kind == kind and each.start <= end and start <= each.end
         ]
+
+    def is_deliverable(self, entry):
+        reads_committed = self.settings.consumer.get("isolation_level", "read_committed") == "read_committed"
+        return (entry.state == COMMITTED or not reads_committed) and entry.record_id not in self.invalid_records
 
     def copies(self):
         """Return {record id: [(Log, Entry)]}. A record that no log has maps to an empty list."""

@@ -21,6 +21,10 @@ class CallCancelled(Exception):
     """A fault cancelled the call that the application was waiting for."""
 
 
+class InjectedFailure(kiel.KielError):
+    """An application's callback fails on purpose, so kiel may log it with its traceback."""
+
+
 class Process:
     """``calls`` are the pending Futures that a fault may cancel. ``timers`` are all that the process has set."""
 

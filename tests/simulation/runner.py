@@ -13,6 +13,7 @@ from tests.simulation import checks, faults
 from tests.simulation.determinism import deterministic
 from tests.simulation.history import History
 from tests.simulation.network import Network
+from tests.simulation.process import InjectedFailure
 from tests.simulation.settings import choose
 from tests.simulation.virtual_loop import BusyLoopError, VirtualLoop
 from tests.simulation.workloads import WORKLOADS
@@ -33,7 +34,8 @@ class HistoryHandler(logging.Handler):
         self._history = history
 
     def emit(self, record):
-        if record.exc_info or not record.name.startswith("kiel"):
+        has_traceback = record.exc_info and not isinstance(record.exc_info[1], InjectedFailure)
+        if has_traceback or not record.name.startswith("kiel"):
             self._history.violate("exception logged", self.format(record))
         else:
             self._history.log("log", record.getMessage(), is_routine=record.levelno < logging.WARNING)

@@ -117,6 +117,8 @@ def _draw_from_ranges(settings, source):
     settings.client.update(setting_ranges.draw(source, setting_ranges.CLIENT))
     settings.consumer.update(setting_ranges.draw(source, setting_ranges.CONSUMER))
     settings.group_configs[GROUP]["consumer.session.timeout.ms"] = settings.consumer["session_timeout_ms"]
+    # The assignors need more partitions than members to have a choice.
+    settings.topics[source.choice(list(settings.topics))] = source.choice([1, 2, 3, 4])
     producer = setting_ranges.draw(source, setting_ranges.PRODUCER)
     if settings.socket_request_max_bytes:
         # The manual asks for this. Each record above the limit then takes its whole delivery timeout to fail.

@@ -5,6 +5,7 @@ the verdict. A set of seeds in which a check never does so proves nothing about 
 """
 
 from tests.simulation.checks import (
+    assignments,
     commits,
     deliveries,
     failures,
@@ -29,6 +30,7 @@ CHECKS = (
     *transactions.CHECKS,
     *deliveries.CHECKS,
     *commits.CHECKS,
+    *assignments.CHECKS,
     *processing.CHECKS,
     *processing_commits.CHECKS,
     *share_groups.CHECKS,

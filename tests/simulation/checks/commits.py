@@ -10,12 +10,15 @@ from tests.simulation.history import APPLIED, DISTURBED, FAULT, Violation
 # These faults cannot prevent a commit, or they mark the only process that they affect as DISTURBED.
 HARMLESS_FAULTS = {"cancellation", "close", "crash", "freeze", "member_removal"}
 HARMLESS_FAULTS |= {"leader_move", "throttling", "unclean_election"}
+HARMLESS_FAULTS |= {"retention", "added_partition", "read_errors", "damaged_fetches", "schema lookup"}
 # A connection may stay broken, or a session in doubt, for this long after its fault.
 FAULT_EFFECT_SECONDS = 10
 # A member notices that it has lost its partitions within this time, if its connections work.
 NOTICE_SECONDS = 2
 # A rebalance also waits for a slow deserializer, before the application has the batch.
 DRAIN_MARGIN_SECONDS = 0.1
+# An immediate commit may need a new connection, and may wait for another commit.
+IMMEDIATE_SECONDS = 0.5
 
 
 def _describe(partition, event):
@@ -23,13 +26,13 @@ def _describe(partition, event):
 
 
 def commits_cover_only_acknowledged_records(history):
-    """A seek acknowledges the records before it. No fault is exempt."""
+    """A seek or an offset reset acknowledges the records before it. No fault is exempt."""
     for partition in partitions(history):
         acknowledged = set()
         for event in partition.events:
             if event.kind == events.ACKNOWLEDGED:
                 acknowledged.add(event.record_id)
-            elif event.kind == events.SOUGHT:
+            elif event.kind in (events.SOUGHT, events.RESET):
                 acknowledged.update(*partition.records_before(event.offset))
             elif event.kind in (events.STORED, events.STORED_LATE, events.SAVED):
                 yield APPLIED
@@ -105,6 +108,26 @@ def manual_commits_are_stored(history):
                     yield Violation("commit not stored", _describe(partition, event))
 
 
+def latest_start_is_committed(history):
+    """With "latest" and auto commit, "kiel commits the start position immediately"."""
+    for partition in partitions(history) if history.settings.consumer.get("auto_offset_reset") == "latest" else ():
+        stored_at = next((each.time for each in partition.events if each.kind == events.STORED), math.inf)
+        for event in partition.events:
+            deadline = event.time + IMMEDIATE_SECONDS
+            if event.kind == events.POSITIONED and _is_undisturbed(history, event.process, event.time, deadline):
+                yield APPLIED
+                if stored_at > deadline:
+                    yield Violation("start position not committed", _describe(partition, event))
+
+
+def _is_undisturbed(history, process, start, end):
+    """Whether a member had a connection to its coordinator, and its partitions, throughout a period."""
+    faults = history.subjects(FAULT, start - FAULT_EFFECT_SECONDS, end)
+    return HARMLESS_FAULTS.issuperset(faults) and process not in history.subjects(
+        DISTURBED, start - NOTICE_SECONDS, end
+    )
+
+
 def _is_within_drain(history, event):
     drain_seconds = history.settings.consumer["rebalance_drain_ms"] / 1000
     return event.time - event.since < drain_seconds - DRAIN_MARGIN_SECONDS
@@ -112,10 +135,8 @@ def _is_within_drain(history, event):
 
 def _could_commit(history, delivery, acknowledgement, until):
     """Whether a member had the time and the connection to commit a record before its partition moved."""
-    return (
-        _is_within_drain(history, acknowledgement)
-        and HARMLESS_FAULTS.issuperset(history.subjects(FAULT, delivery.time - FAULT_EFFECT_SECONDS, until))
-        and delivery.process not in history.subjects(DISTURBED, delivery.time - NOTICE_SECONDS, until)
+    return _is_within_drain(history, acknowledgement) and _is_undisturbed(
+        history, delivery.process, delivery.time, until
     )
 
 
@@ -188,6 +209,7 @@ CHECKS = (
     commits_move_back_only_on_request,
     only_the_owner_commits,
     manual_commits_are_stored,
+    latest_start_is_committed,
     rebalance_waits_for_the_batch,
     graceful_handover_repeats_nothing,
 )

@@ -5,7 +5,7 @@ import math
 
 from tests.simulation import consumer_events as events
 from tests.simulation.checks.partition_history import BEGINNING, partitions
-from tests.simulation.history import APPLIED, REMOVED, Violation
+from tests.simulation.history import ABORTED, APPLIED, REMOVED, Violation
 
 _COMMITS = (events.STORED, events.STORED_LATE, events.SAVED)
 
@@ -22,13 +22,15 @@ class _Reader:
         # A call that was pending at the last seek may still return the records that it had taken.
         self._sought_at = -math.inf
         self._before_seek = set()
+        # The positions that a pending offset reset may move it to
+        self.resets = set()
         # {record id: whether it certainly moved the position}, since the last start or seek
         self._delivered = {}
 
     def expected(self, event):
         """Return the positions that the event may follow."""
         is_pending = event.kind == events.DELIVERED and event.since <= self._sought_at
-        return self.positions | self._before_seek if is_pending else self.positions
+        return self.positions | self.resets | (self._before_seek if is_pending else set())
 
     def start(self, committed):
         # An offset that was loaded for one assignment never applies to a later one.
@@ -38,7 +40,7 @@ class _Reader:
         self._delivered = {}
 
     def seek(self, event):
-        self._before_seek = self._before_seek | self.positions
+        self._before_seek = self._before_seek | self.positions | self.resets
         self._sought_at = event.time
         self._delivered = {}
         self.positions = self._partition.positions_at(event.offset)
@@ -54,6 +56,7 @@ class _Reader:
                 self._delivered[record_id] = False
         else:
             self.positions = {record_id}
+            self.resets = {each for each in self.resets if self._partition.precedes(record_id, each)}
             self.is_starting = False
             self._before_seek = set()
             self._delivered[record_id] = True
@@ -64,10 +67,10 @@ class _Reader:
             self.positions = kept | {self._partition.previous[record_id]}
 
 
-def _follow_positions(partition):
+def _follow_positions(history, partition):
     """Yield each event with its process's possible positions just before it."""
     readers = collections.defaultdict(lambda: _Reader(partition))
-    committed = {BEGINNING}
+    committed = {BEGINNING} if history.starts_at_beginning else set()
     for event in partition.events:
         reader = readers[event.process]
         yield event, reader.expected(event)
@@ -82,6 +85,8 @@ def _follow_positions(partition):
                 each.is_replaced |= process != event.process
         elif event.kind == events.STARTED:
             reader.start(committed)
+        elif event.kind == events.RESET:
+            reader.resets |= partition.positions_at(event.offset)
         elif event.kind == events.SOUGHT:
             reader.seek(event)
         elif event.kind == events.DELIVERED and event.record_id in partition.offsets:
@@ -99,7 +104,7 @@ def _describe(partition, event):
 def deliveries_follow_the_position(history):
     """A partition starts at a committed offset. Only a delivery, a seek or give_back() moves it. No fault is exempt."""
     for partition in partitions(history):
-        for event, positions in _follow_positions(partition):
+        for event, positions in _follow_positions(history, partition):
             if event.kind != events.DELIVERED:
                 continue
             yield APPLIED
@@ -111,11 +116,27 @@ def deliveries_follow_the_position(history):
                 yield Violation("record repeated" if is_repeated else "record skipped", text)
 
 
+def _highest_jump(partition):
+    return max([0] + [event.offset for event in partition.events if event.kind in (events.SOUGHT, events.RESET)])
+
+
+def invalid_records_are_reported(history):
+    """Unless on_error is "skip", a consumer passes an invalid record only after the application has received it."""
+    for partition in partitions(history) if history.settings.consumer.get("on_error", "skip") != "skip" else ():
+        reported = {event.record_id for event in partition.events if event.kind == events.REPORTED}
+        jumped_to = _highest_jump(partition)
+        for entry in partition.entries:
+            if entry.record_id in history.invalid_records and entry.offset >= jumped_to and entry.state != ABORTED:
+                yield APPLIED
+                if entry.record_id not in reported:
+                    yield Violation("invalid record not reported", f"r{entry.record_id} from {partition.name}")
+
+
 def every_record_is_acknowledged(history):
-    """The application may skip records with a seek."""
+    """Exempt: records that a seek skips, and those of "Starting at the end" and "Deletion by the brokers"."""
     for partition in partitions(history):
         acknowledged = {event.record_id for event in partition.events if event.kind == events.ACKNOWLEDGED}
-        sought = max([0] + [event.offset for event in partition.events if event.kind == events.SOUGHT])
+        sought = _highest_jump(partition)
         for record_id in sorted(partition.retained):
             if partition.offsets[record_id] >= sought:
                 yield APPLIED
@@ -141,7 +162,7 @@ def bounded_reads_end_at_their_offsets(history):
     """A bounded loop delivers every record before its end, unless log truncation removes some meanwhile."""
     for partition in partitions(history):
         limits = {}
-        for event, positions in _follow_positions(partition):
+        for event, positions in _follow_positions(history, partition):
             if event.kind == events.BOUNDED:
                 limits[event.process] = event.offset
             elif event.kind == events.DELIVERED and limits.get(event.process) is not None:
@@ -180,6 +201,7 @@ def only_the_owner_delivers(history):
 CHECKS = (
     deliveries_follow_the_position,
     every_record_is_acknowledged,
+    invalid_records_are_reported,
     paused_partitions_deliver_nothing,
     bounded_reads_end_at_their_offsets,
     only_the_owner_delivers,

@@ -3,8 +3,6 @@
 import bisect
 import collections
 
-from tests.simulation.history import COMMITTED
-
 # The position before a partition's first record
 BEGINNING = -1
 
@@ -15,12 +13,13 @@ class PartitionHistory:
     ``versions`` are the visible entries before each truncation, and at the end.
     """
 
-    def __init__(self, log, truncations, events):
+    def __init__(self, log, truncations, events, is_deliverable):
         self.name = str(log)
+        self.entries = log.entries
         self.events = events
         self.truncations = truncations
         logs = [each.before for each in truncations] + [log]
-        self.versions = [[entry for entry in each.entries if entry.state == COMMITTED] for each in logs]
+        self.versions = [[entry for entry in each.entries if is_deliverable(entry)] for each in logs]
         self.offsets = {entry.record_id: entry.offset for entries in self.versions for entry in entries}
         self.retained = {entry.record_id for entry in self.versions[-1]}
         self.previous = {}
@@ -65,5 +64,5 @@ def partitions(history):
         tp = log.topic, log.partition
         truncations = [each for each in history.truncations if (each.lost.topic, each.lost.partition) == tp]
         if tp in events:
-            found.append(PartitionHistory(log, truncations, events[tp]))
+            found.append(PartitionHistory(log, truncations, events[tp], history.is_deliverable))
     return found

@@ -4,14 +4,15 @@ A fault is a coroutine function of the World and a random number generator. It c
 before it returns. ``World.sleep`` ends every occurrence when the fault period ends.
 """
 
-from tests.simulation.faults import application, broker, moments, network, producing
+from tests.simulation.faults import application, broker, consuming, moments, network, producing
 from tests.simulation.history import FAULT
 from tests.simulation.world import log_uniform
 
-FAULTS = {fault.__name__: fault for module in (network, broker, application, producing) for fault in module.FAULTS}
+_MODULES = (network, broker, application, producing, consuming)
+FAULTS = {fault.__name__: fault for module in _MODULES for fault in module.FAULTS}
 # These apply only to the workloads that list them, because the others have no guarantee under them.
 OPTIONAL_FAULTS = ("unclean_election", "freeze", "member_removal")
-OPTIONAL_FAULTS += tuple(fault.__name__ for fault in producing.FAULTS)
+OPTIONAL_FAULTS += tuple(fault.__name__ for fault in producing.FAULTS + consuming.FAULTS)
 
 
 async def repeat(world, name, is_aimed=False):

@@ -71,7 +71,8 @@ async def unclean_election(world, random):
     cluster = world.cluster
     topic, partition = random.choice(cluster.partitions())
     log = cluster.state.log(topic, partition)
-    if log.batches and cluster.state.live_brokers():
+    # Consumers detect log truncation from Kafka 2.4.
+    if log.batches and cluster.state.live_brokers() and world.settings.kafka != "2.0":
         cluster.truncate(topic, partition, random.randint(1, min(4, len(log.batches))))
         leader = random.choice(cluster.state.live_brokers()).node_id
         world.history.log("fault", f"broker {leader} leads {topic}[{partition}], truncated to offset {log.end}")

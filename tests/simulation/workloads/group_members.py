@@ -2,16 +2,23 @@
 
 import asyncio
 import functools
+import re
 
 import kiel
 from kiel.testing.state.errors import InjectedError, codes
 from tests.simulation import consumer_events as events
+from tests.simulation import situations
 from tests.simulation.faults.broker import member_removal
 from tests.simulation.faults.scope import registered
-from tests.simulation.history import COMMITTED, DISTURBED, FAULT
+from tests.simulation.history import DISCOVERED, FAULT
+from tests.simulation.offset_resets import OffsetResets
 from tests.simulation.workloads import groups
 from tests.simulation.workloads.log_feed import LogFeed
-from tests.simulation.workloads.poll_loops import Habits, PollLoops
+from tests.simulation.workloads.poll_loops import Habits, PollLoops, choose_consumer_settings, replaces_records
+
+RELEASES = ("4", "4", "4", "3.9", "3.9", "2.4", "2.0")
+EXTRA_FAULTS = ("retention", "added_partition") * 2 + ("recreated_input", "describe_denied")
+EXTRA_FAULTS += ("read_errors", "damaged_fetches", "group_errors", "rejected_commits")
 
 # Ways to commit
 AUTOMATIC = "automatic"
@@ -22,8 +29,19 @@ OVERRIDE_STORE = "overrides with their own store"
 CALLBACK_STORE = "post_rebalance_callback with its own store"
 
 
+situations.logged("a commit raced with a rebalance", "CommitFailedError")
+STATIC_RESTART = situations.declare("a static member restarted")
+
+
 async def run(world):
-    await run_group(world, Member, events.observe_coordinator, _remove_members)
+    random = world.random("membership")
+    settings = world.settings
+    if settings.assignor != "KIP-848":
+        settings.assignor = random.choice(["default", "default", "round-robin", "sticky", *["cooperative"] * 3, "auto"])
+    elif random.random() < 0.3:
+        settings.assignor = "auto"
+    with registered(world.cluster.on_response, events.AssignmentObserver(world.history).observe):
+        await run_group(world, ManagedMember, events.observe_coordinator, _remove_members)
 
 
 async def run_group(world, member_class, observe_response, disturb_members):
@@ -31,8 +49,10 @@ async def run_group(world, member_class, observe_response, disturb_members):
     random = world.random("group")
     ways = [AUTOMATIC] * 5 + [ALSO_EXPLICIT, MANUAL] * 2 + [INHERITED_STEPS]
     # An application's own store has no leader epochs, so it cannot detect log truncation.
-    ways += [] if "unclean_election" in world.settings.faults else [OVERRIDE_STORE, CALLBACK_STORE]
+    ways += [] if replaces_records(world) else [OVERRIDE_STORE, CALLBACK_STORE]
     way = random.choice(ways)
+    choose_consumer_settings(world, ["latest"] * 4 + ["earliest"] * 3 + ["none"])
+    world.history.starts_at_beginning = world.settings.consumer["auto_offset_reset"] == "earliest"
     habits = Habits.choose(world)
     world.history.log("workload", f"commits: {way}; {habits}")
     store = {}
@@ -43,18 +63,24 @@ async def run_group(world, member_class, observe_response, disturb_members):
 
     async def write():
         rejections = [_reject_commits(world)] if way in (MANUAL, ALSO_EXPLICIT) and random.random() < 0.5 else []
-        await asyncio.gather(LogFeed(world).run(), _deploy(world, random), disturb_members(world), *rejections)
+        feeding = LogFeed(world, habits.has_invalid_records).run()
+        await asyncio.gather(feeding, _deploy(world, random), disturb_members(world), *rejections)
 
-    with registered(world.cluster.on_response, observe_response):
-        await groups.run_members(world, write(), main, functools.partial(has_caught_up, world), counts=[2, 2, 3])
+    hooks = world.cluster.on_response
+    with registered(hooks, observe_response), registered(hooks, OffsetResets(world).observe):
+        await groups.run_members(world, write(), main, functools.partial(has_caught_up, world), counts=[2, 2, 3, 3])
         await asyncio.gather(*(process.task for process in world.processes))
 
 
 def has_caught_up(world):
-    """Whether the last record of every partition is acknowledged."""
-    acknowledged = {each.record_id for each in world.history.consumer_events if each.kind == events.ACKNOWLEDGED}
-    logs = ([entry for entry in log.entries if entry.state == COMMITTED] for log in world.cluster.read_logs())
-    return world.have_faults_ended and all(entries[-1].record_id in acknowledged for entries in logs)
+    """Whether the last record of every partition is acknowledged, or precedes the offset that a reset has found."""
+    noted = world.history.consumer_events
+    acknowledged = {each.record_id for each in noted if each.kind == events.ACKNOWLEDGED}
+    resets = {(each.tp, each.offset) for each in noted if each.kind == events.RESET}
+    return all(
+        log.entries[-1].record_id in acknowledged or ((log.topic, log.partition), log.entries[-1].offset + 1) in resets
+        for log in world.cluster.read_logs()
+    )
 
 
 async def _deploy(world, random):
@@ -98,36 +124,41 @@ class Member(PollLoops):
         self._way = way
         self._store = store
         self._commits = []
+        self._positioned = set()
 
     async def main(self, finished):
         random = self.random
-        settings = self.world.settings
-        topics = list(settings.topics)
+        topics = self.choose_topics()
         self.consumer = await self.connect(
             topics,
             self._consumer_class(),
-            deserializer=self.deserialize,
             autocommit=self._way not in (MANUAL, CALLBACK_STORE),
-            auto_commit_interval_ms=random.choice([100, 1000, 3000, 5000]),
-            rebalance_check_ms=random.choice([300, 1000]),
-            max_poll_interval_ms=4000 if self.habits.stalls else 10000,
-            prefetch_bytes=settings.consumer["max_bytes"] * random.choice([2, 100, 100]),
+            auto_commit_interval_ms=random.choice([100, 100, 1000, 3000, 5000]),
+            rebalance_check_ms=random.choice([200, 500, 1000]),
+            max_poll_interval_ms=4000 if self.habits.stalls else random.choice([10000, 300000]),
+            offset_refresh_ms=random.choice([1000, 3600000]),
             pre_rebalance_callback=random.choice([None, None, self._before_revocation]),
             post_rebalance_callback=self._after_assignment,
+            **self.reading_settings(),
         )
+        for topic in topics:
+            self.world.history.mark(DISCOVERED, (self.process.name, topic))
         await self.run(random.choice([[None], topics]), finished)
         await asyncio.gather(*self._commits)
 
+    def choose_topics(self):
+        return list(self.world.settings.topics)
+
+    async def poll(self, topic):
+        if self._way in (AUTOMATIC, ALSO_EXPLICIT) and not self.habits.seeks:
+            for tp in self._seekable():
+                if tp not in self._positioned and self.consumer.position(*tp) is not None:
+                    self._positioned.add(tp)
+                    self.note(events.POSITIONED, tp, self.consumer.position(*tp))
+        await super().poll(topic)
+
     def connect(self, topics, kind, **settings):
         return groups.connect_consumer(self.process, topics, kind, **settings)
-
-    async def _inject_fault(self, step):
-        """The application's own steps are sometimes slow, and fail until the faults end."""
-        if self.is_unlucky(0.2):
-            await self.stall(self.random.expovariate(1))
-        if self.process.has_crashed or self.is_unlucky(0.15):
-            self.world.history.mark(DISTURBED, self.process.name)
-            raise kiel.KielError(f"{step} failed")
 
     def _save(self, tp, offset):
         if not self.process.has_crashed:
@@ -148,8 +179,7 @@ class Member(PollLoops):
 
     async def _load(self, tps):
         loaded = {tp: self._store[tp] for tp in sorted(tps) if tp in self._store}
-        if self.is_unlucky(0.3):
-            await self.stall(self.random.expovariate(1))
+        await self.inject_fault("post_rebalance_callback")
         return loaded
 
     def _consumer_class(self):
@@ -158,19 +188,19 @@ class Member(PollLoops):
 
         class Subclass(self.CLIENT):
             async def determine_coordinator(self):
-                await member._inject_fault("determine_coordinator")
+                await member.inject_fault("determine_coordinator")
                 return await super().determine_coordinator()
 
             async def determine_offsets(self, topic, start=None):
                 loaded = {each: member._store.get((topic, each)) for each in self.allocation[topic]}
-                await member._inject_fault("determine_offsets")
+                await member.inject_fault("determine_offsets")
                 if has_store:
                     self.offsets[topic] = loaded
                 else:
                     await super().determine_offsets(topic, start)
 
             async def commit_offsets(self):
-                await member._inject_fault("commit_offsets")
+                await member.inject_fault("commit_offsets")
                 if not has_store:
                     return await super().commit_offsets()
                 for topic, offsets in self.offsets.items():
@@ -237,3 +267,31 @@ class Member(PollLoops):
         else:
             for tp, offset in requested:
                 self.note(events.CONFIRMED, tp, offset, since=since)
+
+
+class ManagedMember(Member):
+    """Adds what only a ManagedConsumer has: static membership, patterns, and members with different topics."""
+
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        random = self.world.random("subscriptions")
+        self._subscription = random.choice(["same", "same", "pattern", "different", "different"])
+        self._is_static = random.random() < 0.15 and self.world.settings.kafka != "2.0"
+        self._name = self.process.name.partition(".")[0]
+
+    def choose_topics(self):
+        topics = super().choose_topics()
+        if self._subscription == "different" and self._name != "member0":
+            return self.random.choice([topics, topics[:1], topics[1:]])
+        return topics
+
+    async def connect(self, topics, kind, **settings):
+        if self._is_static:
+            settings["group_instance_id"] = self._name
+            earlier = self.world.processes[: self.world.processes.index(self.process)]
+            # Two members with one id would fence each other.
+            for predecessor in (each for each in earlier if each.name.partition(".")[0] == self._name):
+                self.world.history.reach(STATIC_RESTART)
+                await asyncio.wait([predecessor.task])
+        subscription = re.compile("|".join(topics)) if self._subscription == "pattern" else topics
+        return await super().connect(subscription, kind, **settings)

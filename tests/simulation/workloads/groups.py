@@ -18,6 +18,10 @@ _ASSIGNORS = {
     "eager": dict(membership_protocol=kiel.RangeProtocol),
     "cooperative": dict(membership_protocol=kiel.CooperativeStickyProtocol),
     "KIP-848": dict(group_protocol="consumer"),
+    "default": {},
+    "round-robin": dict(membership_protocol=kiel.RoundRobinProtocol),
+    "sticky": dict(membership_protocol=kiel.StickyProtocol),
+    "auto": dict(group_protocol="auto"),
 }
 
 
@@ -71,7 +75,7 @@ async def connect_consumer(process, topics, kind=kiel.ManagedConsumer, **setting
     if chosen.assignor == "KIP-848":
         # The group's config replaces it.
         del settings["heartbeat_interval_ms"]
-    return await process.connect(kind, GROUP, list(topics), **settings)
+    return await process.connect(kind, GROUP, topics, **settings)
 
 
 async def work(process):

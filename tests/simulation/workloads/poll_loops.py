@@ -6,12 +6,39 @@ import dataclasses
 
 import kiel
 from tests.simulation import consumer_events as events
-from tests.simulation.history import DISTURBED
-from tests.simulation.process import CallCancelled
+from tests.simulation import situations
+from tests.simulation.history import DISTURBED, record_id
+from tests.simulation.process import CallCancelled, InjectedFailure
 from tests.simulation.workloads.groups import RETRY_SECONDS
+from tests.simulation.workloads.slow_schemas import SlowSchemas
 
 # A handler that stalls for this long exceeds the shorter max_poll_interval_ms.
 STALL_SECONDS = 5
+RACK = "zone-a"
+
+LATE_CANCELLATION = situations.declare("a consumer's caller was cancelled after its call had completed")
+CALLBACK_FAILED = situations.declare("an on_error callback failed")
+situations.logged("a consumer detected log truncation", "(log truncation)")
+situations.logged("a consumer received a damaged batch", "CorruptRecordError")
+
+
+def replaces_records(world):
+    """Whether other records can take the offsets of those that a consumer has read."""
+    return not {"unclean_election", "recreated_input"}.isdisjoint(world.settings.faults)
+
+
+def choose_consumer_settings(world, resets):
+    """Choose the settings that the checks depend on. `resets` are the choices for auto_offset_reset."""
+    random = world.random("consumer settings")
+    settings = world.settings
+    # After log truncation, only "earliest" skips nothing.
+    settings.consumer["auto_offset_reset"] = "earliest" if replaces_records(world) else random.choice(resets)
+    settings.consumer["isolation_level"] = random.choice(["read_uncommitted", "read_committed"])
+    settings.consumer["on_error"] = random.choice(["skip", "skip", "raise", "callback", "callback"])
+    if not {"added_partition", "recreated_input", "describe_denied"}.isdisjoint(settings.faults):
+        settings.client["metadata_max_age_ms"] = min(settings.client["metadata_max_age_ms"], 5000)
+    if settings.brokers > 1 and random.random() < 0.3 and not replaces_records(world):
+        world.cluster.state.read_replicas[RACK] = random.randint(1, settings.brokers)
 
 
 @dataclasses.dataclass
@@ -25,6 +52,9 @@ class Habits:
     pauses: bool
     stalls: bool
     has_slow_deserializer: bool
+    has_invalid_records: bool
+    has_key_deserializer: bool
+    has_schemas: bool
 
     @classmethod
     def choose(cls, world):
@@ -33,11 +63,14 @@ class Habits:
             iterates=(0, 0.5, 1)[int(3 * chance())],
             fails=chance() < 0.5,
             cancels=chance() < 0.5,
-            # kiel cannot detect log truncation behind an offset that the application supplies.
-            seeks=chance() < 0.35 and "unclean_election" not in world.settings.faults,
+            # "Offsets that you supply are not checked" for log truncation.
+            seeks=chance() < 0.35 and not replaces_records(world),
             pauses=chance() < 0.35,
             stalls=chance() < 0.15,
             has_slow_deserializer=chance() < 0.3,
+            has_invalid_records=chance() < 0.35,
+            has_key_deserializer=chance() < 0.25,
+            has_schemas=chance() < 0.2,
         )
 
 
@@ -76,17 +109,62 @@ class PollLoops:
         with self.world.history.during(DISTURBED, self.process.name):
             await self.world.sleep(seconds)
 
-    def deserialize(self, value):
+    async def inject_fault(self, step):
+        """The application's own steps are sometimes slow, and fail until the faults end."""
+        if self.is_unlucky(0.2):
+            await self.stall(self.random.expovariate(1))
+        if self.process.has_crashed or self.is_unlucky(0.15):
+            self.world.history.mark(DISTURBED, self.process.name)
+            raise InjectedFailure(f"{step} failed")
+
+    # Deserializing
+
+    def reading_settings(self):
+        """Return the settings for fetching and deserializing that each process chooses."""
+        chosen = self.world.settings.consumer
+        return dict(
+            deserializer=SlowSchemas(self.process, self._read_id) if self.habits.has_schemas else self._deserialize,
+            key_deserializer=self._deserialize if self.habits.has_key_deserializer else None,
+            on_error=self._on_error if chosen["on_error"] == "callback" else chosen["on_error"],
+            prefetch_bytes=self.random.choice([1, 2, 100, 100]) * chosen["max_bytes"],
+            rack=RACK if self.world.cluster.state.read_replicas else None,
+        )
+
+    def _read_id(self, data):
+        if record_id(data) in self.world.history.invalid_records:
+            raise ValueError("invalid record")
+        return record_id(data)
+
+    def _deserialize(self, data):
         async def later():
             await asyncio.sleep(self.random.choice([0, 0.001, 0.08]))
-            return record_id
+            return self._read_id(data)
 
-        record_id = int(value.partition(b":")[0])
         if self.habits.has_slow_deserializer and self.is_unlucky(0.3):
             if self.random.random() < 0.2:
                 raise ConnectionError("the schema registry is unavailable")
             return later()
-        return record_id
+        return self._read_id(data)
+
+    def _on_error(self, record, error):
+        def report():
+            if self.is_unlucky(0.2) or isinstance(error.cause, ConnectionError):
+                self.world.history.reach(CALLBACK_FAILED)
+                raise InjectedFailure("the dead-letter topic is unavailable")
+            self._note_invalid(error)
+
+        async def later():
+            await asyncio.sleep(self.random.choice([0, 0.001, 0.08]))
+            report()
+
+        return later() if self.random.random() < 0.5 else report()
+
+    def _note_invalid(self, error):
+        record = error.record
+        if isinstance(error.cause, ValueError):
+            self.note(events.REPORTED, (record.topic, record.partition), record.offset, record_id(record.value))
+
+    # Running
 
     async def run(self, topics, finished):
         """Return when the Event `finished` is set, or the process stops."""
@@ -112,10 +190,29 @@ class PollLoops:
                 await self.process.call(self._poll_unless_closing(topic))
             except CallCancelled:
                 pass
+            except kiel.DeserializationError as error:
+                self._note_invalid(error)
             except kiel.KielError as error:
                 if not self.consumer.closing:
                     self.process.log_or_raise(error)
+                    if isinstance(error, kiel.NoOffsetsError):
+                        self._seek_to_log_start(topic)
                     await asyncio.sleep(RETRY_SECONDS)
+
+    def _seek_to_log_start(self, loop_topic):
+        """With auto_offset_reset="none", the application positions the partitions that have no valid offset."""
+        consumer = self.consumer
+        for tp in self._seekable():
+            start = self.world.cluster.state.log(*tp).start
+            position = consumer.position(*tp)
+            if loop_topic in (None, tp[0]) and (position is None or position < start):
+                self.note(events.SOUGHT, tp, start)
+                consumer.seek(*tp, start)
+
+    def _seekable(self):
+        assigned = self.consumer.health()["assigned"]
+        starting = self.consumer.starting_partitions
+        return [tp for tp in self.world.cluster.partitions() if tp[1] in assigned.get(tp[0], ()) and tp not in starting]
 
     async def _poll_unless_closing(self, topic):
         if not self.consumer.closing:
@@ -140,7 +237,7 @@ class PollLoops:
             if self.habits.cancels and self.is_unlucky(0.2):
                 batch = await asyncio.wait_for(call, self.random.choice([0.00002, 0.001, 0.1]))
             elif self.random.random() < 0.2:
-                (batch,) = await asyncio.gather(call)
+                batch = await _gathered(call)
             else:
                 batch = await call
         except asyncio.TimeoutError:
@@ -153,7 +250,7 @@ class PollLoops:
         """Return whether the iterator has ended. The loop may also break, as after a failure."""
         since = self._acknowledge_with_call(topic)
         try:
-            async for record in _Watched(iterator, lambda call: self._watch(topic, call)):
+            async for record in _Watched(iterator, lambda call: self._watch_step(topic, call)):
                 del self._calls[topic]
                 await self._handle(topic, [record], since)
                 if self.consumer.closing or self.random.random() < 0.05:
@@ -163,15 +260,27 @@ class PollLoops:
             self._calls.pop(topic, None)
         return not self.consumer.closing
 
+    def _watch_step(self, topic, call):
+        self._watch(topic, call)
+        return _gathered(call) if self.habits.cancels and self.is_unlucky(0.2) else call
+
     def _watch(self, topic, call):
-        """Sometimes cancel the caller just before or after its call completes."""
+        """Sometimes cancel the caller during its call, or just after that completes."""
         self._calls[topic] = call
         if self.habits.cancels and self.is_unlucky(0.1):
             task = asyncio.current_task()
+            loop = asyncio.get_running_loop()
+
+            def cancel(iterations):
+                if iterations:
+                    loop.call_soon(cancel, iterations - 1)
+                elif self._calls.get(topic) is call and task.cancel() and call.done() and not call.cancelled():
+                    self.world.history.reach(LATE_CANCELLATION)
+
             if self.random.random() < 0.5:
-                call.add_done_callback(lambda _: task.cancel())
+                call.add_done_callback(lambda _: cancel(self.random.choice([0, 0, 1, 2])))
             else:
-                asyncio.get_running_loop().call_soon(task.cancel)
+                loop.call_soon(cancel, self.random.choice([0, 0, 1, 2, 3, 5]))
         return call
 
     async def _handle(self, topic, batch, since):
@@ -180,6 +289,8 @@ class PollLoops:
             self._busy_topics.add(topic)
         for record in batch:
             self.note_record(events.DELIVERED, record, since=since)
+            if record.key not in (None, record.value if self.habits.has_key_deserializer else b"%d:" % record.value):
+                self.world.history.violate("wrong key", f"r{record.value} has the key {record.key!r}")
         handled = []
         try:
             for record in batch:
@@ -230,14 +341,13 @@ class PollLoops:
         actions = [self._seek] * self.habits.seeks + [self._pause] * self.habits.pauses
         while actions and not self.world.have_faults_ended:
             await self.world.sleep(self.random.expovariate(1.5))
-            topic = self.random.choice(list(self.world.settings.topics))
-            if self.consumer.allocation[topic] and not (self.consumer.closing or self.world.have_faults_ended):
-                await self.random.choice(actions)(topic, self.random.choice(self.consumer.allocation[topic]))
+            if not (self.consumer.closing or self.world.have_faults_ended) and self._seekable():
+                await self.random.choice(actions)(*self.random.choice(self._seekable()))
         await asyncio.Event().wait()
 
     async def _seek(self, topic, partition):
         # The records of a completed call precede the seek, but the loop would note them after it.
-        if any(call.done() for call in self._calls.values()) or (topic, partition) in self.consumer.starting_partitions:
+        if any(call.done() for call in self._calls.values()):
             return
         position = self.consumer.position(topic, partition)
         if position is not None:
@@ -257,6 +367,11 @@ class PollLoops:
             for tp in tps:
                 self.note(events.RESUMED, tp)
             self.consumer.resume(topic, partitions)
+
+
+async def _gathered(call):
+    (result,) = await asyncio.gather(call)
+    return result
 
 
 class _Watched:

@@ -1,0 +1,125 @@
+"""Changes to the topics that consumers read, and errors in the responses that only consumers get."""
+
+from kiel.testing.state.errors import InjectedError, codes
+from kiel.testing.state.fetch_sessions import FetchSessionCache
+from tests.simulation.faults.scope import duration, fault_period, registered
+
+MAX_PARTITIONS = 5
+_READ_APIS = ("fetch", "offset", "offset_for_leader_epoch")
+_READ_ERRORS = ("KAFKA_STORAGE_ERROR", "NOT_LEADER_OR_FOLLOWER", "UNKNOWN_LEADER_EPOCH", "UNKNOWN_TOPIC_OR_PARTITION")
+_GROUP_APIS = ("group_coordinator", "join_group", "sync_group", "heartbeat", "consumer_group_heartbeat")
+_GROUP_APIS += ("offset_fetch", "offset_commit")
+
+
+async def retention(world, random):
+    """Delete a partition's oldest records, whether or not a consumer has read them."""
+    cluster = world.cluster
+    for tp in cluster.partitions() if "unclean_election" not in world.settings.faults else ():
+        if random.random() < 0.6:
+            if random.random() < 0.5:
+                # These are deleted before any consumer can fetch them.
+                cluster.feed(*tp, 3)
+            log = cluster.state.log(*tp)
+            cluster.delete_records(*tp, max(log.start, log.last_stable_offset - random.choice([0, 1, 2, 8])))
+
+
+async def added_partition(world, random):
+    """The partition has records before any consumer knows it."""
+    cluster = world.cluster
+    topic = random.choice(list(world.settings.topics))
+    if 0 < len(cluster.state.topics.get(topic, ())) < MAX_PARTITIONS:
+        partition = cluster.add_partition(topic)
+        world.history.log("fault", f"{topic}[{partition}] is added")
+        if random.random() < 0.7:
+            cluster.feed(topic, partition, 2)
+
+
+async def recreated_input(world, random):
+    """Recreate a topic, perhaps with more records than its consumers had read. Kafka 2.8 added its id."""
+    cluster = world.cluster
+    topic = random.choice(list(world.settings.topics))
+    if world.settings.kafka not in ("4", "3.9"):
+        return
+    world.history.log("fault", f"{topic} is deleted")
+    count = cluster.delete_input(topic)
+    if random.random() < 0.5:
+        await world.sleep(duration(random))
+    world.history.log("fault", f"{topic} is recreated")
+    cluster.create_topic(topic, count)
+    for partition in range(count) if random.random() < 0.5 else ():
+        cluster.feed(topic, partition, random.choice([1, 12]))
+
+
+async def read_errors(world, random):
+    """Fail the fetches and offset lookups of some partitions. Brokers also evict their fetch sessions."""
+    tps = [tp for tp in world.cluster.partitions() if random.random() < 0.7]
+    probability = random.choice([0.3, 1.0])
+
+    def inject(call):
+        if call.api in _READ_APIS and random.random() < probability:
+            names = _READ_ERRORS + ("CORRUPT_MESSAGE",) * (call.api == "fetch")
+            return InjectedError(getattr(codes, random.choice(names)), tps)
+        return None
+
+    for broker in world.cluster.state.brokers:
+        broker.fetch_sessions = FetchSessionCache()
+    with registered(world.cluster.error_sources, inject):
+        await fault_period(world, random, f"reads of {tps} fail")
+
+
+async def damaged_fetches(world, random):
+    """Change the last byte of some partitions' records, which their checksum covers."""
+
+    def on_response(channel, call, response):
+        for topic in response.responses if call.api == "fetch" else ():
+            for each in topic.partitions:
+                if each.records and random.random() < 0.4:
+                    each.records = each.records[:-1] + bytes([each.records[-1] ^ 1])
+
+    with registered(world.cluster.on_response, on_response):
+        await fault_period(world, random, "fetched records are damaged")
+
+
+async def describe_denied(world, random):
+    """Metadata then reports an error for the topic, instead of its partitions."""
+    topic = random.choice(list(world.settings.topics))
+    error = InjectedError(codes.TOPIC_AUTHORIZATION_FAILED, {topic})
+    apis = ("metadata", "offset_fetch", "offset_commit", *_READ_APIS)
+    with registered(world.cluster.error_sources, lambda call: error if call.api in apis else None):
+        await fault_period(world, random, f"Describe denied on {topic}")
+
+
+async def group_errors(world, random):
+    """Deny access to the group, or fail its requests as a coordinator does that has just moved."""
+    name = random.choice(["GROUP_AUTHORIZATION_FAILED", "COORDINATOR_NOT_AVAILABLE"])
+    apis = [api for api in _GROUP_APIS if random.random() < 0.6]
+    error = InjectedError(getattr(codes, name))
+    with registered(world.cluster.error_sources, lambda call: error if call.api in apis else None):
+        await fault_period(world, random, f"{name} for {', '.join(apis)}")
+
+
+async def rejected_commits(world, random):
+    """Reject commit metadata, or the offsets of a topic that the coordinator does not know yet."""
+    name = random.choice(["OFFSET_METADATA_TOO_LARGE", "UNKNOWN_TOPIC_OR_PARTITION"])
+    error = InjectedError(getattr(codes, name), {random.choice(list(world.settings.topics))})
+
+    def inject(call):
+        if call.api != "offset_commit":
+            return None
+        has_metadata = any(each.committed_metadata for topic in call.body.topics for each in topic.partitions)
+        return error if has_metadata or name == "UNKNOWN_TOPIC_OR_PARTITION" else None
+
+    with registered(world.cluster.error_sources, inject):
+        await fault_period(world, random, f"{name} for commits")
+
+
+FAULTS = (
+    retention,
+    added_partition,
+    recreated_input,
+    read_errors,
+    damaged_fetches,
+    describe_denied,
+    group_errors,
+    rejected_commits,
+)

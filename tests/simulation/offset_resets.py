@@ -1,0 +1,89 @@
+"""Notes where a consumer without a valid offset may start, from the responses that it gets: docs/offsets.rst."""
+
+import collections
+import math
+
+from kiel.protocol.list_offsets import EARLIEST, LATEST
+from kiel.testing.state.errors import codes
+from tests.simulation import consumer_events as events
+from tests.simulation import situations
+from tests.simulation.determinism import WALL_CLOCK_START
+from tests.simulation.history import DISCOVERED
+
+_TIMESTAMPS = {"earliest": EARLIEST, "latest": LATEST, "none": None}
+
+AT_THE_END = situations.declare("a consumer started at the end of a partition with records")
+NEW_PARTITION = situations.declare('a consumer with "latest" found a new partition with records')
+OUT_OF_RANGE = situations.declare("retention deleted the records at a consumer's position")
+
+
+class OffsetResets:
+    """A lookup counts only if the broker has given its consumer a reason for it, and if it follows the settings."""
+
+    def __init__(self, world):
+        self._world = world
+        self._policy = _TIMESTAMPS[world.settings.consumer.get("auto_offset_reset", "earliest")]
+        # {(process, tp): the timestamp at which it starts}
+        self._starts = {}
+        # {process: the tps at which it was out of range}
+        self._out_of_range = collections.defaultdict(set)
+
+    def expect_start(self, process, tp, timestamp):
+        self._starts[process, tp] = timestamp
+
+    def observe(self, channel, call, response):
+        """This belongs in ``Cluster.on_response``."""
+        process = channel.connection.socket.process
+        if call.api == "offset_fetch":
+            self._read_committed_offsets(process, response.groups[0] if response.groups else response)
+        elif call.api == "fetch":
+            self._read_fetch(process, response)
+        elif call.api == "offset":
+            for topic, results in zip(call.body.topics, response.topics):
+                for asked, found in zip(topic.partitions, results.partitions):
+                    tp = topic.name, asked.partition_index
+                    if not found.error_code and found.offset >= 0 and self._applies(process, tp, asked.timestamp):
+                        events.note(process, events.RESET, tp, found.offset)
+
+    def _read_committed_offsets(self, process, group):
+        for topic in group.topics:
+            for each in topic.partitions:
+                if each.committed_offset >= 0:
+                    self._starts.pop((process, (topic.name, each.partition_index)), None)
+                elif not (each.error_code or group.error_code):
+                    self.expect_start(process, (topic.name, each.partition_index), self._policy)
+
+    def _read_fetch(self, process, response):
+        state = self._world.cluster.state
+        for topic in response.responses:
+            for each in (each for each in topic.partitions if each.error_code == codes.OFFSET_OUT_OF_RANGE):
+                tp = topic.topic or state.names_by_id()[topic.topic_id], each.partition_index
+                if state.log(*tp).start:
+                    self._out_of_range[process].add(tp)
+                    self._world.history.reach(OUT_OF_RANGE)
+
+    def _applies(self, process, tp, timestamp):
+        if tp in self._out_of_range[process] and timestamp == self._policy:
+            return True
+        start = self._starts.get((process, tp))
+        if start == LATEST:
+            return self._applies_to_latest(process, tp, timestamp)
+        if start is not None and start >= 0 and timestamp != start:
+            log = self._world.cluster.state.log(*tp)
+            return timestamp < 0 and log.find_timestamp(start, log.last_stable_offset)[1] < 0
+        return timestamp == start
+
+    def _applies_to_latest(self, process, tp, timestamp):
+        """A partition that is added later "starts at the first record whose timestamp is after the member connected".
+
+        kiel cannot tell it from one that was missing from its first metadata, so any partition may start that way.
+        """
+        history = self._world.history
+        discoveries = (each for each in history.conditions if each.kind == DISCOVERED)
+        known_at = next((each.start for each in discoveries if each.subject == (process.name, tp[0])), math.inf)
+        is_new = self._world.cluster.created_at(*tp) > known_at
+        if self._world.cluster.state.log(*tp).end:
+            history.reach(NEW_PARTITION if is_new else AT_THE_END)
+        if timestamp == LATEST:
+            return not is_new
+        return timestamp <= 1000 * (WALL_CLOCK_START + known_at)
