@@ -19,6 +19,7 @@ from tests.simulation.checks import (
     share_sessions,
     tables,
     transactions,
+    zookeeper_sessions,
 )
 from tests.simulation.history import APPLIED
 
@@ -37,6 +38,7 @@ CHECKS = (
     *share_locks.CHECKS,
     *share_sessions.CHECKS,
     *tables.CHECKS,
+    *zookeeper_sessions.CHECKS,
 )
 
 

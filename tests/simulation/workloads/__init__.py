@@ -5,6 +5,7 @@ from typing import Callable
 
 from tests.simulation.workloads import (
     group_members,
+    grouped_members,
     groups,
     processing,
     processing_tour,
@@ -69,6 +70,14 @@ WORKLOADS = {
         excluded_faults=_LOG_REPLACEMENTS + _PRODUCER_FAULTS,
         favoured_faults=("unclean_election", "freeze"),
         # A group needs a few seconds to form, and again after each fault.
+        fault_seconds=(10, 15),
+    ),
+    "grouped": Workload(
+        grouped_members.run,
+        10,
+        producers.TOPICS,
+        excluded_faults=_LOG_REPLACEMENTS + _PRODUCER_FAULTS,
+        favoured_faults=("unclean_election", "freeze"),
         fault_seconds=(10, 15),
     ),
     "single": Workload(
