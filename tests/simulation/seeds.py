@@ -1,3 +1,24 @@
 """The sets of seeds that the tests run."""
 
-QUICK_SEEDS = range(1, 421)
+import subprocess
+
+import kiel
+from tests.simulation.command import ROOT
+
+# Add each seed that fails in a soak run, once its cause is fixed.
+ONCE_FAILED = ()
+QUICK_SEEDS = (*range(1, 421), *ONCE_FAILED)
+SOAK_SEED_COUNT = 10000
+
+
+def soak_seeds(commit):
+    """Return a range that depends on a commit's hash, so that each commit tries new seeds."""
+    first = (1 + int(commit[:5], 16)) * SOAK_SEED_COUNT
+    return range(first, first + SOAK_SEED_COUNT)
+
+
+def current_commit():
+    """A source distribution has no commit, so its version stands in."""
+    if not (ROOT / ".git").exists():
+        return kiel.__version__.replace(".", "").encode().hex()[::-1]
+    return subprocess.check_output(["git", "rev-parse", "HEAD"], cwd=ROOT, text=True)

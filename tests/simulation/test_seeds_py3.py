@@ -5,12 +5,9 @@ import os
 import pytest
 
 from tests.simulation.command import run_simulation
+from tests.simulation.seeds import QUICK_SEEDS, SOAK_SEED_COUNT, current_commit, soak_seeds
 
-
-def seed_ranges(count, size):
-    """Each range has its own xdist group, because a file's tests otherwise share one worker."""
-    ranges = [f"{first}..{first + size - 1}" for first in range(1, count * size, size)]
-    return [pytest.param(each, marks=pytest.mark.xdist_group(f"seeds-{each}")) for each in ranges]
+SEEDS_PER_TEST = 1000
 
 
 def check_seeds(*arguments):
@@ -24,8 +21,25 @@ def test_delivery_guarantees_hold_under_random_faults():
     check_seeds("quick", "--jobs", 2)
 
 
+def test_each_commit_has_its_own_soak_seeds():
+    ranges = [soak_seeds(commit) for commit in ("0" * 40, "00001" + "0" * 35, "f" * 40)]
+    assert len(set().union(*ranges)) == len(ranges) * SOAK_SEED_COUNT
+    assert ranges[0].start > len(QUICK_SEEDS)
+    assert soak_seeds(current_commit()) == soak_seeds(current_commit())
+
+
+def soak_parts():
+    """Each part has its own xdist group, because a file's tests otherwise share one worker."""
+    parts = range(SOAK_SEED_COUNT // SEEDS_PER_TEST)
+    return [pytest.param(each, marks=pytest.mark.xdist_group(f"seeds-{each}")) for each in parts]
+
+
 @pytest.mark.soak
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("seeds", seed_ranges(10, 1000))
-def test_delivery_guarantees_hold_under_random_faults_for_10000_seeds(seeds):
-    check_seeds(seeds, "--jobs", os.cpu_count())
+@pytest.mark.parametrize("part", soak_parts())
+def test_delivery_guarantees_hold_for_the_new_seeds_of_this_commit(part, capsys):
+    seeds = soak_seeds(current_commit())[part * SEEDS_PER_TEST :][:SEEDS_PER_TEST]
+    text = f"{seeds[0]}..{seeds[-1]}"
+    with capsys.disabled():
+        print(f"\npython -m tests.simulation {text}")
+    check_seeds(text, "--jobs", os.cpu_count())
