@@ -117,6 +117,8 @@ def _draw_from_ranges(settings, source):
     settings.client.update(setting_ranges.draw(source, setting_ranges.CLIENT))
     settings.consumer.update(setting_ranges.draw(source, setting_ranges.CONSUMER))
     settings.group_configs[GROUP]["consumer.session.timeout.ms"] = settings.consumer["session_timeout_ms"]
+    if "unconfirmed_commit" in settings.faults:
+        settings.client["api_timeout_ms"] = setting_ranges.CLIENT["api_timeout_ms"][0]
     # The assignors need more partitions than members to have a choice.
     settings.topics[source.choice(list(settings.topics))] = source.choice([1, 2, 3, 4])
     producer = setting_ranges.draw(source, setting_ranges.PRODUCER)

@@ -5,7 +5,7 @@ import dataclasses
 import pytest
 
 from tests.simulation import consumer_events as events
-from tests.simulation.checks import check, commits, deliveries
+from tests.simulation.checks import assignments, check, commits, deliveries
 from tests.simulation.history import (
     ABORTED,
     COMMITTED,
@@ -180,3 +180,55 @@ def test_check_applies_to_a_correct_history_and_rejects_a_wrong_one(function, ac
 def test_only_a_fault_of_the_member_at_the_time_explains_a_redelivery(condition, is_exempt):
     history = history_of("a delivered 0, a acknowledged 0, b started, b delivered 0", conditions=[condition])
     assert bool(kinds(commits.graceful_handover_repeats_nothing, history)) != is_exempt
+
+
+@pytest.mark.parametrize(
+    "script, expected",
+    [
+        ("a started, a reset 2, a delivered 2", []),
+        ("a started, a delivered 0", ["record skipped"]),
+        ("a started, a reset 2, a delivered 3", ["record skipped"]),
+        ("a started, a reset 2, a delivered 2, a delivered 2", ["record repeated"]),
+    ],
+)
+def test_only_a_reset_positions_a_partition_that_does_not_start_at_the_beginning(script, expected):
+    history = history_of(script)
+    history.starts_at_beginning = False
+    assert kinds(deliveries.deliveries_follow_the_position, history) == expected
+
+
+@pytest.mark.parametrize("script, is_valid", [("a positioned 2, a stored 2", True), ("a positioned 2", False)])
+def test_latest_start_position_must_be_committed(script, is_valid):
+    history = history_of(script)
+    history.settings.consumer["auto_offset_reset"] = "latest"
+    assert kinds(commits.latest_start_is_committed, history) == ["start position not committed"] * (not is_valid)
+
+
+@pytest.mark.parametrize(
+    "on_error, script, is_valid",
+    [("skip", "a started", True), ("raise", "a started", False), ("raise", "a reported 1", True)],
+)
+def test_invalid_record_must_reach_the_application(on_error, script, is_valid):
+    history = history_of(script)
+    history.settings.consumer["on_error"] = on_error
+    history.invalid_records = {1}
+    assert kinds(deliveries.invalid_records_are_reported, history) == ["invalid record not reported"] * (not is_valid)
+
+
+@pytest.mark.parametrize(
+    "assignor, first, second, expected",
+    [
+        ("sticky", [0, 1], [2], []),
+        ("sticky", [0, 1, 2], [], ["unbalanced assignment"]),
+        ("range", [0, 1, 2], [], ["unbalanced assignment"]),
+        ("sticky", [0, 1], [1, 2], ["partition assigned twice"]),
+        ("sticky", [0], [2], ["partition not assigned"]),
+        ("cooperative-sticky", [0, 1], [], []),
+    ],
+)
+def test_assignments_must_be_valid_and_balanced(assignor, first, second, expected):
+    history = history_of("a started")
+    history.settings.topics = {"orders": 3}
+    partitions = {"a": [("orders", each) for each in first], "b": [("orders", each) for each in second]}
+    history.assignments = [events.Assignment(1, assignor, {"a": ["orders"], "b": ["orders"]}, partitions)]
+    assert [violation.kind for violation in check(history, assignments.CHECKS)] == expected

@@ -2,6 +2,10 @@
 
 A check yields a Violation for each breach. It yields APPLIED when it judges a case that no exemption covers, whatever
 the verdict. A set of seeds in which a check never does so proves nothing about its guarantee.
+
+Each exemption quotes the rule that allows it after the word "Manual", and a test looks the quotation up. Without a
+quotation, a check may only narrow its premise: it allows for the simulation's own timing, or for a process that a fault
+has stopped.
 """
 
 from tests.simulation.checks import (

@@ -45,8 +45,8 @@ def commits_cover_only_acknowledged_records(history):
 def commits_move_back_only_on_request(history):
     """A member may commit a lower offset after its own seek, or after log truncation.
 
-    Kafka cannot reject a request that arrives after its retry, as long as the member's generation is unchanged.
-    If one of two overlapping commits is manual, the older may replace the newer after its response was lost.
+    Manual: "Kafka accepts a delayed commit request that arrives after its retry and a newer commit".
+    Manual: "If a manual commit overlaps a newer one whose response was lost, its retry can replace the newer offset".
     """
     for partition in partitions(history):
         committed = 0
@@ -93,7 +93,10 @@ def only_the_owner_commits(history):
 
 
 def manual_commits_are_stored(history):
-    """A commit that returns is stored, unless a seek or log truncation has replaced its offset meanwhile."""
+    """A commit that returns is stored, unless a seek or log truncation has replaced its offset meanwhile.
+
+    Manual: "seek() acknowledges up to the new position".
+    """
     for partition in partitions(history):
         for index, event in enumerate(partition.events):
             if event.kind != events.CONFIRMED:
@@ -109,7 +112,7 @@ def manual_commits_are_stored(history):
 
 
 def latest_start_is_committed(history):
-    """With "latest" and auto commit, "kiel commits the start position immediately"."""
+    """Manual: "kiel commits the start position immediately, so the partition's next owner misses nothing"."""
     for partition in partitions(history) if history.settings.consumer.get("auto_offset_reset") == "latest" else ():
         stored_at = next((each.time for each in partition.events if each.kind == events.STORED), math.inf)
         for event in partition.events:
@@ -134,7 +137,11 @@ def _is_within_drain(history, event):
 
 
 def _could_commit(history, delivery, acknowledgement, until):
-    """Whether a member had the time and the connection to commit a record before its partition moved."""
+    """Whether a member had the time and the connection to commit a record before its partition moved.
+
+    Manual: "a rebalance waits up to rebalance_drain_ms for all their batches, after which unacknowledged records are
+    redelivered". Manual: "After a crash or a session timeout, records since the last commit are redelivered".
+    """
     return _is_within_drain(history, acknowledgement) and _is_undisturbed(
         history, delivery.process, delivery.time, until
     )
@@ -143,7 +150,8 @@ def _could_commit(history, delivery, acknowledgement, until):
 def rebalance_waits_for_the_batch(history):
     """A partition with an unacknowledged batch is not revoked gracefully before rebalance_drain_ms.
 
-    A member that stalls is exempt, because it may exceed max_poll_interval_ms and leave the group.
+    A member that stalls is exempt.
+    Manual: "If it takes longer than max_poll_interval_ms, the member logs a warning and leaves the group".
     """
     for partition in partitions(history):
         # {process: its last delivery, while that is unacknowledged}
@@ -180,7 +188,7 @@ def graceful_handover_repeats_nothing(history):
             if event.kind == events.GRANTED:
                 former_owners = delivered.keys() - {event.process}
             elif event.kind == events.SAVED and event.process in former_owners:
-                # Nothing fences an application's own store.
+                # Manual: "a member that has lost a partition may still be handling its last batch".
                 settled = {key: each for key, each in settled.items() if each[0].offset < event.offset}
             elif event.kind == events.STARTED:
                 held.clear()
@@ -191,6 +199,7 @@ def graceful_handover_repeats_nothing(history):
                 sought_at[event.process] = event.time
                 settled = {key: each for key, each in settled.items() if each[0].offset < event.offset}
             elif event.kind == events.ABANDONED:
+                # Manual: "kiel does not commit during a rebalance in this mode".
                 settled = {key: each for key, each in settled.items() if each[0].process != event.process}
             elif event.kind == events.ACKNOWLEDGED and event.record_id in held:
                 settled[event.record_id] = held.pop(event.record_id), event

@@ -19,7 +19,7 @@ class _Reader:
         # Whether another process has been granted the partition since this one's last start
         self.is_replaced = False
         self._partition = partition
-        # A call that was pending at the last seek may still return the records that it had taken.
+        # Manual: "A call that is pending at a seek() or pause() still returns the records that it has already taken".
         self._sought_at = -math.inf
         self._before_seek = set()
         # The positions that a pending offset reset may move it to
@@ -51,7 +51,7 @@ class _Reader:
         is_next = self._partition.is_next
         if event.since <= self._sought_at and any(is_next(record_id, each) for each in self._before_seek):
             self._before_seek.add(record_id)
-            if any(is_next(record_id, each) for each in self.positions):
+            if any(is_next(record_id, each) for each in self.positions | self.resets):
                 self.positions = self.positions | {record_id}
                 self._delivered[record_id] = False
         else:
@@ -133,7 +133,11 @@ def invalid_records_are_reported(history):
 
 
 def every_record_is_acknowledged(history):
-    """Exempt: records that a seek skips, and those of "Starting at the end" and "Deletion by the brokers"."""
+    """A seek or an offset reset may skip records.
+
+    Manual: "a group without valid committed offsets skips existing records".
+    Manual: "Deletion by the brokers, through retention or an unclean leader election".
+    """
     for partition in partitions(history):
         acknowledged = {event.record_id for event in partition.events if event.kind == events.ACKNOWLEDGED}
         sought = _highest_jump(partition)
@@ -145,7 +149,7 @@ def every_record_is_acknowledged(history):
 
 
 def paused_partitions_deliver_nothing(history):
-    """A call that began before the pause may already have taken records."""
+    """Manual: "A call that is pending at a seek() or pause() still returns the records that it has already taken"."""
     for partition in partitions(history):
         paused_at = {}
         for event in partition.events:
@@ -159,7 +163,10 @@ def paused_partitions_deliver_nothing(history):
 
 
 def bounded_reads_end_at_their_offsets(history):
-    """A bounded loop delivers every record before its end, unless log truncation removes some meanwhile."""
+    """A bounded loop delivers every record before its end, unless log truncation removes some meanwhile.
+
+    Manual: "An out-of-range position or log truncation is handled as in any other read".
+    """
     for partition in partitions(history):
         limits = {}
         for event, positions in _follow_positions(history, partition):
@@ -181,6 +188,7 @@ def only_the_owner_delivers(history):
     """No call that begins after the coordinator has reassigned a partition returns its records.
 
     A member that an operator removes may deliver until its session would have expired.
+    Manual: "Partitions are lost only when the coordinator reports an unknown member or an outdated generation".
     """
     session_seconds = history.settings.consumer["session_timeout_ms"] / 1000
     for partition in partitions(history):

@@ -20,7 +20,10 @@ def faults_during(history, start, end=None):
 
 
 def is_disturbed(history, process, start, end):
-    """Whether the process crashed, froze or closed in haste in this period, or the cluster or network had a fault."""
+    """Whether the process crashed, froze or closed in haste in this period, or the cluster or network had a fault.
+
+    Manual: "After a crash or a session timeout, records since the last commit are redelivered".
+    """
     has_fault = any(name not in _PROCESS_FAULTS for name in faults_during(history, start, end))
     return has_fault or process in history.subjects(DISTURBED, start - AFTERMATH_SECONDS, end)
 
@@ -39,7 +42,11 @@ def has_id_from_before(history, record, time):
 
 
 def unconfirmed_at_expiry(history):
-    """Return the ids of the records that had an attempt without a response when their producer state expired."""
+    """Return the ids of the records that had an attempt without a response when their producer state expired.
+
+    Manual: "If that state disappears while a response is lost or a request is delayed, a record can be duplicated or
+    reordered".
+    """
     return {
         record_id
         for expiry in history.conditions

@@ -42,24 +42,27 @@ def _is_oversized(history, record):
 
 
 def _is_large(history, record):
-    """Whether the record has its own batch, which fails after repeated disconnects to unblock smaller ones."""
+    """Whether the record has its own batch, which fails after repeated disconnects to unblock smaller ones.
+
+    Manual: "If smaller records wait behind it, they would expire with it, so kiel fails the large record sooner".
+    """
     return record.size + OVERHEAD_BYTES > history.settings.producer["batch_bytes"]
 
 
 def _is_invalid(history, record):
-    """Exempt: "An unserializable or oversized record fails alone". So does one that the broker names (KIP-467)."""
+    """Manual: "An unserializable or oversized record fails alone". So does one that the broker names (KIP-467)."""
     lacks_key = record.topic in _subjects(history, record, KEY_REQUIRED) and record.contents.key is None
     return lacks_key or _is_oversized(history, record)
 
 
 def _is_refused(history, record):
-    """Exempt: "try_produce raises BufferFullError instead of waiting", and a closing producer takes no records."""
+    """Manual: "try_produce raises BufferFullError instead of waiting", and a closing producer takes no records."""
     is_closing = record.producer in history.subjects(CLOSING, record.produced_at, record.produced_at)
     return is_closing or record.cause == "BufferFullError"
 
 
 def _has_outlasted_close(history, record):
-    """Exempt: "After its timeout_ms (30 s), close() fails the remaining records"."""
+    """Manual: "After its timeout_ms (30 s), close() fails the remaining records"."""
     return record.producer in history.subjects(CLOSE_EXPIRED, 0, record.finished_at + TOLERANCE_SECONDS)
 
 
@@ -84,7 +87,7 @@ def _neighbours(history, record):
 
 
 def _is_pipelining_failure(history, record):
-    """Whether the record may have failed in one of the three ways that "Pipelining" lists."""
+    """Manual: "Pipelining adds three rare failures, which max_in_flight_requests=1 avoids"."""
     if history.settings.producer["max_in_flight_requests"] == 1:
         return False
     if record.topic in _subjects(history, record, STATE_LOST):
@@ -105,6 +108,7 @@ def _has_lost_state(history, record):
     """A producer notices a recreated topic only with its next metadata, which may be long afterwards.
 
     Each recreation costs it one producer id, so an id that follows two may still predate the notice of the second.
+    Manual: "Batches that may already have been written fail with UncertainError".
     """
     losses = [each.start for each in history.conditions if (each.kind, each.subject) == (STATE_LOST, record.topic)]
     asked = [
@@ -120,7 +124,9 @@ def _has_lost_state(history, record):
 
 
 def _cannot_be_retried(history, record):
-    """Whether an uncertain record's batch may have been non-retriable for a documented reason."""
+    """Manual: "If the broker rejects a retry after a disconnect, a timeout or a leader change, the first attempt may
+    still have succeeded. The whole batch then fails with UncertainError".
+    """
     batch_bytes = sum(each.size + OVERHEAD_BYTES for each in _neighbours(history, record))
     is_rejected = any(batch_bytes > limit for limit in _subjects(history, record, BATCH_LIMIT))
     is_rejected = is_rejected or record.topic in _subjects(history, record, KEY_REQUIRED)
@@ -139,6 +145,7 @@ def _expired_with_older(history, record, timeout):
 
 
 def retriable_errors_are_retried(history):
+    """Manual: "A record fails with ProduceError after a non-retriable error or delivery_timeout_ms"."""
     timeout = history.settings.producer["delivery_timeout_ms"] / 1000
     for record in _failures(history):
         elapsed = record.finished_at - record.produced_at
@@ -166,6 +173,7 @@ def only_faults_fail_records(history):
     """In particular, a small record does not fail with an oversized neighbour under a fixed request size limit.
 
     Its retry must fit into the remaining delivery timeout, so that is not checked for timeouts of a few backoffs.
+    Manual: "The smaller records are then sent in the time that they have left".
     """
     is_hasty = history.settings.producer["delivery_timeout_ms"] < MIN_TIMEOUT_FOR_OVERSIZED_MS
     failures = {record.id for record in _failures(history)}
@@ -184,7 +192,7 @@ def only_faults_fail_records(history):
 def records_finish_in_time(history):
     """Records of produce_many() finish together, so only those with their own result have a deadline."""
     timeout = history.settings.producer["delivery_timeout_ms"] / 1000
-    # A batch expires with its newest record.
+    # Manual: "A record can fail slightly later, because a batch expires with its newest record".
     limit = timeout + min(1, timeout / 10) + 2 * history.settings.producer["linger_ms"] / 1000
     for record in history.records:
         elapsed = record.finished_at - record.produced_at

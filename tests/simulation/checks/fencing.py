@@ -9,7 +9,10 @@ from tests.simulation.history import APPLIED, FAULT, FENCED, STARTED, STATE_LOST
 
 
 def _precedes_bump(history, late, earlier):
-    """Whether a late request opened a transaction before its producer could bump the epoch."""
+    """Whether a late request opened a transaction before its producer could bump the epoch.
+
+    Manual: "A copy that arrives before the bump can open an empty transaction, and the bump then causes FencedError".
+    """
     ends = [each for each in earlier if each.api == "end_txn" and each.sent_at > late.sent_at]
     if history.settings.kafka == "2.4" or not ends or not ends[-1].is_answered:
         return True
@@ -41,7 +44,11 @@ def _coordinator_aborts(history, process, requests):
 
 
 def _causes(history, own, transactional_id):
-    """Yield the times of the events that may fence the process with the requests `own`."""
+    """Yield the times of the events that may fence the process with the requests `own`.
+
+    Manual: "Another producer took the id, the coordinator timed out the transaction, the id expired during an
+    unconfirmed commit, or kiel could not recover from a delayed or rejected request".
+    """
     process = own[0].process
     started_at = own[0].sent_at
     requests = [each for each in history.requests if each.transactional_id == transactional_id]
@@ -60,6 +67,7 @@ def _causes(history, own, transactional_id):
         if is_replaced and each.start >= min(starts, default=started_at) or is_lost and each.start >= started_at:
             yield each.start
     if cannot_bump:
+        # Manual: "cannot bump its epoch, so a record with an unknown outcome causes FencedError".
         # A record's outcome is unknown, or an abort failed because the coordinator never saw the transaction.
         unknown = [each for each in own if not each.is_answered and each.api != "init_producer_id"]
         yield from (each.sent_at for each in unknown)

@@ -29,12 +29,12 @@ def _may_have_disconnected(history, record):
 
 
 def _may_be_lost(history, record):
-    """Exempt: "With required_acks=0, records written during a leader change or disconnect are silently lost"."""
+    """Manual: "With required_acks=0, records written during a leader change or disconnect are silently lost"."""
     return history.settings.producer.get("required_acks") == 0 and _may_have_disconnected(history, record)
 
 
 def _may_be_repeated(history, record):
-    """Exempt: "The producer is idempotent on Kafka 0.11 and later, so its retries create no duplicates"."""
+    """Manual: "The producer is idempotent on Kafka 0.11 and later, so its retries create no duplicates"."""
     return not history.settings.is_idempotent and _may_have_disconnected(history, record)
 
 
@@ -52,7 +52,7 @@ def acknowledged_records_are_stored(history):
 
 
 def failed_records_are_absent(history):
-    """Transactional records are exempt, because the transaction's outcome decides whether they are visible."""
+    """Manual: "Inside a transaction, only the commit decides whether a record is visible"."""
     copies = history.copies()
     for record in history.records:
         if record.outcome == FAILED and not record.is_transactional:
@@ -63,7 +63,10 @@ def failed_records_are_absent(history):
 
 
 def records_are_stored_once(history):
-    """A retry may store a record once more in a recreated topic or a new cluster, but only in the same partition."""
+    """A retry may store a record once more in a recreated topic or a new cluster, but only in the same partition.
+
+    Manual: "A recreated topic has no producer state".
+    """
     exempt = unconfirmed_at_expiry(history)
     for record_id, copies in history.copies().items():
         if record_id is None or record_id in exempt or _may_be_repeated(history, history.records[record_id]):
@@ -82,6 +85,7 @@ def records_keep_call_order(history):
 
     Ordering relies on the broker's producer state. A new log has none for the ids that producers had before, and they
     request new ids when they notice. Under an old id, only records that this log acknowledged are checked.
+    Manual: "The topic then accepts a delayed request that was sent before that".
     """
     exempt = unconfirmed_at_expiry(history)
     for log in history.logs:

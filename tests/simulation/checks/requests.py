@@ -209,7 +209,10 @@ def _is_bump_late(history, end, bump):
 
 
 def lost_request_ends_its_epoch(history):
-    """After a transaction with an unanswered coordinator request, the next uses a new epoch (KIP-360, Kafka 2.5)."""
+    """After a transaction with an unanswered coordinator request, the next uses a new epoch (KIP-360).
+
+    Manual: "Before Kafka 2.5, a transactional producer cannot bump its epoch".
+    """
     for requests in request_trace.by_process(history).values() if history.settings.kafka != "2.4" else ():
         has_lost_request = False
         ended = None

@@ -17,6 +17,7 @@ def _numbers(run, reader, snapshot, key):
 
     Compaction can remove a key's latest record below a load's end offsets, so that the key is absent for a while.
     The removal of a record, by compaction or retention, also uncovers the key's value in another partition.
+    Manual: "If the key has an old value in another partition, that is then its only record".
     """
     value = snapshot.contents.get(key)
     writes = run.by_key.get((snapshot.contents[INCARNATION], key), ())
@@ -48,6 +49,7 @@ def _expected(run, reader, time):
 
     They may if compaction has removed a partition's last readable record of the key, unless that is a tombstone
     without an older value in the log. An invalid or aborted record can cause that, and so can a moved key.
+    Manual: "Compaction can remove a key's last valid value in favour of an invalid record".
     """
     expected = {}
     for (incarnation, key), writes in run.by_key.items():
@@ -109,7 +111,10 @@ def keys_never_go_back(history, run, reader):
 
 @table_check
 def waits_return_with_their_writes(history, run, reader):
-    """A later incarnation includes all that remains of a write. wait_for() needs a table that knows its incarnation."""
+    """A later incarnation includes all that remains of a write. wait_for() needs a table that knows its incarnation.
+
+    Manual: "Until a table notices a recreated topic, wait_for() may return early".
+    """
     for wait in (each for each in reader.waits if INCARNATION in (each.contents or ())):
         incarnation = run.incarnation_at(wait.start)
         writes = _writes(run, incarnation, wait.start)
@@ -132,7 +137,10 @@ def waits_return_with_their_writes(history, run, reader):
 
 @table_check
 def waits_are_prompt(history, run, reader):
-    """Only broker and network faults, open transactions and on_change delay a wait after the load."""
+    """Only broker and network faults, open transactions and on_change delay a wait after the load.
+
+    Manual: "An open transaction therefore delays them". Manual: "The next update waits for the callback".
+    """
     for wait in (each for each in reader.waits if each.call != CONNECT):
         if not APPLICATION_FAULTS.issuperset(history.subjects(FAULT, wait.start - FAULT_EFFECT_SECONDS, wait.end)):
             continue
@@ -191,7 +199,11 @@ def callbacks_match_the_changes(history, run, reader):
 
 @table_check
 def no_update_is_skipped(history, run, reader):
-    """Between the first load and a reload, on_change sees every value that is in the log, except for moved keys."""
+    """Between the first load and a reload, on_change sees every value that is in the log, except for moved keys.
+
+    Manual: "It serves the old contents meanwhile, replaces them in one step".
+    Manual: "the latest timestamp wins, and then the higher partition".
+    """
     loads = [each for each in reader.waits if each.call == CONNECT and each.contents is not None]
     reported = {(each.key, each.new): each.start for each in reader.changes}
     for load in loads:

@@ -7,7 +7,10 @@ from tests.simulation.history import APPLIED, COMMITTED, LATE_END_TXN, OPEN, UNC
 
 
 def _is_unprotected(history, transaction):
-    """Before Kafka 2.5, a producer cannot bump its epoch, so a delayed EndTxn can end its next transaction."""
+    """Before Kafka 2.5, a producer cannot bump its epoch, so a delayed EndTxn can end its next transaction.
+
+    Manual: "A commit or abort that arrives after its own retry can end the next transaction early".
+    """
     # An abort can outlast the application's block, but not the beginning of the next transaction with records.
     successors = (
         each.records[0].produced_at
@@ -29,7 +32,7 @@ def transactions_are_atomic(history):
         for record in transaction.records:
             if any(entry.state == COMMITTED for _, entry in copies[record.id]):
                 visible.append(record.id)
-            # Records are lost if their topic is deleted during the transaction.
+            # Manual: "still commits, without the records that were deleted with the old topic".
             elif not any(log.is_deleted and entry.state == OPEN for log, entry in copies[record.id]):
                 missing.append(record.id)
         if transaction.outcome == COMMITTED:

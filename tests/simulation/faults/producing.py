@@ -196,6 +196,24 @@ async def eviction_in_commit(world, random):
         await world.sleep(random.uniform(0, 0.2))
 
 
+async def unconfirmed_commit(world, random):
+    """Fail EndTxn until the producer reports an unknown outcome. The coordinator may have acted on it."""
+    has_effect = random.random() < 0.5
+    error = InjectedError(codes.COORDINATOR_LOAD_IN_PROGRESS)
+
+    def inject(call):
+        return error if call.api == "end_txn" and not has_effect else None
+
+    def on_response(channel, call, response):
+        if call.api == "end_txn" and has_effect:
+            channel.connection.reset()
+
+    world.history.log("fault", f"EndTxn {'loses its response' if has_effect else 'is rejected'}")
+    with registered(world.cluster.error_sources, inject), registered(world.cluster.on_response, on_response):
+        await _next_call(world, "end_txn")
+        await world.sleep(world.settings.client["api_timeout_ms"] / 1000 * random.uniform(1, 1.5))
+
+
 async def compacted_topic(world, random):
     """Reject batches that have a record without a key, and name those records (KIP-467, Kafka 2.4)."""
     if not world.settings.has_record_batches:
@@ -227,5 +245,6 @@ FAULTS = (
     expiry_in_pipeline,
     rejected_offsets,
     eviction_in_commit,
+    unconfirmed_commit,
     compacted_topic,
 )

@@ -54,7 +54,7 @@ WORKLOADS = {
     ),
     "transactions": Workload(
         transactions.run,
-        16,
+        13,
         producers.TOPICS,
         favoured_faults=transactions.FAVOURED_FAULTS,
         extra_faults=producers.EXTRA_FAULTS,
@@ -82,7 +82,7 @@ WORKLOADS = {
     ),
     "single": Workload(
         single_consumers.run,
-        6,
+        9,
         producers.TOPICS,
         group_members.RELEASES,
         extra_faults=single_consumers.EXTRA_FAULTS,

@@ -17,7 +17,7 @@ from tests.simulation.workloads.log_feed import LogFeed
 from tests.simulation.workloads.poll_loops import Habits, PollLoops, choose_consumer_settings, replaces_records
 
 RELEASES = ("4", "4", "4", "3.9", "3.9", "2.4", "2.0")
-EXTRA_FAULTS = ("retention", "added_partition") * 2 + ("recreated_input", "describe_denied")
+EXTRA_FAULTS = ("retention", "added_partition") * 2 + ("describe_denied",)
 EXTRA_FAULTS += ("read_errors", "damaged_fetches", "group_errors", "rejected_commits")
 
 # Ways to commit

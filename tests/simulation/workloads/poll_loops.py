@@ -63,7 +63,7 @@ class Habits:
             iterates=(0, 0.5, 1)[int(3 * chance())],
             fails=chance() < 0.5,
             cancels=chance() < 0.5,
-            # "Offsets that you supply are not checked" for log truncation.
+            # Manual: "Offsets that you supply are not checked" for log truncation.
             seeks=chance() < 0.35 and not replaces_records(world),
             pauses=chance() < 0.35,
             stalls=chance() < 0.15,

@@ -7,6 +7,7 @@ from tests.simulation.checks.failures import FUTURE_BYTES
 from tests.simulation.history import BATCH_LIMIT, RECORD_LIMIT
 from tests.simulation.process import CallCancelled, supervise
 from tests.simulation.request_trace import RequestTrace
+from tests.simulation.setting_ranges import DEFAULTS
 from tests.simulation.workloads.record_writer import RecordWriter, WriterHabits
 from tests.simulation.world import log_uniform
 
@@ -38,12 +39,18 @@ async def run(world):
 
 
 def limit_sizes(world):
-    """Note the producer's own size limit. In some runs, give the topics a limit below the size of a burst."""
+    """Note the producer's own size limit. In some runs, make the buffer or the topics' limit smaller than a burst."""
     random = world.random("size limits")
     producer = world.settings.producer
+    if WriterHabits.choose(world).tries and random.random() < 0.7:
+        producer["buffer_bytes"] = int(log_uniform(random, 1024, 8000))
     world.history.begin(RECORD_LIMIT, min(producer["max_request_bytes"], producer["buffer_bytes"] - FUTURE_BYTES))
-    if random.random() < 0.25 and "message_size_limit" not in world.settings.faults:
-        limit = int(log_uniform(random, 500, 500 + 2 * world.settings.max_value_bytes))
+    if random.random() < 0.3 and "message_size_limit" not in world.settings.faults:
+        limit = int(log_uniform(random, 500, 4000))
+        if not world.settings.socket_request_max_bytes:
+            # Most records then fit, but few batches.
+            world.settings.max_value_bytes = int(limit * random.uniform(0.6, 1.3))
+            producer.update(batch_size=DEFAULTS["batch_size"], batch_bytes=DEFAULTS["batch_bytes"])
         world.cluster.state.default_configs["max.message.bytes"] = str(limit)
         world.history.begin(BATCH_LIMIT, limit)
 

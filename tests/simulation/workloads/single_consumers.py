@@ -17,8 +17,8 @@ from tests.simulation.workloads.group_members import has_caught_up
 from tests.simulation.workloads.log_feed import LogFeed
 from tests.simulation.workloads.poll_loops import Habits, PollLoops, choose_consumer_settings, replaces_records
 
-EXTRA_FAULTS = ("retention", "added_partition", "recreated_input", "describe_denied") * 2
-EXTRA_FAULTS += ("read_errors", "damaged_fetches", "freeze")
+EXTRA_FAULTS = ("retention", "added_partition", "added_partition", "recreated_input", "describe_denied") * 2
+EXTRA_FAULTS += ("read_errors", "damaged_fetches") * 2 + ("freeze",)
 BEGINNING = kiel.SingleConsumer.BEGINNING
 END = kiel.SingleConsumer.END
 

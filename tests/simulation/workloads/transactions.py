@@ -15,6 +15,7 @@ from tests.simulation.workloads.record_writer import RecordWriter
 
 TRANSACTIONS = 9
 FAVOURED_FAULTS = ("held_request", "held_request", "held_request", "rejected_retry", "restart_in_pipeline")
+FAVOURED_FAULTS += ("unconfirmed_commit",)
 # The first transaction after the faults may still abort, when it finds that its epoch or producer id is stale.
 FRESH_ATTEMPTS = 2
 
@@ -124,7 +125,7 @@ class Transactor:
             raise
 
     async def _learn_outcome(self, transaction, recorded):
-        """After a cancellation, abort() "raises if the commit succeeded or may have succeeded"."""
+        """Manual: "it waits for the outcome, and raises if the commit succeeded or may have succeeded"."""
         try:
             await transaction.abort()
         except kiel.UsageError:

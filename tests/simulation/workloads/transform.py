@@ -21,7 +21,7 @@ from tests.simulation.workloads.groups import (
 
 INPUTS = (INPUT, "input2")
 TOPICS = (*INPUTS, OUTPUT)
-FAVOURED_FAULTS = ("eviction_in_commit",) * 3 + ("held_request", "rejected_offsets", "freeze")
+FAVOURED_FAULTS = ("eviction_in_commit",) * 3 + ("held_request", "rejected_offsets", "freeze", "unconfirmed_commit")
 # A filter drops runs of this many records, so that some transactions commit offsets without output.
 FILTERED_RUN = 4
 
