@@ -53,6 +53,7 @@ class StopAtOffsets(StopCondition):
         self._topic = topic
         self._ends = ends
         self._lookup = None  # type: Optional[Future[Dict[int, int]]]
+        self._has_refreshed = False
         self._pending = []  # type: List[int]
 
     def prepare(self):
@@ -63,6 +64,18 @@ class StopAtOffsets(StopCondition):
                 self._lookup = self._look_up()
             yield self._lookup
             self._ends = self._lookup.result()
+        elif not self._has_refreshed and self._missing():
+            # The partitions may be newer than the metadata, which a lookup refreshes.
+            refreshing = self._look_up()
+            yield refreshing
+            refreshing.result()
+            self._has_refreshed = True
+
+    def _missing(self):
+        # type: () -> List[int]
+        """Return the partitions that the application has listed, but that the topic's metadata lacks."""
+        existing = self._consumer.cluster.topics.get(self._topic)
+        return sorted(set(self._ends or ()).difference(existing)) if existing and self._lookup is None else []
 
     def _look_up(self):
         # type: () -> Future[Dict[int, int]]
@@ -77,8 +90,7 @@ class StopAtOffsets(StopCondition):
         # A group member that has no partitions yet must wait for them.
         if not (self.is_reached and self._assignment.fetcher.readers.get(self._topic)):
             return False
-        existing = self._consumer.cluster.topics.get(self._topic)
-        missing = sorted(set(self._ends or ()).difference(existing)) if existing and self._lookup is None else None
+        missing = self._missing()
         if missing:
             raise UsageError("until lists partitions %r, which topic %s does not have" % (missing, self._topic))
         return True

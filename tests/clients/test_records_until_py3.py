@@ -42,6 +42,17 @@ def test_until_with_unknown_partition_raises_usage_error(cluster):
     run(main())
 
 
+def test_until_finds_a_partition_that_is_newer_than_the_metadata(cluster):
+    async def main():
+        async with kiel.SingleConsumer(cluster.brokers) as consumer, kiel.Admin(cluster.brokers) as admin:
+            assert await read(consumer, "parts") == []
+            await admin.create_partitions({"parts": 3})
+            cluster.produce_many("parts", [1, 2], partition=2)
+            assert await read(consumer, "parts", {2: 2}) == [1, 2]
+
+    run(main())
+
+
 def test_records_after_end_offset_are_left_for_next_call(cluster):
     async def main():
         cluster.produce_many("events", range(300))
