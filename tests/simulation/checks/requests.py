@@ -138,6 +138,10 @@ def _by_partition(history):
     return found.values()
 
 
+def _fences(batch, older):
+    return batch.producer[0] == older.producer[0] and batch.producer > older.producer
+
+
 def uncertain_failure_bumps_the_epoch(history):
     """New batches then have a higher epoch of the same producer id, which makes the broker reject a delayed request."""
     for sent in _by_partition(history):
@@ -153,7 +157,11 @@ def uncertain_failure_bumps_the_epoch(history):
             for next_request, successor in itertools.islice(new, 1):
                 if not history.subjects(STATE_LOST, 0, next_request.sent_at):
                     yield APPLIED
-                    if successor.producer[0] != batch.producer[0] or successor.producer <= batch.producer:
+                    # An older record may have been stored under the new epoch first.
+                    stored = [
+                        its for each, its in sent if each.sent_at < next_request.sent_at and its.offset is not None
+                    ]
+                    if not any(_fences(each, batch) for each in [successor, *stored]):
                         yield Violation("uncertain batch not fenced", _describe(next_request, successor))
 
 

@@ -17,8 +17,10 @@ from tests.simulation.workloads.log_feed import LogFeed
 from tests.simulation.workloads.poll_loops import Habits, PollLoops, choose_consumer_settings, replaces_records
 
 RELEASES = ("4", "4", "4", "3.9", "3.9", "2.4", "2.0")
-EXTRA_FAULTS = ("retention", "added_partition") * 2 + ("describe_denied",)
+EXTRA_FAULTS = ("retention", "added_partition", "added_partition") * 2 + ("describe_denied",)
 EXTRA_FAULTS += ("read_errors", "damaged_fetches", "group_errors", "rejected_commits")
+# A member usually has its starting offsets this long after its assignment.
+LOOKUP_SECONDS = 0.25
 
 # Ways to commit
 AUTOMATIC = "automatic"
@@ -36,12 +38,20 @@ STATIC_RESTART = situations.declare("a static member restarted")
 async def run(world):
     random = world.random("membership")
     settings = world.settings
-    if settings.assignor != "KIP-848":
-        settings.assignor = random.choice(["default", "default", "round-robin", "sticky", *["cooperative"] * 3, "auto"])
+    subscription = random.choice(["same", "same", "pattern", "different", "different"])
+    if subscription == "different" and random.random() < 0.7:
+        # These assignors have a separate algorithm for such groups.
+        settings.assignor = random.choice(["sticky", "cooperative"])
+        for topic in settings.topics:
+            for _ in range(random.randint(0, 2)):
+                settings.topics[topic] = world.cluster.add_partition(topic) + 1
+    elif settings.assignor != "KIP-848":
+        settings.assignor = random.choice(["default", "default", "round-robin", "sticky", *["cooperative"] * 2, "auto"])
     elif random.random() < 0.3:
         settings.assignor = "auto"
     with registered(world.cluster.on_response, events.AssignmentObserver(world.history).observe):
-        await run_group(world, ManagedMember, events.observe_coordinator, _remove_members)
+        member_class = functools.partial(ManagedMember, subscription=subscription)
+        await run_group(world, member_class, events.observe_coordinator, _remove_members)
 
 
 async def run_group(world, member_class, observe_response, disturb_members):
@@ -124,7 +134,6 @@ class Member(PollLoops):
         self._way = way
         self._store = store
         self._commits = []
-        self._positioned = set()
 
     async def main(self, finished):
         random = self.random
@@ -149,14 +158,6 @@ class Member(PollLoops):
     def choose_topics(self):
         return list(self.world.settings.topics)
 
-    async def poll(self, topic):
-        if self._way in (AUTOMATIC, ALSO_EXPLICIT) and not self.habits.seeks:
-            for tp in self._seekable():
-                if tp not in self._positioned and self.consumer.position(*tp) is not None:
-                    self._positioned.add(tp)
-                    self.note(events.POSITIONED, tp, self.consumer.position(*tp))
-        await super().poll(topic)
-
     def connect(self, topics, kind, **settings):
         return groups.connect_consumer(self.process, topics, kind, **settings)
 
@@ -175,7 +176,15 @@ class Member(PollLoops):
     def _after_assignment(self, consumer, old, new):
         for tp in sorted(consumer.starting_partitions):
             self.note(events.STARTED, tp)
+        if self._way in (AUTOMATIC, ALSO_EXPLICIT):
+            self.world.network.call_at(self.world.now() + LOOKUP_SECONDS, self._note_positions)
         return self._load(consumer.starting_partitions) if self._way == CALLBACK_STORE else None
+
+    def _note_positions(self):
+        if self.consumer is not None and not (self.process.stopping.done() or self.consumer.closing):
+            for tp in self._seekable():
+                if self.consumer.position(*tp) is not None:
+                    self.note(events.POSITIONED, tp, self.consumer.position(*tp))
 
     async def _load(self, tps):
         loaded = {tp: self._store[tp] for tp in sorted(tps) if tp in self._store}
@@ -272,17 +281,16 @@ class Member(PollLoops):
 class ManagedMember(Member):
     """Adds what only a ManagedConsumer has: static membership, patterns, and members with different topics."""
 
-    def __init__(self, *arguments):
+    def __init__(self, *arguments, subscription):
         super().__init__(*arguments)
-        random = self.world.random("subscriptions")
-        self._subscription = random.choice(["same", "same", "pattern", "different", "different"])
-        self._is_static = random.random() < 0.15 and self.world.settings.kafka != "2.0"
+        self._subscription = subscription
+        self._is_static = self.world.random("static").random() < 0.2 and self.world.settings.kafka != "2.0"
         self._name = self.process.name.partition(".")[0]
 
     def choose_topics(self):
         topics = super().choose_topics()
         if self._subscription == "different" and self._name != "member0":
-            return self.random.choice([topics, topics[:1], topics[1:]])
+            return self.random.choice([topics, *[topics[:1], topics[1:]] * 2])
         return topics
 
     async def connect(self, topics, kind, **settings):

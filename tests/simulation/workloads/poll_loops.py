@@ -5,6 +5,7 @@ import collections
 import dataclasses
 
 import kiel
+from kiel.clients.consumer import BaseConsumer
 from tests.simulation import consumer_events as events
 from tests.simulation import situations
 from tests.simulation.history import DISTURBED, record_id
@@ -210,7 +211,8 @@ class PollLoops:
                 consumer.seek(*tp, start)
 
     def _seekable(self):
-        assigned = self.consumer.health()["assigned"]
+        # A group member's own health() would start to look up its lag.
+        assigned = BaseConsumer.health(self.consumer)["assigned"]
         starting = self.consumer.starting_partitions
         return [tp for tp in self.world.cluster.partitions() if tp[1] in assigned.get(tp[0], ()) and tp not in starting]
 

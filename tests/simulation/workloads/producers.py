@@ -14,17 +14,18 @@ from tests.simulation.world import log_uniform
 TOPICS = ("orders", "stock")
 BURSTS = 14
 PIPELINE_FAULTS = ("restart_in_pipeline", "expiry_in_pipeline")
-FAVOURED_FAULTS = ("rejected_retry", "replaced_cluster", *PIPELINE_FAULTS)
+FAVOURED_FAULTS = ("rejected_retry", "rejected_retry", "replaced_cluster", *PIPELINE_FAULTS)
 EXTRA_FAULTS = ("compacted_topic", "compacted_topic", "freeze")
-RELEASES = ("4", "4", "4", "3.9", "3.9", "2.4", "0.10")
-ACKNOWLEDGEMENTS = [{}] * 9 + [dict(enable_idempotence=False), dict(required_acks=1), dict(required_acks=0)]
+RELEASES = ("4", "4", "3.9", "2.4") * 2 + ("3.9", "0.10")
+ACKNOWLEDGEMENTS = [{}] * 4 + [dict(enable_idempotence=False), dict(required_acks=1), dict(required_acks=0)]
 # After this long, a producer forgets unused topics and tries larger batches again.
 IDLE_SECONDS = 65
 
 
 async def run(world):
     random = world.random("producers")
-    world.settings.producer.update(random.choice(ACKNOWLEDGEMENTS))
+    if not _needs_pipelining(world) and "rejected_retry" not in world.settings.faults:
+        world.settings.producer.update(random.choice(ACKNOWLEDGEMENTS))
     # The trace pairs each request with its response.
     if world.settings.producer.get("required_acks") != 0:
         RequestTrace(world).start()

@@ -104,6 +104,8 @@ class Reader(PollLoops):
         ends = {each: state.log(topic, each).visible_end(reads_committed) for each in state.topics[topic]}
         # A loop waits for an offset that it was given, even if log truncation has removed it.
         is_explicit = self.random.random() < 0.7 and not replaces_records(self.world)
+        # Stale metadata would make a new partition look like a mistake.
+        is_explicit = is_explicit and not {"added_partition", "stale_metadata"} <= set(self.world.settings.faults)
         if is_explicit:
             positions = self.consumer.offsets[topic]
             ends = {each: self.random.randint(min(positions.get(each, 0), end), end) for each, end in ends.items()}
