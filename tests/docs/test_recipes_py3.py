@@ -184,6 +184,29 @@ def test_job_ends_despite_new_records_a_dead_letter_and_a_broker_outage(kiel_clu
     logbook.allow("no broker could be reached")
 
 
+def test_job_rereads_partitions_whose_committed_offset_is_beyond_the_end(kiel_cluster, logbook):
+    kiel_cluster.create_topic("orders", 2)
+    for number in range(3):
+        kiel_cluster.produce("orders", number, partition=0)
+    job = load("job.py")
+    handled = []
+
+    async def export(record):
+        await asyncio.sleep(0.05)
+        handled.append(record.value)
+
+    async def scenario():
+        async with kiel.ManagedConsumer(kiel_cluster.brokers, "export", ["orders"], autocommit=False) as consumer:
+            await consumer.wait_until_ready()
+            await consumer.commit_offsets({"orders": {0: 100, 1: 100}})
+        await asyncio.wait_for(job["main"](kiel_cluster.brokers), 30)
+
+    job["export"] = export
+    asyncio.run(scenario())
+    assert sorted(handled) == [0, 1, 2]
+    logbook.expect("offset 100 is out of range")
+
+
 def test_job_that_is_stopped_early_commits_and_exits_with_status_1(kiel_cluster, start):
     kiel_cluster.create_topic("orders")
     kiel_cluster.produce_many("orders", range(2))
