@@ -135,7 +135,7 @@ class Flights(object):
             )
             yield self.first.consumer.connect()
             # A group that has committed nothing begins at the end: what is in the topic already is none of our flights.
-            yield self.first.consumer.determine_offsets(self.topic)
+            yield self.first.consumer.wait_until_ready()
             self.progress.start()
             yield all_of(
                 produce(self.producer, self.topic, flights, self.sent, self.progress),

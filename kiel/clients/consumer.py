@@ -11,6 +11,7 @@ from tornado import gen
 from kiel import constants, escaping, futures, generic_classes, settings
 from kiel.clients.attribute_snapshots import Allocation, OffsetsAttribute, SyncedOffsets
 from kiel.clients.lookup import OffsetLookup
+from kiel.clients.readiness import PositionReadiness
 from kiel.clients.record_serialization import from_json
 from kiel.clients.serde_arguments import DESERIALIZER, check_deserializer
 from kiel.consuming import subclass_overrides
@@ -150,6 +151,7 @@ class BaseConsumer(OffsetLookup):
         self._overrides = self._assignment.overrides
         self._source = StandaloneAssignment(self, self._tasks, self._assignment)
         self._offsets = OffsetsAttribute(self, self._assignment, lambda: self._source)
+        self._readiness = PositionReadiness(self)
         self._leaving = None
 
     # -- the steps that subclasses override
@@ -186,6 +188,19 @@ class BaseConsumer(OffsetLookup):
         self._source.connected()
         if hasattr(self, "deserialize_messages"):
             self._overrides.warn_once("kiel does not call deserialize_messages(); use deserializer= and on_error=")
+
+    def wait_until_ready(self):
+        """Wait until the consumer is connected, has joined its group, and has a position for each assigned partition.
+
+        A record that is produced afterwards to one of those partitions is delivered. An empty assignment is ready.
+        The call acknowledges nothing, works with or without a running ``consume`` or ``process()``, and has no timeout.
+        Do not await it in a rebalance callback, because it waits for that callback.
+
+        :raises UsageError: neither ``connect()`` nor ``process()`` was called
+        :raises ClosedError: the consumer is closed
+        :raises KielError: the error that prevents joining or finding a position, such as AuthorizationError
+        """
+        return self._readiness.wait()
 
     def close(self, acknowledge=False, timeout_ms=30000):
         """Stop consuming and release all sockets and tasks. A pending ``consume`` raises ClosedError.

@@ -8,6 +8,7 @@ from tornado import gen
 from kiel import clock, escaping, futures, settings
 from kiel.clients.attribute_snapshots import ReportingSet
 from kiel.clients.consumer import BaseConsumer
+from kiel.clients.readiness import GroupReadiness
 from kiel.clients.serde_arguments import check_serializer
 from kiel.cluster import coordinator
 from kiel.consuming import subclass_overrides
@@ -91,6 +92,7 @@ class GroupConsumer(BaseConsumer):
         self._source = self._group = GroupContext(
             self, self._tasks, self._assignment, self._subscription, self._find_offsets
         )
+        self._readiness = GroupReadiness(self)
         self._assignment.uncommitted = UncommittedOffsets()
         self._assignment.on_start.append(self._started)
         self._assignment.on_topic_recreated.append(self._forget_offsets)

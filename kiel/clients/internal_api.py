@@ -20,9 +20,11 @@ if False:  # Python 2.7 has no typing module.
     from kiel.clients.consumer import BaseConsumer  # noqa: F401
     from kiel.clients.group import GroupConsumer  # noqa: F401
     from kiel.clients.producer import Producer  # noqa: F401
+    from kiel.clients.readiness import Readiness  # noqa: F401
     from kiel.clients.share import ShareConsumer  # noqa: F401
     from kiel.clients.transaction import Transaction  # noqa: F401
     from kiel.consuming.assignment import Assignment  # noqa: F401
+    from kiel.consuming.consume_call import PartitionSource  # noqa: F401
     from kiel.consuming.offsets import OffsetAndTimestamp  # noqa: F401
     from kiel.consuming.stop_condition import StopCondition  # noqa: F401
     from kiel.coordination.group_context import GroupContext  # noqa: F401
@@ -43,6 +45,12 @@ def is_connected(client):
     # type: (Client) -> bool
     """Whether connect() has succeeded. It stays true after close()."""
     return client._is_connected
+
+
+def is_connecting(client):
+    # type: (Client) -> bool
+    """Whether the client's first connection is in progress."""
+    return client._connecting is not None and not client._connecting.done()
 
 
 def is_on_loop(client):
@@ -126,6 +134,16 @@ def add_offsets(transaction, source, offsets, metadata):
 def assignment(consumer):
     # type: (BaseConsumer) -> Assignment
     return consumer._assignment
+
+
+def partition_source(consumer):
+    # type: (BaseConsumer) -> PartitionSource
+    return consumer._source
+
+
+def readiness(consumer):
+    # type: (Union[BaseConsumer, ShareConsumer]) -> Readiness
+    return consumer._readiness
 
 
 def find_offsets(consumer, timestamps, uncommitted=False):

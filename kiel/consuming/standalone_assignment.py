@@ -88,6 +88,10 @@ class StandaloneAssignment(PartitionSource):
                 found[topic] = self.choose(topic, set(cluster.topics[topic]).union(found.get(topic, ())))
         return found
 
+    def has_started(self, topic):
+        # type: (str) -> bool
+        return topic in self.since
+
     def check_subscribed(self, topic):
         # type: (str) -> None
         if topic not in self._starts and topic not in self._requested and topic not in self.since:

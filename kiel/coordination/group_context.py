@@ -74,6 +74,7 @@ class GroupContext(PartitionSource):
         self.coordinator = CoordinatorOverride(self)
         self.is_processing = False  # from the call of process(), which becomes the Assignment's processor later
         self.log_once = LogOnce(log)
+        self.last_report = ()  # type: Any  # a new 1-tuple for each reported error
         self._errors = ErrorPacing()
         self._idle_check = RebalanceWaitMonitor(self)
         self._topic_errors_raised = {}  # type: Dict[str, float]  # {topic: when a call for any topic last raised its error}
@@ -292,6 +293,7 @@ class GroupContext(PartitionSource):
     def report_error(self, error):
         # type: (Exception) -> None
         """Queue `error` for a waiting call or the next one."""
+        self.last_report = (error,)
         if self._errors.put(error):
             self.tasks.spawn(self._wake_when_due())
 

@@ -45,6 +45,11 @@ QUIET_FAILURES = 8
 OVERFETCH_SAMPLE_BYTES = 16 * 2**20
 MAX_OVERFETCH = 20
 
+# How long start_partitions() applies; a pending wait_until_ready() renews it sooner.
+START_SECONDS = 1.5
+# The broker sets the start offsets while such a fetch waits. It ignores one for zero records.
+START_WAIT_SECONDS = 0.2
+
 
 class Receiver(Protocol):
     """Takes the acquired records: the buffer of ``consume()``, or the runner of ``process()``."""
@@ -70,6 +75,9 @@ class ShareFetcher:
         self.outcomes: Counter[str] = collections.Counter(dict.fromkeys([*OUTCOMES.values(), FAILED], 0))
         self.consumed: Dict[TP, Dict[str, int]] = collections.defaultdict(lambda: dict(records=0, bytes=0, fetches=0))
         self.has_fetched = False
+        self.started: Set[SharePartition] = set()  # the assigned partitions for which a fetch has succeeded
+        self.last_report: Any = ()  # a new 1-tuple for each reported error
+        self._start_until = -math.inf
         self.limit = DeliveryLimit(client, tasks, self.wake)
         # {topic: bytes} in the current sample
         self._fetched_bytes: Counter[str] = collections.Counter()
@@ -96,7 +104,13 @@ class ShareFetcher:
     def assign(self, assigned: FrozenSet[SharePartition]) -> None:
         """Fetch from these partitions. Records of revoked ones stay locked, and can still be acknowledged."""
         self._assigned = assigned
+        self.started &= assigned
         self.reroute()
+
+    def start_partitions(self) -> None:
+        """For a short time, fetch one record from the partitions that have not started, even without demand."""
+        self._start_until = clock.now() + START_SECONDS
+        self.wake()
 
     def reroute(self) -> None:
         self._route_at = -math.inf
@@ -192,6 +206,10 @@ class ShareFetcher:
                 self.has_fetched = True
             elif acks:
                 link.acknowledge(acks)
+            elif not demand and clock.now() < self._start_until and self.may_fetch and self.limit.is_ready:
+                unstarted = link.assigned - self.started
+                if unstarted:
+                    link.fetch({}, 1, START_WAIT_SECONDS, 0, unstarted)
 
     @property
     def may_fetch(self) -> bool:
@@ -222,6 +240,8 @@ class ShareFetcher:
 
     def fetch_answered(self, partitions: FrozenSet[SharePartition], failed: Set[SharePartition]) -> None:
         """A response omits the partitions that have neither records nor an error."""
+        if len(self.started) < len(self._assigned):
+            self.started |= (partitions - failed) & self._assigned
         for tp in partitions - failed if self._failures else ():
             self._failures.pop(tp[:2], None)
 
@@ -299,6 +319,7 @@ class ShareFetcher:
 
     def report(self, error: BaseException) -> None:
         """Queue an error for the application."""
+        self.last_report = (error,)
         self._errors.put(error)
         self.receiver.receive([])
 

@@ -87,12 +87,14 @@ class ShareSessionHandler:
 
     # -- requests
 
-    def fetch(self, acks: Acks, count: int, wait: float, idle_interval: float) -> None:
+    def fetch(
+        self, acks: Acks, count: int, wait: float, idle_interval: float, only: FrozenSet[SharePartition] = frozenset()
+    ) -> None:
         """Acquire up to `count` records. If there are none, the next fetch follows after at least `idle_interval`."""
         self.requested = count
         self.fetched_at = clock.now()
         self.next_fetch = self.fetched_at + idle_interval
-        self._send(self.session.fetch(self.assigned, acks, count, wait, self._client.max_bytes), acks, wait)
+        self._send(self.session.fetch(only or self.assigned, acks, count, wait, self._client.max_bytes), acks, wait)
 
     def acknowledge(self, acks: Acks) -> None:
         if self.session.is_open:

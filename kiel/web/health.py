@@ -107,14 +107,22 @@ def problems(client: Checked, stuck_ms: float = STUCK_MS) -> List[Problem]:
         _stall_trackers.pop(client, None)
         return [Problem("no broker is reachable")]
     if isinstance(client, MEMBERS):
-        return list(_member_problems(client, stuck_ms))
+        return list(_member_problems(client, stuck_ms)) or _start_up_problems(client)
     if isinstance(client, BaseConsumer):
-        return list(_stalls(client, _consumer_positions(client, client.health()), stuck_ms))
+        stalls = _stalls(client, _consumer_positions(client, client.health()), stuck_ms)
+        return list(stalls) or _start_up_problems(client)
     if isinstance(client, Producer) and internal_api.is_fenced(client):
         return [Problem("fenced by another producer with the same transactional_id", is_fatal=True)]
     if isinstance(client, Producer) and internal_api.is_buffer_full(client):
         return [BUFFER_FULL]
     return []
+
+
+def _start_up_problems(consumer: Union[BaseConsumer, ShareConsumer]) -> List[Problem]:
+    """Apply the condition of wait_until_ready() until it has held once, so that a rebalance fails no probe."""
+    readiness = internal_api.readiness(consumer)
+    pending = None if readiness.was_ready else readiness.pending()
+    return [] if pending is None else [Problem("starting: waiting for %s" % pending)]
 
 
 def _blocking_problems(health: Dict[str, Any]) -> List[Problem]:
@@ -281,7 +289,8 @@ class HealthHandler(web.RequestHandler):
 
     "alive" fails when a restart may help, for example when a partition has been stalled for `stuck_ms`. "ready" also
     fails while a client is disconnected, a consumer is not a member of its group, a producer's buffer is full, or
-    the process is shutting down. A rebalance fails neither.
+    the process is shutting down. At start-up it fails until ``wait_until_ready()`` would return. A later rebalance
+    fails neither.
 
     `details` adds the ``health()`` of group consumers and Tables, whose error messages may quote record contents.
     """

@@ -165,6 +165,7 @@ def send(client):
     CONSUMERS, stride=13, determine_offsets=lambda client: client.determine_offsets("in", earliest_offset(client))
 )
 @scenarios(GROUP_CONSUMERS, stride=13, determine_coordinator=lambda client: client.determine_coordinator())
+@scenarios(CONSUMERS, stride=13, wait_until_ready=lambda client: client.wait_until_ready())
 @scenarios(GROUP_CONSUMERS, stride=13, committed=lambda client: client.committed("in"))
 async def query(trial, call):
     client = await trial.connected()
@@ -175,6 +176,17 @@ async def query(trial, call):
 
 
 # -- consumers
+
+
+@scenario(SHARE, stride=13)
+async def wait_until_ready(trial):
+    """A record that the call has acquired is delivered later."""
+    consumer = await trial.connected()
+    await trial.interrupt(consumer, consumer.wait_until_ready)
+    values = []
+    while not trial.has_closed and len(values) < len(VALUES):
+        values += await next_batch(consumer)
+        assert values == VALUES[: len(values)]
 
 
 @scenarios(

@@ -59,7 +59,7 @@ def test_readiness_requires_connection_and_membership(brokers, logbook):
         )
         await producer.connect()
         await consumer.connect()
-        await consumer.determine_offsets("orders")
+        await consumer.wait_until_ready()
         assert await prober.probe("ready") == (200, [])
         await consumer.close()
         assert await prober.probe("ready") == (503, ["ManagedConsumer: closed"])
@@ -375,7 +375,7 @@ def test_consumer_stays_ready_while_rebalance_waits_for_dead_member(on_scripted_
                 assert health.problems(consumer) == []
                 await asyncio.sleep(0.05)
             group.remove("dead")
-            await until(lambda: consumer.health()["is_member"])
+            await consumer.wait_until_ready()
             assert health.problems(consumer) == []
         await processing
 

@@ -15,6 +15,7 @@ from kiel.clients.group import PARTING_SECONDS
 from kiel.clients.record_serialization import from_json
 from kiel.clients.serde_arguments import check_deserializer
 from kiel.clients.share import unsupported_settings
+from kiel.clients.share.readiness import ShareReadiness
 from kiel.cluster import coordinator
 from kiel.consuming.consume_call import closed_error
 from kiel.consuming.deserializer_holds import DeserializerHolds, marks_default_on_error
@@ -106,6 +107,7 @@ class ShareConsumer(Client):
         self._delivery = self._fetcher.receiver
         self._group = ShareContext(self._fetcher, self._subscription, self._delivery.abandon)
         self._delivery.member = self._group.member
+        self._readiness = ShareReadiness(self, self._group, self._fetcher)
         self._processing: Optional[ShareProcessing] = None
         self._processing_failed: Optional[Tuple[Optional[BaseException], float]] = None
         self._events: Counter[str] = collections.Counter()  # of earlier process() calls
@@ -142,6 +144,16 @@ class ShareConsumer(Client):
         self._tasks.spawn(self._fetcher.limit.follow())
         self._has_started = True
         self._group.member.start()
+
+    def wait_until_ready(self) -> asyncio.Future[None]:
+        """Wait until the consumer has its assignment, and has fetched from each assigned partition.
+
+        The first fetch makes the broker set a new share group's start offset. Without a running ``consume`` or
+        ``process()``, this call sends it. That may acquire one record per broker, which the next call delivers.
+        It raises the same errors as :meth:`BaseConsumer.wait_until_ready()
+        <kiel.clients.consumer.BaseConsumer.wait_until_ready>`.
+        """
+        return self._readiness.wait()
 
     def close(self, acknowledge: bool = False, timeout_ms: float = 30000) -> asyncio.Future[None]:  # type: ignore[override]
         """Leave the group, wait for running ``process()`` handlers, and send the acknowledgements.
