@@ -390,11 +390,16 @@ def test_zookeeper_rebalance_keeps_readiness(on_scripted_cluster, zookeeper):
         async with busy:
             while not await busy.consume("orders"):
                 pass
+            await busy.wait_until_ready()
             async with waiting:
                 await until(lambda: not waiting.health()["is_member"])
-                assert health.problems(waiting) == health.problems(busy) == []
+                assert health.problems(busy) == []
+                assert health.problems(waiting) == [
+                    health.Problem("starting: waiting for its assignment in group readiness")
+                ]
                 busy.acknowledge()
-                await until(lambda: waiting.health()["is_member"])
+                await waiting.wait_until_ready()
+                assert health.problems(waiting) == health.problems(busy) == []
 
     on_scripted_cluster(scenario)
 
