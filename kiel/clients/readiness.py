@@ -58,7 +58,7 @@ class Readiness(object):
     def _topics(self):
         # type: () -> Iterable[str]
         """Return the topics that the consumer should read."""
-        return self._consumer.subscribed  # type: ignore[no-any-return]
+        return self._consumer.subscribed
 
     def _prompt(self):
         # type: () -> None
