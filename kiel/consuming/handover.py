@@ -112,13 +112,24 @@ class Returnable(Future):  # type: ignore[type-arg]  # not generic on Python 2.7
             return loop
 
         def result(self):
+            if self._waiting_task is not None:
+                self._watch_task(sys._getframe(1))
+            return Future.result(self)
+
+        def exception(self):
+            # A DeserializationError carries a record that the call has moved past. gather reads no result then.
+            error = Future.exception(self)
+            if error is not None and self._waiting_task is not None:
+                self._watch_task(sys._getframe(1))
+            return error
+
+        def _watch_task(self, caller):
             task, self._waiting_task = self._waiting_task, None
-            if task is not None and is_gather_completing(sys._getframe(1)):
+            if is_gather_completing(caller):
                 loop = task.get_loop()
                 if asyncio.current_task(loop) is not task:
                     # gather is completing, so this runs immediately before the task resumes.
                     loop.call_soon(self._return_if_cancelled, task)
-            return Future.result(self)
 
         def _return_if_cancelled(self, task):
             if has_pending_cancellation(task):

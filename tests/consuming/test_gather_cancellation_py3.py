@@ -64,6 +64,29 @@ def test_cancelled_caller_either_receives_batch_or_gives_it_back(can_recognize, 
     asyncio.run(main())
 
 
+@pytest.mark.parametrize("iterations", range(5))
+def test_cancelled_caller_of_gather_either_receives_error_or_gives_its_record_back(iterations):
+    async def main():
+        outcomes = []
+        future = handover(outcomes)
+
+        async def receive():
+            with pytest.raises(ValueError):
+                await asyncio.gather(future)
+            outcomes.append("error")
+
+        task = asyncio.ensure_future(receive())
+        await asyncio.sleep(0)
+        future.set_exception(ValueError())
+        for _ in range(iterations):
+            await asyncio.sleep(0)
+        task.cancel()
+        await asyncio.wait([task])
+        assert ("batch" if task.cancelled() else "error") in outcomes
+
+    asyncio.run(main())
+
+
 def test_cancelling_completed_future_gives_batch_back_only_in_fallback(can_recognize):
     async def main():
         returned = []
