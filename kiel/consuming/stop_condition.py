@@ -96,6 +96,12 @@ class StopAtOffsets(StopCondition):
         return True
 
     @property
+    def ends_iteration(self):
+        # type: () -> bool
+        """Whether a loop ends after a call without records. Without metadata, no partition is assigned yet."""
+        return self._topic in self._consumer.cluster.topics and self.is_reached
+
+    @property
     def is_reached(self):
         # type: () -> bool
         """Whether every assigned partition is at its end. It scans them only when that is likely."""

@@ -53,6 +53,21 @@ def test_until_finds_a_partition_that_is_newer_than_the_metadata(cluster):
     run(main())
 
 
+def test_loop_does_not_end_while_its_topic_has_no_metadata(cluster):
+    async def main():
+        async with kiel.SingleConsumer(cluster.brokers, max_wait_time=20) as consumer:
+            with pytest.raises(kiel.UnknownTopicError):
+                await read(consumer, "later", {0: 2})
+            reading = asyncio.ensure_future(read(consumer, "later", {0: 2}))
+            # Several calls time out meanwhile.
+            await asyncio.wait([reading], timeout=0.2)
+            cluster.create_topic("later")
+            cluster.produce_many("later", [1, 2], partition=0)
+            assert await reading == [1, 2]
+
+    run(main())
+
+
 def test_records_after_end_offset_are_left_for_next_call(cluster):
     async def main():
         cluster.produce_many("events", range(300))
