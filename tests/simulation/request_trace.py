@@ -24,6 +24,7 @@ Commit = collections.namedtuple("Commit", "time process topic partition offset m
 class Request:
     """The fields from `handled_at` on keep their defaults if no broker read the request.
 
+    `handled_number` orders the requests that brokers read at the same time.
     `in_flight` are earlier requests whose responses the process was certainly still waiting for. A request `is_late` if
     its client had disconnected before the broker read it. Unless it `is_answered`, the client got no response.
     `leaves_open` is whether the coordinator had an open transaction for the transactional id afterwards. It
@@ -38,6 +39,7 @@ class Request:
     in_flight: tuple = ()
     connection: int = 0
     handled_at: float = math.inf
+    handled_number: int = 0
     is_late: bool = False
     is_answered: bool = False
     error: Optional[str] = None
@@ -92,6 +94,7 @@ class RequestTrace:
             self._record_commits(connection)
         if request is not None:
             request.handled_at = world.now()
+            request.handled_number = len(world.history.events)
             request.is_late = not connection.is_open
             _read_contents(request, call.body, response)
             issued = self._issued[channel.broker.cluster, request.process]

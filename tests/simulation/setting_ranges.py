@@ -22,7 +22,7 @@ CLIENT = dict(
     metadata_max_age_ms=(2000, 20000),
 )
 PRODUCER = dict(
-    delivery_timeout_ms=(800, 15000),
+    delivery_timeout_ms=(1500, 15000),
     transaction_timeout_ms=(3000, 20000),
     max_in_flight_requests=[1, 1, 2, 3, 8],
     batch_size=(1, 50),

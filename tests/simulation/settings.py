@@ -116,6 +116,8 @@ def choose(seed):
 def _draw_from_ranges(settings, source):
     settings.client.update(setting_ranges.draw(source, setting_ranges.CLIENT))
     settings.consumer.update(setting_ranges.draw(source, setting_ranges.CONSUMER))
+    # Otherwise every fetch waits for max_wait_time, and a backlog takes minutes.
+    settings.consumer["min_bytes"] = min(settings.consumer["min_bytes"], settings.consumer["max_bytes"])
     settings.group_configs[GROUP]["consumer.session.timeout.ms"] = settings.consumer["session_timeout_ms"]
     if "unconfirmed_commit" in settings.faults:
         settings.client["api_timeout_ms"] = setting_ranges.CLIENT["api_timeout_ms"][0]
@@ -126,6 +128,8 @@ def _draw_from_ranges(settings, source):
         # The manual asks for this. Each record above the limit then takes its whole delivery timeout to fail.
         producer["batch_bytes"] = min(producer["batch_bytes"], settings.producer["batch_bytes"])
         del producer["delivery_timeout_ms"]
+        # Other records would expire while they wait for the buffer space that such records occupy.
+        producer["buffer_bytes"] = setting_ranges.DEFAULTS["buffer_bytes"]
     if producer["compression"] == "zstd" and settings.kafka in ("2.0", "0.10"):
         producer["compression"] = "gzip"
     settings.producer.update(producer)

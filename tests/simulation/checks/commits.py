@@ -114,7 +114,8 @@ def manual_commits_are_stored(history):
 def latest_start_is_committed(history):
     """Manual: "kiel commits the start position immediately, so the partition's next owner misses nothing"."""
     for partition in partitions(history) if history.settings.consumer.get("auto_offset_reset") == "latest" else ():
-        stored_at = next((each.time for each in partition.events if each.kind == events.STORED), math.inf)
+        stored = (each.time for each in partition.events if each.kind in (events.STORED, events.STORED_LATE))
+        stored_at = next(stored, math.inf)
         for event in partition.events:
             deadline = event.time + IMMEDIATE_SECONDS
             if event.kind == events.POSITIONED and _is_undisturbed(history, event.process, event.time, deadline):

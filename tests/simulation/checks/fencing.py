@@ -52,7 +52,7 @@ def _causes(history, own, transactional_id):
     process = own[0].process
     started_at = own[0].sent_at
     requests = [each for each in history.requests if each.transactional_id == transactional_id]
-    requests.sort(key=lambda each: each.handled_at)
+    requests.sort(key=lambda each: (each.handled_at, each.handled_number))
     for each in requests:
         has_effect = each.api == "init_producer_id" and each.error in (None, "CONCURRENT_TRANSACTIONS")
         if has_effect and each.handled_at >= started_at and (each.process != process or each.is_late):

@@ -168,7 +168,9 @@ def uncertain_failure_bumps_the_epoch(history):
 def _was_sent_before(sent, first, second):
     """Whether the records of `first` preceded `second` under the epoch of `second`."""
     same_epoch = [batch for _, batch in sent if batch.producer == second.producer]
-    return first.record_ids < second.record_ids and any(each.record_ids == first.record_ids for each in same_epoch)
+    return first.record_ids < second.record_ids and any(
+        set(first.record_ids) <= set(each.record_ids) for each in same_epoch
+    )
 
 
 def old_epoch_resolves_first(history):

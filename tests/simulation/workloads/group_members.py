@@ -134,6 +134,7 @@ class Member(PollLoops):
         self._way = way
         self._store = store
         self._commits = []
+        self.may_seek_starting = way == INHERITED_STEPS
 
     async def main(self, finished):
         random = self.random
@@ -175,7 +176,9 @@ class Member(PollLoops):
 
     def _after_assignment(self, consumer, old, new):
         for tp in sorted(consumer.starting_partitions):
-            self.note(events.STARTED, tp)
+            # One that is still starting after a seek keeps that position.
+            if consumer.position(*tp) is None:
+                self.note(events.STARTED, tp)
         if self._way in (AUTOMATIC, ALSO_EXPLICIT):
             self.world.network.call_at(self.world.now() + LOOKUP_SECONDS, self._note_positions)
         return self._load(consumer.starting_partitions) if self._way == CALLBACK_STORE else None
@@ -285,6 +288,8 @@ class ManagedMember(Member):
         super().__init__(*arguments)
         self._subscription = subscription
         self._is_static = self.world.random("static").random() < 0.2 and self.world.settings.kafka != "2.0"
+        # Manual: "So is a partition that is added while a static group leader restarts".
+        self._is_static &= "added_partition" not in self.world.settings.faults
         self._name = self.process.name.partition(".")[0]
 
     def choose_topics(self):

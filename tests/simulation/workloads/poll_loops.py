@@ -94,6 +94,8 @@ class PollLoops:
         self._calls = {}
         self._busy_topics = set()
         self.busy_since = 0.0
+        # Otherwise the application's own step positions the partitions that are starting.
+        self.may_seek_starting = False
 
     def note(self, kind, tp, *details, **fields):
         if not self.process.has_crashed:
@@ -203,17 +205,17 @@ class PollLoops:
     def _seek_to_log_start(self, loop_topic):
         """With auto_offset_reset="none", the application positions the partitions that have no valid offset."""
         consumer = self.consumer
-        for tp in self._seekable():
+        for tp in self._seekable(self.may_seek_starting):
             start = self.world.cluster.state.log(*tp).start
             position = consumer.position(*tp)
             if loop_topic in (None, tp[0]) and (position is None or position < start):
                 self.note(events.SOUGHT, tp, start)
                 consumer.seek(*tp, start)
 
-    def _seekable(self):
+    def _seekable(self, includes_starting=False):
         # A group member's own health() would start to look up its lag.
         assigned = BaseConsumer.health(self.consumer)["assigned"]
-        starting = self.consumer.starting_partitions
+        starting = () if includes_starting else self.consumer.starting_partitions
         return [tp for tp in self.world.cluster.partitions() if tp[1] in assigned.get(tp[0], ()) and tp not in starting]
 
     async def _poll_unless_closing(self, topic):

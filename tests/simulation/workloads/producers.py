@@ -37,13 +37,15 @@ async def run(world):
             batch_size=random.choice([1, 2]), max_in_flight_requests=random.choice([2, 5, 8])
         )
     await asyncio.gather(*(supervise(world, f"producer{number}", produce) for number in range(count)))
+    # With required_acks=0, the last records may still be in flight.
+    await asyncio.sleep(2 * world.network.latency)
 
 
 def limit_sizes(world):
     """Note the producer's own size limit. In some runs, make the buffer or the topics' limit smaller than a burst."""
     random = world.random("size limits")
     producer = world.settings.producer
-    if WriterHabits.choose(world).tries and random.random() < 0.7:
+    if WriterHabits.choose(world).tries and random.random() < 0.7 and not world.settings.socket_request_max_bytes:
         producer["buffer_bytes"] = int(log_uniform(random, 1024, 8000))
     world.history.begin(RECORD_LIMIT, min(producer["max_request_bytes"], producer["buffer_bytes"] - FUTURE_BYTES))
     if random.random() < 0.3 and "message_size_limit" not in world.settings.faults:

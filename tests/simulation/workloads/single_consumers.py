@@ -83,7 +83,7 @@ class Reader(PollLoops):
         return self.consumer.consume_records(topic, start=self._start, max_records=max_records)
 
     async def poll(self, topic):
-        if topic not in self._discovered and self.consumer.allocation[topic]:
+        if topic not in self._discovered and self.consumer.offsets[topic] and not self.consumer.starting_partitions:
             self._discovered.add(topic)
             self.world.history.mark(DISCOVERED, (self.process.name, topic))
         if self._may_read_until() and self.is_unlucky(0.5):
@@ -104,8 +104,9 @@ class Reader(PollLoops):
         ends = {each: state.log(topic, each).visible_end(reads_committed) for each in state.topics[topic]}
         # A loop waits for an offset that it was given, even if log truncation has removed it.
         is_explicit = self.random.random() < 0.7 and not replaces_records(self.world)
-        # Stale metadata would make a new partition look like a mistake.
-        is_explicit = is_explicit and not {"added_partition", "stale_metadata"} <= set(self.world.settings.faults)
+        # After these faults, even fresh metadata may lack a new partition.
+        if not {"stale_metadata", "transient_errors", "describe_denied"}.isdisjoint(self.world.settings.faults):
+            ends = {each: end for each, end in ends.items() if each < self.world.settings.topics[topic]}
         if is_explicit:
             positions = self.consumer.offsets[topic]
             ends = {each: self.random.randint(min(positions.get(each, 0), end), end) for each, end in ends.items()}
@@ -180,6 +181,10 @@ class AllocatingReader(Reader):
                 loaded = {tp[1]: reader._store[tp] for tp in starting if tp in reader._store}
                 await reader.inject_fault("determine_offsets")
                 self.offsets[topic] = loaded
+                # The inherited method also starts the partitions that the allocation has gained meanwhile.
+                for tp in ((topic, each) for each in range(MAX_PARTITIONS)):
+                    if tp not in reader._store:
+                        reader._resets.expect_start(reader.process, tp, reader._timestamp)
                 await super().determine_offsets(topic, start)
 
         return Subclass
