@@ -299,7 +299,9 @@ class HandlerCalls:
         """Whether a running handler is calling. One in a thread can reach the event loop only through another task."""
         tasks = CURRENT_TASKS.get(None)
         jobs = [job for job in self._active if job.tasks is tasks]
-        return any(job.holds_thread or asyncio.current_task() in (None, job.handling) for job in jobs)
+        current = asyncio.current_task()
+        # An eager task calls the handler before `start` has stored it.
+        return any(job.holds_thread or current in (None, getattr(job, "handling", current)) for job in jobs)
 
     def of(self, tasks: Iterable[Task]) -> List[Job]:
         """Return the jobs that contain any of these tasks."""
