@@ -37,8 +37,8 @@ BACKGROUND_WAIT_SECONDS = 0.05
 # A shorter timeout would be lost to rounding when it is added to time.time().
 RESOLUTION_SECONDS = 1e-6
 FOREVER = float("inf")
-# This thread only observes the event loop.
-WATCHDOG = "kiel-watchdog"
+# These threads only observe the test. pytest-timeout uses one on Windows, which has no SIGALRM.
+OBSERVERS = ("kiel-watchdog", "pytest_timeout")
 CLUSTER_THREAD = "kiel-testing"
 
 _real_time = clock.now
@@ -119,7 +119,7 @@ class VirtualClock(object):
     def start_thread(self, real_start, thread):
         if thread.name == CLUSTER_THREAD:
             self._background.threads.append(thread)
-        elif thread.name != WATCHDOG and not self._is_submitting:
+        elif not thread.name.startswith(OBSERVERS) and not self._is_submitting:
             self.use_real_time()
         return real_start(thread)
 
