@@ -37,6 +37,7 @@ def call(job_id, at, outcome=SUCCEEDED, attempt=1, **options):
 def history_of(calls, keys=(b"a", b"b"), dead=(), is_prompt=False, conditions=()):
     """`dead` are (job id, time). An outage lasts from 10 to 20."""
     history = History(dataclasses.replace(choose(1), workload="process", faults=[]))
+    history.settings.consumer["session_timeout_ms"] = 6000
     history.jobs = {number: Job(number, 0, key, "healthy", 0, is_prompt) for number, key in enumerate(keys)}
     history.calls = calls
     history.routings = [Routing(at, "member", job_id, "dead_lettered") for job_id, at in dead]
