@@ -1,4 +1,4 @@
-"""Kafka integration for Tornado web applications (Python 3.8 and later)."""
+"""Kafka integration for Tornado web applications (Python 3.8 or later)."""
 
 from kiel.web.backpressure import ProducingMixin
 from kiel.web.health import HealthHandler, check_health

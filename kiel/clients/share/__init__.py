@@ -46,7 +46,7 @@ log = escaping.logger(__name__)
 class ShareConsumer(Client):
     """A worker in a share group. Members read the same partitions, and acknowledge each record individually.
 
-    Requires Python 3.8 and Kafka 4.2; ``connect()`` raises UnsupportedVersionError on older brokers.
+    Requires Python 3.8 or later, and Kafka 4.2; ``connect()`` raises UnsupportedVersionError on older brokers.
 
     :param group: the share group's id, which no consumer group may have
     :param topics: a list of topics
