@@ -116,10 +116,10 @@ class FailurePolicy:
                     return self._end_with(task, fatal)
                 pause = self._context.options.backoff(attempt)
                 detail = "%s, for %s" % (describe(failure), events.origin(task))
-                self._context.errors.retrying(_STEP, failure, topic, pause, detail)
+                self._context.errors.retrying(_STEP, failure, topic, pause, detail, caller=what)
                 await asyncio.sleep(pause)
         if attempt:
-            self._context.errors.succeeded(_STEP, topic)
+            self._context.errors.succeeded(_STEP, topic, caller=what)
         self._tracker.done(task)
         self._context.start_soon()
 

@@ -24,6 +24,7 @@ class _Recurrence:
     first_at: float
     last_at: float
     expires_at: float
+    callers: Set[Hashable]  # those for which the step has not succeeded since
 
 
 class RecurringErrors:
@@ -36,19 +37,32 @@ class RecurringErrors:
         self._warnings = LogOnce(log, INTERVAL_SECONDS)
 
     def retrying(
-        self, step: str, error: BaseException, topic: Optional[str] = None, pause: float = 0.0, detail: str = ""
+        self,
+        step: str,
+        error: BaseException,
+        topic: Optional[str] = None,
+        pause: float = 0.0,
+        detail: str = "",
+        caller: Hashable = None,
     ) -> None:
         """Log and keep the failure of a `step` that is repeated after `pause` seconds. The log prefers `detail`."""
         now = clock.now()
         key = step, topic
         self._steps = {key: each for key, each in self._steps.items() if each.expires_at > now}
-        first_at = self._steps[key].first_at if key in self._steps else now
-        self._steps[key] = _Recurrence(summarize(error), first_at, now, now + pause + QUIET_SECONDS)
+        recurrence = self._steps.setdefault(key, _Recurrence("", now, now, now, set()))
+        recurrence.text, recurrence.last_at = summarize(error), now
+        recurrence.expires_at = max(recurrence.expires_at, now + pause + QUIET_SECONDS)
+        recurrence.callers.add(caller)
         text = "group %s: %s failed; retrying: %s"
         self._warnings.warning(text, self._group, step, detail or error, key=(key, type(error)))
 
-    def succeeded(self, step: str, topic: Optional[str] = None) -> None:
-        self._steps.pop((step, topic), None)
+    def succeeded(self, step: str, topic: Optional[str] = None, caller: Hashable = None) -> None:
+        """End the error, unless the step still fails for another caller."""
+        recurrence = self._steps.get((step, topic))
+        if recurrence is not None:
+            recurrence.callers.discard(caller)
+            if not recurrence.callers:
+                del self._steps[step, topic]
 
     def note_unreadable(self, topic: str, error: BaseException, pause: float) -> None:
         """Note that reading `topic` was denied. It is fetched again after at most `pause` seconds."""
@@ -56,6 +70,9 @@ class RecurringErrors:
             text = "group %s: cannot read topic %s, which matches the pattern; the other topics continue. Grant the "
             log.warning(text + "Read permission on it, or narrow the pattern: %s", self._group, topic, error)
         self._unreadable[topic] = summarize(error), clock.now() + pause + READABLE_SECONDS
+
+    def note_readable(self, topic: str) -> None:
+        self._unreadable.pop(topic, None)
 
     def unreadable(self) -> Set[str]:
         if self._unreadable:

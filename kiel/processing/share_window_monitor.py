@@ -67,7 +67,9 @@ class ShareWindowMonitor:
             return False
         text = "share group %s: %s has been unfinished for %d s and blocks its partition: the broker delivers only %d "
         text += "offsets from there (%s), and %d more are waiting. Raise that config, or finish the record: %s"
-        reason = "its handler is running" if task.error is None else "raise kiel.Reject for " + task.error
+        reason = "its handler is running"
+        if task.error is not None:
+            reason = "if the record itself is the cause, raise kiel.Reject for " + task.error
         age = clock.now() - task.since
         self._warnings.warning(
             text, group, events.origin(task), age, window, WINDOW_CONFIG, waiting, reason, key=task.tp

@@ -202,6 +202,54 @@ def test_unreadable_match_of_a_pattern_leaves_the_other_topics_running(logbook, 
     logbook.allow("offset commit failed")
 
 
+def test_close_commits_a_match_that_has_just_become_readable(logbook):
+    handled = []
+
+    async def scenario():
+        with scripted("orders.secret") as cluster:
+            inject(cluster, READS, DENIED, {"orders.secret"})
+            consumer = kiel.ManagedConsumer(cluster.addresses, "billing", re.compile(r"orders\."), **CONSUMER_DEFAULTS)
+            processing = consumer.process(handled.append, on_failure="skip")
+            await until(lambda: status(consumer)["unreadable"])
+            inject(cluster, READS, 0, ())
+            await until(lambda: len(handled) == 2)
+            await consumer.close()
+            await processing
+            assert cluster.group("billing").offsets["orders.secret", 0][0] == 2
+
+    asyncio.run(scenario())
+    logbook.expect("cannot read topic orders.secret")
+    logbook.allow("offset commit failed")
+
+
+def test_one_recovered_record_does_not_reset_the_age_of_another_records_error(logbook):
+    calls = []
+
+    def handler(record):
+        raise kiel.Reject("invalid")
+
+    def on_failure(record, error):
+        calls.append(record.offset)
+        if record.offset == 0 or calls.count(1) < 3:
+            raise OSError("the disk is full")
+
+    async def scenario():
+        with scripted("orders") as cluster:
+            consumer = kiel.ManagedConsumer(cluster.addresses, "billing", ["orders"], **CONSUMER_DEFAULTS)
+            processing = consumer.process(handler, on_failure=on_failure, ordering="unordered")
+            await until(lambda: calls.count(0) == 1)
+            started_at = clock.now()
+            await until(lambda: calls.count(1) == 3)
+            recovered_at, count = clock.now(), calls.count(0)
+            await until(lambda: calls.count(0) > count)
+            assert status(consumer)["errors"][0]["seconds"] >= recovered_at - started_at > 0
+            await consumer.close(timeout_ms=100)
+            await processing
+
+    asyncio.run(scenario())
+    logbook.expect("the disk is full")
+
+
 def test_unreadable_listed_topic_ends_process(logbook):
     async def scenario():
         with scripted("orders") as cluster:
