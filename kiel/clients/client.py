@@ -6,7 +6,7 @@ import six
 from tornado import gen
 from tornado.concurrent import Future
 
-from kiel import backoff, escaping, futures, loop_affinity, settings
+from kiel import backoff, clock, escaping, futures, loop_affinity, settings
 from kiel.background_tasks import BackgroundTasks
 from kiel.clients import exit_hooks
 from kiel.clients.coordinator_router import CoordinatorRouter
@@ -114,6 +114,7 @@ class Client(object):
         self._tasks = BackgroundTasks(self)
         self._coordinator_router = CoordinatorRouter(self, self._tasks)
         self._close_ended = None
+        self._close_deadline = float("inf")
         self._durations, self._addresses = LatencyHistograms(), {}
         if chosen.is_fallback:
             _log_once.warning("%s", chosen.hint)
@@ -312,6 +313,7 @@ class Client(object):
             yield self._close_ended
             return
         self.closing, self._close_ended = True, Future()
+        self._close_deadline = clock.now() + timeout_ms / 1000.0
         self._exit_hooks.unregister()
         shutting_down = None
         try:

@@ -177,6 +177,7 @@ class GroupedConsumer(GroupConsumer):
                 yield self._group.ownership.finished()
         finally:
             self._group.stop()
+            self.allocator.link.stop_deadline = self._close_deadline
             yield self.allocator.stop()
 
     def _before_reload(self):

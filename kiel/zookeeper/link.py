@@ -28,6 +28,7 @@ class Link(object):
         self._bridge = Bridge(hosts, session_seconds, options, self._state_changed)
         self._news, self._timer, self._has_ended = futures.Bell(), None, False
         self._log_once = LogOnce(log)
+        self.stop_deadline = float("inf")  # ``stop`` does not wait beyond this time
         self.call, self.transact = self._bridge.call, self._bridge.transact
 
     def start(self):
@@ -102,7 +103,7 @@ class Link(object):
         is_heard = self.is_connected and self.session.state != "silent"
         ended = self._bridge.stop()
         try:
-            yield futures.within(STOP_SECONDS if is_heard else 0, ended)
+            yield futures.within(min(STOP_SECONDS, self.stop_deadline - clock.now()) if is_heard else 0, ended)
         except gen.TimeoutError:
             log.info("ZooKeeper at %s is not responding; the session remains until it times out", self._hosts)
             self._bridge.leave_nobody_waiting()
