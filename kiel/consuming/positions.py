@@ -132,6 +132,9 @@ class Positions(object):
             if retriable_errors.passes(error):
                 self._fetcher.put_off(reader, error)
                 self._fetcher.heal()
+            elif error.name == "TOPIC_AUTHORIZATION_FAILED":
+                # The topic cannot be read either. The check is repeated once access is restored.
+                self._fetcher.fail(reader, error)
             else:
                 # Who may read needn't be allowed to ask.
                 reader.in_doubt = False

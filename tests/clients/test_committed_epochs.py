@@ -210,7 +210,7 @@ def test_unauthorized_epoch_validation_resumes_from_committed_offset():
         yield consume_and_commit_all(cluster)
         cluster.move("t", 0, 2)
         append(cluster, 0, 6)
-        cluster.brokers[1].on("offset_for_leader_epoch", Error(code("TOPIC_AUTHORIZATION_FAILED")))
+        cluster.brokers[1].on("offset_for_leader_epoch", Error(code("CLUSTER_AUTHORIZATION_FAILED")))
         consumer = yield member_of(cluster)
         assert [record.value for record in (yield consume_records(consumer, 1))] == [6]
         yield consumer.close()

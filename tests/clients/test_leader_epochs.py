@@ -2,7 +2,7 @@
 import pytest
 from tornado import gen
 
-from kiel.exc import NoOffsetsError
+from kiel.exc import AuthorizationError, NoOffsetsError
 from kiel.protocol.offset_for_leader_epoch import (
     EpochEndOffset,
     OffsetForLeaderEpochResponse,
@@ -18,6 +18,7 @@ from tests.support.scripted import Error, Late, ScriptedCluster
 from tests.support.waiting import failure, until
 
 TOPIC_AUTHORIZATION_FAILED, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH, OFFSET_NOT_AVAILABLE = 29, 74, 75, 78
+CLUSTER_AUTHORIZATION_FAILED = 31
 
 
 def put(cluster, *values):
@@ -171,10 +172,24 @@ def test_what_a_leader_has_said_does_not_count_after_another_election(logbook):
 def test_who_may_not_ask_goes_on():
     with ScriptedCluster(brokers=2) as cluster:
         consumer = yield reading(cluster)
-        cluster.brokers[1].on("offset_for_leader_epoch", Error(TOPIC_AUTHORIZATION_FAILED))
+        cluster.brokers[1].on("offset_for_leader_epoch", Error(CLUSTER_AUTHORIZATION_FAILED))
         cluster.move("t", 0, 2)
         put(cluster, 5)
         assert (yield gathered(consumer, "t", 1)) == [5]
+        yield consumer.close()
+
+
+@on_loop()
+def test_truncation_is_detected_once_access_to_the_topic_is_restored(logbook):
+    with ScriptedCluster(brokers=2) as cluster:
+        consumer = yield reading(cluster)
+        second = cluster.brokers[1]
+        second.on("offset_for_leader_epoch", [Error(TOPIC_AUTHORIZATION_FAILED)])
+        lose(cluster, 3, *range(13, 20))
+        with pytest.raises(AuthorizationError):
+            yield gathered(consumer, "t", 1)
+        assert (yield gathered(consumer, "t", 7)) == list(range(13, 20))
+        logbook.expect("t[0]: the new leader lacks records that were read, from offset 3 to offset 4")
         yield consumer.close()
 
 
