@@ -229,7 +229,7 @@ def _corrected(name, known):
 def _is_within_one_typo(one, other):
     # type: (str, str) -> bool
     """Whether at most one letter is added, missing, replaced or swapped with the next. The first letters must match."""
-    start = len(os.path.commonprefix([one, other]))
+    start = next((at for at, pair in enumerate(zip(one, other)) if pair[0] != pair[1]), min(len(one), len(other)))
     one, other = one[start:], other[start:]
     is_swapped = one[:2] == other[:2][::-1] and one[2:] == other[2:]
     return start > 0 and (one[1:] in (other, other[1:]) or one == other[1:] or is_swapped)

@@ -4,9 +4,7 @@ import os
 import re
 import textwrap
 
-import kiel
-
-ROOT = os.path.dirname(os.path.dirname(os.path.abspath(kiel.__file__)))
+ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 MARKDOWN = r"```python\n(.*?)```"
 RST = r"\.\. code-block:: python\n\n((?: +.*\n|\n)+)"
 

@@ -224,13 +224,14 @@ def test_close_commits_a_match_that_has_just_become_readable(logbook):
 
 def test_one_recovered_record_does_not_reset_the_age_of_another_records_error(logbook):
     calls = []
+    repaired = []
 
     def handler(record):
         raise kiel.Reject("invalid")
 
     def on_failure(record, error):
         calls.append(record.offset)
-        if record.offset == 0 or calls.count(1) < 3:
+        if not repaired and (record.offset == 0 or calls.count(1) < 3):
             raise OSError("the disk is full")
 
     async def scenario():
@@ -243,7 +244,9 @@ def test_one_recovered_record_does_not_reset_the_age_of_another_records_error(lo
             recovered_at, count = clock.now(), calls.count(0)
             await until(lambda: calls.count(0) > count)
             assert status(consumer)["errors"][0]["seconds"] >= recovered_at - started_at > 0
-            await consumer.close(timeout_ms=100)
+            repaired.append(True)
+            await until(lambda: not status(consumer)["errors"])
+            await consumer.close()
             await processing
 
     asyncio.run(scenario())
