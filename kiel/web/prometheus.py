@@ -35,6 +35,16 @@ class MetricsHandler(web.RequestHandler):
         self._clients = client_list(clients)
         self._registry = registry
         self._by_partition = by_partition
+        self._flushed: asyncio.Future[None] = futures.resolved(None)
+
+    def on_connection_close(self) -> None:
+        super().on_connection_close()
+        futures.reject(self._flushed, iostream.StreamClosedError())
+
+    def _flush(self) -> asyncio.Future[None]:
+        """Tornado may leave the Future of ``flush()`` pending when the connection closes."""
+        self._flushed = futures.shielded(self.flush())
+        return self._flushed
 
     async def get(self) -> None:
         self.set_header("Content-Type", _library().CONTENT_TYPE_LATEST)
@@ -46,7 +56,7 @@ class MetricsHandler(web.RequestHandler):
             if clock.now() - since > constants.SLICE_SECONDS:
                 # Flushing also stops Tornado from hashing the whole body for an ETag.
                 try:
-                    await self.flush()
+                    await self._flush()
                 except iostream.StreamClosedError:
                     # The scraper disconnected, for example after its scrape timeout.
                     return
