@@ -111,21 +111,21 @@ limit 2,000: confluent-kafka  267,605 records/s
 
 .. begin browser_streams
 
-=======================================================  ========  ========  =====
-\                                                            kiel  baseline  ratio
-=======================================================  ========  ========  =====
-SSE, 1,000 pages: CPU time [1]                            28.6 µs   45.1 µs   0.64
-SSE, 1,000 pages: p99 delay [1]                            573 ms  1,283 ms   0.45
-SSE, 5,000 pages: CPU time [1]                            34.5 µs     38 µs   0.91
-SSE, 5,000 pages: p99 delay [1]                            965 ms  1,071 ms   0.90
-WebSocket, 1,000 pages: CPU time [1]                      34.5 µs   78.1 µs   0.44
-WebSocket, 1,000 pages: p99 delay [1]                      349 ms  2,206 ms   0.16
-WebSocket, 5,000 pages: CPU time [1]                      42.7 µs    104 µs   0.41
-WebSocket, 5,000 pages: p99 delay [1]                    1,170 ms  3,127 ms   0.37
-SSE, 1,000 resuming pages: longest live delay [1]        3,926 ms  3,510 ms   1.12
-SSE, 1,000 new pages: longest live delay [1]             4,411 ms  4,191 ms   1.05
-WebSocket, 1,000 resuming pages: longest live delay [1]  2,945 ms  3,571 ms   0.82
-WebSocket, 1,000 new pages: longest live delay [1]       3,491 ms  4,284 ms   0.81
-=======================================================  ========  ========  =====
+=======================================================  =======  ========  =====
+\                                                           kiel  baseline  ratio
+=======================================================  =======  ========  =====
+SSE, 1,000 pages: CPU time [1]                           25.8 µs   30.2 µs   0.85
+SSE, 1,000 pages: p99 delay [1]                          35.3 ms   47.7 ms   0.74
+SSE, 5,000 pages: CPU time [1]                           22.6 µs     25 µs   0.90
+SSE, 5,000 pages: p99 delay [1]                           215 ms    212 ms   1.01
+WebSocket, 1,000 pages: CPU time [1]                     28.6 µs   50.6 µs   0.57
+WebSocket, 1,000 pages: p99 delay [1]                    48.9 ms    154 ms   0.32
+WebSocket, 5,000 pages: CPU time [1]                     25.3 µs   73.4 µs   0.35
+WebSocket, 5,000 pages: p99 delay [1]                     140 ms    583 ms   0.24
+SSE, 1,000 resuming pages: longest live delay [1]         430 ms    366 ms   1.17
+SSE, 1,000 new pages: longest live delay [1]              476 ms    367 ms   1.30
+WebSocket, 1,000 resuming pages: longest live delay [1]   435 ms    371 ms   1.17
+WebSocket, 1,000 new pages: longest live delay [1]        588 ms    390 ms   1.51
+=======================================================  =======  ========  =====
 
 .. end browser_streams
