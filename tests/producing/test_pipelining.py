@@ -8,6 +8,7 @@ from tornado.concurrent import Future
 
 from kiel import ConfigurationError, KielError, Producer, TransactionAbortedError
 from kiel.producing.pipelining import CONFIRMED_SECONDS, PipelineWindow
+from kiel.protocol.produce import BatchIndexAndErrorMessage
 from tests.producing.test_batching import accumulator, answered, leader_is, put
 from tests.producing.test_sender import connected, one_topic
 from tests.support import transaction_helpers
@@ -177,3 +178,37 @@ def test_overtaken_batch_reports_why_it_is_not_retried():
     failed, acknowledged = answered(acc, accepted, "NONE", offset=0)
     assert acknowledged.error is None and type(failed.error) is KielError
     assert "a retry would reorder" in str(failed.error) and "UNKNOWN_TOPIC_OR_PARTITION" in str(failed.error)
+
+
+def overtaken(values, name, **fields):
+    """Return the Outcomes of a batch that is rejected with the error `name`, and whose successor is accepted."""
+    acc = acknowledged_accumulator(batch_size=len(values))
+    put(acc, *(values + values))
+    rejected, accepted = send_all(acc)
+    rejected.build()
+    outcomes = answered(acc, rejected, name, **fields) + answered(acc, accepted, "NONE", offset=1)
+    assert outcomes.pop().error is None and acc.used_bytes == 0
+    return outcomes
+
+
+def test_overtaken_batch_blames_only_its_invalid_records():
+    no_key = BatchIndexAndErrorMessage(batch_index=1, batch_index_error_message="no key")
+    invalid, valid = overtaken([b"a", b"b", b"c"], "INVALID_RECORD", record_errors=[no_key])
+    assert invalid.waiters == [b"b"] and invalid.is_record_at_fault and "no key" in str(invalid.error)
+    assert valid.waiters == [b"a", b"c"] and not valid.is_record_at_fault
+    assert "a retry would reorder" in str(valid.error)
+
+
+@pytest.mark.parametrize(
+    "values, name, text",
+    [
+        ([b"a", b"b"], "MESSAGE_TOO_LARGE", "a retry would reorder"),
+        ([b"a"], "MESSAGE_TOO_LARGE", "exceeds the broker's size limit"),
+        ([b"a"], "OUT_OF_ORDER_SEQUENCE_NUMBER", "a retry would reorder"),
+        ([b"a"], "TOPIC_AUTHORIZATION_FAILED", "TOPIC_AUTHORIZATION_FAILED"),
+    ],
+)
+def test_overtaken_batch_reports_a_rejection_only_if_it_is_final(values, name, text):
+    (outcome,) = overtaken(values, name)
+    assert outcome.waiters == values and text in str(outcome.error)
+    assert ("reorder" in str(outcome.error)) == ("reorder" in text)
