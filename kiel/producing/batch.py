@@ -244,6 +244,7 @@ class Batch(object):
         part.is_full = True
         part.failure = self.failure
         part.in_doubt = self.in_doubt
+        part.is_oversized = self.is_oversized
         return part
 
     def clear_sequence(self):

@@ -359,11 +359,12 @@ class Accumulator(object):
                 del self._limits[batch.topic]
 
     def parts(self, batch):
-        """Return how many batches a built batch must be split into for the broker to accept it."""
-        limit = self._limits.get(batch.topic)
-        if limit is None or batch.is_pinned:
-            return 1
-        return min(limit.parts(batch.sent_bytes), batch.builder.count)
+        """Return how many batches a built batch must be split into, to respect batch_bytes and the broker's limit."""
+        # A batch grows when it is converted to an older message format.
+        number = -(-batch.builder.size // self._batch_bytes)
+        if batch.topic in self._limits:
+            number = max(number, self._limits[batch.topic].parts(batch.sent_bytes))
+        return 1 if number == 1 or batch.is_pinned else min(number, batch.builder.count)
 
     def topics(self):
         """A set of the topics that have batches."""

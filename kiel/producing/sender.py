@@ -277,7 +277,8 @@ class Sender(object):
         """Build the batches: a generator of short steps.
 
         Records that can't be written for this broker fail; the others of their batch go with a later request, and so do
-        the parts of one that would be too large.
+        the parts of one that would be too large. A batch that was converted to another message format also returns to
+        its queue, because its new size may not fit into this request.
         """
         topics = {}
         request.magic, request.codec = magic, batches[0].builder.codec
@@ -288,8 +289,8 @@ class Sender(object):
                 self._tasks.spawn(self._search_log(batch))
                 continue
             unsupported = {}
+            builder = batch.builder
             try:
-                builder = batch.builder
                 if batch.waiters and (builder.magic != magic or builder.codec and builder.size > SMALL_BYTES):
                     for _ in batch.prepare(magic):
                         yield
@@ -299,7 +300,7 @@ class Sender(object):
                 is_transactional = request.transactional_id is not None
                 data = PartitionProduceData(index=batch.partition, records=batch.build(is_transactional))
                 number = self._accumulator.parts(batch)
-                if number == 1:
+                if number == 1 and (batch.builder is builder or batch.is_pinned):
                     if batch.topic not in topics:
                         topics[batch.topic] = TopicProduceData(name=batch.topic, partition_data=[])
                         request.topic_data.append(topics[batch.topic])

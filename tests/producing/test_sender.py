@@ -311,6 +311,21 @@ def test_records_are_written_anew_for_an_older_leader_and_only_what_it_cannot_ha
         yield producer.close()
 
 
+@pytest.mark.parametrize("partitions, count", [(1, 50), (5, 10)])
+@on_loop(timeout=10)
+def test_batches_converted_for_an_older_leader_respect_max_request_bytes(partitions, count):
+    with one_topic(brokers=2) as cluster:
+        cluster.topics = {"t": dict.fromkeys(range(partitions), 2)}
+        cluster.brokers[1].versions = dict(KAFKA_0_10)
+        producer = yield connected(cluster.brokers[0], max_request_bytes=1024)
+        values = [b"%d" % number for number in range(count)]
+        yield [producer.produce("t", value, partition=each) for each in range(partitions) for value in values]
+        assert [values_in(cluster.log("t", each)) for each in range(partitions)] == [values] * partitions
+        for call in cluster.seen("produce"):
+            assert sum(len(each.records) for each in call.body.topic_data[0].partition_data) <= 1024
+        yield producer.close()
+
+
 @on_loop(timeout=10)
 def test_who_insists_on_idempotence_is_told_of_an_older_leader(logbook):
     with one_topic(brokers=2) as cluster:
