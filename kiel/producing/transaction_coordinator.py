@@ -16,6 +16,7 @@ from kiel.producing.batch import Identity
 from kiel.producing.transaction_requests import TransactionRequests, refused_partitions
 from kiel.protocol import errors
 from kiel.protocol.coordinator import GROUP, TRANSACTION
+from kiel.protocol.init_producer_id import InitProducerIdRequest
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Dict, Mapping, Optional, Set, Tuple, Union  # noqa: F401
@@ -53,6 +54,7 @@ class CoordinatorClient(object):
     """Finds coordinators, and retries requests to them.
 
     ``has_lost_request`` is set when a request gets no response. It may have been applied, or may still arrive.
+    ``lost_bump`` is the Identity in the latest such InitProducerId request, or None.
     """
 
     def __init__(self, client, tasks):
@@ -60,6 +62,7 @@ class CoordinatorClient(object):
         self._client = client
         self._tasks = tasks
         self.has_lost_request = False
+        self.lost_bump = None  # type: Optional[Identity]
         # {(kind, key): broker id}
         self._known = {}  # type: Dict[Tuple[int, str], int]
 
@@ -111,9 +114,12 @@ class CoordinatorClient(object):
                 raise broker_id
             self._known[kind, key] = broker_id
         connection = client.cluster.connected(broker_id, LANE) or (yield client.cluster.connection(broker_id, LANE))
-        results = yield client.send({broker_id: make(connection)}, lane=LANE)
+        request = make(connection)
+        results = yield client.send({broker_id: request}, lane=LANE)
         if isinstance(results[broker_id], (BrokerConnectionError, ProtocolError)):
             self.has_lost_request = True
+            if isinstance(request, InitProducerIdRequest):
+                self.lost_bump = Identity(request.producer_id, request.producer_epoch)
         raise gen.Return(results[broker_id])
 
     def _pause(self, error, attempt):
@@ -177,9 +183,21 @@ class TransactionCoordinator(object):
 
     def get_epoch(self):
         # type: () -> Any
-        """Obtain a producer id and epoch, or bump the epoch."""
-        response = yield self._ask(self._requests.epoch, lambda: not self._client.closing)
-        self._take_identity(response)
+        """Obtain a producer id and epoch, or bump the epoch.
+
+        The coordinator takes a delayed copy of the last bump for a retry, and forgets how the last transaction ended.
+        A repeated commit would then look rejected although it had succeeded. Another bump makes such a copy stale.
+        With KIP-890, the commit itself does that.
+        """
+        deadline = clock.now() + self._seconds
+        while True:
+            previous = self._requests.identity
+            response = yield self._coordinators.ask(
+                TRANSACTION, self._id, self._requests.epoch, deadline - clock.now(), lambda: not self._client.closing
+            )
+            self._take_identity(response)
+            if previous is None or previous != self._coordinators.lost_bump or not self._requests.adds_partitions:
+                return
 
     def _take_identity(self, response):
         # type: (Union[InitProducerIdResponse, EndTxnResponse]) -> None

@@ -418,3 +418,22 @@ def test_transactional_connect_raises_before_kafka_0_11():
         error = yield failure(producer.connect())
         assert isinstance(error, exc.UnsupportedVersionError) and "0.11" in str(error)
         yield producer.close()
+
+
+@on_loop(timeout=10)
+def test_delayed_epoch_bump_does_not_hide_a_commit():
+    def commit_and_deliver_the_lost_bump(call):
+        broker.usual(call)
+        broker.usual(broker.seen("init_producer_id")[1])
+        return HangUp()
+
+    with scripted_cluster(1) as cluster:
+        broker = cluster.brokers[0]
+        producer = yield connected_producer(cluster)
+        # A lost request makes the producer bump its epoch, and the bump is lost too.
+        broker.on("end_txn", [HangUp(), None, commit_and_deliver_the_lost_bump])
+        broker.on("init_producer_id", [HangUp()])
+        yield commit_values(producer, b"first")
+        yield commit_values(producer, b"second")
+        assert completed_transactions(cluster) == [("committed", [b"first"]), ("committed", [b"second"])]
+        yield close_and_check(producer, cluster)

@@ -148,6 +148,18 @@ def test_only_the_last_epoch_bump_can_be_repeated(wire, group):
     assert begin(wire, group, third) == "NONE"
 
 
+@pytest.mark.parametrize("later_bumps, repeated_commit", [(0, "INVALID_TXN_STATE"), (1, "NONE")])
+def test_delayed_copy_of_the_last_epoch_bump_hides_a_commit(wire, group, later_bumps, repeated_commit):
+    old = initialize(wire, group)
+    current = bump_epoch(wire, old)
+    for _ in range(later_bumps):
+        current = bump_epoch(wire, current)
+    assert [begin(wire, group, current), commit(wire, current)] == ["NONE"] * 2
+    assert state_of(wire, group) == "CompleteCommit"
+    bump_epoch(wire, old)
+    assert commit(wire, current) == repeated_commit
+
+
 @pytest.mark.parametrize("later_bumps", [0, 1])
 def test_delayed_epoch_bump_aborts_the_open_transaction(wire, group, later_bumps):
     old = initialize(wire, group)
