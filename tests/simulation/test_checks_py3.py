@@ -13,6 +13,7 @@ from tests.simulation.history import (
     COMMITTED,
     FAILED,
     FAULT,
+    FROZEN,
     LATE_END_TXN,
     OPEN,
     PENDING,
@@ -164,6 +165,13 @@ def test_small_record_failing_with_an_oversized_one_is_a_violation():
 def test_record_unresolved_after_delivery_timeout_is_a_violation():
     assert kinds(history_of([dict(outcome=PENDING)])) == ["unresolved Future"]
     assert kinds(history_of([failed(finished_at=TIMEOUT + 2)])) == ["late outcome"]
+
+
+@pytest.mark.parametrize("count, reading_seconds, is_late", [(300, 0.0001, False), (300, 0, True), (3, 0.0001, True)])
+def test_outcome_after_a_freeze_may_wait_for_the_cpu_time_of_other_records(count, reading_seconds, is_late):
+    history = history_of([failed(finished_at=20.2)] * count, clock_reading_seconds=reading_seconds)
+    history.conditions.append(Condition(FROZEN, "app", 1, 20))
+    assert kinds(history) == ["late outcome"] * count * is_late
 
 
 def test_record_produced_after_the_faults_must_be_acknowledged():

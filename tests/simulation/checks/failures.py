@@ -30,6 +30,8 @@ FUTURE_BYTES = 256
 # A deadline may be missed by this much in either direction.
 TOLERANCE_SECONDS = 0.1
 MIN_TIMEOUT_FOR_OVERSIZED_MS = 3000
+# Readings of kiel's clock stand for CPU time. A record takes up to this many to be encoded, batched and reported.
+CLOCK_READINGS_PER_RECORD = 4
 
 
 def _subjects(history, record, kind):
@@ -189,6 +191,17 @@ def only_faults_fail_records(history):
                 yield Violation("failure without a fault", text)
 
 
+def _is_late(history, record, due):
+    """Whether the record finished after `due`, apart from a freeze and the CPU time of the records before it."""
+    if record.finished_at <= due + TOLERANCE_SECONDS:
+        return False
+    freezes = [each for each in history.conditions if (each.kind, each.subject) == (FROZEN, record.producer)]
+    due = max([due] + [each.end for each in freezes if each.start <= record.finished_at])
+    ahead = sum(due <= each.finished_at <= record.finished_at for each in history.records)
+    cpu_seconds = ahead * CLOCK_READINGS_PER_RECORD * history.settings.clock_reading_seconds
+    return record.finished_at > due + cpu_seconds + TOLERANCE_SECONDS
+
+
 def records_finish_in_time(history):
     """Records of produce_many() finish together, so only those with their own result have a deadline."""
     timeout = history.settings.producer["delivery_timeout_ms"] / 1000
@@ -199,9 +212,7 @@ def records_finish_in_time(history):
         yield APPLIED
         if record.outcome == PENDING:
             yield Violation("unresolved Future", f"{record} has no outcome")
-        elif record.producer in history.subjects(FROZEN, record.finished_at - TOLERANCE_SECONDS, record.finished_at):
-            continue
-        elif record.partition is not None and elapsed > limit + TOLERANCE_SECONDS:
+        elif record.partition is not None and _is_late(history, record, record.produced_at + limit):
             yield Violation("late outcome", f"{record} took {elapsed:.3f} s, with a delivery timeout of {timeout} s")
 
 
