@@ -14,6 +14,8 @@ from tests.simulation.workloads.groups import GROUP
 
 # How many more chances a favoured fault gets than the others
 FAVOUR = 3
+# These divide all seeds by weight. Append a new workload after them.
+FIRST_WORKLOADS = 10
 
 
 @dataclasses.dataclass
@@ -51,7 +53,7 @@ class Settings:
 def choose(seed):
     source = random.Random(f"{seed} settings")
     pick = source.choice
-    (name,) = source.choices(list(WORKLOADS), [each.weight for each in WORKLOADS.values()])
+    name = _choose_workload(seed, source)
     workload = WORKLOADS[name]
     kafka = pick(workload.releases)
     possible_faults = [each for each in FAULTS if each not in (*workload.excluded_faults, *OPTIONAL_FAULTS)]
@@ -111,6 +113,17 @@ def choose(seed):
     if workload.is_varied:
         _draw_from_ranges(settings, source)
     return settings
+
+
+def _choose_workload(seed, source):
+    """Each later workload takes `weight` percent of the seeds. The others keep their meaning, as ONCE_FAILED needs."""
+    names = list(WORKLOADS)
+    first = names[:FIRST_WORKLOADS]
+    (name,) = source.choices(first, [WORKLOADS[each].weight for each in first])
+    for later in names[FIRST_WORKLOADS:]:
+        if random.Random(f"{seed} {later}").random() < WORKLOADS[later].weight / 100:
+            return later
+    return name
 
 
 def _draw_from_ranges(settings, source):
