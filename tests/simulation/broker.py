@@ -26,10 +26,19 @@ class Broker(BrokerNode):
         self.simulated_cluster = simulated_cluster
         self.port = PORT
         self.channels = []
+        self._api_versions = {}
 
     def accept(self, connection):
         self.channels.append(Channel(self, connection))
         return self.channels[-1]
+
+    def api_versions(self, call):
+        """Return the response and its frame. They are cached, because every connection asks for this long list."""
+        key = call.version, call.correlation_id, *self.cluster.features.items()
+        if key not in self._api_versions:
+            response = apis.HANDLERS["api_versions"](self, call, NO_ERROR)
+            self._api_versions[key] = response, framing.response_frame(response, call)
+        return self._api_versions[key]
 
 
 class Channel:
@@ -80,6 +89,9 @@ class Channel:
         if call.api == "produce" and call.body.acks == 0:
             self._handle_without_response(call, error)
             return
+        if call.api == "api_versions" and call.body is not None and not error.code:
+            self._respond(call, *self.broker.api_versions(call))
+            return
         response = apis.HANDLERS[call.api](self.broker, call, error)
         if is_future(response):
             self._is_busy = True
@@ -106,11 +118,11 @@ class Channel:
             self._respond(call, response)
             self._read()
 
-    def _respond(self, call, response):
+    def _respond(self, call, response, frame=None):
         self._log(request_log.describe(call, response), request_log.is_routine(call, response))
         for callback in list(self._cluster.on_response):
             callback(self, call, response)
-        self.connection.respond(framing.response_frame(response, call))
+        self.connection.respond(frame or framing.response_frame(response, call))
         if self.muted_until > self._cluster.history.now():
             self._is_busy = True
             self._cluster.network.call_at(self.muted_until, self._unmute)

@@ -81,10 +81,15 @@ def deterministic(seed, loop, create_socket, reading_seconds):
     Each reading of kiel's clock takes `reading_seconds`, so that work in time slices is sometimes interrupted.
     """
     serials = {}
+    hashed = []
 
     def serial_hash(instance):
-        # The entry keeps the instance alive, so that no other object gets its address.
-        return serials.setdefault(id(instance), (len(serials), instance))[0]
+        try:
+            return serials[id(instance)]
+        except KeyError:
+            # The instance stays alive, so that no other object gets its address.
+            hashed.append(instance)
+            return serials.setdefault(id(instance), len(serials))
 
     def read_clock():
         loop.selector.now += reading_seconds

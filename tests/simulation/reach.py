@@ -28,10 +28,9 @@ def parse_arguments():
 def measure(seed_arguments, directory):
     """Return the simulation's exit status, and the path of coverage.py's JSON report."""
     settings = pathlib.Path(directory, "coveragerc")
-    included = ",".join(f"kiel/{package}/*" for package in PACKAGES)
+    sources = ",".join(f"kiel/{package}" for package in PACKAGES)
     settings.write_text(
-        f"[run]\nbranch = True\nconcurrency = multiprocessing\ndata_file = {directory}/data\nsource = kiel\n"
-        f"omit = kiel/protocol/*,kiel/testing/*\n[report]\ninclude = {included}\n"
+        f"[run]\nbranch = True\nconcurrency = multiprocessing\ndata_file = {directory}/data\nsource = {sources}\n"
     )
 
     def run(command, *arguments, **options):

@@ -6,6 +6,7 @@ Time advances by a fixed tick per iteration, and jumps to the next timer while t
 import asyncio
 import collections
 import contextvars
+import functools
 import selectors
 import types
 
@@ -28,13 +29,16 @@ class VirtualSelector(selectors.BaseSelector):
         self.now = 0.0
         self.sockets = {}
         self._keys = {}
+        self._events = {}
         self._iterations = 0
 
     def register(self, fileobj, events, data=None):
         self._keys[fileobj] = selectors.SelectorKey(fileobj, fileobj, events, data)
+        self._events[fileobj] = events
         return self._keys[fileobj]
 
     def unregister(self, fileobj):
+        del self._events[fileobj]
         return self._keys.pop(fileobj)
 
     def get_map(self):
@@ -46,9 +50,9 @@ class VirtualSelector(selectors.BaseSelector):
             raise BusyLoopError(f"the event loop ran {MAX_ITERATIONS} iterations")
         ready = []
         for descriptor, sock in self.sockets.items():
-            key = self._keys.get(descriptor)
-            if key is not None and key.events & sock.events and not sock.process.is_frozen:
-                ready.append((key, key.events & sock.events))
+            events = self._events.get(descriptor, 0) & sock.events
+            if events and not sock.process.is_frozen:
+                ready.append((self._keys[descriptor], events))
         self.now += TICK_SECONDS if ready else max(TICK_SECONDS, timeout)
         return ready
 
@@ -57,7 +61,7 @@ class ReadyCallbacks(collections.deque):
     """Replaces asyncio's queue of ready callbacks, to divert those of a frozen process to its ``postponed`` list."""
 
     def popleft(self):
-        handle = super().popleft()
+        handle = collections.deque.popleft(self)
         process = handle._context.get(current_process)
         if process is None or not process.is_frozen:
             return handle
@@ -71,13 +75,20 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         self.wall_clock_offset = 0.0
         super().__init__(self.selector)
         self._ready = ReadyCallbacks()
+        # Every callback and Future calls these, and built-in functions are several times as fast as methods.
+        self.time = functools.partial(getattr, self.selector, "now")
+        self.get_debug = bool
+
+    def call_soon(self, callback, *args, context=None):
+        if self._closed:
+            raise RuntimeError("Event loop is closed")
+        handle = asyncio.Handle(callback, args, self, context)
+        self._ready.append(handle)
+        return handle
 
     def run_postponed(self, process):
         self._ready.extend(process.postponed)
         process.postponed.clear()
-
-    def time(self):
-        return self.selector.now
 
     def call_at(self, when, callback, *args, context=None):
         timer = super().call_at(when, callback, *args, context=context)
