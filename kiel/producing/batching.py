@@ -51,7 +51,7 @@ class Accumulator(object):
     whose batches wait for one, and ``unconnected`` has the ids of the leaders whose connection they wait for.
     ``generation`` counts flushes. No batch lingers while ``is_buffer_full``. ``windows`` is {broker id: its
     PipelineWindow}. ``stranded`` is {topic that has lost its metadata: bytes of its batches}, and ``stranded_bytes`` is
-    their sum.
+    their sum. ``waiting_for_space`` returns the PendingRecords that do not fit into the buffer.
     """
 
     def __init__(
@@ -65,6 +65,7 @@ class Accumulator(object):
         self.used_bytes = self.stranded_bytes = self._accepted_bytes = 0
         self.stranded = {}
         self.generation = 0
+        self.waiting_for_space = list
         self.lacks_leader, self.unconnected, self.is_buffer_full = set(), set(), False
         self._queues = {}
         # {topic: MaxMessageBytesEstimator}, where a batch was too large
@@ -319,11 +320,18 @@ class Accumulator(object):
         kind = batch_completion.UNCONFIRMED if may_pass(error) else batch_completion.FAILED
         if size_limits.is_disconnect(error):
             batch.disconnects += 1
-            if size_limits.is_suspect(batch, self._accepted_bytes, now):
+            if size_limits.is_suspect(batch, self._accepted_bytes, now, self._delivery_timeout()):
                 error = size_limits.explain(batch, error)
-                if size_limits.blocks_smaller_records(self._queues[batch.topic, batch.partition], batch):
+                if batch.is_oversized and self._blocks_smaller_records(batch):
                     kind = batch_completion.FAILED
         return self.complete(batch, batch_completion.Result(kind, error, None), now)
+
+    def _blocks_smaller_records(self, batch):
+        """Whether records within batch_bytes wait behind the batch, in its partition or for buffer space."""
+        queue = self._queues[batch.topic, batch.partition]
+        if any(not each.is_oversized for each in itertools.chain(queue.in_flight, queue.waiting)):
+            return True
+        return any(records.EMPTY_BYTES + each.size <= self._batch_bytes for each in self.waiting_for_space())
 
     def unsent(self, batch, error, now):
         """Return the Outcomes that follow when a batch's request fails before it is written."""

@@ -8,13 +8,11 @@ same, so the functions here change only what is sent and for how long. The batch
 ``batch_bytes`` is *oversized*: it has its own batch, and smaller records do not depend on it.
 """
 
-import itertools
-
 from kiel.exc import BrokerConnectionError, RecordTooLargeError, RequestTimeoutError
 
 if False:  # Python 2.7 has no typing module.
     from kiel.exc import KielError  # noqa: F401
-    from kiel.producing.batch import Batch, Queue  # noqa: F401
+    from kiel.producing.batch import Batch  # noqa: F401
 
 # The limit may have been raised, so the target size doubles after this long without a rejection.
 RETRY_SECONDS = 60.0
@@ -106,8 +104,8 @@ def is_disconnect(error):
     return error.stage in ("read", "write") and not error.permanent
 
 
-def is_suspect(batch, accepted_bytes, now):
-    # type: (Batch, int, float) -> bool
+def is_suspect(batch, accepted_bytes, now, delivery_timeout):
+    # type: (Batch, int, float, float) -> bool
     """Whether a batch whose latest attempt ended in a disconnect may be too large for the broker.
 
     `accepted_bytes` is the size of the largest acknowledged batch. A smaller one is suspected only when time runs out,
@@ -115,13 +113,7 @@ def is_suspect(batch, accepted_bytes, now):
     """
     if batch.disconnects >= SUSPECT_DISCONNECTS and batch.sent_bytes > max(accepted_bytes, ALWAYS_ACCEPTED_BYTES):
         return True
-    return batch.is_oversized and now > (batch.created + batch.deadline) / 2.0
-
-
-def blocks_smaller_records(queue, batch):
-    # type: (Queue, Batch) -> bool
-    """Whether retrying an oversized record until its deadline would make smaller records expire behind it."""
-    return batch.is_oversized and any(not each.is_oversized for each in itertools.chain(queue.in_flight, queue.waiting))
+    return batch.is_oversized and now > batch.deadline - delivery_timeout / 2.0
 
 
 def explain(batch, error):

@@ -3,6 +3,7 @@
 import pytest
 
 from kiel import exc
+from tests.producing.test_batching import accumulator, hung_up, only_batch, put
 from tests.support.logs import values_in
 from tests.support.loop import on_loop
 from tests.support.scripted import KAFKA_0_10, KAFKA_4_4, HangUp, Late
@@ -70,6 +71,22 @@ def test_many_oversized_records_do_not_make_small_ones_expire(logbook):
         error = yield failure(producer.produce_many("t", [LARGE] * 20 + [b"small"]))
         assert (error.acknowledged, error.failed) == (1, 20)
         logbook.expect("socket.request.max.bytes")
+        yield producer.close()
+
+
+@pytest.mark.parametrize("size, cause", [(5000, exc.UncertainError), (len(LARGE), exc.DeadlineError)])
+@on_loop()
+def test_oversized_record_fails_early_only_if_a_smaller_one_waits_for_buffer_space(size, cause, logbook):
+    with scripted_cluster(partitions=2) as cluster:
+        cluster.brokers[0].on("produce", disconnect_if_oversized)
+        producer = yield idempotent_producer(cluster, buffer_bytes=len(LARGE) + 1000, delivery_timeout_ms=2000)
+        large = producer.produce("t", LARGE, partition=0)
+        producer.produce("t", b"x" * size, partition=1)
+        assert isinstance((yield failure(large)).cause, cause)
+        yield producer.flush()
+        assert values_in(cluster.log("t", 1)) == [b"x" * size] * (size < LIMIT)
+        logbook.expect("socket.request.max.bytes")
+        logbook.allow("delivery_timeout_ms expired")
         yield producer.close()
 
 
@@ -177,3 +194,11 @@ def test_oversized_record_aborts_only_its_transaction(protocol, logbook):
         yield commit_values(producer, b"next")
         assert completed_transactions(cluster)[-1] == ("committed", [b"next"])
         yield producer.close()
+
+
+def test_time_spent_waiting_for_buffer_space_counts_towards_half_the_delivery_timeout():
+    acc = accumulator(batch_bytes=BATCH_BYTES, delivery_timeout=lambda: 100)
+    put(acc, LARGE, b"small", now=60, deadline=100)
+    disconnect = exc.BrokerConnectionError("kafka:9092", "read", "the broker closed the connection")
+    (outcome,) = hung_up(acc, only_batch(acc, 60), 61, disconnect)
+    assert outcome.waiters == [LARGE] and isinstance(outcome.error, exc.UncertainError)

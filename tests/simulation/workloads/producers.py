@@ -45,7 +45,7 @@ def limit_sizes(world):
     """Note the producer's own size limit. In some runs, make the buffer or the topics' limit smaller than a burst."""
     random = world.random("size limits")
     producer = world.settings.producer
-    if WriterHabits.choose(world).tries and random.random() < 0.7 and not world.settings.socket_request_max_bytes:
+    if WriterHabits.choose(world).tries and random.random() < 0.7:
         producer["buffer_bytes"] = int(log_uniform(random, 1024, 8000))
     world.history.begin(RECORD_LIMIT, min(producer["max_request_bytes"], producer["buffer_bytes"] - FUTURE_BYTES))
     if random.random() < 0.3 and "message_size_limit" not in world.settings.faults:
