@@ -4,11 +4,13 @@ import pytest
 
 from tests.simulation import checks
 from tests.simulation import consumer_events as events
-from tests.simulation.checks import zookeeper_sessions
+from tests.simulation.checks import commits, zookeeper_sessions
 from tests.simulation.history import FROZEN, Condition, History
+from tests.simulation.test_consumer_checks_py3 import history_of, kinds
 
 COMMIT = "commit without a confirmed session"
 DELIVERY = "delivery without a confirmed session"
+MOVED_BACK = "commit moved the group back"
 
 
 @pytest.mark.parametrize(
@@ -30,3 +32,15 @@ def test_unconfirmed_member_must_stall(process, kind, since, time, expected):
     history.conditions += [Condition(zookeeper_sessions.UNCONFIRMED, "a", 4, 8), Condition(FROZEN, "a", 6, 7)]
     history.consumer_events.append(events.ConsumerEvent(time, process, kind, ("t", 0), 1, 1, since))
     assert [each.kind for each in checks.check(history, zookeeper_sessions.CHECKS)] == expected
+
+
+@pytest.mark.parametrize(
+    "script, is_valid",
+    [
+        ("a stored 1, b started, a stored_late 3 pending, b stored 2", True),
+        ("a stored 2, b started, a stored_late 3 pending, b stored 1", False),
+        ("a stored 1, b started, b stored_late 3, b stored 2", False),
+    ],
+)
+def test_new_owner_may_replace_only_a_commit_that_was_in_flight_when_it_started(script, is_valid):
+    assert kinds(commits.commits_move_back_only_on_request, history_of(script)) == [MOVED_BACK] * (not is_valid)

@@ -139,6 +139,11 @@ class SimulatedKazooClient(KazooClient):
         super().__init__(handler=Handler(*threads), **options)
         self._timeout = self._session_timeout / 1000
 
+    @property
+    def is_stopping(self):
+        """Whether it was told to stop, and its connection thread has not ended yet."""
+        return self._stopped.is_set() and not self._connection.connection_stopped.is_set()
+
     def _thread_delay(self):
         return self.network.random.choice([0, 0, 0, 0.001])
 

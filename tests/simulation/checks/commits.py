@@ -55,9 +55,11 @@ def commits_move_back_only_on_request(history):
         confirmed = 0
         unconfirmed = collections.defaultdict(set)
         sought = {}
+        started_at = -math.inf
         for event in partition.events:
             if event.kind == events.STARTED:
                 sought.pop(event.process, None)
+                started_at = event.time
                 unconfirmed[event.process].clear()
                 confirmed = committed
             elif event.kind == events.REQUESTED:
@@ -67,6 +69,9 @@ def commits_move_back_only_on_request(history):
                 confirmed = event.offset
             elif event.kind == events.SOUGHT:
                 sought[event.process] = min(event.offset, sought.get(event.process, math.inf))
+            elif event.kind == events.STORED_LATE and event.since is not None and event.since < started_at:
+                # Manual: "the new owner's next commit can replace it with a lower offset".
+                committed = min(committed, event.offset)
             elif event.kind in (events.STORED, events.STORED_LATE):
                 is_manual = not unconfirmed[event.process].isdisjoint([committed, event.offset])
                 kept = min(confirmed, committed) if is_manual and event.connection != connection else committed

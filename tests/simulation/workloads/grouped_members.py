@@ -17,7 +17,7 @@ from tests.simulation import consumer_events as events
 from tests.simulation import situations
 from tests.simulation.checks.zookeeper_sessions import UNCONFIRMED
 from tests.simulation.faults.scope import overridden, registered
-from tests.simulation.history import DISTURBED, FAULT, Condition
+from tests.simulation.history import CLOSE_EXPIRED, CLOSING, DISTURBED, FAULT, Condition
 from tests.simulation.virtual_loop import current_process
 from tests.simulation.workloads import group_members, groups
 from tests.simulation.zookeeper_client import simulated_kazoo
@@ -65,6 +65,17 @@ async def run(world):
         stack.callback(server.stop)
         stack.callback(_note_unconfirmed_sessions, world, faults.clients)
         await group_members.run_group(world, member_class, ownership.observe_response, lambda _: faults.run())
+        await _wait_for_kazoo(world, faults.clients)
+
+
+async def _wait_for_kazoo(world, clients):
+    """Let the clients that kiel has stopped finish. Any other client's timers count as leaked.
+
+    Manual: "kazoo's threads then end in the background, within the session timeout".
+    """
+    for client in clients:
+        while client.is_stopping and world.now() < client.stopped_at + _session_seconds(world):
+            await asyncio.sleep(0.1)
 
 
 def _session_seconds(world):
@@ -205,14 +216,20 @@ class Ownership:
                     events.note(process, kind, tp, each.committed_offset, since=sent_at, connection=connection.name)
 
     def _is_late(self, connection, tp, sent_at):
-        """Whether an owner sent the commit, but its connection closed or its session expired before that arrived.
+        """Whether an owner sent the commit, but could not wait for it: its connection, session or close() ended first.
 
-        The manual allows it: "Kafka cannot reject a commit that is already in flight".
+        Manual: "Kafka cannot reject a commit that is already in flight".
         """
-        for tenure in self._tenures[connection.socket.process, tp]:
+        process = connection.socket.process
+        for tenure in self._tenures[process, tp]:
             if tenure.start <= sent_at < tenure.end:
-                return tenure.has_expired or not connection.is_open
+                return tenure.has_expired or not connection.is_open or self._is_cut_short(process, tenure)
         return False
+
+    def _is_cut_short(self, process, tenure):
+        """Manual: "close() waits for its last commit for at least half of its timeout_ms"."""
+        starts = {each.kind: each.start for each in self._world.history.conditions if each.subject == process.name}
+        return CLOSING in starts and (starts[CLOSING] + starts[CLOSE_EXPIRED]) / 2 <= tenure.end < math.inf
 
 
 # Faults
