@@ -200,6 +200,9 @@ class GroupedConsumer(GroupConsumer):
     def _send_when_connected(self, requests, timeout_ms, lane):
         """Others may have the partitions by then, and Kafka would take a commit from whoever sends one."""
         ((broker_id, request),) = requests.items()
+        topics = request.topics if request.api == "offset_commit" else ()
+        tps = [(topic.name, each.partition_index) for topic in topics for each in topic.partitions]
+        tenures = self._group.offsets.commits.tenures(tps)
         try:
             yield self.cluster.connection(broker_id, lane)
         except KielError as error:
@@ -209,6 +212,8 @@ class GroupedConsumer(GroupConsumer):
             raise gen.Return(
                 {broker_id: DeadlineError("offset commit was not sent because ZooKeeper stopped responding")}
             )
+        if self._group.offsets.commits.tenures(tps) != tenures:
+            raise gen.Return({broker_id: DeadlineError("offset commit was not sent because a partition was revoked")})
         results = yield super(GroupedConsumer, self).send(requests, timeout_ms, lane)
         raise gen.Return(results)
 

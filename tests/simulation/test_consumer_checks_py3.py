@@ -130,8 +130,8 @@ def test_delivery_must_resume_where_the_log_was_truncated(record_id, expected):
         ),
         (
             commits.commits_move_back_only_on_request,
+            "a stored 1, a requested 3, a stored 3, a stored 3 reconnected",
             "a stored 1, a requested 3, a stored 3, a stored 2 reconnected",
-            "a requested 3, a stored 3, a confirmed 3, a stored 2 reconnected",
             "commit moved the group back",
         ),
         (

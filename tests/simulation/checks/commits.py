@@ -46,42 +46,27 @@ def commits_move_back_only_on_request(history):
     """A member may commit a lower offset after its own seek, or after log truncation.
 
     Manual: "Kafka accepts a delayed commit request that arrives after its retry and a newer commit".
-    Manual: "If a manual commit overlaps a newer one whose response was lost, its retry can replace the newer offset".
     """
     for partition in partitions(history):
         committed = 0
-        connection = None
-        # The offset that the group had, or that the member was told it has, before its unconfirmed commits
-        confirmed = 0
-        unconfirmed = collections.defaultdict(set)
         sought = {}
         started_at = -math.inf
         for event in partition.events:
             if event.kind == events.STARTED:
                 sought.pop(event.process, None)
                 started_at = event.time
-                unconfirmed[event.process].clear()
-                confirmed = committed
-            elif event.kind == events.REQUESTED:
-                unconfirmed[event.process].add(event.offset)
-            elif event.kind == events.CONFIRMED:
-                unconfirmed[event.process].discard(event.offset)
-                confirmed = event.offset
             elif event.kind == events.SOUGHT:
                 sought[event.process] = min(event.offset, sought.get(event.process, math.inf))
             elif event.kind == events.STORED_LATE and event.since is not None and event.since < started_at:
                 # Manual: "the new owner's next commit can replace it with a lower offset".
                 committed = min(committed, event.offset)
             elif event.kind in (events.STORED, events.STORED_LATE):
-                is_manual = not unconfirmed[event.process].isdisjoint([committed, event.offset])
-                kept = min(confirmed, committed) if is_manual and event.connection != connection else committed
-                lowest = min(kept, sought.get(event.process, math.inf), *partition.truncation_offsets(event.time))
+                lowest = min(committed, sought.get(event.process, math.inf), *partition.truncation_offsets(event.time))
                 if event.kind == events.STORED and lowest == committed:
                     yield APPLIED
                 if event.kind == events.STORED and event.offset < lowest:
                     yield Violation("commit moved the group back", f"{_describe(partition, event)}, from {committed}")
                 committed = event.offset
-                connection = event.connection
 
 
 def only_the_owner_commits(history):
