@@ -80,6 +80,13 @@ def test_older_value_or_absence_without_a_tombstone_is_rejected(later, is_newer)
     assert violations(tables.keys_never_go_back, snapshots=snapshots) == ["key went back"] * (not is_newer)
 
 
+@pytest.mark.parametrize("removed_at, expected", [(6, []), (8, ["key went back"])])
+def test_aborted_value_may_be_undone_only_after_compaction(monkeypatch, removed_at, expected):
+    monkeypatch.setattr(WRITES[3], "removed_at", removed_at)
+    snapshots = [Snapshot(5, contents(tea=4)), Snapshot(7, contents(tea=3))]
+    assert violations(tables.keys_never_go_back, snapshots=snapshots, reads_committed=False) == expected
+
+
 @pytest.mark.parametrize(
     "wait, expected",
     [

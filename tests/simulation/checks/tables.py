@@ -3,7 +3,7 @@
 import itertools
 
 from tests.simulation.checks.share_locks import APPLICATION_FAULTS
-from tests.simulation.history import APPLIED, FAULT, Violation
+from tests.simulation.history import ABORTED, APPLIED, FAULT, Violation
 from tests.simulation.table_history import CONNECT, INCARNATION, NEVER, TABLE_RUN, WAIT_FOR, Snapshot, table_check
 
 # Held requests, lost responses and backoff can outlast their fault by this long.
@@ -18,6 +18,7 @@ def _numbers(run, reader, snapshot, key):
     Compaction can remove a key's latest record below a load's end offsets, so that the key is absent for a while.
     The removal of a record, by compaction or retention, also uncovers the key's value in another partition.
     Manual: "If the key has an old value in another partition, that is then its only record".
+    Manual: "Compaction also removes aborted records, so a reload can restore the key's previous value".
     """
     value = snapshot.contents.get(key)
     writes = run.by_key.get((snapshot.contents[INCARNATION], key), ())
@@ -26,7 +27,9 @@ def _numbers(run, reader, snapshot, key):
     removed = [each for each in writes if each.removed_at <= snapshot.time]
     if value is None:
         return [-1] + [each.number for each in found + removed]
-    covers = [each for each in removed if any(each.partition != other.partition for other in found)]
+    covers = [
+        each for each in removed if any(each.state == ABORTED or each.partition != other.partition for other in found)
+    ]
     return [each.number for each in found + covers]
 
 
