@@ -45,8 +45,12 @@ class Positions(object):
         """Find the positions of these by their ``reset``; what went wrong with a request is returned, a KielError."""
         moves = {reader: reader.moves for reader in readers}
         wanted = {(reader.topic, reader.partition): reader.reset for reader in readers}
+        # A timestamp after the last record means the end. A later lookup of that would skip the records in between.
+        timed = [tp for tp, timestamp in wanted.items() if timestamp >= 0]
+        ends, _ = (yield offsets.ask(self._client, dict.fromkeys(timed, LATEST))) if timed else ({}, None)
         # (Of a partition that is fetched from elsewhere the leader alone knows the offsets.)
         found, results = yield offsets.ask(self._client, wanted)
+        found.update({tp: ends[tp] for tp in timed if not isinstance(found[tp], KielError) and found[tp].offset < 0})
         # The oldest retained offset tells how many records a reset to the end skips.
         skipping = [
             (reader.topic, reader.partition) for reader in readers
