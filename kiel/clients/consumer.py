@@ -500,12 +500,12 @@ class BaseConsumer(OffsetLookup):
         metadata first, so it includes new partitions. Each of its two requests may wait for a fetch in flight.
 
         :raises UnknownTopicError: the topic does not appear within `max_wait_time` (at least one second)
-        :raises DeadlineError: a partition's leader does not answer within `api_timeout_ms`
+        :raises DeadlineError: the refresh fails, or a partition's leader does not answer, for `api_timeout_ms`
         """
         self.check_usable()
         settings.check_topic(topic)
         if topic in self.cluster.topics:
-            yield self.cluster.heal()
+            yield self.cluster.refresh_topic(topic, self.api_timeout_ms)
         try:
             partitions = yield self.cluster.topic(topic, max(self.max_wait_time, MIN_METADATA_WAIT_MS))
         except DeadlineError:

@@ -1,5 +1,6 @@
 """Bootstraps, and refreshes the metadata of the brokers and of the topics in use."""
 import collections
+import itertools
 
 from tornado import gen, ioloop
 
@@ -34,6 +35,9 @@ REFRESHES_PER_SECOND = 10
 
 # What was told of a topic is kept for so long after it has gone, in case that it comes back.
 FORGET_SECONDS = 60.0
+
+# Brokers learn of a new partition at different times, so it counts as missing only after this long.
+NEW_PARTITION_SECONDS = 1.0
 
 REBOOTSTRAP = errors.named("REBOOTSTRAP_REQUIRED").code
 
@@ -174,6 +178,43 @@ class Cluster(ConnectionPool):
                 failure = yield self._learn(group, creates=creates)
                 if failure is not None:
                     raise failure
+
+    @gen.coroutine
+    def refresh_topic(self, name, timeout_ms):
+        """Wait for a response about a tracked topic that is newer than this call, and has no retriable error.
+
+        Raises DeadlineError after `timeout_ms`. A missing or forbidden topic leaves ``topics``; ``topic()`` reports it.
+        """
+        deadline, attempt = clock.now() + timeout_ms / 1000.0, 0
+        if self._refreshing is not None:
+            # The broker may have answered that request already.
+            yield self.heal()
+        while True:
+            try:
+                yield self.refresh()
+                cause = self.topic_errors.get(name) if name in self.topics else None
+            except NoBrokersError as failure:
+                cause = failure
+            if cause is None:
+                return
+            pause = self._retry_delay(attempt)
+            if clock.now() + pause > deadline:
+                text = "metadata refresh for topic %s timed out after %d ms: %s" % (name, timeout_ms, cause)
+                raise DeadlineError(text, cause)
+            yield self._sleep(pause)
+            attempt += 1
+
+    @gen.coroutine
+    def missing_partitions(self, name, partitions, timeout_ms):
+        """Return those of a topic's `partitions` that repeated refreshes do not find. Raises as ``topic()`` does."""
+        deadline = None
+        for attempt in itertools.count():
+            yield self.refresh_topic(name, timeout_ms)
+            missing = set(partitions).difference((yield self.topic(name, timeout_ms)))
+            deadline = deadline or clock.now() + NEW_PARTITION_SECONDS
+            if not missing or clock.now() >= deadline:
+                raise gen.Return(missing)
+            yield self._sleep(min(self._retry_delay(attempt), deadline - clock.now()))
 
     def timeout_error(self, name, timeout_ms):
         """Return the error for a caller that has waited `timeout_ms` for the topic, and stops waiting."""

@@ -5,7 +5,7 @@ from kiel.consuming.partition import OMITTED
 from kiel.exc import UsageError
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Iterator, List, Optional  # noqa: F401
+    from typing import Any, Dict, Iterator, List, Optional, Set  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401
 
@@ -53,7 +53,7 @@ class StopAtOffsets(StopCondition):
         self._topic = topic
         self._ends = ends
         self._lookup = None  # type: Optional[Future[Dict[int, int]]]
-        self._has_refreshed = False
+        self._nonexistent = set()  # type: Set[int]
         self._pending = []  # type: List[int]
 
     def prepare(self):
@@ -64,18 +64,28 @@ class StopAtOffsets(StopCondition):
                 self._lookup = self._look_up()
             yield self._lookup
             self._ends = self._lookup.result()
-        elif not self._has_refreshed and self._missing():
-            # The partitions may be newer than the metadata, which a lookup refreshes.
-            refreshing = self._look_up()
-            yield refreshing
-            refreshing.result()
-            self._has_refreshed = True
+        elif not self._nonexistent and self._missing():
+            # The partitions may be newer than the metadata.
+            cluster = self._consumer.cluster
+            search = cluster.missing_partitions(self._topic, self._missing(), self._consumer.api_timeout_ms)
+            yield futures.keep_quiet(search)
+            self._nonexistent = search.result()
+
+    @property
+    def _is_known(self):
+        # type: () -> bool
+        """Whether the topic's partitions are known. Readers outlive the metadata, as while access is denied."""
+        fetcher = self._assignment.fetcher
+        has_readers = bool(fetcher.readers.get(self._topic)) and self._topic not in fetcher.gone
+        return has_readers or self._topic in self._consumer.cluster.topics
 
     def _missing(self):
-        # type: () -> List[int]
-        """Return the partitions that the application has listed, but that the topic's metadata lacks."""
-        existing = self._consumer.cluster.topics.get(self._topic)
-        return sorted(set(self._ends or ()).difference(existing)) if existing and self._lookup is None else []
+        # type: () -> Set[int]
+        """Return the partitions that the application has listed, but that the consumer does not know."""
+        if self._lookup is not None or not self._is_known:
+            return set()
+        missing = set(self._ends or ()).difference(self._consumer.cluster.topics.get(self._topic, ()))
+        return {each for each in missing if self._reader(each) is None}
 
     def _look_up(self):
         # type: () -> Future[Dict[int, int]]
@@ -87,19 +97,20 @@ class StopAtOffsets(StopCondition):
 
     def ends_call(self, delivery):
         # type: (Delivery) -> bool
-        # A group member that has no partitions yet must wait for them.
-        if not (self.is_reached and self._assignment.fetcher.readers.get(self._topic)):
+        if not (self._is_known and self.is_reached):
             return False
         missing = self._missing()
-        if missing:
-            raise UsageError("until lists partitions %r, which topic %s does not have" % (missing, self._topic))
-        return True
+        if missing & self._nonexistent:
+            raise UsageError("until lists partitions %r, which topic %s does not have" % (sorted(missing), self._topic))
+        self._nonexistent = set()
+        # The next call looks for missing partitions. A group member that has no partitions yet must wait for them.
+        return bool(missing or self._assignment.fetcher.readers.get(self._topic))
 
     @property
     def ends_iteration(self):
         # type: () -> bool
-        """Whether a loop ends after a call without records. Without metadata, no partition is assigned yet."""
-        return self._topic in self._consumer.cluster.topics and self.is_reached
+        """Whether a loop ends after a call without records."""
+        return self._is_known and self.is_reached and not self._missing()
 
     @property
     def is_reached(self):

@@ -53,6 +53,57 @@ def test_until_finds_a_partition_that_is_newer_than_the_metadata(cluster):
     run(main())
 
 
+async def until_requested(cluster, api, count):
+    while len(cluster.requests(api)) < count:
+        await asyncio.sleep(0.005)
+
+
+@pytest.mark.parametrize("until", [END, {2: 2}])
+def test_new_partition_is_found_after_a_failed_metadata_refresh(cluster, until):
+    async def main():
+        consumer = kiel.SingleConsumer(cluster.brokers, max_wait_time=20, retry_backoff_ms=5)
+        async with consumer, kiel.Admin(cluster.brokers) as admin:
+            assert await read(consumer, "parts") == []
+            await admin.create_partitions({"parts": 3})
+            cluster.produce_many("parts", [1, 2], partition=2)
+            cluster.topic_error("parts", "LEADER_NOT_AVAILABLE")
+            cluster.track_requests()
+            reading = asyncio.ensure_future(read(consumer, "parts", until))
+            retrying = asyncio.ensure_future(until_requested(cluster, "metadata", 3))
+            await asyncio.wait([reading, retrying], return_when=asyncio.FIRST_COMPLETED)
+            cluster.topic_error("parts", 0)
+            assert await reading == [1, 2]
+
+    run(main())
+
+
+def test_end_offsets_raises_if_metadata_cannot_be_refreshed(cluster):
+    async def main():
+        async with kiel.SingleConsumer(cluster.brokers) as consumer:
+            await consumer.end_offsets("parts")
+            cluster.topic_error("parts", "LEADER_NOT_AVAILABLE")
+            consumer.api_timeout_ms = 50
+            with pytest.raises(kiel.DeadlineError, match="metadata refresh for topic parts.*LEADER_NOT_AVAILABLE"):
+                await consumer.end_offsets("parts")
+
+    run(main())
+
+
+def test_loop_at_its_end_does_not_spin_while_access_is_denied(cluster):
+    async def main():
+        cluster.produce_many("events", [1, 2])
+        async with kiel.SingleConsumer(cluster.brokers, max_wait_time=20) as consumer:
+            assert await read(consumer) == [1, 2]
+            cluster.topic_error("events", "TOPIC_AUTHORIZATION_FAILED")
+            with pytest.raises(kiel.AuthorizationError):
+                await consumer.end_offsets("events")
+            assert await read(consumer, until={0: 2}) == []
+            with pytest.raises(kiel.AuthorizationError):
+                await read(consumer, until={0: 2, 1: 1})
+
+    run(main(), 10)
+
+
 def test_loop_does_not_end_while_its_topic_has_no_metadata(cluster):
     async def main():
         async with kiel.SingleConsumer(cluster.brokers, max_wait_time=20) as consumer:

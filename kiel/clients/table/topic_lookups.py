@@ -48,12 +48,8 @@ class TopicLookups(SingleConsumer):
 
     async def high_watermarks(self) -> Dict[int, int]:
         """Look them up, together with current metadata. ListOffsets has no topic id to show a recreated topic."""
-        while True:
-            refreshes = self.cluster.answers
-            # This refreshes the metadata first, but continues with the cached one if that fails.
-            ends: Dict[int, int] = await self.end_offsets(self._topic)
-            if self._has_refreshed(refreshes):
-                return ends
+        ends: Dict[int, int] = await self.end_offsets(self._topic)
+        return ends
 
     async def log_start_offsets(self, partitions: Iterable[int]) -> Dict[int, int]:
         found = await self._find_offsets({(self._topic, each): EARLIEST for each in partitions})
