@@ -70,6 +70,10 @@ class OffsetResets:
             return self._applies_to_latest(process, tp, timestamp)
         if start is not None and start >= 0 and timestamp != start:
             log = self._world.cluster.state.log(*tp)
+            first = log.find_timestamp(start, log.end)
+            if timestamp == EARLIEST and first == log.find_timestamp(0, log.end):
+                # No retained record precedes the start time.
+                return True
             return timestamp < 0 and log.find_timestamp(start, log.last_stable_offset)[1] < 0
         return timestamp == start
 

@@ -10,7 +10,7 @@ from tests.simulation import situations
 from tests.simulation.determinism import WALL_CLOCK_START
 from tests.simulation.faults.consuming import MAX_PARTITIONS
 from tests.simulation.faults.scope import registered
-from tests.simulation.history import DISCOVERED
+from tests.simulation.history import DISCOVERED, FAULT
 from tests.simulation.offset_resets import OffsetResets
 from tests.simulation.workloads import groups
 from tests.simulation.workloads.group_members import has_caught_up
@@ -83,7 +83,10 @@ class Reader(PollLoops):
         return self.consumer.consume_records(topic, start=self._start, max_records=max_records)
 
     async def poll(self, topic):
-        if topic not in self._discovered and self.consumer.offsets[topic] and not self.consumer.starting_partitions:
+        # ``offsets`` also has the seeks that precede the topic's first metadata.
+        is_assigned = any(tp[0] == topic for tp in self._seekable())
+        has_started = is_assigned and self.consumer.offsets[topic] and not self.consumer.starting_partitions
+        if has_started and topic not in self._discovered:
             self._discovered.add(topic)
             self.world.history.mark(DISCOVERED, (self.process.name, topic))
         if self._may_read_until() and self.is_unlucky(0.5):
@@ -104,9 +107,6 @@ class Reader(PollLoops):
         ends = {each: state.log(topic, each).visible_end(reads_committed) for each in state.topics[topic]}
         # A loop waits for an offset that it was given, even if log truncation has removed it.
         is_explicit = self.random.random() < 0.7 and not replaces_records(self.world)
-        # After these faults, even fresh metadata may lack a new partition.
-        if not {"stale_metadata", "transient_errors", "describe_denied"}.isdisjoint(self.world.settings.faults):
-            ends = {each: end for each, end in ends.items() if each < self.world.settings.topics[topic]}
         if is_explicit:
             positions = self.consumer.offsets[topic]
             ends = {each: self.random.randint(min(positions.get(each, 0), end), end) for each, end in ends.items()}
@@ -117,10 +117,22 @@ class Reader(PollLoops):
                 for partition, end in ends.items():
                     # Nothing needs to be read before the log start offset.
                     if state.has_partition(topic, partition) and end > state.log(topic, partition).start:
-                        self.note(events.REACHED, (topic, partition), end, since=since)
+                        if is_explicit or not self._may_be_hidden((topic, partition), since):
+                            self.note(events.REACHED, (topic, partition), end, since=since)
+        except kiel.UsageError as error:
+            if not any(self._may_be_hidden((topic, partition), since) for partition in ends):
+                raise
+            self.process.log(f"continues after {error!r}")
         finally:
             for partition in ends if is_explicit else ():
                 self.note(events.BOUNDED, (topic, partition))
+
+    def _may_be_hidden(self, tp, since):
+        """Manual: "A broker whose metadata lags can hide a new partition from either form"."""
+        lagging = (
+            each for each in self.world.history.conditions if (each.kind, each.subject) == (FAULT, "stale_metadata")
+        )
+        return any(since <= each.end and each.start <= self.world.cluster.created_at(*tp) for each in lagging)
 
     async def finish_batch(self, topic, handled):
         # Saved offsets have no leader epochs or topic ids, so they cannot reveal replaced records.
