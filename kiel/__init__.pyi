@@ -230,8 +230,14 @@ class SingleConsumer(_BaseConsumer[_V, _K]):
         partitions: Mapping[str, Collection[int]] | None = None,
         **options: Unpack[_ConsumerSettings[_V, _K]],
     ) -> None: ...
+    subscribed: list[str]
+    def subscribe(self, topics: _Topics, start: _Start | None = None) -> Future[None]: ...
+    def unsubscribe(self) -> Future[None]: ...
+    def consume_records(
+        self, topic: str | None = None, start: _Start | None = None, max_records: int | None = None
+    ) -> Future[list[Record[_V, _K]]]: ...
     def records(
-        self, topic: str, start: _Start | None = None, until: int | dict[int, int] | None = None
+        self, topic: str | None = None, start: _Start | None = None, until: int | dict[int, int] | None = None
     ) -> AsyncIterator[Record[_V, _K]]: ...
 
 class _GroupConsumer(_BaseConsumer[_V, _K]):
@@ -244,6 +250,8 @@ class _GroupConsumer(_BaseConsumer[_V, _K]):
     post_rebalance_callback: Callable[..., Any] | None
     @property
     def subscribed(self) -> list[str]: ...
+    def subscribe(self, topics: _Topics) -> Future[None]: ...
+    def unsubscribe(self) -> Future[None]: ...
     coordinator_id: int | None
     @property
     def committable_offsets(self) -> dict[str, dict[int, int]]: ...
@@ -333,7 +341,7 @@ class ManagedConsumer(_GroupConsumer[_V, _K]):
         self,
         brokers: _Brokers,
         group: str,
-        topics: _Topics,
+        topics: _Topics | None = None,
         deserializer: Callable[[bytes], Awaitable[_V]] | Callable[[bytes], _V] | _ByTopic | None = None,
         membership_protocol: _Protocol | Sequence[_Protocol] = ...,
         autocommit: bool = True,
@@ -577,7 +585,7 @@ class ShareConsumer(_Client):
         self,
         brokers: _Brokers,
         group: str,
-        topics: Sequence[str],
+        topics: Sequence[str] | None = None,
         deserializer: Callable[[bytes], Any] | _ByTopic | None = None,
         max_records: int = 500,
         on_error: Literal["skip", "raise"] | Callable[[ShareRecord, DeserializationError], object] = "skip",
@@ -591,6 +599,8 @@ class ShareConsumer(_Client):
     ) -> None: ...
     @property
     def subscribed(self) -> list[str]: ...
+    def subscribe(self, topics: Sequence[str]) -> Future[None]: ...
+    def unsubscribe(self) -> Future[None]: ...
     @property
     def allocation(self) -> dict[str, list[int]]: ...
     def consume(self, topic: str | None = None, max_records: int | None = None) -> Future[list[Any]]: ...

@@ -10,6 +10,7 @@ from kiel.clients.attribute_snapshots import ReportingSet
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.readiness import GroupReadiness
 from kiel.clients.serde_arguments import check_serializer
+from kiel.clients.subscriber import Subscriber, until_departed
 from kiel.cluster import coordinator
 from kiel.consuming import subclass_overrides
 from kiel.consuming.delivered_offsets import UncommittedOffsets
@@ -45,7 +46,7 @@ SETTINGS = (
 )
 
 
-class GroupConsumer(BaseConsumer):
+class GroupConsumer(Subscriber, BaseConsumer):
     """Consumes the partitions that are its share, and commits offsets for its group.
 
     :param group: the group's name
@@ -100,7 +101,17 @@ class GroupConsumer(BaseConsumer):
     @property
     def subscribed(self):
         """The subscribed topics, sorted. For a pattern subscription, the existing topics that match."""
-        return self._subscription.topics
+        return list(self._subscription.topics)
+
+    def _check_topics(self, topics):
+        if self._processing is not None:
+            self._processing.check_topics(topics)
+
+    @gen.coroutine
+    def _departure(self):
+        group = self._group
+        if not (group.member is None or group.is_calling_back or (self._processing and self._processing.is_caller)):
+            yield until_departed(self, self._subscription, self._tasks, lambda: group.member)
 
     @property
     def group_name(self):

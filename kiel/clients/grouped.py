@@ -107,7 +107,6 @@ class GroupedConsumer(GroupConsumer):
             **options
         )
         settings.apply(self, SETTINGS, locals())
-        self._wants_all = topics is None
         self._allocator = PartitionAllocator(
             zk_hosts,
             self.group_name,
@@ -142,7 +141,7 @@ class GroupedConsumer(GroupConsumer):
         self.check_usable()
         self._subscription.update(self.cluster)
         self.allocator._attach(self._rebalance, self._group.report_error)
-        member = ZookeeperMember(self._group, self.allocator, self.rebalance_drain_ms / 1000.0)
+        member = ZookeeperMember(self._group, self.allocator, self.rebalance_drain_ms / 1000.0, self._is_allocated)
         seconds = self.zk_session_timeout_ms / 1000.0
         # Whoever is to have a partition asks the same coordinator where to begin, so the last commit may take its time.
         self._group.set_up(
@@ -160,6 +159,7 @@ class GroupedConsumer(GroupConsumer):
             # (On Python 2 "raise" alone has forgotten by now what.)
             raise error
         self.cluster.on_change.append(self._follow_metadata)
+        self._subscription.on_change.append(lambda _: self._follow_metadata())
         self._tasks.spawn(self._subscription.look_for_missing(self, self._tasks, list))
         # There may have been news of the topics as well as of the group.
         self._follow_metadata()
@@ -230,12 +230,18 @@ class GroupedConsumer(GroupConsumer):
         """{topic: [numbers]} of this consumer's topics as the metadata has them."""
         return {topic: list(self.cluster.topics[topic]) for topic in self.subscribed if topic in self.cluster.topics}
 
+    def _is_allocated(self):
+        shared = self.allocator.shared
+        is_shared = all(set(numbers).issubset(shared.get(topic, ())) for topic, numbers in self._partitions().items())
+        return is_shared and self.allocator._is_current
+
     def _tell_topics(self):
-        self.allocator.want(None if self._wants_all else self.subscribed)
+        self.allocator.want(None if self._subscription.is_all else self.subscribed)
 
     def _follow_metadata(self):
         self._subscription.update(self.cluster)
-        self._tell_topics()
+        if not self._subscription.awaits_listing:
+            self._tell_topics()
         self._compare()
 
     def _learn_of_new_topics(self):

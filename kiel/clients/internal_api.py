@@ -186,6 +186,11 @@ def share_delivery(consumer):
     return consumer._delivery
 
 
+def has_subscription(consumer):
+    # type: (GroupClient) -> bool
+    return not consumer._subscription.is_empty
+
+
 def is_rebalancing(consumer):
     # type: (GroupClient) -> bool
     member = consumer._group.member

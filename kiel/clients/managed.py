@@ -97,7 +97,7 @@ class ManagedConsumer(GroupConsumer):
         self,
         brokers,
         group,
-        topics,
+        topics=None,
         deserializer=None,
         membership_protocol=_DEFAULT_ASSIGNORS,
         autocommit=True,
@@ -225,6 +225,10 @@ class ManagedConsumer(GroupConsumer):
     def handle_sync_group_response(self, response):
         """Apply this member's assignment."""
         self._group.member.read(response)
+
+    def handle_describe_groups_response(self, response):
+        """Return the response, in which a static member checks its previous assignment."""
+        return response
 
     def handle_heartbeat_response(self, response):
         """Renew the session, or react to the coordinator's error."""

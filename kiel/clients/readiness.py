@@ -116,8 +116,11 @@ class PositionReadiness(Readiness):
     def _pending(self):
         # type: () -> Optional[str]
         readers = internal_api.assignment(self._consumer).fetcher.readers
+        source = internal_api.partition_source(self._consumer)
+        if not source.has_assignment:
+            return "the metadata of its topics"
         for topic in self._topics():
-            if not internal_api.partition_source(self._consumer).has_started(topic):
+            if not source.has_started(topic):
                 return "the starting offsets of topic %s" % topic
         for topic in readers:
             reader = self._unpositioned(topic)
@@ -169,7 +172,7 @@ class GroupReadiness(PositionReadiness):
     def _pending(self):
         # type: () -> Optional[str]
         group = self._group
-        if group.member is None or not group.member.is_assigned or group.ownership.is_adopting:
+        if group.member is None or not group.has_assignment or group.ownership.is_adopting:
             return "its assignment in group %s" % group.name
         return super(GroupReadiness, self)._pending()
 

@@ -8,12 +8,14 @@ from tornado import gen
 
 from kiel import escaping, futures, settings
 from kiel.clients.consumer import BaseConsumer
+from kiel.clients.subscriber import Subscriber
 from kiel.clients.times import ago, milliseconds
 from kiel.consuming import new_partition_offsets, subclass_overrides
 from kiel.consuming.delivery import as_records
 from kiel.consuming.iterator import RecordIterator
-from kiel.consuming.standalone_assignment import StandaloneAssignment
 from kiel.consuming.stop_condition import StopAtOffsets
+from kiel.coordination.subscribed_assignment import SubscribedAssignment
+from kiel.coordination.subscription import Subscription
 from kiel.exc import ConfigurationError, UnknownTopicError, UsageError
 from kiel.protocol.list_offsets import EARLIEST, LATEST
 from kiel.settings import Setting
@@ -69,7 +71,18 @@ def _check_partitions(_, given):
 SETTINGS = (Setting("partitions", settings.optional(_check_partitions), "Manual assignment"),)
 
 
-class SingleConsumer(BaseConsumer):
+class _AssignableProperty(object):
+    """Unlike a property, this leaves a subclass free to assign an attribute of the same name."""
+
+    def __init__(self, getter):
+        self._getter = getter
+        self.__doc__ = getter.__doc__
+
+    def __get__(self, instance, kind):
+        return self if instance is None else self._getter(instance)
+
+
+class SingleConsumer(Subscriber, BaseConsumer):
     """Consumes all partitions of a topic without a consumer group, and commits no offsets::
 
         consumer = SingleConsumer(["localhost:9092"])
@@ -100,10 +113,35 @@ class SingleConsumer(BaseConsumer):
     def __init__(self, brokers, auto_offset_reset="earliest", partitions=None, **options):
         super(SingleConsumer, self).__init__(brokers, auto_offset_reset=auto_offset_reset, **options)
         settings.apply(self, SETTINGS, locals())
-        self._source = _SingleSource(self, self._tasks, self._assignment)
+        self._subscription = Subscription()
+        self._source = _SingleSource(self, self._tasks, self._assignment, self._subscription)
 
-    def records(self, topic, start=None, until=None):
-        """Return an asynchronous iterator over the topic's Records (Python 3). See ``BaseConsumer.records``.
+    @_AssignableProperty
+    def subscribed(self):
+        """The subscribed topics, sorted. For a pattern subscription, the existing topics that match."""
+        return list(self._subscription.topics)
+
+    @futures.public_coroutine
+    def subscribe(self, topics, start=None):
+        """Replace the topics that calls without a topic read with a list or a compiled regular expression.
+
+        Added topics begin at `start`, and the others continue. No more records of a removed topic are delivered, unless
+        a later call names it. The call waits for nothing; await ``wait_until_ready()`` for the starting offsets.
+
+        :raises ConfigurationError: `topics` or `start` is invalid; the subscription is unchanged
+        :raises UsageError: the consumer has a manual assignment (`partitions`)
+        """
+        _check_start(start)
+        if self.partitions is not None:
+            raise UsageError("a consumer with partitions= cannot subscribe; pass the topic to each call instead")
+        self._source.subscribe(lambda: self._subscribe(topics), start)
+
+    def consume_records(self, topic=None, start=None, max_records=None):
+        """Like ``consume``, but return :class:`~kiel.Record` objects. Without a topic, read any subscribed one."""
+        return super(SingleConsumer, self).consume_records(topic, start, max_records)
+
+    def records(self, topic=None, start=None, until=None):
+        """Return an asynchronous iterator over the Records of a topic, by default of all subscribed ones (Python 3).
 
         :param until: ``SingleConsumer.END`` ends the loop at the ``end_offsets`` as of its first step. A dict
             {partition: offset} ends it before those offsets, and omits other partitions. The next call resumes with
@@ -111,6 +149,7 @@ class SingleConsumer(BaseConsumer):
         """
         if until is None:
             return super(SingleConsumer, self).records(topic, start)
+        settings.check_topic(topic)
         start_call = functools.partial(self._start_call, topic, start, 1, as_records)
         return RecordIterator(self, start_call, StopAtOffsets(self, self._assignment, topic, _check_until(until)))
 
@@ -179,7 +218,7 @@ class SingleConsumer(BaseConsumer):
         raise gen.Return({partition: result.offset for (_, partition), result in found.items() if result is not None})
 
 
-class _SingleSource(StandaloneAssignment):
+class _SingleSource(SubscribedAssignment):
     """Adds `start` and `partitions`."""
 
     _mentioned = frozenset()  # the topics whose ignored `start` has been logged
@@ -199,6 +238,10 @@ class _SingleSource(StandaloneAssignment):
 
     def check_call(self, topic, start):
         _check_start(start)
+        if topic is None:
+            if start is not None:
+                raise ConfigurationError("a call without a topic takes no `start`; pass it to subscribe()")
+            return
         known = len(self._starts)
         super(_SingleSource, self).check_call(topic, start)
         if self.expects_beginning and start is None and len(self._starts) > known and not self._is_positioned(topic):

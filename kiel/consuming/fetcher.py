@@ -405,12 +405,12 @@ class Fetcher(object):
             elif topic not in unknown:
                 self._tell_refusal(topic, error)
             if not self.readers[topic] and (topic in self.gone or not (topic in cluster.topics or error)):
-                self._forget(topic)
+                self.forget(topic)
         self._share_out(self._all())
 
-    def _forget(self, topic):
-        """The topic isn't there any more, and nothing is read of it."""
-        for each in (self.readers, self._topic_ids):
+    def forget(self, topic):
+        """The topic isn't there or isn't wanted any more, and nothing is read of it."""
+        for each in (self.readers, self._topic_ids, self._untils):
             each.pop(topic, None)
         self.gone.discard(topic)
         self.read_counts.forget(topic)

@@ -26,9 +26,9 @@ if False:  # Python 2.7 has no typing module.
 
     from tornado.concurrent import Future  # noqa: F401
 
+    from kiel.consuming.assignment import Assignment  # noqa: F401
     from kiel.consuming.consumer_interface import Consumer  # noqa: F401
     from kiel.consuming.offsets import OffsetAndTimestamp  # noqa: F401
-    from kiel.protocol.consumer_group_describe import Assignment  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
     ListOffsets = Callable[[Dict[TP, int]], Future[Dict[TP, Union[OffsetAndTimestamp, KielError]]]]

@@ -140,6 +140,18 @@ class StandaloneAssignment(PartitionSource):
             assignment.starting.release(readers)
             self.position_later(readers)
 
+    def stop(self, topic):
+        # type: (str) -> None
+        """Drop a topic's partitions, and forget that it was started."""
+        self._drop(topic, list(self._fetcher.readers.get(topic, ())))
+        for each in self.since, self.step_since, self._starts, self._backoff_until, self._next_lookup_at:
+            each.pop(topic, None)  # type: ignore[attr-defined]
+        self.early_seeks.pop(topic, None)
+        self._outdated_steps.pop(topic, None)
+        self._requested.discard(topic)
+        self._unsynced.discard(topic)
+        self.assignment.forget(topic)
+
     def _drop(self, topic, partitions):
         # type: (str, Collection[int]) -> None
         if partitions:
@@ -246,7 +258,8 @@ class StandaloneAssignment(PartitionSource):
 
     def prepare(self, topic, start, deadline):
         # type: (Optional[str], Start, float) -> Optional[Future[None]]
-        assert topic is not None
+        if topic is None:
+            return None
         if topic in self._unsynced:
             self._drop_unsynced(topic)
         if topic not in self.since:

@@ -22,6 +22,7 @@ if False:  # Python 2.7 has no typing module.
 
     from kiel.connection.connection import Connection  # noqa: F401
     from kiel.coordination.context_interface import ManagedClient, ManagedContext, MemberContext  # noqa: F401
+    from kiel.coordination.subscription import Subscription  # noqa: F401
     from kiel.groups.base_state_machine import BaseStateMachine, Event, RequestAction  # noqa: F401
     from kiel.protocol.schema import Request  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
@@ -43,6 +44,12 @@ LEAST_ITERATIONS = 3
 MAX_TIMEOUT_MS = 2**31 - 1
 
 
+def subscribed_topics(subscription):
+    # type: (Subscription) -> Optional[List[str]]
+    """Return the topics as a state machine takes them."""
+    return None if subscription.is_empty else subscription.topics
+
+
 def machine_settings(group, cooperative):
     # type: (ManagedContext, bool) -> Settings
     """Return the state machine's Settings for a ManagedConsumer's GroupContext."""
@@ -50,7 +57,7 @@ def machine_settings(group, cooperative):
     pause = client.rebalance_backoff_ms
     return Settings(
         group=group.name,
-        topics=client.subscribed,
+        topics=subscribed_topics(group.subscription),
         cooperative=cooperative,
         static=client.group_instance_id is not None,
         session_timeout=client.session_timeout_ms / 1000.0,
@@ -91,6 +98,7 @@ class BrokerMember(Member):
             self._client.request_timeout_ms,
             max(1000 * machine.settings.heartbeat_interval, self._session_timeout_ms / 2.0),
         )
+        self._told_topics = machine.settings.topics
         self._changed = futures.Bell()
         self._inbox = collections.deque()  # type: Deque[Event]
         self._is_handling = False
@@ -149,6 +157,11 @@ class BrokerMember(Member):
         return self.machine.is_settled
 
     @property
+    def is_current(self):  # type: ignore[override]
+        # type: () -> bool
+        return self.machine.is_assigned_for(self._group.subscription.topics)
+
+    @property
     def is_rebalancing(self):  # type: ignore[override]
         # type: () -> bool
         return self.machine.state in self.machine.joining_states and self.machine.has_joined
@@ -159,7 +172,7 @@ class BrokerMember(Member):
         return self.machine.state == self.machine.draining_state
 
     @property
-    def group_topics(self):
+    def group_topics(self):  # type: ignore[override]
         # type: () -> List[str]
         """The topics that this member assigns for the whole group."""
         return []
@@ -187,6 +200,20 @@ class BrokerMember(Member):
         # type: () -> None
         """Begin to join the group."""
         self.post(events.Start())
+
+    def _tell_subscription(self, has_other_partitions=False):
+        # type: (bool) -> None
+        """Tell the state machine if the topics have changed. A new pattern waits for all its matches."""
+        subscription = self._group.subscription
+        subscription.update(self._client.cluster)
+        topics = subscribed_topics(subscription)
+        if has_other_partitions or (topics != self._told_topics and not subscription.awaits_listing):
+            self._told_topics = topics
+            self.want(events.SubscriptionChanged(topics))
+
+    def has_departed(self):
+        # type: () -> bool
+        return not (self.machine.is_subscribed or self.machine.owned or self.is_assigned or self._in_flight)
 
     @gen.coroutine
     def leave(self):

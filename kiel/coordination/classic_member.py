@@ -3,7 +3,7 @@ import collections
 
 from tornado import gen
 
-from kiel import clock
+from kiel import clock, escaping
 from kiel.coordination import group_offsets
 from kiel.coordination.broker_member import LANE, BrokerMember, machine_settings, rebalance_timeout_ms
 from kiel.coordination.checked_assignor import CheckedAssignor
@@ -12,11 +12,14 @@ from kiel.exc import AllocationError, BrokerConnectionError, KielError, Protocol
 from kiel.groups import actions, events, verdict
 from kiel.groups.classic.membership import Membership
 from kiel.protocol import errors
+from kiel.protocol.describe_groups import DescribeGroupsRequest, DescribeGroupsResponse
 from kiel.protocol.heartbeat import HeartbeatRequest
 from kiel.protocol.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from kiel.protocol.leave_group import LeaveGroupRequest, MemberIdentity
 from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic
 from kiel.protocol.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
+
+log = escaping.logger(__name__)
 
 # The connection for requests that must not wait behind a JoinGroup
 SIDE_LANE = group_offsets.LANE
@@ -64,9 +67,7 @@ class ClassicMember(BrokerMember):
 
     def metadata_changed(self):
         """Join anew when there are other topics, or the leader's shares don't cover their partitions any more."""
-        subscription, is_leader = self._group.subscription, self.machine.is_leader
-        if subscription.update(self._client.cluster) or (is_leader and self._leader.notice_metadata()):
-            self.want(events.SubscriptionChanged(self._client.subscribed))
+        self._tell_subscription(self.machine.is_leader and self._leader.notice_metadata())
 
     def _error(self, code):
         return errors.exception(code, about="group %s" % self._group.name)
@@ -84,7 +85,33 @@ class ClassicMember(BrokerMember):
     # -- requests
 
     def _join(self, action):
-        self._ask_and_probe(action, self._build_join)
+        if self.instance_id is None or action.member_id:
+            self._ask_and_probe(action, self._build_join)
+        else:
+            self._tasks.spawn(self._join_as_static_member(action, self.machine.coordinator))
+
+    @gen.coroutine
+    def _join_as_static_member(self, action, broker_id):
+        """A returning static member gets its old assignment without a rebalance. If it is outdated, leave first."""
+        try:
+            yield self._connection(broker_id)
+            request = DescribeGroupsRequest(groups=[self._group.name])
+            result = yield self._send(broker_id, request, self._response_timeout_ms, LANE)
+            if isinstance(result, DescribeGroupsResponse):
+                (group,) = result.groups
+                result = self._error(group.error_code) if group.error_code else None
+                outdated = yield self._leader.find_outdated(group, self.instance_id)
+                if outdated is not None and action in self.machine.outstanding:
+                    log.info("group %s: the static assignment is for other topics or partitions", self._group.name)
+                    request = self._build_leave(actions.SendLeave(0, outdated))
+                    result = yield self._send(broker_id, request, self._response_timeout_ms, LANE)
+        except KielError as error:
+            result = error
+        if isinstance(result, KielError) and verdict.word(result) == "retry":
+            self.post(events.Failed(action.attempt, result))
+        elif action in self.machine.outstanding and not self._client.cluster.stopped:
+            # The join reports any other error that matters.
+            self._ask_and_probe(action, self._build_join)
 
     def _build_join(self, action):
         previous, generation = self._previous

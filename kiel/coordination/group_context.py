@@ -12,7 +12,7 @@ from kiel.coordination.group_offsets import GroupOffsets
 from kiel.coordination.group_overrides import CoordinatorOverride
 from kiel.coordination.ownership import Ownership
 from kiel.coordination.stranded_retry_warning import StrandedRetryWarning
-from kiel.exc import DeadlineError, UnknownTopicError, UsageError
+from kiel.exc import DeadlineError, UsageError
 from kiel.log_once import LogOnce
 
 if False:  # Python 2.7 has no typing module.
@@ -28,7 +28,6 @@ if False:  # Python 2.7 has no typing module.
     from kiel.coordination.broker_member import BrokerMember  # noqa: F401
     from kiel.coordination.member_interface import Member  # noqa: F401
     from kiel.coordination.subscription import Subscription  # noqa: F401
-    from kiel.exc import BrokerError  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
     Callback = Callable[[], None]
@@ -77,7 +76,6 @@ class GroupContext(PartitionSource):
         self.last_report = ()  # type: Any  # a new 1-tuple for each reported error
         self._errors = ErrorPacing()
         self._idle_check = RebalanceWaitMonitor(self)
-        self._topic_errors_raised = {}  # type: Dict[str, float]  # {topic: when a call for any topic last raised its error}
         assignment.on_acknowledged.append(self._commit_acknowledged)
 
     def set_up(self, member, callback_seconds, commit_seconds, keeps_offsets_in_zookeeper=False):
@@ -99,6 +97,7 @@ class GroupContext(PartitionSource):
         )
         client.cluster.on_change.append(self._note_topics)
         self._note_topics()
+        self.subscription.on_change.append(self._subscription_changed)
         if not keeps_offsets_in_zookeeper:
             # Offsets in ZooKeeper never expire.
             self.tasks.spawn(self.offsets.refresh.run())
@@ -184,7 +183,26 @@ class GroupContext(PartitionSource):
 
     def _note_topics(self):
         # type: () -> None
-        self.subscription.note(self.client.cluster)
+        self.subscription.update(self.client.cluster)
+
+    def _subscription_changed(self, removed):
+        # type: (Set[str]) -> None
+        self.subscription.note_assigned(self.assignment.fetcher.readers)
+        self.assignment.stop_delivering(self.subscription.covers, removed)
+        self.ownership.withhold()
+        self.member.metadata_changed()
+        # The batch that a rebalance was waiting for may have been given back.
+        self.polling.consider()
+        if self.assignment.processor is not None:
+            self.assignment.processor.subscription_changed()
+        self.release_topics()
+
+    def release_topics(self):
+        # type: () -> None
+        """Discard the state of the removed topics whose partitions have all been revoked."""
+        owned = {topic for topic, _ in self.ownership.tps} if self.subscription.removed else ()
+        for topic in self.subscription.release(owned.__contains__, self.member.group_topics):
+            self.assignment.forget(topic)
 
     def member_changed(self):
         # type: () -> None
@@ -209,7 +227,8 @@ class GroupContext(PartitionSource):
     @property
     def has_assignment(self):
         # type: () -> bool
-        return bool(self.member.is_assigned)
+        subscription = self.subscription
+        return subscription.is_empty or bool(self.member.is_current and not subscription.awaits_metadata)
 
     def connected(self):
         # type: () -> None
@@ -242,7 +261,7 @@ class GroupContext(PartitionSource):
 
     def prepare(self, topic, start, deadline):
         # type: (Optional[str], Start, float) -> Optional[Future[None]]
-        error = self.refusal(topic) if topic is not None and topic in self.client.cluster.topic_errors else None
+        error = None if topic is None else self.subscription.refusal(topic)
         return None if error is None else futures.keep_quiet(self._raise_later(error, deadline))
 
     @gen.coroutine
@@ -255,8 +274,8 @@ class GroupContext(PartitionSource):
         # type: (Optional[str], bool) -> None
         if self._errors.error is not None:
             self.raise_queued_error()
-        if topic is None and (self.client.cluster.topic_errors or self._topic_errors_raised):
-            self._raise_topic_error(float("inf") if has_records else AGAIN_SECONDS)
+        if topic is None:
+            self.subscription.raise_refusal(self.assignment.fetcher.readers, has_records)
         self.polling.looks(topic, has_records)
         # The poll may have restarted a failed member.
         if self._errors.error is not None:
@@ -313,30 +332,6 @@ class GroupContext(PartitionSource):
         error = self._errors.take(clock.now())
         if error is not None:
             raise error
-
-    def refusal(self, topic):
-        # type: (str) -> Optional[BrokerError]
-        """Return the topic's non-retriable metadata error, or None. An unknown topic does not count."""
-        error = self.client.cluster.topic_errors.get(topic)
-        is_ignored = error is None or error.retriable or isinstance(error, UnknownTopicError)
-        return None if is_ignored else error
-
-    def _raise_topic_error(self, seconds):
-        # type: (float) -> None
-        """Raise the metadata error of a subscribed topic, unless it was raised within `seconds`.
-
-        A topic with readers is left out, because these report their own errors.
-        """
-        readers = self.assignment.fetcher.readers
-        now = clock.now()
-        unread = [topic for topic in self.client.cluster.topic_errors if not readers.get(topic)]
-        refusals = {topic: self.refusal(topic) for topic in unread if topic in self.subscription.topics}
-        raised = {topic: when for topic, when in self._topic_errors_raised.items() if refusals.get(topic) is not None}
-        self._topic_errors_raised = raised
-        for topic, error in sorted(refusals.items()):
-            if error is not None and (topic not in raised or now >= raised[topic] + seconds):
-                raised[topic] = now
-                raise error
 
 
 class Polling(object):

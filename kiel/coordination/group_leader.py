@@ -13,10 +13,11 @@ from kiel.exc import AllocationError
 from kiel.protocol.chunked_decoder import finish
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Collection, Dict, Iterable, Iterator, List, Optional  # noqa: F401
+    from typing import Any, Collection, Dict, Iterable, Iterator, List, Optional, Set  # noqa: F401
 
     from kiel.coordination.checked_assignor import CheckedAssignor  # noqa: F401
     from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.protocol.describe_groups import DescribedGroup, DescribedGroupMember  # noqa: F401
     from kiel.protocol.join_group import JoinGroupResponseMember  # noqa: F401
 
     Members = Dict[str, Any]  # {member id: Subscription}
@@ -38,6 +39,7 @@ class GroupLeader(object):
     def __init__(self, group, protocols):
         # type: (GroupContext, Dict[str, CheckedAssignor]) -> None
         self._client = group.client
+        self._subscription = group.subscription
         self._tasks = group.tasks
         self._protocols = protocols
         self._partitions = {}  # type: Dict[str, List[int]]  # {topic: partitions} that the assignment is based on
@@ -51,11 +53,14 @@ class GroupLeader(object):
 
     @gen.coroutine
     def assign(self, protocol_name, members):
-        # type: (str, Iterable[JoinGroupResponseMember]) -> Any
+        # type: (str, Collection[JoinGroupResponseMember]) -> Any
         """Return {member id: encoded assignment} for the members in a JoinGroup response, or raise AllocationError."""
         protocol = self._protocols[protocol_name]
         read = yield futures.in_slices(read_members(protocol, members))
         topics = topics_of(read)
+        if any(each.group_instance_id is not None for each in members):
+            # A static member causes a rebalance when it sees new partitions, which this one may not know yet.
+            yield self._client.cluster.heal()
         yield self._load_metadata(topics)
         partitions = self._snapshot(topics)
         assignments = yield futures.in_slices(share(protocol, read, partitions))
@@ -67,6 +72,30 @@ class GroupLeader(object):
         # type: (str, Iterable[JoinGroupResponseMember]) -> None
         """Track the members' topics while keeping the previous leader's assignment (KIP-814)."""
         self._snapshot(topics_of(finish(read_members(self._protocols[protocol_name], members))))
+
+    @gen.coroutine
+    def find_outdated(self, group, instance_id):
+        # type: (DescribedGroup, str) -> Any
+        """Return the instance's member id if the group's assignment was made for other topics or partitions."""
+        own = [each for each in group.members if each.group_instance_id == instance_id]
+        protocol = self._protocols.get(group.protocol_data)
+        if not own or protocol is None or group.group_state != "Stable":
+            return
+        if set(protocol.read_metadata(own[0].member_metadata, instance_id).topics) != set(self._subscription.topics):
+            raise gen.Return(own[0].member_id)
+        assigned = yield futures.in_slices(read_assignments(protocol, group.members))
+        yield self._load_metadata(assigned)
+        existing = self._client.cluster.topics
+        is_outdated = any(topic in existing and set(existing[topic]) != assigned[topic] for topic in assigned)
+        self._untrack(assigned)
+        raise gen.Return(own[0].member_id if is_outdated else None)
+
+    def _untrack(self, topics):
+        # type: (Iterable[str]) -> None
+        """Drop the metadata of other members' topics. The Subscription releases this member's own."""
+        for topic in topics:
+            if not (self._subscription.covers(topic) or topic in self._subscription.removed):
+                self._client.cluster.forget(topic)
 
     @gen.coroutine
     def _load_metadata(self, topics):
@@ -84,8 +113,7 @@ class GroupLeader(object):
         # type: (Collection[str]) -> Dict[str, List[int]]
         """Track `topics`, and store and return {topic: partitions} for detecting changes."""
         cluster = self._client.cluster
-        for topic in set(self._partitions) - set(topics) - set(self._client.subscribed):
-            cluster.forget(topic)
+        self._untrack(set(self._partitions) - set(topics))
         for topic in topics:
             cluster.track(topic)
         self._partitions = {topic: sorted(cluster.topics.get(topic, ())) for topic in topics}
@@ -118,6 +146,18 @@ def read_members(protocol, members):
         read[each.member_id] = last = told
         yield None
     yield read
+
+
+def read_assignments(protocol, members):
+    # type: (CheckedAssignor, Iterable[DescribedGroupMember]) -> Iterator[Optional[Dict[str, Set[int]]]]
+    """Steps to {topic that any member subscribes to: its assigned partitions}."""
+    assigned = collections.defaultdict(set)  # type: Dict[str, Set[int]]
+    for each in members:
+        given = protocol.read_assignment(each.member_assignment)
+        for topic in protocol.read_metadata(each.member_metadata, each.group_instance_id).topics:
+            assigned[topic].update(given.get(topic, ()))
+        yield None
+    yield assigned
 
 
 def topics_of(members):

@@ -56,8 +56,7 @@ class HeartbeatMember(BrokerMember):
     def metadata_changed(self):
         # type: () -> None
         """Update the subscription and the topic names."""
-        if self._group.subscription.update(self._client.cluster):
-            self.want(events.SubscriptionChanged(self._group.subscription.topics))
+        self._tell_subscription()
         self.want(events.TopicsNamed(dict(self._client.cluster.topic_names)))
 
     def _heartbeat(self, action):
@@ -70,7 +69,7 @@ class HeartbeatMember(BrokerMember):
 
     def _build_leave(self, action):
         # type: (actions.SendLeave) -> Request
-        epoch = STATIC_LEAVE_EPOCH if self.machine.settings.static else LEAVE_EPOCH
+        epoch = STATIC_LEAVE_EPOCH if self.machine.keeps_place else LEAVE_EPOCH
         return self._build_heartbeat(actions.SendGroupHeartbeat(action.attempt, action.member_id, epoch, None, None))
 
     def read(self, response):

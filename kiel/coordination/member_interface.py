@@ -2,7 +2,7 @@
 from kiel.cluster import coordinator
 
 if False:  # for type checkers alone: Python 2.7 has no such module
-    from typing import Any, Dict, FrozenSet, Optional, Tuple  # noqa: F401
+    from typing import Any, Dict, FrozenSet, Optional, Sequence, Tuple  # noqa: F401
 
     from kiel.coordination.group_offsets import CommitGeneration  # noqa: F401
 
@@ -22,6 +22,7 @@ class Member(object):
     - ``in_doubt``: withheld partitions that may have been reassigned without notice
     - ``is_session_valid``: false as soon as the session may have expired, even before the member's timer notices
     - ``is_assigned``: whether the assignment is known
+    - ``is_current``: whether that assignment was made for the current subscription
     - ``is_rebalancing``: whether it is a healthy member that waits for its next assignment
     - ``awaits_application``: whether the member is waiting for the application to finish its batches
 
@@ -29,12 +30,13 @@ class Member(object):
     """
 
     coordinator_id = None  # type: Optional[int]
+    group_topics = ()  # type: Sequence[str]  # the topics that this member assigns for the whole group
     member_id = u""
     instance_id = None  # type: Optional[str]
     commit_generation = None  # type: Optional[CommitGeneration]
     withheld = in_doubt = frozenset()  # type: TPs
     is_assigned = is_rebalancing = awaits_application = has_epochs = False
-    is_session_valid = True
+    is_session_valid = is_current = True
 
     # One attempt to find the coordinator. A GroupContext replaces it, to include an override of that step.
     look_up = staticmethod(coordinator.find)  # type: Any
@@ -43,6 +45,15 @@ class Member(object):
         # type: (Optional[int]) -> bool
         """Use this coordinator, or with None look it up again. Returns False if the member cannot change it."""
         return broker_id == self.coordinator_id
+
+    def metadata_changed(self):
+        # type: () -> None
+        """Apply a possible change in the subscription or in its topics."""
+
+    def has_departed(self):
+        # type: () -> bool
+        """Whether an unsubscribed member has revoked its partitions and told its group."""
+        raise NotImplementedError
 
     def stop(self):
         # type: () -> None

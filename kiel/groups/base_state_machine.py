@@ -13,7 +13,7 @@ from kiel.groups.actions import Note, Revoke, Tell, Warn
 from kiel.protocol import errors
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Callable, Dict, FrozenSet, List, Optional, Tuple, TypeVar, Union  # noqa: F401
+    from typing import Callable, Collection, Dict, FrozenSet, List, Optional, Tuple, TypeVar, Union  # noqa: F401
 
     from kiel.groups import events  # noqa: F401
     from kiel.groups.actions import (  # noqa: F401
@@ -57,7 +57,7 @@ class BaseStateMachine(object):
 
     ``coordinator`` is a broker id or None. ``generation`` is -1 outside the group. ``owned`` is a set of
     (topic, partition), and ``is_in_doubt`` is true while the session may have expired. ``error`` is the last error
-    raised to the application.
+    raised to the application. Unless it ``is_subscribed``, a member stays outside its group, as after a poll timeout.
 
     A subclass supplies ``transitions``, {(state, trigger): next state}, and the other class attributes.
     """
@@ -82,7 +82,9 @@ class BaseStateMachine(object):
         self.heartbeat_answered_at = None  # type: Optional[float]
         self.error = None  # type: Optional[Exception]
         self.now = float("-inf")
-        self._topics = frozenset(settings.topics)
+        self.is_subscribed = settings.topics is not None
+        self._topics = frozenset(settings.topics or ())
+        self._has_resubscribed = False  # since it left its group, so it joins without waiting for a poll
         # Consecutive failed attempts, and those of them that count towards max_retries
         self._tries = 0
         self._failures = 0
@@ -136,6 +138,12 @@ class BaseStateMachine(object):
         # type: (float) -> bool
         """Whether the coordinator has responded recently enough that it cannot have expired the session."""
         return now < self._renewed_until
+
+    @property
+    def keeps_place(self):
+        # type: () -> bool
+        """Whether the coordinator keeps the member's partitions for its return (KIP-345)."""
+        return bool(self.settings.static and self.is_subscribed)
 
     @property
     def is_settled(self):
@@ -228,12 +236,45 @@ class BaseStateMachine(object):
     def _start(self, event):
         # type: (events.Start) -> None
         self._application_took(event)
-        self._move("start")
+        if self.is_subscribed:
+            self._move("start")
+
+    def _subscription_changed(self, event):
+        # type: (events.SubscriptionChanged) -> None
+        was_subscribed = self.is_subscribed
+        self.is_subscribed = event.topics is not None
+        self._topics = frozenset(event.topics or ())
+        if not self.is_subscribed:
+            self._departure = self._departure or self.triggers.poll_timeout
+        elif not was_subscribed:
+            self._has_resubscribed = self.state not in ("idle", "failed")
+            if self._poll_deadline is not None:
+                self._poll_deadline = self.now + self.settings.max_poll_interval
+            if self.state == "idle":
+                self._move("start")
+        if self.is_subscribed and self.state == "failed":
+            # The error may have concerned a removed topic.
+            self._move(self.triggers.poll)
+
+    def is_assigned_for(self, topics):
+        # type: (Collection[str]) -> bool
+        """Whether the member has an assignment that was made for these topics."""
+        return self.is_settled and self._topics == frozenset(topics) and self._is_assignment_current()
+
+    def _is_assignment_current(self):
+        # type: () -> bool
+        raise NotImplementedError
+
+    def _may_rejoin(self):
+        # type: () -> bool
+        may_rejoin = self.is_subscribed and (self._is_polling() or self._has_resubscribed)
+        self._has_resubscribed = False
+        return may_rejoin
 
     def _application_back(self, event):
         # type: (events.ApplicationBack) -> None
         self._poll_deadline = None
-        if (self.state, self.triggers.poll) in self.transitions:
+        if (self.state, self.triggers.poll) in self.transitions and self.is_subscribed:
             self._move(self.triggers.poll)
             if self.state == "fenced":
                 self._actions.append(Tell(self.error))

@@ -18,7 +18,8 @@ def _event(name, fields="", defaults=()):
 # What the application and the client want
 Start = _event("Start")
 Leave = _event("Leave")  # for good, from whatever state
-SubscriptionChanged = _event("SubscriptionChanged", "topics")  # all topics now; also when only their partitions changed
+# All topics now, or None without a subscription; also when only their partitions changed
+SubscriptionChanged = _event("SubscriptionChanged", "topics")
 TopicsNamed = _event("TopicsNamed", "names")  # {topic id: name} from the latest metadata
 ApplicationBack = _event("ApplicationBack")  # a call for the next batch has come, and no batch is in its hands
 ApplicationIdle = _event("ApplicationIdle")  # it makes no call, but has nothing unfinished either

@@ -175,9 +175,14 @@ class BaseRunner:
         delay = None if is_final else self._context.retries.next_delay(task.partition.delay)
         self._failure_policy.begin(task, error, delay)
 
+    @property
+    def is_caller(self) -> bool:
+        """Whether a callback is calling that a revocation would wait for."""
+        return self._handlers.is_caller or self._failure_policy.is_caller
+
     def until_closed(self, close: Callable[[], asyncio.Future[None]]) -> asyncio.Future[None]:
         """Call `close`, and return its Future. A callback that close() waits for gets a completed one instead."""
-        is_awaited = self._handlers.is_caller or self._failure_policy.is_caller
+        is_awaited = self.is_caller
         closing = close()
         if not is_awaited:
             return closing

@@ -13,7 +13,7 @@ from kiel.processing.committer import Committer, TransactionalCommitter
 from kiel.processing.context import GroupProcessingContext
 from kiel.processing.output_records import to_messages, with_schema_ids
 from kiel.processing.partition_state import PartitionState, Task
-from kiel.processing.rebalance_listener import TOPIC_CHANGED, RebalanceListener
+from kiel.processing.rebalance_listener import LOST, TOPIC_CHANGED, RebalanceListener
 from kiel.processing.record_feeder import RETRY_SECONDS, RecordFeeder
 from kiel.processing.retry_consumer import RetryConsumer
 from kiel.processing.transactional_output import Outbox, TransactionalOutput
@@ -171,6 +171,11 @@ class ConsumerGroupRunner(BaseRunner):
         self.feeder.resume_ready()
         if self._tracker.has_changes:
             self._committer.wake()
+
+    def forget(self, topic: str) -> None:
+        """Discard the state of an unsubscribed topic. A lost partition of it may still be tracked."""
+        self.rebalancer.abandon(self._tracker.of([tp for tp in self._context.sources if tp[0] == topic]), LOST)
+        self._retry_consumer.forget(self._context.forget(topic))
 
     def partitions_resumed(self) -> None:
         self._context.reopen()

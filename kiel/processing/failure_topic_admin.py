@@ -164,6 +164,13 @@ class FailureTopicAdmin:
         """Make the next ``prepare`` check the topic again, because it may have been deleted."""
         self._known.pop(name, None)
 
+    def release(self, names: Iterable[str]) -> None:
+        """Stop following these topics, whose source is no longer subscribed."""
+        for name in names:
+            self.forget(name)
+            if self._admin.cluster is not None:
+                self._admin.cluster.forget(name)
+
     async def prepare(self, specs: List[TopicSpec]) -> None:
         """Create the missing topics, each with its source's partition count and replication factor.
 

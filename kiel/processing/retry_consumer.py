@@ -6,7 +6,7 @@ import asyncio
 import itertools
 import operator
 import time
-from typing import TYPE_CHECKING, Callable, Collection, Dict, List, Mapping, Optional, Set, Tuple
+from typing import TYPE_CHECKING, Callable, Collection, Dict, Iterable, List, Mapping, Optional, Set, Tuple
 
 from tornado.ioloop import IOLoop
 
@@ -221,6 +221,7 @@ class RetryConsumer:
         self._due.drop(gone)
         for tp in gone:
             del self._due_times[tp]
+            self._group.offsets.refresh.forget([tp])
             self._scans.pop(tp, None)
         for tp in tps:
             # The feeder may be reading it.
@@ -228,6 +229,12 @@ class RetryConsumer:
         # Another member may now commit valid offsets.
         self._recreated = {tp: source for tp, source in self._recreated.items() if source not in tps}
         futures.resolve(self._scanned, None)
+
+    def forget(self, names: Iterable[str]) -> None:
+        """Stop reading the retry topics of an unsubscribed topic."""
+        for name in self._reading.keys() & names:
+            self._reading.pop(name).cancel()
+            self._reader.forget(name)
 
     # -- records
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 from typing import (
     TYPE_CHECKING,
     Callable,
+    Collection,
     Dict,
     Hashable,
     Iterable,
@@ -148,9 +149,8 @@ class RetryTopics:
         # {source topic: {name: delay}}, including the replay topic and former delays
         self._candidates: Dict[str, Dict[str, int]] = {}
 
-    def check_names(self, delays: Iterable[int] = ()) -> None:
+    def check_names(self, topics: Collection[str], delays: Iterable[int] = ()) -> None:
         """Raise ConfigurationError if source topics would share a retry topic, for a configured delay or `delays`."""
-        topics = self._subscribed()
         used = {*self._delays, *delays}
         check_distinct((self._names.retry(topic, delay), topic) for topic in topics for delay in used)
 
@@ -176,11 +176,15 @@ class RetryTopics:
         await admin.prepare(specs)
         delays = {name: delay for topic in highest for name, delay in self._candidates[topic].items()}
         counts = await admin.find(delays, {spec.name: spec.partitions for spec in specs})
-        self.check_names(delays[name] for name in counts)
+        self.check_names(self._subscribed(), (delays[name] for name in counts))
         return {
             topic: {name: (delay, counts[name]) for name, delay in self._candidates[topic].items() if name in counts}
             for topic in highest
         }
+
+    def forget(self, topic: str) -> List[str]:
+        """Forget an unsubscribed topic, and return the names of its retry topics."""
+        return list(self._candidates.pop(topic, ()))
 
     def next_delay(self, delay: int) -> Optional[int]:
         """Return the next longer delay, or None if `delay` was the last."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import collections
 import math
 import time
-from typing import TYPE_CHECKING, Any, Awaitable, Callable, Deque, Dict, List, Optional
+from typing import TYPE_CHECKING, Any, Awaitable, Callable, Collection, Deque, Dict, List, Optional
 
 from kiel import awaitable_results, callback_errors, clock, constants, escaping
 from kiel.consuming.deserializer_holds import (
@@ -95,6 +95,14 @@ class DeserializingBuffer:
         for each in slices:
             each.restore_raw_values()
         return slices
+
+    def remove(self, topics: Collection[str]) -> List[RecordSlice]:
+        """Remove and return the records of these topics."""
+        removed = [each for each in self.ready if each.acquisition.tp.topic in topics]
+        removed += [each.take(len(each.records)) for each in self._raw if each.records.acquisition.tp.topic in topics]
+        self.ready = collections.deque(each for each in self.ready if each.acquisition.tp.topic not in topics)
+        self._raw = [each for each in self._raw if each.records]
+        return removed
 
     @property
     def is_working(self) -> bool:

@@ -16,7 +16,7 @@ from kiel.coordination.error_pacing import ErrorPacing
 from kiel.exc import BrokerError, ConfigurationError, DecompressionLimitError, ProtocolError
 from kiel.log_once import INTERVAL_SECONDS, LogOnce
 from kiel.share.delivery_limit import DeliveryLimit
-from kiel.share.lock_tracker import FAILED, HELD, OUTCOMES, Acks, Acquisition, LockTracker, SharePartition
+from kiel.share.lock_tracker import FAILED, HELD, OUTCOMES, RELEASE, Acks, Acquisition, LockTracker, SharePartition
 from kiel.share.record_decoder import RecordSlice, ShareRecordDecoder
 from kiel.share.session import ShareSession
 from kiel.share.session_handler import ShareSessionHandler
@@ -67,7 +67,8 @@ class Receiver(Protocol):
 class ShareFetcher:
     receiver: Receiver
 
-    def __init__(self, client: ShareConsumer, tasks: BackgroundTasks) -> None:
+    def __init__(self, client: ShareConsumer, tasks: BackgroundTasks, is_subscribed: Callable[[str], bool]) -> None:
+        self._is_subscribed = is_subscribed
         self.client = client
         self.tasks = tasks
         self.member_id = ""
@@ -246,9 +247,10 @@ class ShareFetcher:
             self._failures.pop(tp[:2], None)
 
     def fetched(self, tp: SharePartition, size: int) -> None:
-        counts = self.consumed[tp[:2]]
-        counts["bytes"] += size
-        counts["fetches"] += 1
+        if self._is_subscribed(tp.topic):
+            counts = self.consumed[tp[:2]]
+            counts["bytes"] += size
+            counts["fetches"] += 1
 
     def receive(self, decoders: List[ShareRecordDecoder]) -> None:
         """A link has finished its request."""
@@ -262,8 +264,19 @@ class ShareFetcher:
             self._delay((error.topic, error.partition))
             self.reroute()
             self.report(error)
-        self.receiver.receive(slices)
+        for each in slices:
+            if not self._is_subscribed(each.acquisition.tp.topic):
+                each.acknowledge(RELEASE)
+        self.receiver.receive([each for each in slices if self._is_subscribed(each.acquisition.tp.topic)])
         self.wake()
+
+    def forget(self, topic: str) -> None:
+        """Discard the counts of an unsubscribed topic."""
+        for counts in self.consumed, self._failures:
+            for tp in [tp for tp in counts if tp[0] == topic]:
+                del counts[tp]
+        self._fetched_bytes.pop(topic, None)
+        self._acquired_bytes.pop(topic, None)
 
     def _check_overfetch(self, decoder: ShareRecordDecoder) -> None:
         topic = decoder.tp.topic

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Callable, FrozenSet
 
+from kiel.coordination.broker_member import subscribed_topics
 from kiel.coordination.heartbeat_member import HeartbeatMember
 from kiel.exc import ConfigurationError, UnknownTopicError, UnsupportedVersionError
 from kiel.groups.base_state_machine import Settings
@@ -81,7 +82,7 @@ class ShareContext:
         self._was_in_doubt = False
         settings = Settings(
             group=self.name,
-            topics=subscription.topics,
+            topics=subscribed_topics(subscription),
             cooperative=True,
             static=False,
             session_timeout=SESSION_SECONDS,
@@ -119,7 +120,8 @@ class ShareContext:
         self._was_in_doubt = self.member.machine.is_in_doubt
         ids = self.client.cluster.topic_ids
         # A recreated topic has no share state until the coordinator assigns it under its new id.
-        current = [SharePartition(*tp, ids[tp[0]]) for tp in assigned if ids.get(tp[0]) in self.member.topic_ids]
+        subscribed = [tp for tp in assigned if self.subscription.covers(tp[0])]
+        current = [SharePartition(*tp, ids[tp[0]]) for tp in subscribed if ids.get(tp[0]) in self.member.topic_ids]
         self._fetcher.assign(frozenset(() if self._was_in_doubt else current))
 
     def member_changed(self) -> None:

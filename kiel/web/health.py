@@ -134,6 +134,8 @@ def _blocking_problems(health: Dict[str, Any]) -> List[Problem]:
 def _member_problems(consumer: Member, stuck_ms: float) -> Iterable[Problem]:
     health = consumer.health()
     age_ms = health.get("heartbeat_age_ms")
+    if not internal_api.has_subscription(consumer):
+        return
     if not (health["is_member"] or internal_api.is_rebalancing(consumer)):
         yield Problem("not a member of group %s (state: %s)" % (consumer.group_name, health["state"]))
         # After max_poll_interval_ms a hung consumer leaves its group, and has no partitions left that could stall.

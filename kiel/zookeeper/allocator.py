@@ -107,6 +107,7 @@ class PartitionAllocator(object):
         self._seed_source, self._seed_counts = {}, {}  # the argument of start(), and its last partition counts
         self._running = None
         self._is_stale = True  # whether ZooKeeper may have something new
+        self._is_current = False  # whether ``places`` was computed from the current topics and partitions
         self._has_missed = False  # whether a partition couldn't be taken for want of an answer
         self._is_stopping = self._is_ready = False
         self._failure = None
@@ -324,6 +325,7 @@ class PartitionAllocator(object):
 
     def _look_again(self):
         self._is_stale = True
+        self._is_current = False
         self._bell.ring()
 
     def _session_changed(self):
@@ -407,6 +409,7 @@ class PartitionAllocator(object):
         shared = yield futures.in_slices(shares.share_out(self.allocator_fn, members, self._shared_set.tps))
         if session_id == self.link.session_id and self.link.session.state != "lost":
             self._allocated = self.partitions
+            self._is_current = not self._is_stale
             self._take_share(frozenset(shared.get(self.consumer_name, ())))
 
     def _take_share(self, tps):

@@ -19,6 +19,10 @@ def locked_count(consumer):
     return sum(each["records"] for topic in consumer.health()["locks"].values() for each in topic.values())
 
 
+def running_count(consumer):
+    return consumer.health()["processing"]["running"]
+
+
 def fail(record):
     raise ValueError("bad job")
 
@@ -218,7 +222,7 @@ async def test_job_of_a_recreated_topic_that_arrives_while_process_ends_is_relea
     await queue.put([1000])
     proxy, consumer = await queue.proxied()
     processing = consumer.process(lambda record: asyncio.sleep(record.value))
-    await until(lambda: locked_count(consumer))
+    await until(lambda: running_count(consumer))
     old_id = consumer.cluster.topic_ids[queue.topic]
 
     async def cancel_during_fetch(request, forward):
@@ -242,7 +246,7 @@ async def test_close_drains_handlers_and_releases_records_that_time_out(queue, l
     await queue.put([2, 1000, 3])
     consumer = await queue.consumer()
     processing = consumer.process(lambda record: asyncio.sleep(record.value), concurrency=2)
-    await until(lambda: locked_count(consumer) == 2)
+    await until(lambda: running_count(consumer) == 2)
     await asyncio.gather(consumer.close(timeout_ms=10000), processing)
     assert await collect(await queue.consumer(), 2) == [(3, 1), (1000, 2)]
     logbook.expect("cancelling 1 running handlers")
@@ -302,12 +306,14 @@ async def test_shutdown_waits_for_the_delivered_batch(queue):
     await queue.put(range(2))
     consumer = await queue.consumer()
 
+    batches = []
+
     async def work():
         while True:
-            await next_batch(consumer, 1)
+            batches.append(await next_batch(consumer, 1))
             await asyncio.sleep(0.5)
 
-    await kiel.run_until_stopped(consumer, work(), until(lambda: locked_count(consumer)))
+    await kiel.run_until_stopped(consumer, work(), until(lambda: batches))
     assert await collect(await queue.consumer(), 1) == [(1, 1)]
 
 

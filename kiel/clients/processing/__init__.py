@@ -12,6 +12,7 @@ from kiel.clients.processing.retry_topic_reader import RetryTopicReader
 from kiel.clients.producer import Producer
 from kiel.clients.record_serialization import serialized, to_json
 from kiel.consuming.assignment import Processor
+from kiel.coordination import subscription
 from kiel.coordination.transaction_input import TransactionInput
 from kiel.exc import (
     BrokerConnectionError,
@@ -26,7 +27,7 @@ from kiel.exc import (
 from kiel.processing.base_runner import INITIAL_HEALTH
 from kiel.processing.callback_results import resolve
 from kiel.processing.consumer_group_runner import ConsumerGroupRunner, wait_or_close
-from kiel.processing.context import GroupProcessingContext
+from kiel.processing.context import GroupProcessingContext, ProcessingContext
 from kiel.processing.dead_letters import DeadLetters
 from kiel.processing.failure_producer import FailureProducer
 from kiel.processing.options import Options
@@ -115,6 +116,47 @@ def _is_retriable(error: KielError) -> bool:
     return isinstance(error, (BrokerConnectionError, DeadlineError, UncertainError)) and not error.permanent
 
 
+class Preparation:
+    """Runs the `step` that creates and checks the failure topics: at the start, and after subscription changes."""
+
+    def __init__(self, consumer: GroupClient, context: ProcessingContext, step: Callable[[], Awaitable[Any]]) -> None:
+        self._consumer = consumer
+        self._context = context
+        self._step = step
+        self._is_outdated = False
+        self._is_running = False
+        self._repeating: Optional[asyncio.Future[None]] = None
+
+    def check(self, topics: Any) -> None:
+        _, listed = subscription.parse(topics)
+        self._context.check_names(sorted(listed))
+
+    async def start(self) -> None:
+        self._is_running = True
+        self._is_outdated = True
+        while self._is_outdated and not self._consumer.closing:
+            self._is_outdated = False
+            await unless_closed(self._consumer, with_retries(self._consumer, self._context.topics, self._step))
+        self._is_running = False
+
+    def repeat(self) -> None:
+        """Run the step again in the background. An error ends process(), as it does at the start."""
+        self._is_outdated = True
+        if not self._is_running:
+            self._is_running = True
+            self._repeating = asyncio.ensure_future(self.start())
+            self._repeating.add_done_callback(self._repeated)
+
+    def _repeated(self, job: asyncio.Future[None]) -> None:
+        error = None if job.cancelled() else job.exception()
+        if error is not None and not self._consumer.closing:
+            self._context.stop(error)
+
+    def cancel(self) -> None:
+        if self._repeating is not None:
+            self._repeating.cancel()
+
+
 def metrics_of(health: Dict[str, Any]) -> Dict[str, Any]:
     """Return the part of ``metrics()["processing"]`` that derives from the status."""
     partitions = {
@@ -150,6 +192,7 @@ class Processing(Processor):
         self._handler = handler
         self._options = chosen
         self._runner: Optional[ConsumerGroupRunner] = None
+        self._preparation: Optional[Preparation] = None
         self._is_ready = False  # for rebalances; `_connect` passes on any earlier assignment
 
     def _serialize(self, output: Message) -> Message:
@@ -174,7 +217,7 @@ class Processing(Processor):
             transactions = TransactionalOutput(self._send_offsets, self._serialize)
         durations = internal_api.durations(consumer)
         context = GroupProcessingContext(consumer, options, topics, durations, self._group, transactions is not None)
-        dead_letters = context.dead_letters
+        self._preparation = Preparation(consumer, context, lambda: self._prepare(topics, context.dead_letters))
         self._group.subscription.exclude(options.names.is_excluded)
         reader = RetryTopicReader(**client_settings)
         runner = ConsumerGroupRunner(context, self._handler, self._take, reader, transactions)
@@ -183,10 +226,10 @@ class Processing(Processor):
         assignment.on_start.append(runner.feeder.started)
         assignment.on_topic_recreated.append(runner.rebalancer.topic_recreated)
         try:
-            context.retries.check_names()
+            context.retries.check_names(consumer.subscribed)
             # Output derived from aborted input would break exactly-once processing.
             assignment.fetcher.set_read_committed(transactions is not None)
-            await unless_closed(consumer, with_retries(consumer, topics, lambda: self._prepare(topics, dead_letters)))
+            await self._preparation.start()
             if not consumer.closing:
                 await runner.run(lambda: self._connect(topics))
         except ClosedError:
@@ -197,6 +240,7 @@ class Processing(Processor):
             assignment.on_start.remove(runner.feeder.started)
             assignment.on_topic_recreated.remove(runner.rebalancer.topic_recreated)
             assignment.processor = None
+            self._preparation.cancel()
             if not consumer.closing:
                 assignment.fetcher.set_read_committed(False)
             await topics.close()
@@ -242,6 +286,23 @@ class Processing(Processor):
     def partitions_resumed(self) -> None:
         if self._runner is not None:
             self._runner.partitions_resumed()
+
+    def check_topics(self, topics: Any) -> None:
+        """Raise ConfigurationError if process() could not handle this subscription."""
+        if self._preparation is not None:
+            self._preparation.check(topics)
+
+    def subscription_changed(self) -> None:
+        if self._preparation is not None:
+            self._preparation.repeat()
+
+    def forget(self, topic: str) -> None:
+        if self._runner is not None:
+            self._runner.forget(topic)
+
+    @property
+    def is_caller(self) -> bool:
+        return self._runner is not None and self._runner.is_caller
 
     def until_closed(self, close: Callable[[], asyncio.Future[None]]) -> asyncio.Future[None]:
         """Call `close`, and return what its caller may wait for."""

@@ -71,3 +71,9 @@ class RetryTopicReader(BaseConsumer):
     def unassign(self, tps: Iterable[TP]) -> None:
         """Stop reading these partitions."""
         self._assignment.drop(tps)
+
+    def forget(self, topic: str) -> None:
+        """Discard the state and the metadata of a topic that has no assigned partitions."""
+        self._fetcher.paused.resume(topic, None, ())
+        self._assignment.forget(topic)
+        self.cluster.forget(topic)

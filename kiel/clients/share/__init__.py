@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import collections
 import functools
-from typing import TYPE_CHECKING, Any, Callable, Counter, Dict, List, Optional, Sequence, Tuple, Union
+from typing import TYPE_CHECKING, Any, Callable, Counter, Dict, List, Optional, Sequence, Set, Tuple, Union
 
 from tornado import gen
 
@@ -16,6 +16,7 @@ from kiel.clients.record_serialization import from_json
 from kiel.clients.serde_arguments import check_deserializer
 from kiel.clients.share import unsupported_settings
 from kiel.clients.share.readiness import ShareReadiness
+from kiel.clients.subscriber import Subscriber, until_departed
 from kiel.cluster import coordinator
 from kiel.consuming.consume_call import closed_error
 from kiel.consuming.deserializer_holds import DeserializerHolds, marks_default_on_error
@@ -43,13 +44,19 @@ __all__ = ["ShareConsumer", "ShareRecord"]
 log = escaping.logger(__name__)
 
 
-class ShareConsumer(Client):
+def _check_list(topics: Any) -> Any:
+    if not isinstance(topics, (list, tuple, set, frozenset)) or not topics:
+        raise ConfigurationError("topics must be a non-empty list of names; share groups do not support patterns")
+    return topics
+
+
+class ShareConsumer(Subscriber, Client):
     """A worker in a share group. Members read the same partitions, and acknowledge each record individually.
 
     Requires Python 3.8 or later, and Kafka 4.2; ``connect()`` raises UnsupportedVersionError on older brokers.
 
     :param group: the share group's id, which no consumer group may have
-    :param topics: a list of topics
+    :param topics: a list of topics, which ``subscribe`` can change
     :param deserializer: as for :class:`~kiel.clients.consumer.BaseConsumer`; the default parses JSON
     :param max_records: the maximum number of records to acquire at a time
     :param on_error: how ``consume`` handles a record that cannot be deserialized. "skip" rejects it. "raise" releases
@@ -73,7 +80,7 @@ class ShareConsumer(Client):
         self,
         brokers: Union[str, Sequence[str]],
         group: str,
-        topics: Sequence[str],
+        topics: Optional[Sequence[str]] = None,
         deserializer: Optional[Callable[[bytes], Any]] = None,
         max_records: int = 500,
         on_error: Union[str, Callable[..., Any]] = "skip",
@@ -88,9 +95,7 @@ class ShareConsumer(Client):
         unsupported_settings.refuse_consumer_group_settings(client_settings)
         super().__init__(brokers, **client_settings)
         self.group_name: str = settings.identifier("group", group)
-        if not isinstance(topics, (list, tuple, set, frozenset)) or not topics:
-            raise ConfigurationError("topics must be a non-empty list of names; share groups do not support patterns")
-        self._subscription = Subscription(topics)
+        self._subscription = Subscription(topics if topics is None else _check_list(topics))
         self.deserializer = check_deserializer("deserializer", deserializer) or from_json
         self.key_deserializer = check_deserializer("key_deserializer", key_deserializer)
         self.max_records: int = settings.whole("max_records", max_records, 1, unsupported_settings.MAX_RECORDS)
@@ -101,7 +106,7 @@ class ShareConsumer(Client):
         self.rack = None if rack is None else settings.text("rack", rack)
         self.max_decompressed_bytes = settings.whole("max_decompressed_bytes", max_decompressed_bytes, 1)
         self.skipped: Counter[str] = collections.Counter()
-        self._fetcher = ShareFetcher(self, self._tasks)
+        self._fetcher = ShareFetcher(self, self._tasks, self._subscription.covers)
         self._holds = DeserializerHolds(self, self._tasks, None)
         self._fetcher.receiver = ShareBatchDelivery(self._fetcher, self._holds)
         self._delivery = self._fetcher.receiver
@@ -127,6 +132,28 @@ class ShareConsumer(Client):
             found.setdefault(topic, []).append(partition)
         return found
 
+    def _check_topics(self, topics: Any) -> None:
+        _check_list(topics)
+        if self._processing is not None:
+            self._processing.check_topics(topics)
+
+    def _subscription_changed(self, removed: Set[str]) -> None:
+        self._group.metadata_changed()
+        self._delivery.release_topics(removed)
+        if self._processing is not None:
+            self._processing.subscription_changed(removed)
+        # Acknowledgements name their topic by its id, so they need no metadata.
+        for topic in self._subscription.release(lambda _: False):
+            self._fetcher.forget(topic)
+            self.skipped.pop(topic, None)
+            self._durations.forget(HANDLER, topic)
+
+    @gen.coroutine
+    def _departure(self) -> Any:
+        """Leaving waits for no handler, because locks outlast the membership."""
+        if self._has_started:
+            yield until_departed(self, self._subscription, self._tasks, lambda: self._group.member)
+
     # -- connecting and closing
 
     def _before_first_metadata(self) -> None:
@@ -143,7 +170,9 @@ class ShareConsumer(Client):
         self._tasks.spawn(self._subscription.look_for_missing(self, self._tasks, list))
         self._tasks.spawn(self._fetcher.limit.follow())
         self._has_started = True
+        self._subscription.on_change.append(self._subscription_changed)
         self._group.member.start()
+        self._group.metadata_changed()
 
     def wait_until_ready(self) -> asyncio.Future[None]:
         """Wait until the consumer has its assignment, and has fetched from each assigned partition.

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from typing import TYPE_CHECKING, Any, Callable, Dict, Optional
+from typing import TYPE_CHECKING, Any, Callable, Dict, Optional, Set
 
 from kiel import futures
 from kiel.clients import internal_api
 from kiel.clients.group import GroupConsumer
-from kiel.clients.processing import failure_topics, metrics_of, unless_closed, with_retries
+from kiel.clients.processing import Preparation, failure_topics, metrics_of
 from kiel.clients.share.unsupported_settings import UNSUPPORTED_OPTIONS
 from kiel.consuming.deserializer_holds import DeserializerHolds
 from kiel.exc import UnknownSettingError
@@ -56,6 +56,7 @@ class ShareProcessing:
         self._options = _validate(self._consumer, arguments)
         self._handler = options.check_handler(handler, self._options.executor)
         self._runner: Optional[ShareGroupRunner] = None
+        self._preparation: Optional[Preparation] = None
 
     async def run(self, client_settings: Dict[str, Any]) -> None:
         """Process records until the consumer closes or a fatal error is raised."""
@@ -64,11 +65,13 @@ class ShareProcessing:
         tracker = ShareRecordTracker(self._options, self._fetcher)
         durations = internal_api.durations(consumer)
         context = ProcessingContext(consumer, self._options, topics, durations, self._holds, tracker)
+        self._preparation = Preparation(consumer, context, lambda: self._prepare(context))
         try:
-            await unless_closed(consumer, with_retries(consumer, topics, lambda: self._prepare(context)))
+            await self._preparation.start()
             if not consumer.closing:
                 await self._run(context)
         finally:
+            self._preparation.cancel()
             await topics.close()
 
     async def _prepare(self, context: ProcessingContext) -> None:
@@ -96,6 +99,17 @@ class ShareProcessing:
     def drain(self, handler_deadline: float, deadline: float) -> asyncio.Future[None]:
         """Stop processing. Return a Future that resolves when every record is acknowledged or released."""
         return futures.resolved(None) if self._runner is None else self._runner.drain(handler_deadline, deadline)
+
+    def check_topics(self, topics: Any) -> None:
+        """Raise ConfigurationError if process() could not handle this subscription."""
+        if self._preparation is not None:
+            self._preparation.check(topics)
+
+    def subscription_changed(self, removed: Set[str]) -> None:
+        if self._preparation is not None:
+            self._preparation.repeat()
+        if self._runner is not None:
+            self._runner.release_topics(removed)
 
     def until_closed(self, close: Callable[[], asyncio.Future[None]]) -> asyncio.Future[None]:
         """Call `close`, and return what its caller may wait for."""

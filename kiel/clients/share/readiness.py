@@ -32,9 +32,11 @@ class ShareReadiness(Readiness):
         topics = group.subscription.topics
         # Every member gets a partition, but only once the coordinator has initialized the share state of its topic.
         expects_partitions = any(topic in self._consumer.cluster.topics for topic in topics)
-        if (topics and not group.member.is_assigned) or (expects_partitions and not group.assigned):
+        assigned = {tp for tp in group.assigned if group.subscription.covers(tp[0])}
+        is_current = group.member.is_current and not group.subscription.awaits_metadata
+        if (topics and not is_current) or (expects_partitions and not assigned):
             return "its assignment in share group %s" % group.name
-        unfetched = group.assigned.difference(tp[:2] for tp in self._fetcher.started)
+        unfetched = assigned.difference(tp[:2] for tp in self._fetcher.started)
         return "the first fetch from %s[%d]" % min(unfetched) if unfetched else None
 
     def _history(self) -> Any:

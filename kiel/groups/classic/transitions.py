@@ -97,7 +97,7 @@ TRANSITIONS = {
     ("withdrawing", "rebalance"): "withdrawing",
     ("withdrawing", "lost"): "away",
     ("withdrawing", "leave"): "parting",
-    # The application has stayed away for longer than max_poll_interval_ms.
+    # The application has stayed away for longer than max_poll_interval_ms, or has unsubscribed.
     ("away", "application back"): "unjoined",
     ("away", "leave"): "left",
     # It tells the coordinator that it leaves.

@@ -1,6 +1,6 @@
 """The states of a member that joins, reconciles and leaves by heartbeats. membership.py explains the protocol.
 
-A poll is a call for the next batch. The poll timeout is max_poll_interval_ms.
+A poll is a call for the next batch. The poll timeout is max_poll_interval_ms; unsubscribing has the same effect.
 """
 
 # {(state, trigger): next state}
@@ -19,6 +19,7 @@ TRANSITIONS = {
     ("joining", "leave"): "leaving",
     # An earlier session, possibly its own, blocks the join. It leaves once, and ignores the response.
     ("releasing", "leave completed"): "joining",
+    ("releasing", "poll timeout"): "stale",
     ("releasing", "leave"): "leaving",
     # It consumes, and starts newly assigned partitions.
     ("stable", "heartbeat succeeded"): "stable",

@@ -21,6 +21,7 @@ from tests.simulation.checks import (
     share_groups,
     share_locks,
     share_sessions,
+    subscriptions,
     tables,
     transactions,
     zookeeper_sessions,
@@ -41,6 +42,7 @@ CHECKS = (
     *share_groups.CHECKS,
     *share_locks.CHECKS,
     *share_sessions.CHECKS,
+    *subscriptions.CHECKS,
     *tables.CHECKS,
     *zookeeper_sessions.CHECKS,
 )

@@ -12,6 +12,7 @@ from tests.simulation.workloads import (
     producers,
     share_groups,
     single_consumers,
+    subscriptions,
     tables,
     transactions,
     transform,
@@ -101,6 +102,13 @@ WORKLOADS = {
         (groups.INPUT,),
         excluded_faults=(*_LOG_REPLACEMENTS, "message_size_limit"),
         favoured_faults=processing.FAVOURED_FAULTS,
+    ),
+    "subscriptions": Workload(
+        subscriptions.run,
+        7,
+        subscriptions.TOPICS,
+        excluded_faults=_LOG_REPLACEMENTS + _PRODUCER_FAULTS,
+        favoured_faults=("close", "freeze"),
     ),
     "tour": Workload(
         processing_tour.run,

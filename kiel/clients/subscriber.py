@@ -1,0 +1,76 @@
+"""``subscribe()`` and ``unsubscribe()``, for every consumer that has a Subscription."""
+
+from tornado import gen
+
+from kiel import futures
+from kiel.exc import ClosedError, ConfigurationError
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable  # noqa: F401
+
+    from kiel.background_tasks import BackgroundTasks  # noqa: F401
+    from kiel.coordination.member_interface import Member  # noqa: F401
+    from kiel.coordination.subscription import Subscription  # noqa: F401
+
+DEPARTURE_CHECK_SECONDS = 0.02
+
+
+class Subscriber(object):
+    """A mixin for a Client, which must have a ``_subscription``."""
+
+    _subscription = None  # type: Subscription
+
+    @futures.public_coroutine
+    def subscribe(self, topics):
+        # type: (Any) -> None
+        """Replace the subscription with a list of topics or a compiled regular expression.
+
+        It takes effect immediately, and waits for nothing; await ``wait_until_ready()`` for the new partitions. No more
+        records of a removed topic are delivered, and its unacknowledged batch is not committed. You can call it before
+        ``connect()``, and from a consume loop, a handler or a callback.
+
+        :raises ConfigurationError: `topics` is invalid; the subscription is unchanged
+        """
+        self._subscribe(topics)
+
+    @futures.public_coroutine
+    def unsubscribe(self):
+        # type: () -> Any
+        """Remove all topics. A group member commits and leaves its group, and ``subscribe`` makes it join again.
+
+        The call waits for that, except in a handler or a rebalance callback.
+        """
+        self._check_open()
+        self._subscription.replace(None)
+        yield self._departure()
+
+    def _subscribe(self, topics):
+        # type: (Any) -> None
+        self._check_open()
+        if topics is None or (isinstance(topics, (list, tuple, set, frozenset)) and not topics):
+            raise ConfigurationError("subscribe() requires at least one topic; call unsubscribe() to remove them all")
+        self._check_topics(topics)
+        self._subscription.replace(topics)
+
+    def _check_open(self):
+        # type: (Any) -> None
+        if self.closing:
+            raise ClosedError("this %s is closed" % type(self).__name__)
+        self._check_process()
+
+    def _check_topics(self, topics):
+        # type: (Any) -> None
+        """Raise ConfigurationError if this consumer cannot subscribe to these topics."""
+
+    @gen.coroutine
+    def _departure(self):
+        # type: () -> Any
+        """Wait until the consumer has given up its partitions, unless that would wait for the caller."""
+
+
+@gen.coroutine
+def until_departed(client, subscription, tasks, member):
+    # type: (Any, Subscription, BackgroundTasks, Callable[[], Member]) -> Any
+    """Wait until the current ``member()`` has left its group, or the client has subscribed again or is closing."""
+    while subscription.is_empty and not (client.closing or member().has_departed()):
+        yield tasks.sleep_unless_closing(DEPARTURE_CHECK_SECONDS)

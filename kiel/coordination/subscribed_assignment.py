@@ -1,0 +1,148 @@
+"""Starts and stops the subscribed topics of a consumer without a group."""
+
+from kiel import futures
+from kiel.consuming import new_partition_offsets
+from kiel.consuming.standalone_assignment import StandaloneAssignment
+from kiel.protocol.list_offsets import LATEST
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Dict, List, Optional, Set, Tuple  # noqa: F401
+
+    from tornado.concurrent import Future  # noqa: F401
+
+    from kiel.background_tasks import BackgroundTasks  # noqa: F401
+    from kiel.consuming.assignment import Assignment  # noqa: F401
+    from kiel.consuming.consumer_interface import Consumer  # noqa: F401
+    from kiel.consuming.partition import PartitionReader  # noqa: F401
+    from kiel.consuming.starting_partitions import Start  # noqa: F401
+    from kiel.coordination.subscription import Subscription  # noqa: F401
+
+
+class SubscribedAssignment(StandaloneAssignment):
+    """A topic that a call has named before it was subscribed keeps its position."""
+
+    def __init__(self, consumer, tasks, assignment, subscription):
+        # type: (Consumer, BackgroundTasks, Assignment, Subscription) -> None
+        super(SubscribedAssignment, self).__init__(consumer, tasks, assignment)
+        self.subscription = subscription
+        # The `start` of the latest subscribe(), and where partitions begin that did not exist then
+        self._start = None, None  # type: Tuple[Start, Optional[int]]
+        self._awaited_starts = {}  # type: Dict[str, Tuple[Start, Optional[int]]]  # of listed topics without metadata
+        self._from_end = set()  # type: Set[str]  # the started topics whose first partitions have no position yet
+        self._is_connected = False
+        self._is_following = False
+
+    def subscribe(self, replace, start):
+        # type: (Callable[[], None], Start) -> None
+        """Call `replace` to change the Subscription. The topics that it adds begin at `start`."""
+        before = self._start
+        timestamp = self.first_timestamp(start)
+        self._start = start, new_partition_offsets.moment() if timestamp == LATEST else timestamp
+        try:
+            replace()
+        except Exception:
+            self._start = before
+            raise
+        self._follow_subscription()
+
+    def connected(self):
+        # type: () -> None
+        super(SubscribedAssignment, self).connected()
+        self._is_connected = True
+        self._follow_subscription()
+
+    def _follow_subscription(self):
+        # type: () -> None
+        """A consumer that never subscribes does none of this."""
+        cluster = self._consumer.cluster
+        if self._is_connected and not (self._is_following or self.subscription.is_empty):
+            self._is_following = True
+            self.subscription.follow(cluster)
+            self.subscription.on_change.append(self._subscription_changed)
+            cluster.on_change.append(self._start_topics)
+            self.assignment.on_topic_deleted.append(self._deleted)
+            self._tasks.spawn(self.subscription.look_for_missing(self._consumer, self._tasks, list))
+        if self._is_following:
+            self._start_topics()
+        else:
+            self._note_starts()
+
+    def _note_starts(self):
+        # type: () -> None
+        awaited = [topic for topic in self.subscription.topics if topic not in self.since]
+        self._awaited_starts = {topic: self._awaited_starts.get(topic, self._start) for topic in awaited}
+
+    def _start_topics(self):
+        # type: () -> None
+        cluster = self._consumer.cluster
+        self.subscription.update(cluster)
+        self._note_starts()
+        found = [topic for topic in self._awaited_starts if topic in cluster.topics and not self._consumer.closing]
+        for topic in found:
+            start, self.since[topic] = self._awaited_starts.pop(topic)
+            self._starts[topic] = start
+            if self.first_timestamp(start) == LATEST:
+                self._from_end.add(topic)
+            self._follow_in_background(topic)
+
+    def position_later(self, readers):
+        # type: (List[PartitionReader]) -> Future[None]
+        """With END, the partitions that a topic had when it was subscribed start at their ends."""
+        if readers and readers[0].topic in self._from_end:
+            self._from_end.remove(readers[0].topic)
+            is_new = self.subscription.is_new
+            self._position([each for each in readers if not is_new(each.topic, each.partition)], LATEST)
+            readers = [each for each in readers if is_new(each.topic, each.partition)]
+        return super(SubscribedAssignment, self).position_later(readers) if readers else futures.resolved(None)
+
+    def _subscription_changed(self, removed):
+        # type: (Set[str]) -> None
+        self.assignment.stop_delivering(lambda topic: topic not in removed, removed)
+        for topic in self.subscription.release(lambda _: False):
+            self._awaited_starts.pop(topic, None)
+            self._from_end.discard(topic)
+            self.stop(topic)
+
+    def _deleted(self, topic, error):
+        # type: (str, Exception) -> None
+        """A pattern keeps nothing of a deleted match. The fetcher is still iterating over its topics."""
+        if self.subscription.is_open and self.subscription.covers(topic):
+            self._consumer.loop.add_callback(self._stop_deleted, topic)
+
+    def _stop_deleted(self, topic):
+        # type: (str) -> None
+        if topic in self._fetcher.gone and topic not in self.assignment.calls and not self._consumer.closing:
+            self.stop(topic)
+
+    # -- calls
+
+    @property
+    def has_assignment(self):
+        # type: () -> bool
+        return not self.subscription.awaits_metadata
+
+    def has_started(self, topic):
+        # type: (str) -> bool
+        """A subscribed topic that does not exist needs no position, because its later partitions start at ``since``."""
+        return topic in self.since or topic in self._awaited_starts
+
+    def is_subscribed(self, topic):
+        # type: (str) -> bool
+        return bool(self.subscription.covers(topic))
+
+    def check_subscribed(self, topic):
+        # type: (str) -> None
+        if not self.subscription.covers(topic):
+            super(SubscribedAssignment, self).check_subscribed(topic)
+
+    def prepare(self, topic, start, deadline):
+        # type: (Optional[str], Start, float) -> Optional[Future[None]]
+        """A subscribed topic starts when its metadata arrives, at the `start` of its subscription."""
+        if topic is not None and topic not in self.since and self.subscription.covers(topic):
+            return None
+        return super(SubscribedAssignment, self).prepare(topic, start, deadline)
+
+    def poll(self, topic, has_records):
+        # type: (Optional[str], bool) -> None
+        if self._is_following:
+            self.subscription.raise_refusal(self._fetcher.readers, has_records)
