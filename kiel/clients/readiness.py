@@ -6,7 +6,7 @@ from tornado.concurrent import Future
 from kiel import clock, futures, loop_affinity
 from kiel.clients import internal_api
 from kiel.coordination.error_pacing import AGAIN_SECONDS
-from kiel.exc import UnknownTopicError
+from kiel.exc import UnknownTopicError, UsageError
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Iterable, Optional  # noqa: F401
@@ -196,4 +196,8 @@ class GroupReadiness(PositionReadiness):
             group.raise_queued_error()
         if group.last_report is not report:
             raise group.last_report[0]
+        work = group.overdue_work()
+        if work is not None:
+            text = "group %s cannot rebalance while the application has %s; finish it before wait_until_ready()"
+            raise UsageError(text % (group.name, work))
         super(GroupReadiness, self)._raise_errors(last_error)

@@ -18,7 +18,8 @@ DEPARTURE_CHECK_SECONDS = 0.02
 class Subscriber(object):
     """A mixin for a Client, which must have a ``_subscription``."""
 
-    _subscription = None  # type: Subscription
+    if False:  # declares the attribute for type checkers
+        _subscription = Subscription()
 
     @futures.public_coroutine
     def subscribe(self, topics):

@@ -145,7 +145,7 @@ class StandaloneAssignment(PartitionSource):
         """Drop a topic's partitions, and forget that it was started."""
         self._drop(topic, list(self._fetcher.readers.get(topic, ())))
         for each in self.since, self.step_since, self._starts, self._backoff_until, self._next_lookup_at:
-            each.pop(topic, None)  # type: ignore[attr-defined]
+            each.pop(topic, None)
         self.early_seeks.pop(topic, None)
         self._outdated_steps.pop(topic, None)
         self._requested.discard(topic)

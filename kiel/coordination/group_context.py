@@ -139,6 +139,11 @@ class GroupContext(PartitionSource):
             return "an open transaction"
         return "uncommitted offsets" if self.assignment.uncommitted.first else None
 
+    def overdue_work(self):
+        # type: () -> Optional[str]
+        """Describe the unfinished work for which a rebalance has waited longer than ``rebalance_drain_ms``."""
+        return self.unfinished_work() if self._idle_check.is_overdue else None
+
     @property
     def is_ready_to_revoke(self):
         # type: () -> bool
@@ -448,6 +453,11 @@ class RebalanceWaitMonitor(object):
             self._alarm.set_in(GRACE_SECONDS)
         elif not is_awaited:
             self._alarm.stop()
+
+    @property
+    def is_overdue(self):
+        # type: () -> bool
+        return self._alarm.is_set and self._level == logging.WARNING
 
     def _check(self):
         # type: () -> None

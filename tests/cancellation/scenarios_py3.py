@@ -210,6 +210,21 @@ async def consume(trial, call):
     assert trial.committed <= count
 
 
+@scenario(CONSUMERS + SHARE, ["subscribe", "unsubscribe"], stride=7)
+async def resubscribe(trial):
+    """An interrupted change still takes effect, and the unacknowledged batch is redelivered."""
+    consumer = await trial.connected()
+    start = {"start": consumer.BEGINNING} if isinstance(consumer, kiel.SingleConsumer) else {}
+    await consumer.subscribe(["in"], **start)
+    await next_batch(consumer)
+    await trial.interrupt(consumer, consumer.unsubscribe)
+    if not trial.has_closed:
+        await consumer.unsubscribe()
+        await consumer.subscribe(["in"], **start)
+    await check_usable(trial, consumer)
+    assert trial.committed == 0
+
+
 @scenario(["SingleConsumer"], ["records"])
 async def records_until(trial):
     """An interrupted step loses no record, and the same iterator still stops at the end."""

@@ -177,8 +177,25 @@ def test_added_topic_starts_at_its_end_with_latest(rooms, kind):
                 await consumer.wait_until_ready()
                 rooms.say(name + " after")
                 assert await collect(consumer, 1) == [name + " after"]
+                consumer.acknowledge()
 
     asyncio.run(scenario())
+
+
+def test_wait_until_ready_raises_if_its_rebalance_waits_for_an_unacknowledged_batch(rooms, logbook):
+    async def scenario():
+        rooms.say("a1", "b1")
+        async with await rooms.consumer("eager", topics=["a"], rebalance_drain_ms=1000) as consumer:
+            assert await collect(consumer, 1) == ["a1"]
+            await consumer.subscribe(["a", "b"])
+            with pytest.raises(kiel.UsageError, match="has an unacknowledged batch; finish it"):
+                await consumer.wait_until_ready()
+            consumer.acknowledge()
+            await consumer.wait_until_ready()
+            assert await collect(consumer, 1) == ["b1"]
+
+    asyncio.run(scenario())
+    logbook.expect("a rebalance has waited")
 
 
 @pytest.mark.parametrize("kind", KINDS)

@@ -119,6 +119,36 @@ def test_consumer_group_example_handles_each_record_once(application, code):
     assert application.has_handled_each_once()
 
 
+@with_blocks("docs/subscriptions.rst", "while serving:")
+def test_subscribe_example_handles_each_record_of_the_added_topic_once(application, kiel_cluster, code):
+    kiel_cluster.create_topic("refunds")
+
+    async def scenario():
+        async with application.producing("refunds"):
+            await application.run_block(code[0])
+
+    asyncio.run(scenario())
+    assert application.has_handled_each_once()
+
+
+@with_blocks("docs/subscriptions.rst", "feed.subscribe")
+def test_pattern_example_handles_each_record_once(application, kiel_cluster, code):
+    kiel_cluster.create_topic("room.lobby")
+
+    def handle(record):
+        application.handle(record)
+        if not application:
+            raise StopConsuming()
+
+    async def scenario():
+        async with application.producing("room.lobby"):
+            with pytest.raises(StopConsuming):
+                await application.run_block(code[0], handle=handle)
+
+    asyncio.run(scenario())
+    assert application.has_handled_each_once()
+
+
 @with_blocks("docs/migration.rst", "async def send(")
 def test_send_example_applies_backpressure(application, code):
     async def scenario():

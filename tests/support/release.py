@@ -22,6 +22,7 @@ RELEASE = frozenset(
         "groups/test_against_java.py",
         "kafka/test_client_migration_py3.py",
         "kafka/test_group_mixed.py",
+        "kafka/test_subscription_changes_py3.py",
         "kafka/test_transaction_interop_py3.py",
         "protocol/records/test_message_set_java.py",
         "schemas/test_interop_py3.py",

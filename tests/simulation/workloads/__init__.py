@@ -103,7 +103,7 @@ WORKLOADS = {
         excluded_faults=(*_LOG_REPLACEMENTS, "message_size_limit"),
         favoured_faults=processing.FAVOURED_FAULTS,
     ),
-    "subscriptions": Workload(
+    "subscribe": Workload(
         subscriptions.run,
         7,
         subscriptions.TOPICS,
