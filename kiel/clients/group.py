@@ -107,10 +107,13 @@ class GroupConsumer(Subscriber, BaseConsumer):
         if self._processing is not None:
             self._processing.check_topics(topics)
 
+    def _is_calling_back(self):
+        return self._group.is_calling_back or (self._processing is not None and self._processing.is_caller)
+
     @gen.coroutine
     def _departure(self):
         group = self._group
-        if not (group.member is None or group.is_calling_back or (self._processing and self._processing.is_caller)):
+        if not (group.member is None or self._is_calling_back()):
             yield until_departed(self, self._subscription, self._tasks, lambda: group.member)
 
     @property

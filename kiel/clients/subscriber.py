@@ -41,23 +41,31 @@ class Subscriber(object):
 
         The call waits for that, except in a handler or a rebalance callback.
         """
-        self._check_open()
-        self._subscription.replace(None)
-        yield self._departure()
+        if self._may_change():
+            self._subscription.replace(None)
+            yield self._departure()
 
     def _subscribe(self, topics):
         # type: (Any) -> None
-        self._check_open()
+        if not self._may_change():
+            return
         if topics is None or (isinstance(topics, (list, tuple, set, frozenset)) and not topics):
             raise ConfigurationError("subscribe() requires at least one topic; call unsubscribe() to remove them all")
         self._check_topics(topics)
         self._subscription.replace(topics)
 
-    def _check_open(self):
-        # type: (Any) -> None
-        if self.closing:
+    def _may_change(self):
+        # type: (Any) -> bool
+        """A handler or callback that close() waits for must not fail, so its change is ignored."""
+        if self.closing and not self._is_calling_back():
             raise ClosedError("this %s is closed" % type(self).__name__)
         self._check_process()
+        return not self.closing
+
+    def _is_calling_back(self):
+        # type: () -> bool
+        """Whether the caller may be a handler or a callback that a revocation waits for."""
+        return False
 
     def _check_topics(self, topics):
         # type: (Any) -> None

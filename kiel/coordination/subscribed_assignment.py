@@ -29,6 +29,7 @@ class SubscribedAssignment(StandaloneAssignment):
         self._start = None, None  # type: Tuple[Start, Optional[int]]
         self._awaited_starts = {}  # type: Dict[str, Tuple[Start, Optional[int]]]  # of listed topics without metadata
         self._from_end = set()  # type: Set[str]  # the started topics whose first partitions have no position yet
+        self._named = set()  # type: Set[str]  # the topics that calls have named before they started
         self._is_connected = False
         self._is_following = False
 
@@ -97,7 +98,9 @@ class SubscribedAssignment(StandaloneAssignment):
 
     def _subscription_changed(self, removed):
         # type: (Set[str]) -> None
-        self.assignment.stop_delivering(lambda topic: topic not in removed, removed)
+        self.subscription.note_assigned(self._named)
+        self._named -= self.subscription.removed
+        self.assignment.stop_delivering(lambda topic: True, self.subscription.removed)
         for topic in self.subscription.release(lambda _: False):
             self._awaited_starts.pop(topic, None)
             self._from_end.discard(topic)
@@ -139,6 +142,7 @@ class SubscribedAssignment(StandaloneAssignment):
         # type: (Optional[str], Start, float) -> Optional[Future[None]]
         """A subscribed topic starts when its metadata arrives, at the `start` of its subscription."""
         if topic is not None and topic not in self.since and self.subscription.covers(topic):
+            self._named.add(topic)
             return None
         return super(SubscribedAssignment, self).prepare(topic, start, deadline)
 

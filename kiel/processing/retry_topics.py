@@ -168,17 +168,19 @@ class RetryTopics:
             self._candidates.update(self._names.retry_topics(highest, await admin.list()))
             for topic in highest:
                 self._candidates[topic].update({name_of(topic, each): each for each in (REPLAY_DELAY, *self._delays)})
+        # A topic may be unsubscribed during the requests.
+        candidates = {topic: self._candidates[topic] for topic in highest}
         specs = [
             TopicSpec(name_of(topic, delay), topic, delay, highest[topic] + 1)
             for topic in highest
             for delay in self._delays
         ]
         await admin.prepare(specs)
-        delays = {name: delay for topic in highest for name, delay in self._candidates[topic].items()}
+        delays = {name: delay for topic in highest for name, delay in candidates[topic].items()}
         counts = await admin.find(delays, {spec.name: spec.partitions for spec in specs})
         self.check_names(self._subscribed(), (delays[name] for name in counts))
         return {
-            topic: {name: (delay, counts[name]) for name, delay in self._candidates[topic].items() if name in counts}
+            topic: {name: (delay, counts[name]) for name, delay in candidates[topic].items() if name in counts}
             for topic in highest
         }
 

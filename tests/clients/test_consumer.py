@@ -565,7 +565,7 @@ def test_a_setting_that_is_not_one():
 @on_loop()
 def test_arguments_that_can_not_be(cluster, writer):
     consumer = yield consumer_of(cluster)
-    for topic in (None, b"", u"", 7, "t" * 250, ["events"]):
+    for topic in (b"", u"", 7, "t" * 250, ["events"]):
         with pytest.raises(ConfigurationError, match="topic"):
             consumer.consume(topic)
     for start in ("beginning", 0, 1357017300000, 1.5, True):

@@ -269,6 +269,39 @@ def test_handler_removes_its_own_topic_and_its_record_is_committed(rooms, kind, 
     assert handled == ["a1", "b1", "a2"]
 
 
+@pytest.mark.parametrize("kind", ["eager", "share"])
+def test_change_in_a_handler_does_not_fail_its_record_during_close(rooms, kind):
+    handled = []
+
+    async def scenario():
+        rooms.say("a1")
+        consumer = await rooms.consumer(kind, topics=["a"])
+
+        async def handle(record):
+            await consumer.close()
+            await consumer.subscribe(["b"])
+            await consumer.unsubscribe()
+            handled.append(record.value)
+
+        await consumer.process(handle, max_attempts=1, on_failure="raise")
+        assert consumer.subscribed == ["a"]
+
+    asyncio.run(scenario())
+    assert handled == ["a1"]
+
+
+def test_pending_call_ends_if_its_topic_is_removed_before_the_pattern_has_matched_it(rooms):
+    async def scenario():
+        async with await rooms.consumer("single") as consumer:
+            consumer.max_wait_time = 10**6
+            consumer.subscribe(re.compile("a$"))
+            pending = consumer.consume("a")
+            await consumer.unsubscribe()
+            assert await asyncio.wait_for(pending, 30) == []
+
+    asyncio.run(scenario())
+
+
 @pytest.mark.parametrize("kind", GROUPS)
 def test_rebalance_callback_can_unsubscribe(rooms, kind):
     async def scenario():

@@ -3,6 +3,7 @@
 import re
 
 from kiel.coordination.subscription import Subscription
+from kiel.exc import UnknownTopicError
 
 
 class Metadata(object):
@@ -11,11 +12,12 @@ class Metadata(object):
     def __init__(self, **topics):
         self.topics = {topic: dict.fromkeys(range(count)) for topic, (_, count) in topics.items()}
         self.topic_ids = {topic: topic_id for topic, (topic_id, _) in topics.items() if topic_id is not None}
+        self.topic_errors = {topic: UnknownTopicError(topic) for topic in "tu" if topic not in topics}
+        self.has_listed_all = True
 
 
 def apply_metadata(subscription, *responses):
     for metadata in responses:
-        subscription.note(metadata)
         subscription.update(metadata)
     return subscription
 

@@ -104,7 +104,7 @@ def test_pattern_subscription_excludes_retry_and_dlq_topics_unless_named():
         subscription = Subscription(re.compile(pattern))
         if names is not None:
             subscription.exclude(names.is_excluded)
-        subscription.update(SimpleNamespace(topics=topics))
+        subscription.update(SimpleNamespace(topics=dict.fromkeys(topics, ()), topic_ids={}, has_listed_all=True))
         return subscription.topics
 
     assert set(topics) - set(subscribed(".*orders")) == {"retry.b.orders.1s"}

@@ -148,6 +148,9 @@ class ShareConsumer(Subscriber, Client):
             self.skipped.pop(topic, None)
             self._durations.forget(HANDLER, topic)
 
+    def _is_calling_back(self) -> bool:
+        return self._processing is not None and self._processing.is_caller
+
     @gen.coroutine
     def _departure(self) -> Any:
         """Leaving waits for no handler, because locks outlast the membership."""

@@ -111,6 +111,10 @@ class ShareProcessing:
         if self._runner is not None:
             self._runner.release_topics(removed)
 
+    @property
+    def is_caller(self) -> bool:
+        return self._runner is not None and self._runner.is_caller
+
     def until_closed(self, close: Callable[[], asyncio.Future[None]]) -> asyncio.Future[None]:
         """Call `close`, and return what its caller may wait for."""
         return close() if self._runner is None else self._runner.until_closed(close)

@@ -8,7 +8,9 @@ from tests.simulation.history import APPLIED, Violation
 # The kind of Condition whose subject is a Step
 STEP = "subscription step"
 
-# Kinds of Step. A SingleConsumer is RESTARTED when it has removed the topic, or is a new process.
+# Kinds of Step. A SingleConsumer is RESTARTED when it has removed the topic, or is a new process. A share group's
+# records are ACQUIRED instead of DELIVERED, because they have no order.
+ACQUIRED = "acquired"
 DELIVERED = "delivered"
 HANDLED = "handled"
 RESTARTED = "restarted"
@@ -23,7 +25,7 @@ def _steps(history):
 
 def removed_topics_are_not_delivered(history):
     for time, step in _steps(history):
-        if step.kind == DELIVERED:
+        if step.kind in (DELIVERED, ACQUIRED):
             yield APPLIED
             if not step.is_subscribed:
                 yield Violation("removed topic delivered", f"{step.process} got {step.tp} at {time:.3f}")
@@ -42,7 +44,7 @@ def subscription_changes_skip_and_repeat_nothing(history):
         elif step.kind == HANDLED:
             handled.setdefault((step.tp, step.offset), (time, step.process))
             highest[step.tp] = max(highest[step.tp], step.offset)
-        else:
+        elif step.kind == DELIVERED:
             yield APPLIED
             is_next_in_batch = last.get(step.tp) == (time, step.process, step.offset - 1)
             last[step.tp] = time, step.process, step.offset

@@ -103,13 +103,6 @@ WORKLOADS = {
         excluded_faults=(*_LOG_REPLACEMENTS, "message_size_limit"),
         favoured_faults=processing.FAVOURED_FAULTS,
     ),
-    "subscribe": Workload(
-        subscriptions.run,
-        7,
-        subscriptions.TOPICS,
-        excluded_faults=_LOG_REPLACEMENTS + _PRODUCER_FAULTS,
-        favoured_faults=("close", "freeze"),
-    ),
     "tour": Workload(
         processing_tour.run,
         5,
@@ -119,4 +112,11 @@ WORKLOADS = {
     ),
     "share": Workload(share_groups.run, 12, share_groups.TOPICS, ("4",), share_groups.EXCLUDED_FAULTS, ("freeze",)),
     "table": Workload(tables.run, 7, tables.TOPICS, tables.RELEASES, tables.EXCLUDED_FAULTS),
+    "subscribe": Workload(
+        subscriptions.run,
+        7,
+        subscriptions.TOPICS,
+        excluded_faults=_LOG_REPLACEMENTS + _PRODUCER_FAULTS,
+        favoured_faults=("close", "freeze"),
+    ),
 }

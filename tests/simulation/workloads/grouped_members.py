@@ -61,7 +61,7 @@ async def run(world):
     with contextlib.ExitStack() as stack:
         stack.enter_context(simulated_kazoo(server, world.network, faults.add_client))
         stack.enter_context(registered(world.network.on_request, ownership.observe_request))
-        stack.enter_context(_simulated_member_names(world))
+        stack.enter_context(simulated_member_names(world))
         stack.callback(server.stop)
         stack.callback(_note_unconfirmed_sessions, world, faults.clients)
         await group_members.run_group(world, member_class, ownership.observe_response, lambda _: faults.run())
@@ -83,7 +83,7 @@ def _session_seconds(world):
 
 
 @contextlib.contextmanager
-def _simulated_member_names(world):
+def simulated_member_names(world):
     """A member's name includes its host and process id, which must not depend on the machine."""
     platform = types.SimpleNamespace(node=lambda: current_process.get().random.choice(["host1", "host2"]))
     os = types.SimpleNamespace(getpid=lambda: len(world.processes))
@@ -99,17 +99,21 @@ class GroupedMember(group_members.Member):
         self._allocator = allocator
 
     def connect(self, topics, kind, **settings):
-        chosen = self.world.settings.consumer
-        settings = {"auto_offset_reset": "earliest", "isolation_level": "read_committed", **chosen, **settings}
-        return self.process.connect(
-            kind,
-            groups.GROUP,
-            ZK_HOSTS,
-            topics=self.random.choice([topics, topics, None]),
-            allocator_fn=self._allocator,
-            zk_session_timeout_ms=chosen["session_timeout_ms"],
-            **{name: value for name, value in settings.items() if name not in MANAGED_ONLY},
-        )
+        topics = self.random.choice([topics, topics, None])
+        return connect(self.process, topics, kind, allocator_fn=self._allocator, **settings)
+
+
+def connect(process, topics, kind=kiel.GroupedConsumer, **settings):
+    chosen = process.world.settings.consumer
+    settings = {"auto_offset_reset": "earliest", "isolation_level": "read_committed", **chosen, **settings}
+    return process.connect(
+        kind,
+        groups.GROUP,
+        ZK_HOSTS,
+        topics=topics,
+        zk_session_timeout_ms=chosen["session_timeout_ms"],
+        **{name: value for name, value in settings.items() if name not in MANAGED_ONLY},
+    )
 
 
 # Allocators
