@@ -44,6 +44,7 @@ class BaseRunner:
     ) -> None:
         options = context.options
         self._context = context
+        self._closing: Optional[asyncio.Future[None]] = None
         self._tracker = context.tracker
         self._options = options
         self._reporter = context.reporter
@@ -186,8 +187,14 @@ class BaseRunner:
         closing = close()
         if not is_awaited:
             return closing
+        self._closing = closing
         closing.add_done_callback(self._log_close_failure)
         return futures.resolved(None)
+
+    async def finish_close(self) -> None:
+        """Wait for a close() that a callback began. The application can wait for it only by awaiting process()."""
+        if self._closing is not None:
+            await asyncio.wait([self._closing])
 
     def _log_close_failure(self, closing: asyncio.Future[None]) -> None:
         if not closing.cancelled() and closing.exception() is not None:

@@ -284,7 +284,7 @@ def test_change_in_a_handler_does_not_fail_its_record_during_close(rooms, kind):
             handled.append(record.value)
 
         await consumer.process(handle, max_attempts=1, on_failure="raise")
-        assert consumer.subscribed == ["a"]
+        assert consumer.subscribed == ["a"] and consumer.cluster.stopped
 
     asyncio.run(scenario())
     assert handled == ["a1"]

@@ -3,7 +3,7 @@
 import re
 
 from kiel.coordination.subscription import Subscription
-from kiel.exc import UnknownTopicError
+from kiel.protocol import errors
 
 
 class Metadata(object):
@@ -12,7 +12,7 @@ class Metadata(object):
     def __init__(self, **topics):
         self.topics = {topic: dict.fromkeys(range(count)) for topic, (_, count) in topics.items()}
         self.topic_ids = {topic: topic_id for topic, (topic_id, _) in topics.items() if topic_id is not None}
-        self.topic_errors = {topic: UnknownTopicError(topic) for topic in "tu" if topic not in topics}
+        self.topic_errors = {topic: errors.exception(3) for topic in "tu" if topic not in topics}
         self.has_listed_all = True
 
 

@@ -91,7 +91,7 @@ class RequestTrace:
         if call.api == "metadata":
             self._verified.add(connection)
         if self._group is not None and call.api in ("offset_commit", "end_txn"):
-            self._record_commits(connection)
+            self._record_commits(connection, call.api == "offset_commit" and not connection.is_open)
         if request is not None:
             request.handled_at = world.now()
             request.handled_number = len(world.history.events)
@@ -112,12 +112,12 @@ class RequestTrace:
             request.is_answered = True
             del self._awaited[request]
 
-    def _record_commits(self, connection):
+    def _record_commits(self, connection, is_late):
         world = self._world
         offsets = dict(world.cluster.state.group(self._group, create=False).offsets)
         for tp, committed in offsets.items():
             if self._offsets.get(tp) != committed:
-                commit = Commit(world.now(), connection.socket.process.name, *tp, *committed, not connection.is_open)
+                commit = Commit(world.now(), connection.socket.process.name, *tp, *committed, is_late)
                 world.history.group_commits.append(commit)
         self._offsets = offsets
 

@@ -244,6 +244,7 @@ class Processing(Processor):
             if not consumer.closing:
                 assignment.fetcher.set_read_committed(False)
             await topics.close()
+        await runner.finish_close()
 
     async def _prepare(self, topics: FailureProducer, dead_letters: Optional[DeadLetters]) -> None:
         """Connect the internal clients, and check that the cluster supports the chosen options."""

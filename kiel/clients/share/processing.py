@@ -73,6 +73,8 @@ class ShareProcessing:
         finally:
             self._preparation.cancel()
             await topics.close()
+        if self._runner is not None:
+            await self._runner.finish_close()
 
     async def _prepare(self, context: ProcessingContext) -> None:
         await self._consumer.connect()

@@ -135,7 +135,7 @@ def commits_move_forward(history):
     for commit in history.group_commits:
         previous = offsets.get((commit.topic, commit.partition))
         offsets[commit.topic, commit.partition] = commit.offset
-        if previous is not None and not (commit.is_late and history.jobs and not _is_transactional(history)):
+        if previous is not None and not (commit.is_late and not _is_transactional(history)):
             yield APPLIED
             if commit.offset < previous:
                 text = f"{commit.process} moved {commit.topic}[{commit.partition}] from {previous} to {commit.offset}"
