@@ -51,7 +51,11 @@ def _list():
 
 @_entity
 class Job:
-    """`partition` is (topic id, index). At `logged_at`, an error log said that its last delivery ended unfinished."""
+    """`partition` is (topic id, index).
+
+    At `logged_at`, an error log said that the last delivery at its offset ended unfinished. After a topic is recreated,
+    that can mean a job of the deleted topic. At `dropped_at`, such a log could only mean this job.
+    """
 
     id: int
     kind: str = HEALTHY
@@ -60,6 +64,7 @@ class Job:
     deleted_at: float = NEVER
     dead_lettered_at: float = NEVER
     logged_at: float = NEVER
+    dropped_at: float = NEVER
     deliveries: list = _list()
 
     def __str__(self):

@@ -7,8 +7,10 @@ import kiel
 from kiel.testing.state import batch_format
 from tests.simulation.checks.share_locks import ACKNOWLEDGEMENT_SECONDS
 from tests.simulation.share_history import (
+    ACCEPT,
     ACKNOWLEDGEMENT_TYPES,
     NEVER,
+    REJECT,
     RENEW,
     Acknowledgement,
     Assignment,
@@ -55,10 +57,16 @@ class Observer(logging.Handler):
     def emit(self, record):
         """Note the last deliveries that an error log names. It does not say in which incarnation of the topic."""
         for partition, first, last in _DROP.findall(record.getMessage()):
+            # The offsets for which an older topic's job explains the log
+            explained = set()
             for ((_, index), offset), job in self.jobs.items():
-                is_last = any(each.count >= self.run.limit for each in job.deliveries)
-                if is_last and index == int(partition) and int(first) <= offset <= int(last or first):
+                deliveries = [each for each in job.deliveries if each.count >= self.run.limit]
+                if deliveries and index == int(partition) and int(first) <= offset <= int(last or first):
                     job.logged_at = min(job.logged_at, self.world.now())
+                    if offset not in explained and job.dropped_at == NEVER:
+                        job.dropped_at = self.world.now()
+                        if deliveries[-1].received_at < NEVER and deliveries[-1].outcome not in (ACCEPT, REJECT):
+                            explained.add(offset)
 
     def on_response(self, channel, call, response):
         if call.api in ("share_fetch", "share_acknowledge") and not channel.connection.is_open:
