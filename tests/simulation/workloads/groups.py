@@ -25,8 +25,11 @@ _ASSIGNORS = {
 }
 
 
-async def run_members(world, writing, main, has_caught_up, counts=(1, 2, 2, 3, 3)):
-    """Run ``main(name, finished, process)`` for one of `counts` members. The Event `finished` tells them to exit."""
+async def run_members(world, writing, main, has_caught_up, counts=(1, 2, 2, 3, 3), idle_seconds=lambda: 0):
+    """Run ``main(name, finished, process)`` for one of `counts` members. The Event `finished` tells them to exit.
+
+    `idle_seconds` returns how long the application itself will wait while it works through its backlog.
+    """
     random = world.random("members")
     finished = asyncio.Event()
 
@@ -36,7 +39,7 @@ async def run_members(world, writing, main, has_caught_up, counts=(1, 2, 2, 3, 3
 
     async def finish():
         await writing
-        seconds = _catch_up_seconds(world.settings)
+        seconds = _catch_up_seconds(world.settings) + idle_seconds()
         deadline = world.now() + seconds
         while not has_caught_up() and world.now() < deadline:
             await asyncio.sleep(1)

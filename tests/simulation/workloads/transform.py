@@ -43,16 +43,20 @@ async def run(world):
     topics = INPUTS if way in (TASK_PER_TOPIC, NAMED_TOPICS) else INPUTS[:1]
     world.history.log("workload", way)
 
-    def has_caught_up():
+    def backlog():
         state = world.cluster.state
         offsets = state.group(GROUP, create=False).offsets
         tps = [(topic, partition) for topic in topics for partition in state.topics[topic]]
-        return all(offsets.get(tp, (0,))[0] == state.log(*tp).end for tp in tps)
+        return sum(abs(state.log(*tp).end - offsets.get(tp, (0,))[0]) for tp in tps)
+
+    def idle_seconds():
+        """The tasks take turns, and that of an idle topic polls for max_wait_time. A batch may have one record."""
+        return backlog() * world.settings.consumer["max_wait_time"] / 1000 if way == TASK_PER_TOPIC else 0
 
     async def main(name, finished, process):
         await Transformer(process, way).main(name, topics, finished)
 
-    await run_members(world, feed(world, topics), main, has_caught_up)
+    await run_members(world, feed(world, topics), main, lambda: not backlog(), idle_seconds=idle_seconds)
 
 
 class Transformer:
