@@ -141,8 +141,6 @@ def _draw_from_ranges(settings, source):
         # The manual asks for this. Each record above the limit then takes its whole delivery timeout to fail.
         producer["batch_bytes"] = min(producer["batch_bytes"], settings.producer["batch_bytes"])
         del producer["delivery_timeout_ms"]
-        # Other records would expire while they wait for the buffer space that such records occupy.
-        producer["buffer_bytes"] = setting_ranges.DEFAULTS["buffer_bytes"]
     if producer["compression"] == "zstd" and settings.kafka in ("2.0", "0.10"):
         producer["compression"] = "gzip"
     settings.producer.update(producer)
