@@ -123,6 +123,7 @@ class _ClientSettings(TypedDict, total=False):
     sasl: Mechanism | None
     connections_max_idle_ms: float
     address_map: Mapping[str, str] | Callable[[str], str | None] | None
+    connect_in_background: bool
 
 class _DeliverySettings(_ClientSettings, Generic[_K], total=False):
     key_deserializer: Callable[[bytes], Awaitable[_K]] | Callable[[bytes], _K] | _ByTopic | None
@@ -156,6 +157,7 @@ class _Client:
     metadata_max_age_ms: float
     connections_max_idle_ms: float
     address_map: Callable[[str], str | None] | None
+    connect_in_background: bool
     cluster: Any
     loop: Any
     closing: bool

@@ -10,6 +10,7 @@ from kiel import backoff, clock, escaping, futures, loop_affinity, settings
 from kiel.background_tasks import BackgroundTasks
 from kiel.clients import exit_hooks
 from kiel.clients.coordinator_router import CoordinatorRouter
+from kiel.clients.first_connection import FirstConnection
 from kiel.clients.pending_responses import Dispatch, PendingResponse
 from kiel.cluster import Cluster
 from kiel.connection import Settings, tls
@@ -21,7 +22,7 @@ from kiel.metrics import loop_delay
 from kiel.metrics.latency_histograms import REQUEST, LatencyHistograms
 from kiel.protocol.records import chosen
 from kiel.sasl import Mechanism
-from kiel.settings import Kind, Number, Setting
+from kiel.settings import FLAG, Kind, Number, Setting
 
 log = escaping.logger(__name__)
 
@@ -57,6 +58,7 @@ SETTINGS = (
         "sasl", Kind(functools.partial(settings.instance, kind=Mechanism)), ":doc:`Authentication <security>`",
         attribute="_sasl",
     ),
+    Setting("connect_in_background", FLAG, ":ref:`Start while Kafka is down <connect-in-background>`"),
 )
 
 
@@ -79,6 +81,8 @@ class Client(object):
         the broker's connections.max.idle.ms (10 minutes by default) and any firewall's idle timeout
     :param address_map: {advertised "host:port": reachable "host:port"} for tunnels and port-forwards, or a function
         that returns the reachable address or None. TLS and SASL still use the advertised host name
+    :param connect_in_background: ``connect()`` returns immediately, and the client retries until it reaches a broker.
+        Meanwhile it behaves as during an outage; see :ref:`connect-in-background`
     """
 
     def __init__(
@@ -97,6 +101,7 @@ class Client(object):
         sasl=None,
         connections_max_idle_ms=540000,
         address_map=None,
+        connect_in_background=False,
         **unknown
     ):
         if unknown:
@@ -111,6 +116,7 @@ class Client(object):
         # The Future of the last attempt to connect, and those that the application waits for
         self._connecting, self._await_connection, self._has_given_up = None, set(), False
         self._is_connected = False
+        self._first_connection = FirstConnection(self, self._attempt_in_background, self._after_background_attempt)
         self._tasks = BackgroundTasks(self)
         self._coordinator_router = CoordinatorRouter(self, self._tasks)
         self._close_ended = None
@@ -133,6 +139,8 @@ class Client(object):
         You can call it again after a failure, timeout or cancellation. An attempt that is cancelled after it has
         reached a broker continues in the background, so close the client when you no longer need it.
 
+        With `connect_in_background`, the call returns immediately and raises none of these errors.
+
         :raises NoBrokersError: no broker is reachable; lists each address with its reason
         :raises AuthenticationError: the broker rejected the credentials
         :raises BrokerConnectionError: another non-retriable failure; ``permanent`` is true
@@ -144,6 +152,8 @@ class Client(object):
         if self.closing:
             asked.set_exception(ClosedError("this %s is closed; create a new one" % type(self).__name__))
             return asked
+        if self.connect_in_background:
+            return self._connect_in_background()
         if before is None or self._has_given_up or (before.done() and before.exception() is not None):
             self._has_given_up = False
             self._connecting = futures.keep_quiet(self._connect_after(before))
@@ -187,6 +197,39 @@ class Client(object):
         self._is_connected = True
         self._exit_hooks.register()
         yield self._connect()
+
+    def _connect_in_background(self):
+        """All attempts share one cluster, so calls can already use it."""
+        if self._connecting is None:
+            self._connecting = futures.resolved(None)
+            self._create_cluster()
+            self._exit_hooks.register()
+            self._tasks.spawn(self._first_connection.keep_trying(self._tasks))
+        return futures.resolved(None)
+
+    @gen.coroutine
+    def _attempt_in_background(self):
+        """Take the steps of connecting that may fail and can be repeated."""
+        yield self.cluster.start()
+        self._after_first_metadata()
+
+    def _after_background_attempt(self, permanent_error):
+        if self._first_connection.is_connected:
+            self._is_connected = True
+            self._tasks.spawn(self._connect_unless_closed())
+
+    @gen.coroutine
+    def _connect_unless_closed(self):
+        try:
+            yield self._connect()
+        except KielError:
+            if not self.closing:
+                raise
+
+    @property
+    def _is_started(self):
+        """Whether the client accepts calls: it is connected, or is connecting in the background."""
+        return self._is_connected or self._first_connection.is_pending
 
     @gen.coroutine
     def _connect(self):
@@ -266,7 +309,7 @@ class Client(object):
             # Python calls no __aexit__ after a cancelled __aenter__.
             if connecting.cancel():
                 self._asked_no_more(connecting)
-            if self._is_connected:
+            if self._is_started:
                 futures.keep_quiet(self.close())
 
         def enter(_):
@@ -368,14 +411,14 @@ class Client(object):
 
     def _check_connected(self):
         self._check_process()
-        if not self._is_connected:
+        if not self._is_started:
             raise UsageError("this %s is not connected; await (or yield) its connect() first" % type(self).__name__)
         if self.cluster.stopped:
             raise ClosedError("this %s is closed" % type(self).__name__)
 
     def _client_settings(self):
-        """Return the settings with which another client reaches the same cluster."""
-        names = settings.names(Client) - {"brokers", "ssl_options", "sasl"}
+        """Return the settings with which another client reaches the same cluster. Its owner retries connect()."""
+        names = settings.names(Client) - {"brokers", "ssl_options", "sasl", "connect_in_background"}
         found = {name: getattr(self, name) for name in names}
         addresses = [settings.address_text(*each) for each in self.brokers]
         return dict(found, brokers=addresses, ssl_options=self._ssl, sasl=self._sasl)

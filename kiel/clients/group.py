@@ -182,6 +182,7 @@ class GroupConsumer(Subscriber, BaseConsumer):
         `api_timeout_ms`.
         """
         self.check_usable()
+        yield self._first_connection.require()
         raise gen.Return((yield self._group.coordinator.wait()))
 
     @subclass_overrides.default
@@ -194,6 +195,7 @@ class GroupConsumer(Subscriber, BaseConsumer):
         partition.
         """
         self.check_usable()
+        yield self._first_connection.require()
         starting, step = self._assignment.starting, self._assignment.starting.steps.get(topic)
         if step is None:
             self._group.check_call(topic, start)
@@ -235,6 +237,11 @@ class GroupConsumer(Subscriber, BaseConsumer):
         self._group.check_not_processing()
         if isinstance(offsets, six.string_types) and metadata is None:
             offsets, metadata = None, offsets
+        if self._first_connection.is_pending:
+            # No partition is assigned yet, so there is nothing to commit, and any explicit offset raises.
+            for tp in arguments.tps({} if offsets is None else offsets):
+                self._reader(*tp)
+            return
         text = self._group.offsets.default_metadata if metadata is None else arguments.metadata(metadata)
         step = self._group.offsets.step
         is_automatic = step.is_running if offsets is None else step.is_caller
@@ -266,6 +273,7 @@ class GroupConsumer(Subscriber, BaseConsumer):
         """
         self.check_usable()
         settings.check_topic(topic)
+        yield self._first_connection.require()
         if partitions is None:
             partitions = yield self.cluster.topic(topic, self.api_timeout_ms)
         else:
@@ -490,6 +498,7 @@ class GroupConsumer(Subscriber, BaseConsumer):
         - ``group_protocol`` (ManagedConsumer): the protocol in use, "classic" or "consumer"
         - ``generation`` (ManagedConsumer): the generation or member epoch; -1 while it is not a member
         - ``heartbeat_age_ms`` (ManagedConsumer): the time since the coordinator's last response; None before the first
+        - ``connection_error``: present while `connect_in_background` has only failed; describes the last attempt
         - ``processing``: present while ``process()`` is running
         """
         found, member = super(GroupConsumer, self).health(), self._group.member

@@ -18,6 +18,7 @@ if False:  # Python 2.7 has no typing module.
     from kiel.background_tasks import BackgroundTasks  # noqa: F401
     from kiel.clients.client import Client  # noqa: F401
     from kiel.clients.consumer import BaseConsumer  # noqa: F401
+    from kiel.clients.first_connection import FirstConnection  # noqa: F401
     from kiel.clients.group import GroupConsumer  # noqa: F401
     from kiel.clients.producer import Producer  # noqa: F401
     from kiel.clients.readiness import Readiness  # noqa: F401
@@ -43,14 +44,26 @@ if False:  # Python 2.7 has no typing module.
 
 def is_connected(client):
     # type: (Client) -> bool
-    """Whether connect() has succeeded. It stays true after close()."""
+    """Whether the client's first connection has succeeded. It stays true after close()."""
     return client._is_connected
+
+
+def is_started(client):
+    # type: (Client) -> bool
+    """Whether the client is connected, or is connecting in the background."""
+    return client._is_started
 
 
 def is_connecting(client):
     # type: (Client) -> bool
     """Whether the client's first connection is in progress."""
-    return client._connecting is not None and not client._connecting.done()
+    return client._first_connection.is_pending or (client._connecting is not None and not client._connecting.done())
+
+
+def first_connection(client):
+    # type: (Client) -> FirstConnection
+    """Return the state of ``connect_in_background``."""
+    return client._first_connection
 
 
 def is_on_loop(client):

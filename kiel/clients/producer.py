@@ -260,12 +260,20 @@ class Producer(Client):
         """The number of records that are waiting for acknowledgement."""
         return sum(six.itervalues(self._outcomes.unsent))
 
-    @gen.coroutine
-    def _connect(self):
-        yield super(Producer, self)._connect()
+    def _before_first_metadata(self):
         self.cluster.auto_create, self.cluster.needed = True, self._accumulator.topics
         self.cluster.on_change.append(self._intake.metadata_changed)
         self.cluster.on_replaced.append(self._sender.replaced)
+
+    @gen.coroutine
+    def _attempt_in_background(self):
+        yield super(Producer, self)._attempt_in_background()
+        if self._transactor is not None:
+            yield self._transactor.prepare()
+
+    @gen.coroutine
+    def _connect(self):
+        yield super(Producer, self)._connect()
         if self._transactor is not None:
             try:
                 yield self._transactor.prepare()

@@ -93,6 +93,11 @@ class Readiness(object):
             failure = self._process_failure()
             if failure is not None and failure is not earlier_failure:
                 raise failure[0]
+            connection = internal_api.first_connection(consumer)
+            if connection.is_pending:
+                # The limit lets this loop notice a cancellation.
+                yield connection.wait(AGAIN_SECONDS)
+                continue
             if consumer.closing or not self._is_starting():
                 consumer.check_usable()
                 self._raise_refusal()

@@ -170,6 +170,7 @@ class SingleConsumer(Subscriber, BaseConsumer):
     def _determine_offsets(self, topic, start, is_cancelled):
         self.check_usable()
         _check_start(start)
+        yield self._first_connection.require()
         assignment, source = self._assignment, self._source
         # Called by an override, this positions only the starting partitions that have no offset yet.
         step = assignment.starting.steps.get(topic) if self._overrides.has("determine_offsets") else None

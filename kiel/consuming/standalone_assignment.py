@@ -263,6 +263,8 @@ class StandaloneAssignment(PartitionSource):
         if topic in self._unsynced:
             self._drop_unsynced(topic)
         if topic not in self.since:
+            # The call that had the `start` may have ended before any broker was reachable.
+            start = self._starts.get(topic) if start is None else start
             return futures.keep_quiet(self._begin(topic, start, deadline))
         if topic not in self.assignment.topics or topic in self._fetcher.gone:
             return None if self._fetcher.has_buffered(topic) else futures.keep_quiet(self._await_topic(topic, deadline))

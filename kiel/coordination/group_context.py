@@ -292,7 +292,8 @@ class GroupContext(PartitionSource):
 
     def poll_ended(self, topic):
         # type: (Optional[str]) -> None
-        self.polling.ended(topic)
+        if self.member is not None:
+            self.polling.ended(topic)
 
     def may_acknowledge(self):
         # type: () -> bool

@@ -80,7 +80,7 @@ def problems(client: Checked, stuck_ms: float = STUCK_MS) -> List[Problem]:
         return _blocking_problems(client.health())
     if isinstance(client, Table):
         if not (client.health()["loaded"] or client.client.closing):
-            return [Problem("topic %s is not loaded yet" % client.topic)]
+            return [Problem("topic %s is not loaded yet" % client.topic), *_connection_problems(client.client)]
         # During an outage it serves its last state, so the process stays ready.
         return [each for each in problems(client.client, stuck_ms) if each.is_fatal or client.client.closing]
     if isinstance(client, TopicStream):
@@ -101,7 +101,7 @@ def problems(client: Checked, stuck_ms: float = STUCK_MS) -> List[Problem]:
         text = "process() failed with %s; see the log" % type(error).__name__
         return [Problem(text, is_fatal=clock.now() - since > stuck_ms / 1000.0)]
     if not internal_api.is_connected(client):
-        return [Problem("not connected yet")]
+        return _connection_problems(client) or [Problem("not connected yet")]
     if not _broker_checks.setdefault(client, BrokerCheck()).is_reachable(client):
         # The outage must not count as a stall once it is over.
         _stall_trackers.pop(client, None)
@@ -116,6 +116,12 @@ def problems(client: Checked, stuck_ms: float = STUCK_MS) -> List[Problem]:
     if isinstance(client, Producer) and internal_api.is_buffer_full(client):
         return [BUFFER_FULL]
     return []
+
+
+def _connection_problems(client: Client) -> List[Problem]:
+    """Report why connect_in_background has not succeeded. A restart would not help."""
+    error = internal_api.first_connection(client).error
+    return [] if error is None else [Problem("cannot connect: %s; see the log" % type(error).__name__)]
 
 
 def _start_up_problems(consumer: Union[BaseConsumer, ShareConsumer]) -> List[Problem]:
@@ -255,7 +261,7 @@ def _report(clients: List[Checked], probe: str, stuck_ms: float, details: bool) 
     report: Dict[str, Any] = {"status": "unavailable" if found else "ok", "problems": found}
     if details:
         consumers = [each for each in clients if isinstance(each, MEMBERS) and not each.closing]
-        report["consumers"] = [each.health() for each in consumers if internal_api.is_connected(each)]
+        report["consumers"] = [each.health() for each in consumers if internal_api.is_started(each)]
         tables = [each.health() for each in clients if isinstance(each, Table)]
         if tables:
             report["tables"] = tables
@@ -276,7 +282,7 @@ def check_health(
     checked = any_client_list(clients)
     settings.one_of("probe", probe, (ALIVE, READY))
     for client in [underlying_client(each) for each in checked if not isinstance(each, BlockingProducer)]:
-        if internal_api.is_connected(client) and not (client.closing or internal_api.is_on_loop(client)):
+        if internal_api.is_started(client) and not (client.closing or internal_api.is_on_loop(client)):
             text = "check_health() must run on the event loop of its %s; call it from an async def view"
             raise UsageError(text % type(client).__name__)
     return _report(checked, probe, _stall_limit(stuck_ms), details)

@@ -126,29 +126,50 @@ class PartitionAllocator(object):
         """
         if self._is_stopping:
             raise UsageError("this allocator was stopped; create a new one")
-        self._seed_source, self._seed_counts = seed_partitions, _counts(seed_partitions)
         if self._running is not None:
+            self._seed_source, self._seed_counts = seed_partitions, _counts(seed_partitions)
             yield self._add_seeds(shares.join(seed_partitions), timeout_ms)
             return
+        error = yield self._begin(seed_partitions, timeout_ms)
+        if error is not None:
+            yield self.stop()
+            raise error
+
+    @gen.coroutine
+    def _start_in_background(self, seed_partitions, warn_after_ms):
+        """Like ``start``, but log the error and wait until this member has joined."""
+        error = yield self._begin(seed_partitions, warn_after_ms)
+        if error is not None:
+            log.warning("group %s: cannot join yet; retrying: %s", self.group_name, error)
+        while not self._is_ready:
+            yield self._wait_for_news(AGAIN_SECONDS)
+
+    @gen.coroutine
+    def _wait_for_news(self, seconds):
+        yield self._news.wait(0 if self._is_stopping else seconds)
+        if self._is_stopping:
+            raise ClosedError("the allocator was stopped while connecting to ZooKeeper at %s" % self.hosts)
+
+    @gen.coroutine
+    def _begin(self, seed_partitions, timeout_ms):
+        """Start joining. Return None once this member has joined, or the KielError that says why it has not yet."""
+        self._seed_source, self._seed_counts = seed_partitions, _counts(seed_partitions)
         self._seeds = shares.join(seed_partitions)
         self.link.start()
         self._running = futures.keep_quiet(self._run())
         deadline = clock.now() + timeout_ms / 1000.0
         why = "no response within %d ms" % timeout_ms
         while not (self._is_ready or isinstance(self._failure, KielError)) and clock.now() < deadline:
-            yield self._news.wait(min(LOOK_AGAIN_SECONDS, deadline - clock.now()))
-            if self._is_stopping:
-                raise ClosedError("the allocator was stopped while connecting to ZooKeeper at %s" % self.hosts)
+            yield self._wait_for_news(min(LOOK_AGAIN_SECONDS, deadline - clock.now()))
             if self.link.is_nobody_there:
                 why = "connection refused; check zk_hosts and that ZooKeeper is running"
                 break
             # Each retry clears the failure, and the deadline may pass during one.
             why = self._failure or why
         if not self._is_ready:
-            yield self.stop()
             # (kazoo's errors often have no text.)
             text = "ZooKeeper at %s: %s" % (self.hosts, str(why) or repr(why))
-            raise why if isinstance(why, KielError) else ZooKeeperError(text)
+            raise gen.Return(why if isinstance(why, KielError) else ZooKeeperError(text))
 
     @gen.coroutine
     def _add_seeds(self, seeds, timeout_ms):

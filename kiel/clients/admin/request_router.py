@@ -77,6 +77,8 @@ class RequestRouter(OffsetLookup):
         began = clock.now()
         end = self._deadline() if deadline is None else deadline
         results: Results = dict.fromkeys(resources)
+        if not await self._first_connection.wait(end - began):
+            raise self._timeout_error(self._first_connection.error)
 
         pending = list(results)
         attempt = 0

@@ -33,6 +33,8 @@ class BlockingProducer:
         unknown = set(options).difference(settings.names(Producer))
         if unknown:
             settings.refuse_unknown(BlockingProducer, unknown, settings.names(Producer))
+        if not settings.flag("connect_in_background", options.pop("connect_in_background", True)):
+            raise ConfigurationError("BlockingProducer always connects in the background; remove connect_in_background")
         # This one only validates the settings.
         Producer(brokers, **options)
         self._new_producer = functools.partial(Producer, brokers, **options)

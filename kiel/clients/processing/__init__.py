@@ -134,10 +134,16 @@ class Preparation:
     async def start(self) -> None:
         self._is_running = True
         self._is_outdated = True
+        if self._consumer.connect_in_background:
+            await unless_closed(self._consumer, self._wait_for_connection())
         while self._is_outdated and not self._consumer.closing:
             self._is_outdated = False
             await unless_closed(self._consumer, with_retries(self._consumer, self._context.topics, self._step))
         self._is_running = False
+
+    async def _wait_for_connection(self) -> None:
+        await self._consumer.connect()
+        await internal_api.first_connection(self._consumer).wait()
 
     def repeat(self) -> None:
         """Run the step again in the background. An error ends process(), as it does at the start."""

@@ -165,6 +165,11 @@ class ShareConsumer(Subscriber, Client):
     def _after_first_metadata(self) -> None:
         check_broker(self.cluster.metadata_source)
 
+    def _after_background_attempt(self, permanent_error: Any) -> None:
+        super()._after_background_attempt(permanent_error)
+        if permanent_error is not None:
+            self._delivery.fail(permanent_error)
+
     @gen.coroutine
     def _connect(self) -> Any:
         yield super()._connect()
@@ -249,7 +254,7 @@ class ShareConsumer(Subscriber, Client):
 
     def _consume(self, topic: Optional[str], max_records: Optional[int], as_records: bool) -> asyncio.Future[Any]:
         self.check_usable()
-        if not self._has_started:
+        if not (self._has_started or self._first_connection.is_pending):
             raise UsageError("this ShareConsumer is not connected; await its connect() first")
         self._check_idle()
         if topic is not None:
@@ -345,6 +350,7 @@ class ShareConsumer(Subscriber, Client):
         member = self._group.member
         found: Dict[str, Any] = dict(member.health(), is_member=member.is_assigned, assigned=self.allocation)
         found.update(locks=self._fetcher.locks(), held=self._delivery.buffer.health())
+        found.update(self._first_connection.health())
         if self._processing is not None:
             found["processing"] = self._processing.health()
             found["held"] = found["processing"]["held"]

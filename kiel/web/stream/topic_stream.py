@@ -102,6 +102,7 @@ class TopicStream:
         self._ends_requested_at = float("-inf")
         self._connect_was_called = False
         self._connecting = asyncio.Lock()
+        self._starting: Optional[asyncio.Future[None]] = None  # the task of connect_in_background
         self.problem: Optional[str] = None  # why the stream is stalled
         self.failure: Optional[str] = None  # why it has stopped permanently
 
@@ -115,12 +116,35 @@ class TopicStream:
     async def connect(self) -> None:
         """Load the latest records and start consuming. Does nothing if the stream is already connected.
 
-        After an error or cancellation nothing stays open, and you can call it again.
+        After an error or cancellation nothing stays open, and you can call it again. With `connect_in_background`,
+        the call returns immediately, and the stream retries until it has loaded the records.
         """
         self._connect_was_called = True
+        if self._consumer.connect_in_background:
+            await self._consumer.connect()
+            self._starting = self._starting or asyncio.ensure_future(self._connect_in_background())
+            return
         async with self._connecting:
             if not self._jobs or self._consumer.closing:
                 await self._connect()
+
+    async def _connect_in_background(self) -> None:
+        """Browsers do not wait for Kafka meanwhile: they are disconnected, and retry."""
+        while not (self._jobs or self._consumer.closing):
+            try:
+                await self._consumer.connect()
+                await internal_api.first_connection(self._consumer).wait()
+                self.problem = self.problem or "topic %s is not loaded yet" % self.topic
+                async with self._connecting:
+                    await self._connect()
+                self.problem = None
+            except Exception as error:  # the application's `on_error` may raise anything
+                # The consumer reports its own connection errors.
+                if self.problem is not None and not self._consumer.closing:
+                    self.problem = str(error)
+                    text = "the TopicStream for topic %s cannot load; retrying: %s"
+                    self._log_once.warning(text, self.topic, error, key=type(error))
+                    await asyncio.sleep(RETRY_SECONDS)
 
     async def _connect(self) -> None:
         try:
@@ -171,7 +195,10 @@ class TopicStream:
         self._stop()
         # Every step starts before the first await, so cancelling this call leaves nothing open.
         closing = futures.keep_quiet(self._consumer.close())
-        await asyncio.wait([closing, *self._jobs])
+        starting = [] if self._starting is None else [self._starting]
+        for task in starting:
+            task.cancel()
+        await asyncio.wait([closing, *starting, *self._jobs])
         closing.result()
 
     async def _read(self) -> None:
