@@ -24,6 +24,7 @@ MOVED_BACK = "commit moved the group back"
         ("a", events.DELIVERED, 3, 5, [DELIVERY]),
         ("a", events.DELIVERED, 7.5, 7.6, [DELIVERY]),
         ("a", events.DELIVERED, 5, 7, []),
+        ("a", events.DELIVERED, 5, 7.5, [DELIVERY]),
         ("a", events.DELIVERED, 7.5, 8.1, []),
     ],
 )

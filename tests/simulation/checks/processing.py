@@ -38,7 +38,11 @@ def every_job_is_finished(history):
 
 
 def _unordered_periods(history, finished):
-    """Return {key: [(start, end)]}: until when records that an unordered member sent to a retry topic were pending."""
+    """Return {key: [(start, end)]}: until when records that an unordered member sent to a retry topic were pending.
+
+    Manual: "Key order does not cover a key while records that an unordered member sent to a retry topic are
+    unfinished".
+    """
     members = {call.process for call in history.calls if call.options["ordering"] == "unordered"}
     periods = collections.defaultdict(list)
     for job_id, request, copy in committed_writes(history):
@@ -48,7 +52,10 @@ def _unordered_periods(history, finished):
 
 
 def keys_keep_their_order(history):
-    """A record may be redelivered, but never starts before the older records of its key have finished once."""
+    """A record may be redelivered, but never starts before the older records of its key have finished once.
+
+    Manual: "Records without a key have no order".
+    """
     finished = collections.defaultdict(lambda: math.inf)
     ends = [(each, call.ended_at) for call in history.calls if call.outcome == SUCCEEDED for each in call.record_ids]
     ends += [(each.record_id, each.time) for each in history.routings if each.kind != "put_off"]
@@ -84,7 +91,7 @@ def _outage_calls(history):
         groups = collections.defaultdict(list)
         for call in history.calls:
             if call.options["circuit_breaker_threshold"] is None or call.options["circuit_breaker_max_open_ms"]:
-                # docs/processing_reference.rst: "After that time, failures use attempts until the next success".
+                # Manual: "After that time, failures use attempts until the next success".
                 continue
             if outage.start < call.began_at < outage.end and len(call.record_ids) == 1 and call.outcome == FAILED:
                 groups[call.process, call.assignment].append(call)
@@ -93,7 +100,10 @@ def _outage_calls(history):
 
 
 def _is_partial_outage(history, routing, call):
-    """Whether the record went to a retry topic under docs/processing.rst's rule "while other records succeed"."""
+    """Whether the record went to a retry topic during a partial outage.
+
+    Manual: "Records with an outage error move there only while other records succeed".
+    """
     own = [each for each in history.calls if each.process == call.process and each.began_at <= routing.time]
     first = next(each for each in own if each.has_outage_error and routing.record_id in each.record_ids or each is call)
     has_success = any(each.outcome == SUCCEEDED and each.began_at >= first.ended_at for each in own)
@@ -101,7 +111,10 @@ def _is_partial_outage(history, routing, call):
 
 
 def outage_exhausts_no_record(history):
-    """Once an outage has failed enough new records to open the circuit breaker, no record exhausts its attempts."""
+    """Once an outage has failed enough new records to open the circuit breaker, no record exhausts its attempts.
+
+    Manual: "Fewer records fail than the threshold" is a case in which the circuit breaker misses an outage.
+    """
     for outage, calls, first_attempts in _outage_calls(history):
         threshold = calls[0].options["circuit_breaker_threshold"]
         if len(first_attempts) < threshold:
@@ -121,7 +134,11 @@ def outage_exhausts_no_record(history):
 
 
 def outage_uses_no_attempts(history):
-    """When consecutive failures open the circuit breaker, the records that opened it return to their first attempt."""
+    """When consecutive failures open the circuit breaker, the records that opened it return to their first attempt.
+
+    Manual: "Some calls succeed meanwhile" is a case in which the circuit breaker misses an outage.
+    A record that has left its topic is no longer among them.
+    """
     by_process = _calls_by_process(history)
     routed = {each.record_id for each in history.routings}
     for _, calls, first_attempts in _outage_calls(history):
@@ -141,8 +158,11 @@ def outage_uses_no_attempts(history):
 
 
 def outage_errors_use_no_attempts(history):
-    """After one of the ``outage_errors``, a record repeats its attempt, whatever else has succeeded or failed."""
-    # A fault may leave a second copy in a retry topic, which has attempts of its own.
+    """After one of the ``outage_errors``, a record repeats its attempt, whatever else has succeeded or failed.
+
+    Manual: "Killing the process repeatedly has the same effect on a healthy record, even during an outage".
+    Manual: "A fault can leave two copies of a record in the retry topics, and each has its own attempts".
+    """
     copied = {job_id for job_id, _, copy in committed_writes(history) if is_retry_topic(copy.topic)}
     by_record = collections.defaultdict(list)
     for call in history.calls:
@@ -199,7 +219,11 @@ def only_new_failures_open_the_breaker(history):
 
 
 def dead_letters_have_failed(history):
-    """Only a crash or a lost partition can use attempts without a failed call."""
+    """Only a crash or a lost partition can use attempts without a failed call.
+
+    Manual: "Killing the process repeatedly has the same effect on a healthy record".
+    Manual: "A lost partition counts as a crash".
+    """
     failed = {each for call in history.calls if call.outcome != SUCCEEDED for each in call.record_ids}
     routed_at = {each.record_id: each.time for each in history.routings if each.kind == "dead_lettered"}
     for job_id in sorted(history.dead_letters):
@@ -211,7 +235,10 @@ def dead_letters_have_failed(history):
 
 
 def busy_key_recovers(history):
-    """A transactional member handles one record of a key per transaction, which is too few on a slow network."""
+    """A transactional member handles one record of a key per transaction, which is too few on a slow network.
+
+    Manual: "Each record of a key waits for the previous one's Produce request, and for any commit in progress".
+    """
     for call in history.calls:
         if call.options.get("transactional_id") and history.settings.latency > MAX_TRANSACTIONAL_LATENCY:
             continue
@@ -222,7 +249,15 @@ def busy_key_recovers(history):
 
 
 def _was_free(history, job, call, earlier):
-    """Whether the member of `call` could have started the job at once. `earlier` are its calls until then."""
+    """Whether the member of `call` could have started the job at once. `earlier` are its calls until then.
+
+    Manual: "New records still get their first attempt at once, until the buffer is full".
+    Manual: "max_records_per_second limits each group member's handler calls".
+    Manual: "Up to concurrency (100) handlers run on the event loop".
+    Manual: "Records with the same key and partition run sequentially".
+    Manual: "A handler starts only while its partition is assigned and not paused, and the member's session is valid".
+    Manual: "If the deserializer reports an outage, kiel holds the partition".
+    """
     options = call.options
     period = job.produced_at, call.began_at
     is_limited = options["max_records_per_second"] or options["ordering"] == "partition" or options["has_small_buffer"]
@@ -277,7 +312,11 @@ def _consecutive_calls(history):
 
 
 def permanent_errors_are_not_retried(history):
-    """A ``dont_retry`` error ends its record's attempts, also if a library has wrapped it."""
+    """A ``dont_retry`` error ends its record's attempts, also if a library has wrapped it.
+
+    Manual: "A record stays uncommitted until its dead letter is written".
+    Manual: "A fault can leave two copies of a record in the retry topics".
+    """
     if any(call.is_permanent for call in history.calls):
         yield APPLIED
     for job_id, before, call in _consecutive_calls(history):
@@ -287,7 +326,11 @@ def permanent_errors_are_not_retried(history):
 
 
 def outages_keep_batches_together(history):
-    """In a full outage, the first retry of a batch is a batch, unless the circuit breaker probes."""
+    """In a full outage, the first retry of a batch is a batch, unless the circuit breaker probes.
+
+    Manual: "Failed records are retried one at a time, at most a second apart".
+    Manual: "It counts retries, and every record of a batch".
+    """
     first = {}
     for call in history.calls:
         for job_id in call.record_ids:
@@ -303,7 +346,12 @@ def outages_keep_batches_together(history):
 
 
 def _may_be_alone(history, job_id, before, call):
-    """Full batches may leave one record over, and a crash makes a member run records one at a time."""
+    """Full batches may leave one record over, and a crash makes a member run records one at a time.
+
+    Manual: "An outage is partial for a record once another call has succeeded since its first outage error".
+    Manual: "To find out, each repeated failure of a batch also retries one record alone".
+    Manual: "After four starts without progress, kiel runs records one at a time".
+    """
     others = [each for each in history.calls if each.process == call.process and each not in (before, call)]
     has_others = any(before.began_at <= each.ended_at and each.began_at <= call.began_at for each in others)
     return has_others or is_disturbed(history, call.process, history.jobs[job_id].produced_at, call.began_at)

@@ -130,7 +130,10 @@ def results_commit_with_their_jobs(history):
 
 
 def commits_move_forward(history):
-    """Only an OffsetCommit that timed out can arrive after a newer one."""
+    """Only an OffsetCommit that timed out can arrive after a newer one.
+
+    Manual: "Kafka accepts a delayed commit request that arrives after its retry and a newer commit".
+    """
     offsets = {}
     for commit in history.group_commits:
         previous = offsets.get((commit.topic, commit.partition))
@@ -176,6 +179,9 @@ def finished_jobs_are_not_repeated(history):
 
 
 def _may_repeat(history, job_id, copies, first, success, repeat):
+    """Manual: "After a crash or a session timeout, records since the last commit are redelivered".
+    Manual: "A fault can leave two copies of a record in the retry topics".
+    """
     if len(copies) == 1:
         return is_disturbed(history, success.process, success.ended_at, repeat.began_at)
     writers = {request.process for each, request, _ in committed_writes(history) if each == job_id}

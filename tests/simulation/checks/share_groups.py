@@ -54,6 +54,7 @@ def _last_deliveries(run, job):
 
 @share_check
 def jobs_are_accounted_for(history, run):
+    """Manual: "If the last one, by default the fifth, ends unfinished, the broker drops the record"."""
     for job in run.jobs:
         yield APPLIED
         if _is_lost(job) and not _last_deliveries(run, job):
@@ -65,6 +66,10 @@ def last_deliveries_are_kept_or_logged(history, run):
     """Only a last delivery that no worker receives, or whose worker crashes, may be dropped without an error log.
 
     process() drops one only when it ends, and only if it cannot write a dead letter.
+    Manual: "The worker crashes while it holds the last delivery".
+    Manual: "The response with the last delivery does not arrive".
+    Manual: "Until it has read the limit, it assumes 5".
+    Manual: "The write must finish within the timeout_ms of close()".
     """
     for delivery in (each for job in run.jobs for each in _last_deliveries(run, job)):
         job = delivery.job
@@ -90,7 +95,11 @@ def last_deliveries_are_kept_or_logged(history, run):
 
 @share_check
 def healthy_jobs_are_not_failed(history, run):
-    """process() dead-letters a healthy job only if it ends, or the topic is deleted, during the job's last delivery."""
+    """process() dead-letters a healthy job only if it ends, or the topic is deleted, during the job's last delivery.
+
+    Manual: "This applies to healthy jobs too, and during an outage".
+    Manual: "When a topic is recreated, process() abandons the deleted topic's records as if it had ended".
+    """
     for job in filter(_is_healthy, run.jobs):
         yield APPLIED
         ends = [min(each.worker.stopped_at, job.deleted_at) for each in _last_deliveries(run, job)]
@@ -103,14 +112,21 @@ def _is_isolated(run, delivery):
 
 
 def _fetches(worker):
-    """Return the Spans in which the worker waited for a fetch that could acquire records."""
+    """Return the Spans in which the worker waited for a fetch that could acquire records.
+
+    Manual: "A fetch that is unanswered for 5 s no longer counts".
+    """
     fetches = [each for each in worker.requests if each.max_records]
     return [Span(each.sent_at, min(each.ended_at, each.sent_at + STALLED_SECONDS)) for each in fetches]
 
 
 @share_check
 def jobs_near_the_limit_run_alone(history, run):
-    """The handlers of a deleted topic's jobs are abandoned, so nothing waits for them."""
+    """The handlers of a deleted topic's jobs are abandoned, so nothing waits for them.
+
+    Manual: "Their handlers may still run, but nothing waits for them".
+    Manual: "Until it has read the limit, it assumes 5".
+    """
     for worker in (each for each in run.workers if each.runs_process):
         spans = [(each, span) for each in worker.deliveries for span in each.runs if span.end < each.job.deleted_at]
         fetches = _fetches(worker)
@@ -126,7 +142,11 @@ def jobs_near_the_limit_run_alone(history, run):
 
 
 def _may_be_paused(history, run, delivery, end):
-    """Whether a fault, an outage or a revocation may have stopped the fetches of the delivery's partition by `end`."""
+    """Whether a fault, an outage or a revocation may have stopped the fetches of the delivery's partition by `end`.
+
+    Manual: "During a deserializer outage, the affected records stay locked, and the worker fetches only from its other
+    partitions".
+    """
     worker = delivery.worker
     start = delivery.acquired_at - PROBE_SECONDS
     is_assigned = any(
@@ -148,7 +168,7 @@ def isolated_retries_do_not_block_others(history, run):
         worker = delivery.worker
         for failed, retry in zip(delivery.runs, delivery.runs[1:]):
             received_at = max(each.received_at for each in worker.deliveries if each.received_at <= retry.start)
-            # An open circuit breaker allows one fetch per backoff.
+            # Manual: "It slows to one record per backoff_ms, or per second if that is shorter".
             start = max(failed.end, received_at + worker.backoff_seconds + PROBE_DELAY_SECONDS)
             if retry.start - start < MIN_BACKOFF_SECONDS or _may_be_paused(history, run, delivery, retry.start):
                 continue
@@ -172,7 +192,11 @@ def _pill_that_ended(history, run, delivery):
 
 @share_check
 def one_poison_pill_drops_no_healthy_job(history, run):
-    """This needs two isolated deliveries, which a limit of 2 lacks."""
+    """This needs two isolated deliveries, which a limit of 2 lacks.
+
+    Manual: "It can also drop a job that is in its retry backoff at that moment, and healthy jobs if there are several
+    poison pills or the limit is 2".
+    """
     for job in run.jobs if run.limit > 2 else ():
         pills = [_pill_that_ended(history, run, each) for each in job.deliveries]
         if len(pills) > 1 and pills[-1] is not None and pills[-1] is pills[-2]:
@@ -183,7 +207,12 @@ def one_poison_pill_drops_no_healthy_job(history, run):
 
 
 def _explained_waits(history, run):
-    """Return the Spans in which any queued job may have to wait."""
+    """Return the Spans in which any queued job may have to wait.
+
+    Manual: "process() acquires only as many records as its free handlers can start".
+    Manual: "kiel logs a warning and stops fetching from that broker for the throttle time plus 11 seconds".
+    Manual: "The breaker is open, and the latest fetch redelivered a record for one of its last three deliveries".
+    """
     faults = [each for each in history.conditions if each.kind in (FAULT, FROZEN, OUTAGE)]
     spans = [Span(each.start, each.end + BACKOFF_SECONDS) for each in faults if each.subject not in APPLICATION_FAULTS]
     for worker in run.workers:

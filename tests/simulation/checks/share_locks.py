@@ -34,7 +34,10 @@ def was_frozen(history, worker, start, end):
 
 
 def _was_absent(delivery, until):
-    """Whether the worker exceeded max_poll_interval_ms while it had the delivery."""
+    """Whether the worker exceeded max_poll_interval_ms while it had the delivery.
+
+    Manual: "After max_poll_interval_ms without a consume() call, it releases the records".
+    """
     worker = delivery.worker
     starts = [each.start for each in worker.calls[1:]] + [NEVER]
     return any(
@@ -44,7 +47,12 @@ def _was_absent(delivery, until):
 
 
 def may_have_lost_lock(history, run, delivery, until):
-    """Whether a fault has touched this lock by `until`. Faults elsewhere in the cluster or the run do not count."""
+    """Whether a fault has touched this lock by `until`. Faults elsewhere in the cluster or the run do not count.
+
+    Manual: "The broker redelivers a record after a release, an expired lock, a lost connection or a leader change".
+    Manual: "Renewal needs a responsive event loop".
+    Manual: "Whether locks can be renewed" is a group config.
+    """
     start = delivery.acquired_at
     if min(delivery.worker.crashed_at, delivery.job.deleted_at) <= until or _was_absent(delivery, until):
         return True
@@ -60,7 +68,13 @@ def may_have_lost_lock(history, run, delivery, until):
 
 
 def _is_cut_short(delivery):
-    """Whether the worker stopped too abruptly to send the application's verdict."""
+    """Whether the worker stopped too abruptly to send the application's verdict.
+
+    Manual: "Acknowledgements that close() cannot send within its timeout_ms are lost, so their records are
+    redelivered".
+    Manual: "Cancelling its Future cancels the handlers and commits the finished records; the consumer stays open and
+    redelivers the rest".
+    """
     worker = delivery.worker
     if worker.close_timeout_ms < SHORT_CLOSE_MS and worker.stopped_at <= delivery.decided_at + ACKNOWLEDGEMENT_SECONDS:
         return True
@@ -76,7 +90,10 @@ def _sent(run):
 
 
 def _was_decided(delivery, verdict, time):
-    """process() continues a running job under its next lock, so an earlier delivery's verdict counts too."""
+    """process() continues a running job under its next lock, so an earlier delivery's verdict counts too.
+
+    Manual: "If a record returns to the same worker after a lost lock, it continues under the new lock".
+    """
     worker = delivery.worker
     candidates = (
         [each for each in delivery.job.deliveries if each.worker is worker] if worker.runs_process else [delivery]
@@ -100,6 +117,9 @@ def only_finished_jobs_are_accepted_or_rejected(history, run):
 
 @share_check
 def jobs_are_released_only_for_a_reason(history, run):
+    """Manual: "close() leaves the group and releases the waiting records at once".
+    Manual: "process() abandons the deleted topic's records".
+    """
     for time, kind, delivery in _sent(run):
         if kind != RELEASE or delivery.job.deleted_at <= time or _was_absent(delivery, time):
             continue

@@ -44,7 +44,7 @@ def fetches_carry_only_permitted_acknowledgements(history, run):
 def _assigned(worker, time):
     """Return the partitions of the assignments that may be in effect.
 
-    An assignment that arrives between two consume() calls takes effect after the second has sent its first fetch.
+    Manual: "If a partition is revoked between two calls, the second call's first fetch may still acquire its records".
     """
     calls = [each for each in worker.calls if each.start < time - RACE_SECONDS]
     applied_until = min([time] + [each.end for each in calls[-1:]])
@@ -79,7 +79,7 @@ def _occupied(history, worker):
     """Yield (job, start, end) for each period in which a job was running, or waiting for its first run."""
     for each in (each for each in worker.deliveries if each.runs):
         first = each.runs[0].start
-        # Records that wait for the deserializer take no handler.
+        # Manual: "the affected records stay locked, and the worker fetches only from its other partitions".
         is_held = history.subjects(OUTAGE, each.received_at - FAULT_EFFECT_SECONDS, first)
         for start, end in each.runs + ([] if is_held else [(each.received_at, first)]):
             yield each.job, start, min(end, each.job.deleted_at)
@@ -87,6 +87,9 @@ def _occupied(history, worker):
 
 @share_check
 def fetches_request_only_what_can_start(history, run):
+    """Manual: "A fetch that is unanswered for 5 s no longer counts".
+    Manual: "Their handlers may still run, but nothing waits for them".
+    """
     for worker in run.workers:
         occupied = list(_occupied(history, worker))
         in_flight = []

@@ -5,6 +5,8 @@ from tests.simulation.history import APPLIED, FROZEN, Violation
 
 # A kind of Condition. Its subject is a process to which ZooKeeper has not responded for the session timeout.
 UNCONFIRMED = "unconfirmed ZooKeeper session"
+# A call that has completed reaches the application within this much simulated CPU time.
+THAW_SECONDS = 0.1
 
 
 def _unconfirmed_periods(history, kinds):
@@ -16,7 +18,10 @@ def _unconfirmed_periods(history, kinds):
 
 
 def unconfirmed_member_commits_nothing(history):
-    """A commit is judged by when it left the member, whether or not the session has survived."""
+    """A commit is judged by when it left the member, whether or not the session has survived.
+
+    Manual: "Kafka cannot reject a commit that is already in flight".
+    """
     for period, commits in _unconfirmed_periods(history, (events.STORED, events.STORED_LATE)):
         yield APPLIED
         for event in commits:
@@ -26,12 +31,17 @@ def unconfirmed_member_commits_nothing(history):
 
 
 def unconfirmed_member_delivers_nothing(history):
-    """This includes the calls that were already waiting, unless they may have completed just before a freeze."""
+    """This includes the calls that were already waiting, unless they completed just before a freeze.
+
+    The application then receives their records as soon as it thaws.
+    Manual: "a member that has lost a partition may still be handling its last batch".
+    """
     for period, deliveries in _unconfirmed_periods(history, (events.DELIVERED,)):
         yield APPLIED
         for event in deliveries:
             if period.start < event.time < period.end:
-                if event.process not in history.subjects(FROZEN, event.since, event.time):
+                thawed_after = max(event.since, event.time - THAW_SECONDS)
+                if event.process not in history.subjects(FROZEN, thawed_after, event.time):
                     text = f"{event.process} received r{event.record_id} at {event.time:.3f}"
                     yield Violation("delivery without a confirmed session", text)
 
