@@ -3,6 +3,9 @@
 import collections
 
 from kiel.protocol.consumer_protocol import ConsumerProtocolAssignment, ConsumerProtocolSubscription
+from kiel.testing.state.errors import codes
+
+_REBALANCE_CODES = (codes.REBALANCE_IN_PROGRESS, codes.ILLEGAL_GENERATION, codes.STALE_MEMBER_EPOCH)
 
 # Kinds of ConsumerEvent that an application notes
 STARTED = "starts"  # The partition was assigned, and has no position yet.
@@ -28,6 +31,7 @@ RESET = "may start at"  # The process has no valid offset, and has looked this o
 GRANTED = "is assigned"
 STORED = "commits"
 STORED_LATE = "commits late"  # The client had already closed the request's connection.
+REBALANCING = "cannot commit during a rebalance:"
 
 ConsumerEvent = collections.namedtuple(
     "ConsumerEvent", "time process kind tp offset record_id since connection", defaults=(None,) * 4
@@ -42,7 +46,7 @@ def note(process, kind, tp, offset=None, record_id=None, since=None, connection=
     event = ConsumerEvent(history.now(), process.name, kind, tp, offset, record_id, since, connection)
     history.consumer_events.append(event)
     details = ("" if offset is None else f" offset {offset}") + ("" if record_id is None else f", r{record_id}")
-    history.log(process.name, f"{kind} {tp[0]}[{tp[1]}]{details}", is_routine=kind in (GRANTED, STORED))
+    history.log(process.name, f"{kind} {tp[0]}[{tp[1]}]{details}", is_routine=kind in (GRANTED, STORED, REBALANCING))
 
 
 class AssignmentObserver:
@@ -79,10 +83,12 @@ def observe_coordinator(channel, call, response):
     if call.api == "offset_commit":
         for topic, results in zip(call.body.topics, response.topics):
             for each, result in zip(topic.partitions, results.partitions):
+                tp = results.name, each.partition_index
                 if not result.error_code:
                     kind = STORED if channel.connection.is_open else STORED_LATE
-                    tp = results.name, each.partition_index
                     note(process, kind, tp, each.committed_offset, connection=channel.connection.name)
+                elif result.error_code in _REBALANCE_CODES:
+                    note(process, REBALANCING, tp, each.committed_offset)
     elif call.api == "sync_group" and response.assignment:
         for tp in _assigned(response.assignment):
             note(process, GRANTED, tp)

@@ -204,6 +204,14 @@ def test_latest_start_position_must_be_committed(script, is_valid):
     assert kinds(commits.latest_start_is_committed, history) == ["start position not committed"] * (not is_valid)
 
 
+@pytest.mark.parametrize("rejected, steps, is_valid", [("a", 6, True), ("a", 8, False), ("b", 6, False)])
+def test_start_commit_must_be_retried_after_its_backoff(rejected, steps, is_valid):
+    history = history_of(f"a positioned 2, {rejected} rebalancing 2, " + "b paused, " * (steps - 1) + "a stored 2")
+    history.settings.consumer["auto_offset_reset"] = "latest"
+    history.settings.client["retry_backoff_ms"] = 200
+    assert kinds(commits.latest_start_is_committed, history) == ["start position not committed"] * (not is_valid)
+
+
 @pytest.mark.parametrize(
     "on_error, script, is_valid",
     [("skip", "a started", True), ("raise", "a started", False), ("raise", "a reported 1", True)],

@@ -19,6 +19,8 @@ NOTICE_SECONDS = 2
 DRAIN_MARGIN_SECONDS = 0.1
 # An immediate commit may need a new connection, and may wait for another commit.
 IMMEDIATE_SECONDS = 0.5
+# The default of retry_backoff_max_ms
+MAX_BACKOFF_SECONDS = 1.0
 
 
 def _describe(partition, event):
@@ -102,16 +104,31 @@ def manual_commits_are_stored(history):
 
 
 def latest_start_is_committed(history):
-    """Manual: "kiel commits the start position immediately, so the partition's next owner misses nothing"."""
+    """Manual: "kiel commits the start position immediately, so the partition's next owner misses nothing".
+
+    Manual: "If a rebalance rejects that commit, kiel retries it with backoff".
+    """
     for partition in partitions(history) if history.settings.consumer.get("auto_offset_reset") == "latest" else ():
         stored = (each.time for each in partition.events if each.kind in (events.STORED, events.STORED_LATE))
         stored_at = next(stored, math.inf)
         for event in partition.events:
-            deadline = event.time + IMMEDIATE_SECONDS
-            if event.kind == events.POSITIONED and _is_undisturbed(history, event.process, event.time, deadline):
+            if event.kind != events.POSITIONED:
+                continue
+            deadline = _start_commit_deadline(history, partition, event)
+            if _is_undisturbed(history, event.process, event.time, deadline):
                 yield APPLIED
                 if stored_at > deadline:
                     yield Violation("start position not committed", _describe(partition, event))
+
+
+def _start_commit_deadline(history, partition, positioned):
+    deadline = positioned.time + IMMEDIATE_SECONDS
+    backoff = history.settings.client["retry_backoff_ms"] / 1000
+    for event in partition.events:
+        if event.kind == events.REBALANCING and event.process == positioned.process and event.time <= deadline:
+            deadline = max(deadline, event.time + min(backoff, MAX_BACKOFF_SECONDS) + IMMEDIATE_SECONDS)
+            backoff *= 2
+    return deadline
 
 
 def _is_undisturbed(history, process, start, end):
