@@ -1,5 +1,8 @@
 """Each share group check rejects a history that breaks its guarantee, and accepts the documented outcomes."""
 
+import logging
+import types
+
 import pytest
 
 from tests.simulation.checks import check, share_groups, share_locks, share_sessions
@@ -23,6 +26,7 @@ from tests.simulation.share_history import (
     Span,
     Worker,
 )
+from tests.simulation.workloads.share_observer import Observer
 
 PARTITION = (b"topic id", 0)
 
@@ -91,7 +95,19 @@ def test_job_may_be_lost_only_on_its_last_delivery(scenario):
 def test_unfinished_last_delivery_must_be_dead_lettered_or_logged(scenario, logged_at, worker, expected):
     scenario.deliver(count=5, worker=scenario.add_worker(**worker))
     scenario.job.logged_at = logged_at
+    scenario.job.dropped_at = logged_at
     assert scenario.violations(share_groups.last_deliveries_are_kept_or_logged) == expected
+
+
+def test_log_about_a_deleted_topic_does_not_blame_the_job_at_the_same_offset(scenario):
+    observer = Observer(types.SimpleNamespace(now=iter([1, 1, 1, 2, 2, 2]).__next__), scenario.run)
+    jobs = [scenario.job, scenario.add_job()]
+    for topic_id, job in enumerate(jobs):
+        observer.jobs[(topic_id, 0), 7] = job
+        scenario.deliver(count=5, job=job)
+    for _ in jobs:
+        observer.emit(logging.makeLogRecord({"msg": "the last delivery (5) of jobs[0] at offset 7 ended unfinished"}))
+    assert [(job.logged_at, job.dropped_at) for job in jobs] == [(1, 1), (1, 2)]
 
 
 @pytest.mark.parametrize("logged_at, expected", [(0.2, []), (NEVER, ["lost lock not logged"])])

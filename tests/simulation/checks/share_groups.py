@@ -85,10 +85,10 @@ def last_deliveries_are_kept_or_logged(history, run):
             continue
         if job.logged_at == NEVER:
             yield Violation("job dropped silently", f"{worker} had the last {delivery}")
-        elif worker.runs_process and job.logged_at < worker.stopped_at:
+        elif worker.runs_process and job.dropped_at < worker.stopped_at:
             yield Violation("last delivery abandoned", f"{worker} dropped {job} while process() was running")
         elif worker.has_dead_letters and worker.close_timeout_ms >= SHORT_CLOSE_MS:
-            closing = worker.stopped_at, job.logged_at
+            closing = worker.stopped_at, job.dropped_at
             if not (has_cluster_fault(history, *closing, SESSION_FAULTS) or was_frozen(history, worker, *closing)):
                 yield Violation("last delivery not dead-lettered", f"{worker} released {job}")
 
