@@ -152,12 +152,15 @@ class GroupedConsumer(GroupConsumer):
         )
         member.find_coordinator()
         self._tell_topics()
-        try:
-            yield self.allocator.start(self._partitions(), self.api_timeout_ms)
-        except ZooKeeperError as error:
-            yield self.close()
-            # (On Python 2 "raise" alone has forgotten by now what.)
-            raise error
+        if self.connect_in_background:
+            yield self.allocator._start_in_background(self._partitions(), self.connect_timeout_ms)
+        else:
+            try:
+                yield self.allocator.start(self._partitions(), self.api_timeout_ms)
+            except ZooKeeperError as error:
+                yield self.close()
+                # (On Python 2 "raise" alone has forgotten by now what.)
+                raise error
         self.cluster.on_change.append(self._follow_metadata)
         self._subscription.on_change.append(lambda _: self._follow_metadata())
         self._tasks.spawn(self._subscription.look_for_missing(self, self._tasks, list))
