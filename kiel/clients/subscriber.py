@@ -18,9 +18,6 @@ DEPARTURE_CHECK_SECONDS = 0.02
 class Subscriber(object):
     """A mixin for a Client, which must have a ``_subscription``."""
 
-    if False:  # declares the attribute for type checkers
-        _subscription = Subscription()
-
     @futures.public_coroutine
     def subscribe(self, topics):
         # type: (Any) -> None
@@ -36,7 +33,7 @@ class Subscriber(object):
 
     @futures.public_coroutine
     def unsubscribe(self):
-        # type: () -> Any
+        # type: (Any) -> Any
         """Remove all topics. A group member commits and leaves its group, and ``subscribe`` makes it join again.
 
         The call waits for that, except in a handler or a rebalance callback.
@@ -46,7 +43,7 @@ class Subscriber(object):
             yield self._departure()
 
     def _subscribe(self, topics):
-        # type: (Any) -> None
+        # type: (Any, Any) -> None
         if not self._may_change():
             return
         if topics is None or (isinstance(topics, (list, tuple, set, frozenset)) and not topics):

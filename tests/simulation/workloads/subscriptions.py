@@ -220,9 +220,11 @@ class Application:
         consumer = self._consumer
         await consumer.unsubscribe()
         history = self._world.history
-        if not (self._topics or self._uses_process or consumer.closing or faults_during(history, 0, self._world.now())):
+        is_busy = self._topics or self._uses_process or consumer.closing or (self._call and self._named_topic)
+        if not (is_busy or faults_during(history, 0, self._world.now())):
             if consumer.allocation or health.problems(consumer):
-                history.violate("unsubscribed consumer is not idle", self._process.name)
+                text = f"{self._process.name} has {consumer.allocation} and {health.problems(consumer)}"
+                history.violate("unsubscribed consumer is not idle", text)
 
     async def _check_same_topics(self):
         """Subscribing to the same topics sends no request, so the member stays as it is."""
