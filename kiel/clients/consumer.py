@@ -258,9 +258,11 @@ class BaseConsumer(OffsetLookup):
         ``assigned`` is {topic: [partitions]}. ``held`` lists the partitions that wait for the deserializer, as {topic:
         {partition: {"offset", "held_ms", "attempts", "error"}}}. ``attempts`` counts the failed attempts, and ``error``
         describes the last one, or is None if the first is still running. ``starting`` is present while partitions wait
-        for ``determine_offsets`` or a rebalance callback, as {topic: [partitions]}.
+        for ``determine_offsets`` or a rebalance callback, as {topic: [partitions]}. ``connection_error`` is present
+        while `connect_in_background` has only failed, and describes the last attempt.
         """
         found = {"assigned": self._assignment.partitions(), "held": self._fetcher.holds.health()}
+        found.update(self._first_connection.health())
         for topic, partition in sorted(self.starting_partitions):
             found.setdefault("starting", {}).setdefault(topic, []).append(partition)
         return found
@@ -320,7 +322,12 @@ class BaseConsumer(OffsetLookup):
         if topic in self._assignment.calls:
             call = "consume_records() without a topic" if topic is None else "consume() of %s" % topic
             raise UsageError("a %s is already in progress; await or cancel it first" % call)
-        lookup = self._source.look_up_before_check(topic)
+        is_pending = self._first_connection.is_pending
+        if is_pending and self._overrides.has("check_topic"):
+            # The override needs a connected consumer, so the call runs it later.
+            lookup = futures.resolved(None)
+        else:
+            lookup = self._source.look_up_before_check(topic)
         check = self._overrides.check_topic(topic) if topic is not None and lookup is None else None
         current = self._deserializers
         if current.deserializer is not self.deserializer or current.key_deserializer is not self.key_deserializer:
@@ -333,9 +340,12 @@ class BaseConsumer(OffsetLookup):
             self.max_bytes, self.skipped, self._slice_clock, self._fetcher, iterator.read_ahead if iterator else 0,
         )  # fmt: skip
         if iterator is None:
-            ConsumeCall(self, self._source, topic, delivery).start(future, start, lookup, check, until)
+            call = ConsumeCall(self, self._source, topic, delivery)
         else:
-            RecordCall(self, self._source, topic, delivery, iterator).start(future, start, lookup, check, until)
+            call = RecordCall(self, self._source, topic, delivery, iterator)
+        if is_pending:
+            call.connection = self._first_connection.wait(self.max_wait_time / 1000.0)
+        call.start(future, start, lookup, check, until)
         return future
 
     # -- acknowledging
