@@ -104,6 +104,8 @@ class RetryConsumer:
         for name in sorted({name for name, _ in tps}):
             text = "group %s: retry topic %s was deleted; any records that were waiting in it are lost"
             log.warning(text, self._group.name, name)
+            # The next discovery must create it again: keys lose their order while nothing reads it.
+            self._context.topics.admin.forget(name)
         if tps:
             self._on_deleted(tps)
 

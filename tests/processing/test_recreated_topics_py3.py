@@ -4,6 +4,9 @@ import asyncio
 
 import pytest
 
+import kiel
+from kiel.processing.retry_consumer import CHECK_SECONDS
+from tests.support.batches import batch_of
 from tests.support.clients import GROUP, member_of
 from tests.support.group_scripts import append, committed
 from tests.support.processing_helpers import until
@@ -75,5 +78,34 @@ def test_recreated_retry_topic_ignores_old_offsets(logbook):
 
     asyncio.run(scenario())
     assert attempts == [1, 1, 2, 2]
+    logbook.expect("retry topic %s was deleted" % retry)
+    logbook.allow("retry")
+
+
+def test_key_order_holds_after_a_deleted_retry_topic_was_noticed(logbook):
+    """A key's later records follow a failed one only to a retry topic that the member reads."""
+    retry = "retry.%s.t.2s" % GROUP
+    handled = []
+
+    def handle(record):
+        if record.value == 2 and kiel.current_attempt().number == 1:
+            raise ValueError("once")
+        handled.append(record.value)
+
+    async def scenario():
+        with scripted_cluster() as cluster:
+            append(cluster, 0, 1)
+            consumer = await member_of(cluster)
+            processing = consumer.process(handle, max_attempts=1, retry_later_ms=2000)
+            await until(lambda: handled)
+            cluster.delete(retry)
+            await asyncio.sleep(1.7 * CHECK_SECONDS)
+            cluster.append("t", 0, batch_of([(1000, b"key", value, None) for value in (b"2", b"3")]))
+            await until(lambda: len(handled) == 3)
+            await consumer.close()
+            await processing
+
+    asyncio.run(scenario())
+    assert handled == [1, 2, 3]
     logbook.expect("retry topic %s was deleted" % retry)
     logbook.allow("retry")
