@@ -118,6 +118,27 @@ def test_config_file_names_the_registry_and_its_credentials(run, kiel_cluster, i
     logbook.expect("HTTP 401")
 
 
+@pytest.mark.parametrize("options", ["", " --filter id"])
+@pytest.mark.parametrize("decodable", [0, 2])
+def test_group_stops_at_a_plain_record_if_only_the_config_file_names_the_registry(
+    run, kiel_cluster, kiel_registry, ini, decodable, options
+):
+    encoded = framed(kiel_registry.register("orders-value", ORDER), b"\x0e")
+    for value in [encoded] * decodable + [b"plain", encoded]:
+        kiel_cluster.produce("orders", value, serializer=bytes)
+    ini.write("[DEFAULT]\nschema-registry = %s\n" % kiel_registry.url)
+    line = "consume orders -e --from beginning --group billing"
+    status, out, err = run(line + options)
+    assert (status, len(out.splitlines())) == (1, decodable)
+    assert len(err.splitlines()) == 1 and "--no-schema-registry" in err
+    assert run(line + " -c 1 --no-schema-registry") == (0, "plain\n", "")
+
+    kiel_cluster.produce("orders", b"plain", serializer=bytes)
+    status, out, err = run(line + " --schema-registry " + kiel_registry.url)
+    assert (status, json.loads(out)) == (1, {"id": 7}) and "the record is skipped" in err
+    assert run(line)[:2] == (0, "")
+
+
 @pytest.mark.parametrize(
     "text",
     [

@@ -29,6 +29,11 @@ DESCRIPTION = """\
 Print the records of a topic. By default, print new records until Ctrl-C. Use -e to print all existing records and
 stop, or select a range with --from, --until and --count."""
 
+UNDECODABLE = (
+    "%s; stopped without committing this record for group %s. The config file names a registry: pass "
+    "--no-schema-registry for a topic without schemas, or --schema-registry URL to skip such records"
+)
+
 # How long shutdown waits for a write in progress. The pipe's reader may have stalled.
 SHUTDOWN_SECONDS = 1.0
 
@@ -115,13 +120,20 @@ class ConsumeCommand:
             max_wait_time=1000 if self._until is None else BOUNDED_WAIT_MS,
         )
         self._skipped = 0
+        # With a registry that only the config file names, undecodable records are probably valid ones without a schema.
+        self._may_skip = args.group is None or args.schema_registry is not None
         if transcoder is not None:
-            common.update(deserializer=transcoder.values, key_deserializer=transcoder.keys, on_error=self._skip)
+            common.update(deserializer=transcoder.values, key_deserializer=transcoder.keys, on_error=self._on_error)
         self._consumer = (
             self._create_single_consumer(common) if args.group is None else self._create_group_member(args, common)
         )
 
-    def _skip(self, record: Record, error: Exception) -> None:
+    def _on_error(self, record: Record, error: Exception) -> None:
+        if not self._may_skip:
+            # The consumer logs this error immediately, and the command reports it again.
+            logging.getLogger().setLevel(logging.ERROR)
+            asyncio.get_running_loop().call_soon(logging.getLogger().setLevel, logging.WARNING)
+            raise KielError(UNDECODABLE % (error, self._group))
         self._skipped += 1
         output.warn("%s; the record is skipped" % error)
 
