@@ -5,6 +5,8 @@ import shlex
 
 import pytest
 
+from kiel.cli.commands import changes
+from kiel.exc import AdminError, DeadlineError, UsageError
 from tests.support.commands import eventually, printed_commands, produce_raw_records
 from tests.support.embedded import embedded_cluster
 
@@ -88,6 +90,42 @@ def test_change_proceeds_without_permission_to_read_the_state(embedded):
     status, out, err = embedded("cluster reassign orders:0=2 --yes --json")
     assert (status, json.loads(out)) == (0, {"begun": ["orders:0=2"]})
     assert "cannot show min.insync.replicas of orders" in err and "from 3 to 1" in err and printed_commands(err)
+
+
+@pytest.mark.embedded
+@pytest.mark.parametrize(
+    "line, api, error",
+    [
+        ("groups reset billing --offsets orders:0=none", "offset_delete", "GROUP_AUTHORIZATION_FAILED"),
+        ("groups delete-offsets billing orders", "offset_delete", "GROUP_AUTHORIZATION_FAILED"),
+        ("groups delete billing", "delete_groups", "NON_EMPTY_GROUP"),
+        ("cluster reassign orders:0=2,1,3", "alter_partition_reassignments", "CLUSTER_AUTHORIZATION_FAILED"),
+        ("topics delete orders", "delete_topics", "TOPIC_AUTHORIZATION_FAILED"),
+    ],
+)
+def test_undo_is_printed_for_an_uncertain_change_but_not_for_a_refused_one(embedded, line, api, error):
+    assert embedded("groups reset billing --offsets orders:0=0 --yes")[0] == 0
+    embedded.cluster.push_errors(api, [error])
+    status, _, err = embedded(line + " --yes")
+    assert status == 1 and not printed_commands(err, "To ")
+    embedded.cluster.push_errors(api, [embedded.cluster.DISCONNECT])
+    status, _, err = embedded(line + " --yes")
+    assert status == 1 and printed_commands(err, "To ")
+
+
+@pytest.mark.parametrize("is_retried, expected", [(True, [["late", "done"]]), (False, [["done"]])])
+def test_retried_change_that_times_out_may_have_been_applied(is_retried, expected):
+    results = {"late": DeadlineError("timed out"), "refused": UsageError("refused"), "done": None}
+    reports = []
+    with pytest.raises(AdminError), changes.reported_each(results, reports.append, is_retried):
+        raise AdminError(results)
+    assert reports == expected
+
+
+@pytest.mark.embedded
+def test_undo_omits_the_refused_part_of_a_change(embedded):
+    status, _, err = embedded("cluster reassign orders:0=2,1,3 orders:1=1,2,9 --yes")
+    assert status == 1 and printed_commands(err) == [["cluster", "reassign", "orders:0=1,2,3"]]
 
 
 @pytest.mark.embedded

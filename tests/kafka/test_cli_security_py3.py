@@ -58,6 +58,12 @@ def test_cli_works_with_command_config_and_only_topic_and_group_acls(
         status, out, err = kiel_cli(None, "--command-config", path, *line.split(), data=b"hello\n")
         assert (status, err) == (0, "") and expected in out
 
+    describe = "acls add --principal User:cli-tenant --operation Describe --resource cluster --name kafka-cluster"
+    assert superuser(describe)[0] == 0
+    eventually(lambda: kiel_cli(None, "--command-config", path, "acls", "list")[0] == 0)
+    status, _, err = kiel_cli(None, "--command-config", path, "acls", "remove", "--name", "cli-tenant", "--yes")
+    assert status == 1 and "CLUSTER_AUTHORIZATION_FAILED" in err and not printed_commands(err)
+
     assert "set --ca " in kiel_cli(None, "-b", address, "--tls", "topics", "list")[2]
     ini.write('[DEFAULT]\nsasl-mechanism = scram-sha-256\nusername = cli-tenant\npassword = "%s"\n' % PASSWORD)
     assert "quotes" in kiel_cli(None, "-b", address, "--ca", security.authority.path, "topics", "list")[2]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import argparse
 import functools
-from typing import Any, Callable, Dict, Iterable, List
+from typing import Any, Callable, Dict, Iterable, List, Set
 
 from kiel import Acl, Admin
 from kiel.cli.commands import changes, command_runner, output
@@ -115,11 +115,34 @@ async def _add(args: argparse.Namespace, admin: Admin) -> None:
     _show(args, acls)
 
 
+async def _delete(admin: Admin, filters: List[Dict[str, Any]], matches: List[List[Acl]]) -> List[Acl]:
+    """Delete and return each filter's ACLs, and show how to add them again. `matches` has those that were listed."""
+    shown: Set[Acl] = set()
+
+    def report(acls: List[Acl]) -> None:
+        for acl in acls:
+            if acl not in shown:
+                shown.add(acl)
+                changes.show_undo("acls add", [], _options(acl))
+
+    removed = []
+    for each, listed in zip(filters, matches):
+        with changes.reported_each(listed, report):
+            deleted = await admin.delete_acls(**each)
+        for acl in deleted:
+            if acl not in shown:
+                output.warn("also removed the ACL %s, which was added in the meantime" % _rule(acl))
+                report([acl])
+        removed += deleted
+    return removed
+
+
 async def _remove(args: argparse.Namespace, admin: Admin) -> None:
     filters = [acl._asdict() for acl in _exact_acls(args)] if args.exact else _filters(args)
     if not any(filters[0].values()):
         raise ConfigurationError("refusing to remove all ACLs; pass a filter such as --principal or --name")
-    found = [acl for each in filters for acl in await admin.list_acls(**each)]
+    matches = [await admin.list_acls(**each) for each in filters]
+    found = [acl for each in matches for acl in each]
     if found:
         if not args.json:
             _show(args, found)
@@ -129,15 +152,7 @@ async def _remove(args: argparse.Namespace, admin: Admin) -> None:
         if warnings and not args.exact:
             output.warn("to keep these rules, pass --exact, or --permission allow --pattern literal")
         command_runner.confirm(args, "Remove %d matching ACL(s)?" % len(found))
-        # This comes first, because the removal may fail for only some ACLs.
-        listed = dict.fromkeys(found)
-        for acl in listed:
-            changes.show_undo("acls add", [], _options(acl))
-        found = [acl for each in filters for acl in await admin.delete_acls(**each)]
-        for acl in found:
-            if acl not in listed:
-                output.warn("also removed the ACL %s, which was added in the meantime" % _rule(acl))
-                changes.show_undo("acls add", [], _options(acl))
+        found = await _delete(admin, filters, matches)
     if args.json:
         _show(args, found)
     elif not found:

@@ -9,13 +9,13 @@ import asyncio
 import contextlib
 import os
 import shlex
-from typing import Awaitable, Callable, Iterator, Optional, Sequence, TypeVar
+from typing import Awaitable, Callable, ContextManager, Iterable, Iterator, List, Optional, Sequence, TypeVar
 
 from kiel import Admin
 from kiel.cli import error_rewriting
 from kiel.cli.commands import output
 from kiel.clients.admin.per_resource_results import successes
-from kiel.exc import AdminError, ConfigurationError, KielError, UncertainError, text_of
+from kiel.exc import AdminError, ConfigurationError, DeadlineError, KielError, UncertainError, text_of
 
 T = TypeVar("T")
 
@@ -69,19 +69,36 @@ def _quoted(word: str) -> str:
     )
 
 
-@contextlib.contextmanager
-def reported(report: Callable[[], None]) -> Iterator[None]:
+def reported(report: Callable[[], None]) -> ContextManager[None]:
     """Call `report` after one Admin call, unless Kafka rejected all of it.
 
-    That includes Ctrl-C and an uncertain result. A rejected value is not shown, because it may be a misplaced secret.
+    A rejected value is not shown, because it may be a misplaced secret.
     """
+    return reported_each([None], lambda _: report())
+
+
+@contextlib.contextmanager
+def reported_each(
+    resources: Iterable[T], report: Callable[[List[T]], None], is_retried: bool = False
+) -> Iterator[None]:
+    """Call `report` after one Admin call with the resources that it may have changed, if there are any.
+
+    That includes Ctrl-C and an uncertain result. `is_retried` is for an idempotent change, which Admin repeats until it
+    times out. A resource without its own result counts as changed if any other does.
+    """
+    changed = []
     try:
         yield
+        changed = list(resources)
     except AdminError as error:
-        if successes(error.results) or any(isinstance(each, UncertainError) for each in error.results.values()):
-            report()
+        uncertain = (UncertainError, DeadlineError) if is_retried else (UncertainError,)
+        applied = {key for key, each in error.results.items() if isinstance(each, uncertain)}
+        applied.update(successes(error.results))
+        changed = [each for each in resources if each in applied or applied and each not in error.results]
         raise
     except asyncio.CancelledError:
-        report()
+        changed = list(resources)
         raise
-    report()
+    finally:
+        if changed:
+            report(changed)

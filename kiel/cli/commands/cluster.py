@@ -112,14 +112,13 @@ async def _reassign(args: argparse.Namespace, admin: Admin) -> None:
             raise ConfigurationError("%s has two replica lists; give one, such as %s=1,2" % (where, where))
     # Without this list, the replicas of a partition that is being moved would pass for its assignment.
     moving = await changes.current(admin, "the replicas", admin.reassignments())
-    undo = [] if moving is None else await _preview(admin, moves, moving)
+    undo = {} if moving is None else await _preview(admin, moves, moving)
     command_runner.confirm(args, "Reassign %d partition(s)?" % sum(map(len, moves.values())))
-    if undo:
-        changes.show_undo("cluster reassign", undo)
-    await _cancel_reverted(admin, moves, moving or {})
-    await command_runner.do(
-        args, "begun", args.moves, admin.reassign_partitions(moves), "reassignment submitted", _partition_of_move
-    )
+    with changes.reported_each(undo, lambda tps: changes.show_undo("cluster reassign", [undo[tp] for tp in tps])):
+        await _cancel_reverted(admin, moves, moving or {})
+        await command_runner.do(
+            args, "begun", args.moves, admin.reassign_partitions(moves), "reassignment submitted", _partition_of_move
+        )
 
 
 async def _cancel_reverted(admin: Admin, moves: Moves, moving: Dict[str, Dict[int, Reassignment]]) -> None:
@@ -141,18 +140,18 @@ async def _cancel_reverted(admin: Admin, moves: Moves, moving: Dict[str, Dict[in
                 output.warn("cannot cancel the reassignment in progress first: %s" % failure)
 
 
-async def _preview(admin: Admin, moves: Moves, moving: Dict[str, Dict[int, Reassignment]]) -> List[str]:
-    """Show the replicas before and after, and return the arguments that restore them."""
+async def _preview(admin: Admin, moves: Moves, moving: Dict[str, Dict[int, Reassignment]]) -> Dict[TP, str]:
+    """Show the replicas before and after, and return for each changed partition the argument that restores them."""
     previews = [
         changes.current(admin, "the replicas of " + topic, _replicas_of(admin, topic, each, moving.get(topic, {})))
         for topic, each in moves.items()
     ]
-    undo = []
+    undo = {}
     for topic, replicas in zip(moves, await asyncio.gather(*previews)):
         for number, (before, after) in (replicas or {}).items():
             changes.show("%s[%d], replicas" % (topic, number), _ids(before), _ids(after))
             if before != after:
-                undo.append("%s:%d=%s" % (topic, number, _ids(before)))
+                undo[topic, number] = "%s:%d=%s" % (topic, number, _ids(before))
         await _warn_about_replication(admin, topic, replicas or {})
     return undo
 

@@ -6,7 +6,7 @@ import argparse
 import asyncio
 import datetime
 import sys
-from typing import Dict, Tuple
+from typing import Dict, List, Tuple
 
 from kiel import Admin
 from kiel.cli.commands import changes, command_runner, offset_reset, output
@@ -107,8 +107,8 @@ async def _delete_offsets(args: argparse.Namespace, admin: Admin) -> None:
     offsets = {topic: committed[topic] for topic in args.topics}
     _show_deleted_offsets(args.group, offsets)
     command_runner.confirm(args, "Delete the offsets of group %s for %s?" % (args.group, ", ".join(offsets)))
-    offset_reset.show_undo(args.group, offsets)
-    await admin.delete_offsets(args.group, offsets)
+    with offset_reset.reported(args.group, offsets):
+        await admin.delete_offsets(args.group, offsets)
     command_runner.done(args, "deleted", list(offsets), "offsets deleted")
 
 
@@ -135,10 +135,14 @@ async def _delete(args: argparse.Namespace, admin: Admin) -> None:
         *[changes.current(admin, "the offsets of group " + name, _restorable_offsets(admin, name)) for name in names]
     )
     command_runner.confirm(args, "Delete %s, including all committed offsets?" % ", ".join(args.groups))
-    for name, offsets in zip(names, saved):
-        if offsets:
-            offset_reset.show_undo(name, offsets)
-    await command_runner.do(args, "deleted", args.groups, admin.delete_groups(args.groups))
+    restorable = {name: offsets for name, offsets in zip(names, saved) if offsets}
+
+    def report(deleted: List[str]) -> None:
+        for name in deleted:
+            offset_reset.show_undo(name, restorable[name])
+
+    with changes.reported_each(restorable, report):
+        await command_runner.do(args, "deleted", args.groups, admin.delete_groups(args.groups))
 
 
 async def _restorable_offsets(admin: Admin, group: str) -> Dict[str, Dict[int, OffsetAndMetadata]]:

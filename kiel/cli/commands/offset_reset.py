@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import argparse
 import re
-from typing import Dict, List, Mapping, Optional, Union
+from typing import ContextManager, Dict, List, Mapping, Optional, Union
 from urllib.parse import quote, unquote
 
 from kiel import Admin, settings
 from kiel.cli.commands import changes, command_runner, output
 from kiel.cli.commands.records import offset_bounds
 from kiel.clients.admin import OffsetAndMetadata
+from kiel.clients.admin.per_resource_results import by_topic
 from kiel.exc import ConfigurationError
 
 # {topic: {partition: offset}}. None stands for no committed offset.
 Offsets = Mapping[str, Mapping[int, Union[int, OffsetAndMetadata, None]]]
+Committed = Mapping[str, Mapping[int, Optional[OffsetAndMetadata]]]
 
 _PARTITION_OFFSET = re.compile(r"([0-9]+)=(?:none|([0-9]+)(?::(.*))?)")
 
@@ -51,9 +53,8 @@ async def reset(args: argparse.Namespace, admin: Admin) -> None:
     if not args.dry_run:
         question = "Reset the offsets of group %s for %d partition(s) of %s?"
         command_runner.confirm(args, question % (args.group, sum(map(len, planned.values())), ", ".join(planned)))
-        # This comes first, because the commit may fail for only some partitions.
-        show_undo(args.group, before)
-        await admin.set_offsets(args.group, planned)
+        with reported(args.group, before, is_retried=True):
+            await admin.set_offsets(args.group, planned)
     old = _without_metadata(before)
     new = _without_metadata(planned)
     rows = [(topic, n, old[topic][n], offset) for topic, each in new.items() for n, offset in each.items()]
@@ -67,7 +68,15 @@ def _without_metadata(offsets: Offsets) -> Dict[str, Dict[int, Optional[int]]]:
     }
 
 
-def show_undo(group: str, offsets: Mapping[str, Mapping[int, Optional[OffsetAndMetadata]]]) -> None:
+def reported(group: str, before: Committed, is_retried: bool = False) -> ContextManager[None]:
+    """After an Admin call, print the command that restores those offsets in `before` that it may have changed."""
+    offsets = {(topic, number): to for topic, each in before.items() for number, to in each.items()}
+    return changes.reported_each(
+        offsets, lambda tps: show_undo(group, by_topic({tp: offsets[tp] for tp in tps})), is_retried
+    )
+
+
+def show_undo(group: str, offsets: Committed) -> None:
     """Print the command that restores `offsets` and their commit metadata on stderr."""
     words = []
     for topic, each in offsets.items():

@@ -192,16 +192,24 @@ async def _delete_records(args: argparse.Namespace, admin: Admin) -> None:
 
 
 async def _delete(args: argparse.Namespace, admin: Admin) -> None:
-    await asyncio.gather(
-        *[changes.current(admin, "topic " + name, _show_deleted(admin, name)) for name in dict.fromkeys(args.topics)]
+    names = list(dict.fromkeys(args.topics))
+    saved = await asyncio.gather(
+        *[changes.current(admin, "topic " + name, _show_deleted(admin, name)) for name in names]
     )
     changes.show_irreversible("a deleted topic's records and committed offsets are lost")
     command_runner.confirm(args, "Delete %s, including all records?" % ", ".join(args.topics))
-    await command_runner.do(args, "deleted", args.topics, admin.delete_topics(args.topics))
+    options = {name: each for name, each in zip(names, saved) if each}
+
+    def report(deleted: List[str]) -> None:
+        for name in deleted:
+            changes.show_command("To recreate it without records", "topics create", [name], options[name])
+
+    with changes.reported_each(options, report):
+        await command_runner.do(args, "deleted", args.topics, admin.delete_topics(args.topics))
 
 
-async def _show_deleted(admin: Admin, name: str) -> None:
-    """Show a topic that is about to be deleted, and the command that recreates it."""
+async def _show_deleted(admin: Admin, name: str) -> List[str]:
+    """Show a topic that is about to be deleted, and return the options that recreate it."""
     partitions = (await admin.describe_topics(name))[name].partitions
     replication = min((len(each.replicas) for each in partitions.values()), default=1)
     changes.show("topic " + name, "%d partition(s), replication factor %d" % (len(partitions), replication), "deleted")
@@ -212,4 +220,4 @@ async def _show_deleted(admin: Admin, name: str) -> None:
         for key, each in configs.items()
         if each.source == "topic" and each.value is not None
     ]
-    changes.show_command("To recreate it without records", "topics create", [name], options)
+    return options
