@@ -5,6 +5,7 @@ import dataclasses
 import pytest
 
 from tests.simulation.checks import check
+from tests.simulation.checks.records import records_keep_call_order
 from tests.simulation.history import (
     ABORTED,
     ACKNOWLEDGED,
@@ -30,7 +31,7 @@ from tests.simulation.history import (
     Record,
     Transaction,
 )
-from tests.simulation.request_trace import Commit
+from tests.simulation.request_trace import Batch, Commit, Request
 from tests.simulation.settings import choose
 
 TOPIC = "orders"
@@ -106,6 +107,18 @@ def test_order_check_on_recreated_topic_covers_only_acknowledged_records():
     log = log_of(1, 0, created_at=1)
     assert kinds(history_of([failed(UNCERTAIN), newer], log)) == []
     assert kinds(history_of([acknowledged(1), newer], log)) == ["acknowledged record reordered"]
+
+
+@pytest.mark.parametrize("produced_at, expected", [(0.5, []), (1.5, ["uncertain record reordered"])])
+def test_first_producer_id_is_no_notice_that_a_known_topic_was_recreated(produced_at, expected):
+    records = [failed(UNCERTAIN, produced_at=produced_at), acknowledged(0, produced_at=4)]
+    history = history_of(records, log_of(1, 0, created_at=1))
+    history.requests = [
+        Request("app", "init_producer_id", 2),
+        Request("app", "produce", 3, batches=(Batch(TOPIC, 0, (7, 0), 0, (0,), 1),)),
+        Request("app", "init_producer_id", 4),
+    ]
+    assert [each.kind for each in check(history, [records_keep_call_order])] == expected
 
 
 # Failures

@@ -29,15 +29,19 @@ def is_disturbed(history, process, start, end):
 
 
 def has_id_from_before(history, record, time):
-    """Whether a record may have been sent under a producer id that its producer had before `time`."""
+    """Whether a record may have been sent under an id that predates its producer's notice of a recreation at `time`.
+
+    A request for an id shows that notice, unless it is for the first id and the producer had already used the topic.
+    Manual: "It notices the change at the next metadata refresh".
+    """
     own = [each for each in request_trace.batches(history) if each[0].process == record.producer]
     used = {batch.producer[0] for _, batch in own if record.id in batch.record_ids}
     asked = [each for each in history.requests if (each.process, each.api) == (record.producer, "init_producer_id")]
-    renewed_at = next((each.sent_at for each in asked if each.sent_at > time), None)
+    earlier = [each for each in history.records if each.producer == record.producer and each.produced_at <= time]
+    since = max(time, own[0][0].sent_at) if own and any(each.topic == record.topic for each in earlier) else time
+    renewed_at = next((each.sent_at for each in asked if each.sent_at > since), None)
     if renewed_at is None or not used:
-        return any(each.producer == record.producer and each.produced_at <= time for each in history.records) or any(
-            each.sent_at <= time for each in asked
-        )
+        return bool(earlier) or any(each.sent_at <= time for each in asked)
     return any(request.sent_at < renewed_at and batch.producer[0] in used for request, batch in own)
 
 
