@@ -46,7 +46,7 @@ def _is_oversized(history, record):
 def _is_large(history, record):
     """Whether the record has its own batch, which fails after repeated disconnects to unblock smaller ones.
 
-    Manual: "If smaller records wait behind it, [...] kiel fails the large record sooner".
+    Manual: "they would expire with it, so kiel fails the large record sooner".
     """
     return record.size + OVERHEAD_BYTES > history.settings.producer["batch_bytes"]
 
