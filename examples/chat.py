@@ -40,9 +40,9 @@ class Rooms:
     """The sockets in each room. The consumer's subscription follows the set of occupied rooms."""
 
     def __init__(self, brokers: str) -> None:
-        self.admin = kiel.Admin(brokers)
-        self.producer = kiel.Producer(brokers)
-        self.consumer = kiel.SingleConsumer(brokers)
+        self.admin = kiel.Admin(brokers, connect_in_background=True)
+        self.producer = kiel.Producer(brokers, connect_in_background=True)
+        self.consumer = kiel.SingleConsumer(brokers, connect_in_background=True)
         self.sockets: Dict[str, Set["ChatSocket"]] = {}
 
     async def join(self, topic: str, socket: "ChatSocket") -> None:

@@ -67,7 +67,7 @@ def serve(options):
     stopping = locks.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         on_signal(number, stopping.set)
-    producer = kiel.Producer(options.brokers, serializer=bytes)
+    producer = kiel.Producer(options.brokers, serializer=bytes, connect_in_background=True)
     consumer = kiel.ManagedConsumer(
         options.brokers,
         options.group,
@@ -77,6 +77,7 @@ def serve(options):
         auto_offset_reset="earliest",
         session_timeout_ms=options.session_timeout_ms,
         heartbeat_interval_ms=options.session_timeout_ms // 10,
+        connect_in_background=True,
     )
     counts = collections.Counter()
     handlers = [

@@ -121,10 +121,9 @@ async def serve(brokers, options):
     def render(record):
         return render_flight(record, stream.offsets)
 
-    stream = TopicStream(brokers, options.topic, render=render, latest=INITIAL_FLIGHTS)
-    producer = kiel.Producer(brokers, delivery_timeout_ms=DELIVERY_TIMEOUT_MS)
+    stream = TopicStream(brokers, options.topic, render=render, latest=INITIAL_FLIGHTS, connect_in_background=True)
+    producer = kiel.Producer(brokers, delivery_timeout_ms=DELIVERY_TIMEOUT_MS, connect_in_background=True)
     async with stream, producer:
-        logging.disable(logging.NOTSET)
         clients = {"clients": [stream, producer]}
         routes = [
             # These flights are public. To require a login, subclass the handler and override may_subscribe().
@@ -157,8 +156,6 @@ def main():
     if not 0 < options.port < 65536:
         parser.error("--port must be from 1 to 65535")
     logging.basicConfig(format="%(levelname)s: %(message)s")
-    # Suppress warnings until the clients are connected. If they cannot connect, the exit message gives the reason.
-    logging.disable(logging.WARNING)
     try:
         if options.brokers is not None:
             asyncio.run(serve(options.brokers, options))
@@ -166,8 +163,6 @@ def main():
         with EmbeddedCluster() as cluster:
             cluster.create_topic(options.topic, 4)
             asyncio.run(serve(cluster.brokers, options))
-    except kiel.UnknownTopicError as error:
-        sys.exit("%s. Create it: python -m kiel topics create %s -b %s" % (error, options.topic, options.brokers))
     except (kiel.KielError, replay.flight_data.NoData) as error:
         sys.exit(str(error))
     except OSError as error:

@@ -269,6 +269,20 @@ def test_readme_handler_serves_concurrent_requests(application, code):
     asyncio.run(scenario())
 
 
+@with_blocks("docs/web.rst", "connect_in_background")
+def test_producer_starts_while_kafka_is_down(application, kiel_cluster, code, logbook):
+    async def scenario():
+        kiel_cluster.broker_down()
+        async with (await application.run_block(code[0]))["producer"] as producer:
+            sent = producer.produce("waiting", "early")
+            kiel_cluster.broker_up()
+            await sent
+
+    asyncio.run(scenario())
+    assert kiel_cluster.values("waiting") == ["early"]
+    logbook.allow("no broker could be reached")
+
+
 @with_blocks("README.md", "def active_standby")
 def test_readme_active_standby_allocator_assigns_all_to_one_member(application, code):
     allocator = asyncio.run(application.run_block(code[0]))["active_standby"]

@@ -46,8 +46,16 @@ def test_topic_stream_example_sends_records_as_server_sent_events(kiel_cluster):
             if b'data: {"carrier": "UA"}' in chunk:
                 seen.set()
 
+        async def read():
+            # Like EventSource, reconnect if the response ends: the stream may not be loaded yet.
+            while True:
+                response = await client.fetch(site.url + "/flights", streaming_callback=on_chunk, request_timeout=120)
+                if seen.is_set():
+                    return response
+                await asyncio.sleep(0.02)
+
         await site.until(is_serving)
-        reading = client.fetch(site.url + "/flights", streaming_callback=on_chunk, request_timeout=120)
+        reading = asyncio.ensure_future(read())
         await asyncio.wait_for(seen.wait(), 60)
         # The stream ends with the application.
         code = await asyncio.get_running_loop().run_in_executor(None, site.stop)

@@ -53,6 +53,14 @@ class Dashboard(Server):
         await until(lambda: not self.running or "is at http://127.0.0.1:%d " % self.port in self.log())
         assert self.running, self.log()
 
+    async def wait_until_ready(self):
+        await self.wait_until_serving()
+        url = "http://127.0.0.1:%d/health/ready" % self.port
+        end = time.monotonic() + 60
+        while (await httpclient.AsyncHTTPClient().fetch(url, raise_error=False)).code != 200:
+            assert time.monotonic() < end, self.log()
+            await asyncio.sleep(0.02)
+
     def failure(self):
         """Wait for the process to exit with status 1, and return its output."""
         end = time.monotonic() + 60
@@ -270,7 +278,7 @@ def test_restarted_server_counts_idle_partitions(kiel_cluster, start):
             await producer.produce("flights", {}, partition=0, timestamp=int(time.time() - 60) * 1000)
             await producer.produce_many("flights", [{}] * 10000, partition=1)
         dashboard = start("--brokers", kiel_cluster.bootstrap)
-        await dashboard.wait_until_serving()
+        await dashboard.wait_until_ready()
         await wait_for_event(dashboard.port, 10001)
 
     asyncio.run(visit())
@@ -301,7 +309,7 @@ def test_dashboard_streams_sample_flights_and_exits_on_sigint(start):
     dashboard = start("--rate", "200")
 
     async def visit():
-        await dashboard.wait_until_serving()
+        await dashboard.wait_until_ready()
         client = httpclient.AsyncHTTPClient()
         events = []
         url = "http://127.0.0.1:%d/" % dashboard.port
@@ -320,14 +328,22 @@ def test_dashboard_streams_sample_flights_and_exits_on_sigint(start):
         assert (await reading).code == 200
 
     asyncio.run(visit())
-    assert len(dashboard.log().splitlines()) == 2, dashboard.log()
+    lines = [line for line in dashboard.log().splitlines() if "503 GET /health/ready" not in line]
+    assert len(lines) == 2, dashboard.log()
 
 
 def test_startup_reports_unreachable_broker_missing_topic_and_busy_port(kiel_cluster, start):
-    unreachable = start("--brokers", "127.0.0.1:1").failure()
-    assert unreachable.startswith("no broker could be reached") and unreachable.count("\n") == 1
-    missing = start("--brokers", kiel_cluster.bootstrap, "--topic", "nowhere").failure()
-    assert missing.endswith("python -m kiel topics create nowhere -b %s\n" % kiel_cluster.bootstrap)
+    kiel_cluster.broker_down()
+    dashboard = start("--brokers", kiel_cluster.bootstrap, "--topic", "nowhere")
+
+    async def watch():
+        await dashboard.wait_until_serving()
+        await until(lambda: "no broker could be reached" in dashboard.log())
+        kiel_cluster.broker_up()
+        await until(lambda: "topic nowhere cannot load" in dashboard.log())
+
+    asyncio.run(watch())
+    assert dashboard.running
     listener, port = bind_unused_port()
     assert re.search("Address already in use.*--port", start(port=port).failure())
     listener.close()

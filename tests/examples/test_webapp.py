@@ -163,11 +163,12 @@ def test_another_group_counts_for_itself(start):
     until(lambda: first.counts == second.counts == {"blue": 1})
 
 
-def test_brokers_that_are_not_there():
-    process = Process("127.0.0.1:1")
+def test_serves_requests_while_kafka_is_down(refusing_address):
+    process = Process(refusing_address)
     try:
-        until(lambda: not process.running)
-        assert "no broker could be reached" in process.log()
+        process.wait_until_it_serves()
+        until(lambda: "no broker could be reached" in process.log())
+        assert process.counts == {} and process.share == []
         assert "Traceback" not in process.log() and "Warning" not in process.log()
     finally:
         process.close()
