@@ -364,7 +364,7 @@ async def transaction_block(trial):
             await producer.produce_many("out", await next_batch(consumer, max_records=2))
 
     async def attempt(producer, consumer):
-        await consumer.determine_offsets("in")
+        await consumer.wait_until_ready()
         await trial.interrupt(producer, lambda: block(producer, consumer))
 
     await copy_exactly_once(trial, attempt)

@@ -135,7 +135,7 @@ def test_reset_to_latest_commits_current_leader_epoch():
     with scripted_group() as cluster:
         cluster.move("t", 0, 2)
         consumer = yield member_of(cluster, auto_offset_reset="latest")
-        yield consumer.determine_offsets("t")
+        yield consumer.wait_until_ready()
         yield until(lambda: committed(cluster) == {0: 3, 1: 2})
         assert cluster.group("g").epochs == {T0: 1, T1: 0}
         yield consumer.close()

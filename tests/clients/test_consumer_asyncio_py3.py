@@ -75,7 +75,7 @@ def test_close_right_after_cancel_acknowledges_only_received_records(call):
             cluster.topics = {"t": {0: 1}}
             consumer = await member_of(cluster)
             received = []
-            await consumer.determine_offsets("t")
+            await consumer.wait_until_ready()
             await until(lambda: consumer._fetcher.has_buffered("t"))
 
             async def receive():

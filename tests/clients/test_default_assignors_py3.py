@@ -32,7 +32,7 @@ def test_default_assignors_are_compatible_with_range_and_roundrobin_members(kiel
         first, second = [member(kiel_cluster), member(kiel_cluster, **options)][:: 1 if is_leader else -1]
         async with first, kiel.Admin(kiel_cluster.brokers) as admin:
             first.process(ignore, on_failure="raise")
-            await until(lambda: first.allocation.get("orders"))
+            await first.wait_until_ready()
             async with second:
                 second.process(ignore, on_failure="raise")
                 await until(lambda: [len(each.allocation.get("orders", ())) for each in (first, second)] == [1, 1])
@@ -47,7 +47,7 @@ def test_assignor_conflict_error_suggests_membership_protocol(kiel_cluster):
     async def main():
         async with member(kiel_cluster, membership_protocol=kiel.CooperativeStickyProtocol) as first:
             first.process(ignore, on_failure="raise")
-            await until(lambda: first.allocation.get("orders"))
+            await first.wait_until_ready()
             with pytest.raises(kiel.BrokerError, match=r"billing.*\(range, roundrobin\); add .* membership_protocol"):
                 async with member(kiel_cluster) as second:
                     async for _ in second.records("orders"):

@@ -24,7 +24,7 @@ def test_group_without_committed_offsets_follows_auto_offset_reset(versions, res
     with scripted_group(brokers=1, versions=versions) as cluster:
         cluster.brokers[0].on("offset_fetch", response)
         app = Bearing((yield member_of(cluster, auto_offset_reset=reset)))
-        yield until(lambda: set(app.consumer.offsets.get("t", ())) == {0, 1}, 3)
+        yield app.consumer.wait_until_ready()
         append(cluster, 0, 6)
         append(cluster, 1, 7)
         yield until(lambda: {6, 7} <= set(app.values), 3)

@@ -99,7 +99,7 @@ async def test_pause_and_resume_need_no_assignment(cluster, topics):
 async def test_partition_that_starts_paused_at_latest_misses_nothing(cluster):
     async with await member_of(cluster, "group", ["events"], auto_offset_reset="latest") as consumer:
         consumer.pause("events")
-        await consumer.determine_offsets("events")
+        await consumer.wait_until_ready()
         cluster.produce("events", 1)
         assert await consumer.consume("events") == []
         consumer.resume("events")

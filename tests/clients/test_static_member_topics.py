@@ -17,10 +17,10 @@ def test_static_member_releases_the_topics_that_it_no_longer_subscribes_to(assig
         cluster.create_topic("old")
         cluster.create_topic("new")
         leader = yield member_of(cluster, "g", ["new"], membership_protocol=assignor)
-        yield until(lambda: leader.allocation)
+        yield leader.wait_until_ready()
         static = dict(membership_protocol=assignor, group_instance_id="one")
         first = yield member_of(cluster, "g", ["old"], **static)
-        yield until(lambda: first.allocation)
+        yield first.wait_until_ready()
         generation = first.health()["generation"]
         yield first.close()
         second = yield member_of(cluster, "g", ["new"], **static)

@@ -322,7 +322,7 @@ def test_subscription_that_would_consume_its_own_dead_letters_is_refused(rooms):
     async def scenario():
         consumer = await rooms.consumer("eager", topics=["a"])
         processing = consumer.process(print, dead_letter_topic="c")
-        await until(lambda: consumer.health()["is_member"] if "is_member" in consumer.health() else False)
+        await consumer.wait_until_ready()
         with pytest.raises(kiel.ConfigurationError, match="its own dead letters"):
             await consumer.subscribe(["a", "c"])
         assert consumer.subscribed == ["a"]

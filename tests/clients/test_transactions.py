@@ -366,7 +366,7 @@ def test_send_offsets_fails_when_earlier_batch_is_from_lost_partition(protocol, 
 def test_commit_waits_for_unawaited_send_offsets(protocol):
     with scripted_cluster(protocol) as cluster:
         consumer, producer = yield [input_consumer(cluster, b"a", b"b"), connected_producer(cluster)]
-        yield until(lambda: consumer.allocation)
+        yield consumer.wait_until_ready()
         transaction = yield begin_transaction(producer)
         cluster.brokers[0].on("txn_offset_commit", [Error(14), Error(14)])  # COORDINATOR_LOAD_IN_PROGRESS
         sending = transaction.send_offsets(consumer, {"in": {0: 1}})

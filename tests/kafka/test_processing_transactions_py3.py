@@ -144,7 +144,7 @@ def test_aborted_input_is_not_processed(kafka, has_prefetched, logbook):
         consumer = kiel.ManagedConsumer(kafka.bootstrap, name, [name], auto_offset_reset="earliest")
         if has_prefetched:
             await consumer.connect()
-            await consumer.determine_offsets(name)
+            await consumer.wait_until_ready()
             await until(lambda: consumer.lag(name).get(0))
         processing = consumer.process(lambda record: handled.append(record.value), transactional_id=name)
         await until(lambda: "committed" in handled, 60)

@@ -8,7 +8,7 @@ import kiel
 async def consume_both_partitions(consumer, topic):
     """Consume both partitions without committing, and return {partition: [values]}."""
     deadline = asyncio.get_running_loop().time() + 60
-    await consumer.determine_offsets(topic)
+    await consumer.wait_until_ready()
     while any(lag != 2 for lag in consumer.lag(topic).values()):
         assert asyncio.get_running_loop().time() < deadline, consumer.lag(topic)
         await asyncio.sleep(0.05)

@@ -49,7 +49,7 @@ def test_busy_key_stops_going_to_the_retry_topic_after_a_retry_succeeds(brokers,
     async def scenario():
         async with member(brokers) as consumer, kiel.Producer(brokers) as producer:
             processing = consumer.process(handle, on_event=on_event, **RETRY_OPTIONS)
-            await until(lambda: consumer.allocation)
+            await consumer.wait_until_ready()
             for number in range(40):
                 await producer.produce("orders", number, key="busy")
                 if do_others_fail:

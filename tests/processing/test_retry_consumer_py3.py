@@ -104,7 +104,7 @@ def test_new_owner_handles_pending_retries_before_newer_records_of_the_key(broke
         # Simulate a member that crashed after it wrote to the retry topic and before it committed.
         partition = (await read_raw_records(brokers, "retry.billing.orders.2500ms"))[0].partition
         async with member(brokers) as consumer:
-            await consumer.determine_offsets("orders")
+            await consumer.wait_until_ready()
             await consumer.commit_offsets({"orders": {partition: 0}}, **commit)
         seen.clear()
         is_failing = False

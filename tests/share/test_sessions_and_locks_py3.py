@@ -29,7 +29,7 @@ def partitions_of(request):
 @scenario(ALL_BACKENDS)
 async def test_member_rejoins_a_deleted_group(queue, logbook):
     proxy, consumer = await queue.proxied()
-    await until(lambda: consumer.allocation)
+    await consumer.wait_until_ready()
 
     async def delete_group(request, forward):
         del proxy.hooks["share_group_heartbeat"]

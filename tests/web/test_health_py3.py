@@ -86,7 +86,7 @@ def test_connecting_client_is_live_but_not_ready(on_scripted_cluster, logbook):
         assert await prober.probe("ready") == (503, unconnected)
         responding.set_result(None)
         await asyncio.gather(*connecting)
-        await clients[0].determine_offsets("orders")
+        await clients[0].wait_until_ready()
         assert await prober.probe("ready") == (200, [])
         for each in clients:
             await each.close()
