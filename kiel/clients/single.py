@@ -2,6 +2,7 @@
 
 import datetime
 import functools
+from numbers import Real
 
 import six
 from tornado import gen
@@ -9,7 +10,7 @@ from tornado import gen
 from kiel import escaping, futures, settings
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.subscriber import Subscriber
-from kiel.clients.times import ago, milliseconds
+from kiel.clients.times import ago, is_time, milliseconds
 from kiel.consuming import new_partition_offsets, subclass_overrides
 from kiel.consuming.delivery import as_records
 from kiel.consuming.iterator import RecordIterator
@@ -292,8 +293,8 @@ def _name_of(start):
 
 
 def _check_start(start):
-    if start is not None and start not in (EARLIEST, LATEST):
-        if not isinstance(start, (datetime.datetime, datetime.timedelta)):
+    if start is not None and not (isinstance(start, Real) and start in (EARLIEST, LATEST)):
+        if not is_time(start):
             raise ConfigurationError(
                 "start must be SingleConsumer.BEGINNING, SingleConsumer.END, a datetime or a timedelta, not %s"
                 % settings.describe(start)

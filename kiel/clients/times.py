@@ -29,14 +29,18 @@ def record_timestamp(value):
     return result
 
 
+def is_time(value):
+    """Whether it is a datetime or a timedelta. pandas.NaT is not: it is a datetime that differs from itself."""
+    return isinstance(value, (datetime.datetime, datetime.timedelta)) and value == value
+
+
 def milliseconds(value, what="a timestamp"):
     """A datetime (naive means UTC) in milliseconds; a number is in milliseconds already, and loses its fraction.
 
     What was before 1970 counts as the beginning of 1970: no record is older, and Kafka takes negative numbers
     for something else.
     """
-    # pandas.NaT is a datetime that differs from itself.
-    if isinstance(value, datetime.datetime) and value == value:
+    if isinstance(value, datetime.datetime) and is_time(value):
         if value.tzinfo is None and not _told:
             # Once: it may be meant so.
             _told.append(value)

@@ -199,6 +199,27 @@ class NaT(datetime.datetime):
     def __eq__(self, other):
         return False
 
+    def __ne__(self, other):
+        return True
+
+    def __hash__(self):
+        return 0
+
+
+@pytest.mark.embedded
+@pytest.mark.parametrize("first", [None, kiel.SingleConsumer.BEGINNING])
+def test_missing_start_time_is_refused_without_a_warning(first, kiel_cluster):
+    async def main():
+        async with kiel.SingleConsumer(kiel_cluster.bootstrap, max_wait_time=10) as consumer:
+            if first is not None:
+                await consumer.consume("orders", start=first)
+            with pytest.raises(kiel.ConfigurationError, match="start must be"):
+                await consumer.consume("orders", start=NaT(1, 1, 1))
+            assert await consumer.consume("orders", start=kiel.SingleConsumer.BEGINNING) == []
+
+    kiel_cluster.create_topic("orders", 1)
+    asyncio.run(main())
+
 
 @pytest.mark.parametrize("given", [float("nan"), float("inf"), -1.0, True, NaT(1, 1, 1), datetime.date.today(), "1"])
 def test_invalid_timestamp_is_refused(given):
