@@ -295,3 +295,34 @@ def test_blocking_producer_always_connects_in_background(cluster):
         sent = producer.produce("t", "new")
         cluster.broker_up()
         assert sent.result(30).offset == 1
+
+
+def test_refused_transactional_id_fails_readiness_until_it_is_allowed(cluster, logbook):
+    async def scenario():
+        async with create("transactional", cluster.brokers) as producer:
+            cluster.push_errors("init_producer_id", ["TRANSACTIONAL_ID_AUTHORIZATION_FAILED"] * 1000)
+            cluster.broker_up()
+            with pytest.raises(kiel.AuthorizationError):
+                await producer.transaction().begin()
+            assert problems(producer) == ["Producer: cannot connect: AuthorizationError; see the log"]
+            cluster.clear_errors("init_producer_id")
+            await until(lambda: not problems(producer))
+            async with producer.transaction() as transaction:
+                transaction.produce("t", "new")
+
+    asyncio.run(scenario())
+    assert cluster.values("t") == ["old", "new"]
+    assert len(logbook.expect("cannot connect: transactional id")) == 1
+
+
+@pytest.mark.real_time
+def test_grouped_consumer_is_not_ready_without_zookeeper(cluster, refusing_address, logbook):
+    async def scenario():
+        cluster.broker_up()
+        async with kiel.GroupedConsumer(cluster.brokers, "g", refusing_address, connect_in_background=True) as consumer:
+            await until(lambda: any("cannot join yet" in line for line in logbook.lines()))
+            assert "not a member of group g" in check_health([consumer])["problems"][0]
+            assert check_health([consumer], "alive")["problems"] == []
+
+    asyncio.run(scenario())
+    logbook.expect("cannot join yet")
