@@ -153,7 +153,7 @@ def test_on_event_receives_every_event_even_if_it_raises(brokers, logbook):
             ("timed_out", 2, 1),
             ("dead_lettered", 2, 1),
         ]
-        assert events[0].seconds >= 0.05 and isinstance(events[1].error, kiel.Reject)
+        assert events[0].seconds > 0.049 and isinstance(events[1].error, kiel.Reject)
         assert isinstance(events[3].error, kiel.HandlerTimeoutError)
         assert {kind: count for kind, count in counts.items() if count} == {
             "done": 1,

@@ -288,8 +288,6 @@ class ManagedMember(Member):
         super().__init__(*arguments)
         self._subscription = subscription
         self._is_static = self.world.random("static").random() < 0.2 and self.world.settings.kafka != "2.0"
-        # Manual: "So is a partition that is added while a static group leader restarts".
-        self._is_static &= "added_partition" not in self.world.settings.faults
         self._name = self.process.name.partition(".")[0]
 
     def choose_topics(self):
