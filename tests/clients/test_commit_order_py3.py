@@ -184,4 +184,16 @@ async def test_commit_waiting_for_connection_is_not_sent_after_zookeeper_revocat
             (result,) = await asyncio.gather(committing, return_exceptions=True)
             await other.stop()
             assert isinstance(result, kiel.CommitFailedError) and committed(cluster, group) == {}
-            logbook.expect("while a manual offset commit is unanswered")
+            logbook.expect("before a manual offset commit has completed")
+
+
+@async_test
+async def test_revocation_waits_for_the_retry_of_a_manual_commit(cluster):
+    cluster.produce_many("events", [1, 2])
+    cluster.push_errors("offset_commit", ["COORDINATOR_LOAD_IN_PROGRESS"] * 2)
+    options = dict(autocommit=False, auto_offset_reset="earliest", retry_backoff_ms=20)
+    async with kiel.ManagedConsumer(cluster.brokers, "readers", ["events"], **options) as consumer:
+        await take(consumer.records("events"), 2)
+        committing = consumer.commit_offsets({"events": {0: 2}})
+    await committing
+    await cluster.caught_up("readers", ["events"])

@@ -176,17 +176,18 @@ def test_a_callback_can_not_wait_for_close(cluster, logbook):
 
 
 @on_loop()
-def test_a_commit_of_what_is_given_up_meanwhile_fails(cluster, writer):
+def test_a_commit_of_what_is_given_up_meanwhile_fails(cluster, writer, logbook):
     writer.write("events", [1, 2, 3])
     consumer = yield member_of(cluster, "group", ["events"], autocommit=False, **SHORT)
     yield handled(consumer, "events", 3)
     consumer.acknowledge()
-    cluster.push_errors("offset_commit", ["COORDINATOR_LOAD_IN_PROGRESS"] * 30)
+    cluster.push_errors("offset_commit", ["COORDINATOR_LOAD_IN_PROGRESS"] * 3000)
     committing = failure(consumer.commit_offsets())
     yield rebalanced(cluster, consumer)
     error = yield committing
     assert isinstance(error, CommitFailedError) and error.partitions == {("events", 0)}
     assert "events[0]" in str(error)
+    logbook.expect("before a manual offset commit has completed")
     yield consumer.close()
 
 
