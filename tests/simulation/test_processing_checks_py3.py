@@ -133,6 +133,13 @@ def test_retry_after_a_permanent_error_is_a_violation(is_permanent, found):
     assert violations([failed, call(0, 2, attempt=2), call(1, 3)]) == found
 
 
+@pytest.mark.parametrize("delays, found", [((), {"permanent error retried"}), ((2000,), set())])
+def test_fault_explains_a_retry_after_a_permanent_error_only_with_a_second_copy(delays, found):
+    failed = dataclasses.replace(call(0, 1, FAILED, retry_later_ms=delays), is_permanent=True)
+    history = history_of([failed, call(0, 2, attempt=2)], conditions=[Condition(DISTURBED, "member", 1, 2)])
+    assert kinds(history, processing.permanent_errors_are_not_retried) == found
+
+
 @pytest.mark.parametrize("retried, found", [([[0, 1]], set()), ([[0], [1]], {"outage split a batch"})])
 def test_batch_that_is_split_by_its_first_outage_error_is_a_violation(retried, found):
     def batch(ids, at, outcome):

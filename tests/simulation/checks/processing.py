@@ -314,14 +314,17 @@ def _consecutive_calls(history):
 def permanent_errors_are_not_retried(history):
     """A ``dont_retry`` error ends its record's attempts, also if a library has wrapped it.
 
-    Manual: "A record stays uncommitted until its dead letter is written".
+    Within one assignment, only an aborted transaction or a second copy brings the record back.
+    Manual: "kiel commits these messages, retry records and dead letters with the input offsets".
     Manual: "A fault can leave two copies of a record in the retry topics".
     """
+    may_return = any(call.options["transactional_id"] or call.options.get("retry_later_ms") for call in history.calls)
     if any(call.is_permanent for call in history.calls):
         yield APPLIED
     for job_id, before, call in _consecutive_calls(history):
         if before.is_permanent and len(before.record_ids) == 1:
-            if not is_disturbed(history, call.process, history.jobs[job_id].produced_at, call.began_at):
+            period = history.jobs[job_id].produced_at, call.began_at
+            if not (may_return and is_disturbed(history, call.process, *period)):
                 yield Violation("permanent error retried", f"r{job_id} at {call.began_at:.3f}")
 
 

@@ -216,19 +216,30 @@ class Ownership:
             for each, result in zip(topic.partitions, results.partitions):
                 tp = results.name, each.partition_index
                 if not result.error_code:
-                    kind = events.STORED_LATE if self._is_late(connection, tp, sent_at) else events.STORED
+                    is_late = self._is_late(connection, tp, each.committed_offset, sent_at)
+                    kind = events.STORED_LATE if is_late else events.STORED
                     events.note(process, kind, tp, each.committed_offset, since=sent_at, connection=connection.name)
 
-    def _is_late(self, connection, tp, sent_at):
-        """Whether an owner sent the commit, but could not wait for it: its connection, session or close() ended first.
+    def _is_late(self, connection, tp, offset, sent_at):
+        """Whether an owner sent the commit, but could not wait for it: its connection, session or time ran out.
 
         Manual: "Kafka cannot reject a commit that is already in flight".
         """
         process = connection.socket.process
         for tenure in self._tenures[process, tp]:
             if tenure.start <= sent_at < tenure.end:
-                return tenure.has_expired or not connection.is_open or self._is_cut_short(process, tenure)
+                has_timed_out = self._is_cut_short(process, tenure) or self._is_overdue(process, tp, offset, tenure)
+                return tenure.has_expired or not connection.is_open or has_timed_out
         return False
+
+    def _is_overdue(self, process, tp, offset, tenure):
+        """Manual: "A moving partition waits up to api_timeout_ms for its last commit"."""
+        latest = tenure.end - self._world.settings.client["api_timeout_ms"] / 1000
+        return tenure.end < math.inf and any(
+            (each.process, each.kind, each.tp, each.offset) == (process.name, events.REQUESTED, tp, offset)
+            and tenure.start <= each.time <= latest
+            for each in self._world.history.consumer_events
+        )
 
     def _is_cut_short(self, process, tenure):
         """Manual: "close() waits for its last commit for at least half of its timeout_ms"."""
