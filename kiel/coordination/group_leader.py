@@ -93,9 +93,8 @@ class GroupLeader(object):
     def _untrack(self, topics):
         # type: (Iterable[str]) -> None
         """Drop the metadata of other members' topics. The Subscription releases this member's own."""
-        for topic in topics:
-            if not (self._subscription.covers(topic) or topic in self._subscription.removed):
-                self._client.cluster.forget(topic)
+        for topic in set(topics).difference(self._subscription.topics, self._subscription.removed):
+            self._client.cluster.forget(topic)
 
     @gen.coroutine
     def _load_metadata(self, topics):

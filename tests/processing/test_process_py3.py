@@ -293,12 +293,15 @@ def test_record_cancelled_by_close_is_not_committed(brokers, logbook):
         async def on_revoke(consumer, revoked):
             await asyncio.sleep(0.3)
 
+        started = []
+
         async def handle(record):
+            started.append(record)
             await asyncio.sleep(60 if record.offset else 0)
 
         consumer = member(brokers, rebalance_drain_ms=100, pre_rebalance_callback=on_revoke)
         processing = consumer.process(handle, concurrency=50)
-        await until(lambda: consumer._processing.health().get("running", 0) > 10)
+        await until(lambda: len(started) > 10)
         with pytest.raises(kiel.UsageError, match="is running"):
             await consumer.commit_offsets()
         await consumer.close()

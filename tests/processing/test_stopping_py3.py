@@ -242,7 +242,7 @@ def test_one_recovered_record_does_not_reset_the_age_of_another_records_error(lo
             started_at = clock.now()
             await until(lambda: calls.count(1) == 3)
             recovered_at, count = clock.now(), calls.count(0)
-            await until(lambda: calls.count(0) > count)
+            await until(lambda: calls.count(0) > count + 1)
             assert status(consumer)["errors"][0]["seconds"] >= recovered_at - started_at > 0
             repaired.append(True)
             await until(lambda: not status(consumer)["errors"])

@@ -19,8 +19,12 @@ def locked_count(consumer):
     return sum(each["records"] for topic in consumer.health()["locks"].values() for each in topic.values())
 
 
-def running_count(consumer):
-    return consumer.health()["processing"]["running"]
+class Sleeper(list):
+    """A handler that sleeps for its record's value, and lists the records that it has started."""
+
+    def __call__(self, record):
+        self.append(record)
+        return asyncio.sleep(record.value)
 
 
 def fail(record):
@@ -221,8 +225,9 @@ async def test_first_jobs_of_a_recreated_topic_are_not_abandoned_with_the_old_on
 async def test_job_of_a_recreated_topic_that_arrives_while_process_ends_is_released(queue, logbook):
     await queue.put([1000])
     proxy, consumer = await queue.proxied()
-    processing = consumer.process(lambda record: asyncio.sleep(record.value))
-    await until(lambda: running_count(consumer))
+    started = Sleeper()
+    processing = consumer.process(started)
+    await until(lambda: started)
     old_id = consumer.cluster.topic_ids[queue.topic]
 
     async def cancel_during_fetch(request, forward):
@@ -245,8 +250,9 @@ async def test_job_of_a_recreated_topic_that_arrives_while_process_ends_is_relea
 async def test_close_drains_handlers_and_releases_records_that_time_out(queue, logbook):
     await queue.put([2, 1000, 3])
     consumer = await queue.consumer()
-    processing = consumer.process(lambda record: asyncio.sleep(record.value), concurrency=2)
-    await until(lambda: running_count(consumer) == 2)
+    started = Sleeper()
+    processing = consumer.process(started, concurrency=2)
+    await until(lambda: len(started) == 2)
     await asyncio.gather(consumer.close(timeout_ms=10000), processing)
     assert await collect(await queue.consumer(), 2) == [(3, 1), (1000, 2)]
     logbook.expect("cancelling 1 running handlers")

@@ -6,34 +6,11 @@ import kiel
 from tests.simulation.command import ROOT
 
 # Add each seed that fails in a soak run, once its cause is fixed.
-ONCE_FAILED = (
-    1047,
-    1048,
-    1483,
-    1716,
-    2117,
-    2651,
-    3230,
-    3598,
-    3867,
-    5038,
-    8717,
-    20495,
-    31062,
-    31262,
-    40235,
-    41554,
-    41587,
-    41710,
-    43021,
-    43261,
-    43493,
-    46123,
-    47326,
-    49212,
-    49849,
-)
-QUICK_SEEDS = (*range(1, 421), *ONCE_FAILED)
+ONCE_FAILED = """
+    1047 1048 1483 1716 2117 2651 3230 3598 3867 5038 8717 20495 31062 31262 40235 41554 41587 41710 42512 42901
+    43021 43261 43388 43493 45002 46123 47269 47326 48526 49212 49849 49863 52775
+"""
+QUICK_SEEDS = (*range(1, 421), *map(int, ONCE_FAILED.split()))
 SOAK_SEED_COUNT = 10000
 
 
