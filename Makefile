@@ -11,7 +11,7 @@ export KIEL_CACHE ?= $(CURDIR)/.cache
 # Tests start hundreds of processes, and without cached bytecode each would recompile every module.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: demo dashboard workers test test-all test-slow test-pythons test-release soak lint docs bench dist dist-portable clean
+.PHONY: demo dashboard workers test test-all test-slow test-pythons test-release soak lint docs bench instructions dist dist-portable clean
 
 demo: $(VENV)/demo.stamp
 	$(VENV)/bin/python examples/flights.py
@@ -66,6 +66,11 @@ docs: $(VENV)/docs.stamp
 # ROUNDS=N sets the number of runs per figure.
 bench: $(VENV)/bench.stamp $(VENV)/demo.stamp
 	$(VENV)/bin/python -m benchmarks --save benchmarks/results.json --publish $(if $(ONLY),--only $(ONLY)) $(if $(ROUNDS),--rounds $(ROUNDS))
+
+# Compares the instructions per record of NEW (default: the working tree) with those of BASE. Requires valgrind.
+BASE ?= HEAD
+instructions: $(VENV)/bench.stamp
+	$(VENV)/bin/python -m benchmarks.instructions $(BASE) $(NEW) $(if $(ONLY),--only $(ONLY))
 
 # Builds the release files that are the same on every platform: the sdist, and the pure-Python wheel for Python 2.7.
 # pip prefers any wheel to an sdist, so a pure wheel for Python 3 would keep it from compiling the extension.

@@ -1,0 +1,1 @@
+"""Counts machine instructions per record with valgrind, which gives the same figures on a busy machine."""

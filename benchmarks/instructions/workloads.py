@@ -1,0 +1,109 @@
+"""The applications whose instructions are counted. They use only kiel's public API, so they run on earlier commits.
+
+Each one warms up, calls `mark`, handles the row's records, and calls `mark` again.
+"""
+
+import asyncio
+import functools
+from typing import Any, Awaitable, Callable, Dict, List, Tuple
+
+import orjson
+
+import kiel
+from benchmarks import orders
+from benchmarks.instructions.lockstep import CLOCK, BrokerProcess
+
+Orders = List[Tuple[bytes, Dict[str, Any]]]
+Mark = Callable[[], None]
+
+TOPIC = "orders"
+PARTITIONS = 6
+BURST = 1000
+# Each record advances the virtual clock, so that kiel's time slices end about as often as at full speed.
+RECORD_SECONDS = 10e-6
+WARM_UP_SHARE = 0.2
+
+
+def new_producer(address: str) -> Any:
+    return kiel.Producer(address, serializer=orjson.dumps, compression="lz4")
+
+
+async def send_bursts(producer: Any, records: Orders) -> None:
+    for first in range(0, len(records), BURST):
+        sent = []
+        for key, value in records[first : first + BURST]:
+            CLOCK.now += RECORD_SECONDS
+            sent.append(producer.produce(TOPIC, value, key=key, headers=orders.HEADERS))
+        await asyncio.gather(*sent)
+
+
+async def send_awaited(producer: Any, records: Orders) -> None:
+    for key, value in records:
+        CLOCK.now += RECORD_SECONDS
+        await producer.produce(TOPIC, value, key=key, headers=orders.HEADERS)
+
+
+async def produce(send: Callable[..., Awaitable[None]], broker: BrokerProcess, count: int, mark: Mark) -> None:
+    records = orders.orders(count)
+    async with new_producer(broker.address) as producer:
+        for phase in records[: int(count * WARM_UP_SHARE)], records:
+            await send(producer, phase)
+            mark()
+
+
+class Handler:
+    """Reads each record's fields, and resolves ``finished`` after `count` records."""
+
+    def expect(self, count: int) -> None:
+        self.remaining = count
+        self.finished = asyncio.get_running_loop().create_future()
+
+    def handle(self, record: Any) -> None:
+        CLOCK.now += RECORD_SECONDS
+        record.key, record.value["id"], record.headers[1], record.offset
+        self.remaining -= 1
+        if not self.remaining:
+            self.finished.set_result(None)
+
+
+async def read_iterator(consumer: Any, handler: Handler) -> None:
+    async for record in consumer.records():
+        handler.handle(record)
+
+
+async def read_batches(consumer: Any, handler: Handler) -> None:
+    while True:
+        for record in await consumer.consume_records():
+            handler.handle(record)
+
+
+async def read_with_process(consumer: Any, handler: Handler) -> None:
+    async def handle(record: Any) -> None:
+        handler.handle(record)
+
+    await consumer.process(handle, on_failure="raise")
+
+
+async def consume(read: Callable[..., Any], broker: BrokerProcess, count: int, mark: Mark) -> None:
+    """The broker appends the counted records after the first mark, so none of them is prefetched before it."""
+    handler = Handler()
+    options: Any = {"deserializer": orjson.loads, "auto_offset_reset": "earliest"}
+    async with kiel.ManagedConsumer(broker.address, "billing", [TOPIC], **options) as consumer:
+        reading = asyncio.ensure_future(read(consumer, handler))
+        for phase in int(count * WARM_UP_SHARE), count:
+            handler.expect(phase)
+            broker.take_turn(append=phase)
+            await asyncio.wait([reading, handler.finished], return_when=asyncio.FIRST_COMPLETED)
+            if reading.done():
+                raise RuntimeError("the consumer stopped before the last record") from reading.exception()
+            mark()
+        reading.cancel()
+
+
+WORKLOADS = {
+    "bursts": functools.partial(produce, send_bursts),
+    "awaited": functools.partial(produce, send_awaited),
+    "async_for": functools.partial(consume, read_iterator),
+    "consume_records": functools.partial(consume, read_batches),
+    "process": functools.partial(consume, read_with_process),
+}
