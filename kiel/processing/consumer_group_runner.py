@@ -118,7 +118,7 @@ class ConsumerGroupRunner(BaseRunner):
                 cleanup.callback(self._failure_policy.cancel)
                 await self._handlers.end()
                 await asyncio.gather(*jobs, *self._failure_policy.cancel(), return_exceptions=True)
-                if any(map(self._tracker.has, self._context.sources)) and not self._consumer.cluster.stopped:
+                if self._tracker.sources() and not self._consumer.cluster.stopped:
                     self._tracker.close(self._tracker.of(self._tracker.sources()))
                     await self._committer.commit_final()
 
