@@ -336,6 +336,11 @@ class ShareFetcher:
         self._errors.put(error)
         self.receiver.receive([])
 
+    def withdraw(self, error: BaseException) -> None:
+        """Discard this error if it is still queued."""
+        if self._errors.error is error:
+            self._errors.error = None
+
     def take_error(self) -> Optional[Exception]:
         return self._fatal or self._errors.take(clock.now())
 

@@ -100,8 +100,10 @@ class ShareContext:
     def metadata_changed(self) -> None:
         self.member.metadata_changed()
         self._assign(self.assigned)
-        for error in self.client.cluster.topic_errors.values():
-            if not (error.retriable or isinstance(error, UnknownTopicError)):
+        for topic, error in self.client.cluster.topic_errors.items():
+            if not self.subscription.covers(topic):
+                self._fetcher.withdraw(error)
+            elif not (error.retriable or isinstance(error, UnknownTopicError)):
                 self._fetcher.report(error)
 
     def adopt(self, added: FrozenSet[TP]) -> None:
