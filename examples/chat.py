@@ -66,9 +66,13 @@ class Rooms:
             await self.consumer.unsubscribe()
 
     async def relay(self) -> None:
-        async for record in self.consumer.records():
-            for socket in list(self.sockets.get(record.topic, ())):
-                socket.send(str(record.value))
+        while not self.consumer.closing:
+            try:
+                async for record in self.consumer.records():
+                    for socket in list(self.sockets.get(record.topic, ())):
+                        socket.send(str(record.value))
+            except kiel.UnknownTopicError as error:
+                log.warning("a room was deleted: %s", error)
 
 
 class Page(web.RequestHandler):

@@ -30,7 +30,7 @@ def servers(kiel_cluster):
         yield found
 
 
-def test_messages_reach_the_room_in_every_process_and_no_other_room(servers):
+def test_messages_reach_the_room_in_every_process_and_no_other_room(servers, kiel_cluster):
     async def join(port, room):
         socket = await websocket.websocket_connect("ws://127.0.0.1:%d/%s/socket" % (port, room))
         assert await socket.read_message() == "You are in room %s." % room
@@ -46,6 +46,8 @@ def test_messages_reach_the_room_in_every_process_and_no_other_room(servers):
         assert await bob.read_message() is None
         await eve.write_message("anyone here?")
         assert await eve.read_message() == "anyone here?"
+        kiel_cluster.delete_topic("room.attic")
+        await until(lambda: "a room was deleted" in servers[second].log())
         bob = await join(second, "lobby")
         await ada.write_message("welcome back")
         assert [await ada.read_message(), await bob.read_message()] == ["welcome back"] * 2
