@@ -1,12 +1,14 @@
 """``subscribe()`` and ``unsubscribe()``, for every consumer that has a Subscription."""
 
+import copy
+
 from tornado import gen
 
 from kiel import futures
 from kiel.exc import ClosedError, ConfigurationError
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable  # noqa: F401
+    from typing import Any, Callable, Set  # noqa: F401
 
     from kiel.background_tasks import BackgroundTasks  # noqa: F401
     from kiel.coordination.member_interface import Member  # noqa: F401
@@ -39,7 +41,7 @@ class Subscriber(object):
         The call waits for that, except in a handler or a rebalance callback.
         """
         if self._may_change():
-            self._subscription.replace(None)
+            self._replace(None)
             yield self._departure()
 
     def _subscribe(self, topics):
@@ -49,7 +51,25 @@ class Subscriber(object):
         if topics is None or (isinstance(topics, (list, tuple, set, frozenset)) and not topics):
             raise ConfigurationError("subscribe() requires at least one topic; call unsubscribe() to remove them all")
         self._check_topics(topics)
-        self._subscription.replace(topics)
+        self._replace(topics)
+
+    def _replace(self, topics):
+        # type: (Any, Any) -> None
+        subscription = self._subscription
+        before = copy.copy(subscription)
+        subscription.replace(topics)
+
+        def is_kept(topic):
+            # type: (str) -> bool
+            return bool(subscription.covers(topic) or not before.covers(topic))
+
+        if not subscription.on_change:
+            self._stop_before_connection(is_kept, {topic for topic in before.topics if not is_kept(topic)})
+
+    def _stop_before_connection(self, is_kept, removed):
+        # type: (Any, Callable[[str], bool], Set[str]) -> None
+        """End the removed topics' calls and pauses. Once connected, a listener of the Subscription does that."""
+        self._assignment.stop_delivering(is_kept, removed)
 
     def _may_change(self):
         # type: (Any) -> bool

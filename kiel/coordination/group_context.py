@@ -243,6 +243,12 @@ class GroupContext(PartitionSource):
                 "use pause(), allocator_fn or membership_protocol"
             )
 
+    def is_subscribed(self, topic):
+        # type: (str) -> bool
+        """A custom assignor may also assign a topic that this member never subscribed to."""
+        is_read = topic in self.assignment.topics and topic not in self.subscription.removed
+        return is_read or bool(self.subscription.covers(topic))
+
     def check_subscribed(self, topic):
         # type: (str) -> None
         self.subscription.check(topic)

@@ -148,6 +148,10 @@ class ShareConsumer(Subscriber, Client):
             self.skipped.pop(topic, None)
             self._durations.forget(HANDLER, topic)
 
+    def _stop_before_connection(self, is_kept: Callable[[str], bool], removed: Set[str]) -> None:
+        if removed:
+            self._delivery.release_topics(removed)
+
     def _is_calling_back(self) -> bool:
         return self._processing is not None and self._processing.is_caller
 
