@@ -171,7 +171,7 @@ def find_offsets(consumer, timestamps, uncommitted=False):
 def until_offsets(consumer, topic, ends):
     # type: (BaseConsumer, str, Dict[int, int]) -> StopAtOffsets
     """Return the bound for `consume_until` that stops each partition before its offset in `ends`."""
-    return StopAtOffsets(consumer, consumer._assignment, topic, ends)
+    return StopAtOffsets(consumer, consumer._source, topic, ends)
 
 
 def consume_until(consumer, topic, until, max_records=None, form=as_records):

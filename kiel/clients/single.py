@@ -152,7 +152,7 @@ class SingleConsumer(Subscriber, BaseConsumer):
             return super(SingleConsumer, self).records(topic, start)
         settings.check_topic(topic)
         start_call = functools.partial(self._start_call, topic, start, 1, as_records)
-        return RecordIterator(self, start_call, StopAtOffsets(self, self._assignment, topic, _check_until(until)))
+        return RecordIterator(self, start_call, StopAtOffsets(self, self._source, topic, _check_until(until)))
 
     @subclass_overrides.default
     def determine_offsets(self, topic, start=None):

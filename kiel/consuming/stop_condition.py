@@ -9,7 +9,7 @@ if False:  # Python 2.7 has no typing module.
 
     from tornado.concurrent import Future  # noqa: F401
 
-    from kiel.consuming.assignment import Assignment  # noqa: F401
+    from kiel.consuming.consume_call import PartitionSource  # noqa: F401
     from kiel.consuming.consumer_interface import Consumer  # noqa: F401
     from kiel.consuming.delivery import Delivery  # noqa: F401
     from kiel.consuming.partition import PartitionReader  # noqa: F401
@@ -46,10 +46,11 @@ class StopAtOffsets(StopCondition):
     If `ends` is None, the first call looks up the end offsets.
     """
 
-    def __init__(self, consumer, assignment, topic, ends):
-        # type: (Consumer, Assignment, str, Optional[Dict[int, int]]) -> None
+    def __init__(self, consumer, source, topic, ends):
+        # type: (Consumer, PartitionSource, str, Optional[Dict[int, int]]) -> None
         self._consumer = consumer
-        self._assignment = assignment
+        self._source = source
+        self._assignment = source.assignment
         self._topic = topic
         self._ends = ends
         self._lookup = None  # type: Optional[Future[Dict[int, int]]]
@@ -109,8 +110,8 @@ class StopAtOffsets(StopCondition):
     @property
     def ends_iteration(self):
         # type: () -> bool
-        """Whether a loop ends after a call without records."""
-        return self._is_known and self.is_reached and not self._missing()
+        """Whether a loop ends after a call without records. That call may have ended before the topic could start."""
+        return self._source.has_started(self._topic) and self._is_known and self.is_reached and not self._missing()
 
     @property
     def is_reached(self):

@@ -337,3 +337,17 @@ def test_invalid_until_or_unknown_topic_raises(cluster):
                     await call
 
     run(main())
+
+
+def test_loop_waits_for_the_backoff_after_a_refused_start(cluster):
+    async def main():
+        cluster.produce_many("events", [1, 2])
+        async with kiel.SingleConsumer(cluster.brokers, max_wait_time=20) as consumer:
+            cluster.topic_error("events", "TOPIC_AUTHORIZATION_FAILED")
+            with pytest.raises(kiel.AuthorizationError):
+                await read(consumer, until={0: 2})
+            cluster.topic_error("events", 0)
+            await consumer.end_offsets("events")
+            assert await read(consumer, until={0: 2}) == [1, 2]
+
+    run(main(), 10)
