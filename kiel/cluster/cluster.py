@@ -331,6 +331,7 @@ class Cluster(ConnectionPool):
 
         If no broker responds, this returns the error: each coroutine that raised it would add three traceback frames.
         """
+        wants = self.wants
         answer, failure = yield self._ask_anyone(asked, self._candidates(), creates)
         if failure is not None:
             raise gen.Return(failure)
@@ -347,6 +348,9 @@ class Cluster(ConnectionPool):
         yield futures.in_slices(read_partitions(answer.response, self._is_followed))
         self._check_running(answer.connection if answer.broker_id is None else None)
         self._take(answer, starts_over or self._is_foreign(answer.response))
+        if is_about_all and self.wants is not wants:
+            # The listing may be older than a topic that was created before `wants` was assigned.
+            self.has_listed_all = False
         self.answers += is_about_all
         # At once: nothing is to be sent by the ids of new topics for what was read of the old ones.
         self._tell_change(None if is_about_all else asked)

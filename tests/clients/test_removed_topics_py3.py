@@ -115,3 +115,25 @@ def test_transaction_does_not_commit_an_offset_to_a_recreated_topic(rooms, logbo
 
     asyncio.run(scenario())
     logbook.allow("topic a does not exist")
+
+
+def test_new_pattern_does_not_rely_on_a_listing_that_was_in_flight(rooms):
+    async def scenario():
+        async with await rooms.consumer("single") as consumer:
+            await consumer.subscribe(re.compile("a"))
+            await consumer.wait_until_ready()
+            take = consumer.cluster._ask_anyone
+
+            async def answer_late(*arguments):
+                consumer.cluster._ask_anyone = take
+                answer = await take(*arguments)
+                rooms.cluster.create_topic("new", 1)
+                await consumer.subscribe(re.compile("new"))
+                return answer
+
+            consumer.cluster._ask_anyone = answer_late
+            await consumer.cluster.refresh()
+            await consumer.wait_until_ready()
+            assert consumer.subscribed == ["new"]
+
+    asyncio.run(scenario())
