@@ -65,10 +65,10 @@ async def run(world):
         stack.callback(server.stop)
         stack.callback(_note_unconfirmed_sessions, world, faults.clients)
         await group_members.run_group(world, member_class, ownership.observe_response, lambda _: faults.run())
-        await _wait_for_kazoo(world, faults.clients)
+        await wait_for_kazoo(world, faults.clients)
 
 
-async def _wait_for_kazoo(world, clients):
+async def wait_for_kazoo(world, clients):
     """Let the clients that kiel has stopped finish. Any other client's timers count as leaked.
 
     Manual: "kazoo's threads then end in the background, within the session timeout".

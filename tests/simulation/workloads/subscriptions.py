@@ -40,12 +40,11 @@ async def run(world):
     async def main(name, finished, process):
         await Application(process, kind, uses_process, handled).run(name, finished)
 
+    faults = grouped_members.ZooKeeperFaults(world, None)
     with contextlib.ExitStack() as stack:
         if kind == "zookeeper":
             server = ZooKeeperServer(world.network)
-            stack.enter_context(
-                simulated_kazoo(server, world.network, grouped_members.ZooKeeperFaults(world, server).add_client)
-            )
+            stack.enter_context(simulated_kazoo(server, world.network, faults.add_client))
             stack.enter_context(grouped_members.simulated_member_names(world))
             stack.callback(server.stop)
         elif kind == "share":
@@ -54,6 +53,7 @@ async def run(world):
             world.cluster.state.group_configs[groups.GROUP] = configs
         counts = [1] if kind == "single" else [1, 2, 3]
         await groups.run_members(world, groups.feed(world, TOPICS), main, has_caught_up, counts)
+        await grouped_members.wait_for_kazoo(world, faults.clients)
 
 
 class Application:
