@@ -9,7 +9,7 @@ import itertools
 from kiel.protocol import records
 from kiel.testing.state import batch_format
 from kiel.testing.state.errors import InjectedError, codes
-from tests.simulation.faults.scope import registered
+from tests.simulation.faults.scope import overridden, registered
 from tests.simulation.history import ABORTED, COMMITTED, FAULT, OPEN
 from tests.simulation.table_history import INCARNATION, NEVER, Write
 
@@ -46,10 +46,15 @@ class TableTopic:
         self._has_retention = self._random.random() < 0.6
         if self.expires_tombstones:
             run.may_reload_at = 0
+        # A transaction can deliver a record after its key's tombstone has been forgotten.
+        self.forgets_tombstones = self._random.random() < 0.3
+        self.is_deserializer_down = False
         self.events = [
             (self.write_burst, 10),
             (self.write_invalid, pick([0, 1])),
-            (self.write_in_transaction, pick([0, 4])),
+            (self.write_invalid_key, pick([0, 1])),
+            (self.interrupt_deserializer, pick([0, 0, 1])),
+            (self.write_in_transaction, pick([0, 4]) * (not self.forgets_tombstones)),
             (self.end_transaction, 4),
             (self.compact, pick([0, 2])),
             (self.recreate, pick([0, 0, 1, 2])),
@@ -117,6 +122,19 @@ class TableTopic:
 
     async def write_invalid(self):
         self._append(self._random_updates()[:1], is_valid=False)
+
+    async def write_invalid_key(self):
+        partition = self._random.choice(list(self._state.topics[TOPIC]))
+        key = self._random.choice([None, b"\xff"])
+        self._world.history.log("topic", f"partition {partition} gets the key {key}")
+        self._world.cluster.append(TOPIC, partition, [b"1"], key=key)
+
+    async def interrupt_deserializer(self):
+        """A table must wait for the records, and not skip them."""
+        with overridden(self, "is_deserializer_down", True), self._world.history.during(FAULT, "deserializer outage"):
+            self._world.history.log("fault", "the deserializer is down")
+            await self.write_burst()
+            await self._world.sleep(self._random.uniform(0.1, 1.5))
 
     async def write_in_transaction(self):
         if not self._transaction:

@@ -1,12 +1,16 @@
 """Applications that keep a Table of a changing topic, wait for its writes, and restart."""
 
 import asyncio
+import contextlib
 import functools
 import json
 
 import kiel
+from kiel.clients import table as table_module
+from kiel.testing.state.errors import InjectedError, codes
 from tests.simulation.checks.tables import FAULT_EFFECT_SECONDS, is_caught_up
-from tests.simulation.process import CallCancelled, supervise
+from tests.simulation.faults.scope import overridden, registered
+from tests.simulation.process import CallCancelled, InjectedFailure, supervise
 from tests.simulation.table_history import (
     CATCH_UP,
     CONNECT,
@@ -39,6 +43,8 @@ EVENTS = 30
 WAITS = 15
 # A table has followed the last write this soon after the faults, without being asked to.
 FOLLOW_SECONDS = 20
+# In some runs, a table frees a deleted key after this long instead of 15 minutes.
+SHORT_TOMBSTONE_SECONDS = 0.5
 
 
 async def run(world):
@@ -64,8 +70,25 @@ async def run(world):
 
     changing = asyncio.ensure_future(change_topic())
     names = [f"table{number}" for number in range(random.choice([1, 1, 1, 2]))]
-    await asyncio.gather(changing, *(supervise(world, name, serve) for name in names))
-    await supervise(world, "latecomer", serve_late)
+    is_denied = not topic.expires_tombstones and random.random() < 0.3
+    denial = InjectedError(codes.TOPIC_AUTHORIZATION_FAILED) if is_denied else None
+    with contextlib.ExitStack() as stack:
+        stack.enter_context(
+            registered(world.cluster.error_sources, lambda call: denial if call.api == "describe_configs" else None)
+        )
+        if topic.forgets_tombstones:
+            stack.enter_context(overridden(table_module, "TOMBSTONE_SECONDS", SHORT_TOMBSTONE_SECONDS))
+        await asyncio.gather(changing, *(supervise(world, name, serve) for name in names))
+        await supervise(world, "latecomer", serve_late)
+        if random.random() < 0.15:
+            await supervise(world, "unhashable", refuse_unhashable_keys)
+
+
+async def refuse_unhashable_keys(process):
+    """A table must not pass for loaded while it skips every record."""
+    with contextlib.suppress(kiel.ConfigurationError):
+        await process.connect(kiel.Table, TOPIC, key_deserializer=list)
+        process.world.history.violate("incomplete load served", f"{process.name} has skipped its keys")
 
 
 class Application:
@@ -94,6 +117,7 @@ class Application:
             except (kiel.KielError, CallCancelled) as error:
                 self._process.log_or_raise(error)
         await asyncio.shield(changing)
+        await self._wait_for_foreign_records()
         await self._follow_to_the_end()
         if self._random.random() < 0.25 and not self._process.stopping.done():
             # On an idle topic, no write ends a long poll that a wait might be queued behind.
@@ -137,6 +161,8 @@ class Application:
         """This also runs during a reload."""
         if self._table.health()["loaded"]:
             self._look()
+        if self._topic.is_deserializer_down:
+            raise ConnectionError("the schema registry is unavailable")
         return json.loads(value)
 
     def _on_change(self, key, old, new):
@@ -155,6 +181,8 @@ class Application:
         finally:
             self._running_callbacks -= 1
             changes[index] = changes[index]._replace(end=self._world.now())
+        if self._random.random() < 0.1:
+            raise InjectedFailure("on_change fails")
 
     async def _wait(self, name, timeout_ms=None):
         table = self._table
@@ -170,6 +198,8 @@ class Application:
             wait = Wait(WAIT_FOR, self._world.now(), None, None, write, known)
             call = functools.partial(table.wait_for, kiel.RecordMetadata(TOPIC, write.partition, write.offset, 0))
         self._process.log(f"calls {wait.call}({wait.write or ''})")
+        if self._random.random() < 0.1 and not self._world.have_faults_ended:
+            self._process.cancel_soon(asyncio.current_task())
         try:
             await call(timeout_ms=timeout_ms)
         except kiel.DeadlineError:
@@ -177,6 +207,13 @@ class Application:
             raise
         self._process.log(f"{wait.call}() returns")
         self._reader.waits.append(wait._replace(end=self._world.now(), contents=self._look()))
+
+    async def _wait_for_foreign_records(self):
+        """A table cannot know when it includes a record of another topic, or one without an offset."""
+        for sent in kiel.RecordMetadata("other", 0, 0, 0), kiel.RecordMetadata(TOPIC, 0, -1, 0):
+            with contextlib.suppress(kiel.UsageError):
+                await self._table.wait_for(sent)
+                self._world.history.violate("wait_for() returned early", f"{self._process.name} for {sent}")
 
     async def _follow_to_the_end(self):
         """Wait without calling the table, which would refresh its metadata, unless it has new partitions to find."""
