@@ -16,7 +16,7 @@ import threading
 import time
 import uuid
 
-from kiel import clock
+from kiel import clock, tracing
 from kiel.clients.consumer import BaseConsumer
 
 WALL_CLOCK_START = 1700000000.0
@@ -103,6 +103,8 @@ def deterministic(seed, loop, create_socket, reading_seconds):
         (time, "time", lambda: WALL_CLOCK_START + loop.wall_clock_offset + loop.selector.now),
         (uuid, "uuid4", lambda: uuid.UUID(int=random.getrandbits(128), version=4)),
         (socket, "socket", create_socket),
+        # An earlier run may have imported OpenTelemetry.
+        (tracing, "api", lambda: None),
         (threading.Thread, "start", _start_thread),
     ]
     replacements += [(each, "__hash__", serial_hash) for each in classes]

@@ -49,11 +49,15 @@ class Process:
 
     # For workloads
 
-    async def connect(self, client_class, *args, **settings):
+    def create(self, client_class, *args, **settings):
         if self.stopping.done():
             raise kiel.ClosedError("the process is stopping")
         client = client_class(BOOTSTRAP, *args, **self.world.settings.client, **settings)
         self._clients.append(client)
+        return client
+
+    async def connect(self, client_class, *args, **settings):
+        client = self.create(client_class, *args, **settings)
         await self.call(client.connect())
         return client
 

@@ -58,7 +58,8 @@ def choose(seed):
     kafka = pick(workload.releases)
     possible_faults = [each for each in FAULTS if each not in (*workload.excluded_faults, *OPTIONAL_FAULTS)]
     possible_faults += workload.extra_faults + workload.favoured_faults * FAVOUR
-    faults = sorted(set(source.sample(possible_faults, pick([0, 1, 2, 2, 3, 3, 3, 4, 4, 5, 6, 8]))))
+    count = min(len(possible_faults), pick([0, 1, 2, 2, 3, 3, 3, 4, 4, 5, 6, 8]))
+    faults = sorted(set(source.sample(possible_faults, count)))
     # Only a run without faults shows that an oversized record fails alone.
     has_request_limit = source.random() < (0.08 if faults else 0.7)
     request_timeout_ms = pick([500, 1000, 2000])
@@ -111,7 +112,7 @@ def choose(seed):
         ),
     )
     if workload.is_varied:
-        _draw_from_ranges(settings, source)
+        _draw_from_ranges(settings, source, workload.fixed_settings)
     return settings
 
 
@@ -121,16 +122,19 @@ def _choose_workload(seed, source):
     first = names[:FIRST_WORKLOADS]
     (name,) = source.choices(first, [WORKLOADS[each].weight for each in first])
     for later in names[FIRST_WORKLOADS:]:
-        if random.Random(f"{seed} {later}").random() < WORKLOADS[later].weight / 100:
+        workload = WORKLOADS[later]
+        if name not in workload.spares and random.Random(f"{seed} {later}").random() < workload.weight / 100:
             return later
     return name
 
 
-def _draw_from_ranges(settings, source):
+def _draw_from_ranges(settings, source, fixed):
     settings.client.update(setting_ranges.draw(source, setting_ranges.CLIENT))
-    settings.consumer.update(setting_ranges.draw(source, setting_ranges.CONSUMER))
-    # Otherwise every fetch waits for max_wait_time, and a backlog takes minutes.
-    settings.consumer["min_bytes"] = min(settings.consumer["min_bytes"], settings.consumer["max_bytes"])
+    consumer = setting_ranges.draw(source, setting_ranges.CONSUMER)
+    settings.consumer.update({name: value for name, value in consumer.items() if name not in fixed})
+    if "min_bytes" not in fixed:
+        # Otherwise every fetch waits for max_wait_time, and a backlog takes minutes.
+        settings.consumer["min_bytes"] = min(settings.consumer["min_bytes"], settings.consumer["max_bytes"])
     settings.group_configs[GROUP]["consumer.session.timeout.ms"] = settings.consumer["session_timeout_ms"]
     if "unconfirmed_commit" in settings.faults:
         settings.client["api_timeout_ms"] = setting_ranges.CLIENT["api_timeout_ms"][0]

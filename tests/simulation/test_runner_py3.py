@@ -22,10 +22,9 @@ def digests(*arguments):
 
 @pytest.mark.slow
 def test_seed_has_same_history_regardless_of_process_and_earlier_seeds():
-    count = len(WORKLOADS) + 2
-    start = next(
-        seed for seed in itertools.count(4) if {choose(seed + each).workload for each in range(count)} == set(WORKLOADS)
-    )
+    count = 2 * len(WORKLOADS)
+    names = [choose(seed).workload for seed in range(2000)]
+    start = next(seed for seed in range(4, len(names)) if set(names[seed : seed + count]) == set(WORKLOADS))
     first = digests(f"{start - 3}..{start + count - 1}")
     second = digests(f"{start}..{start + count - 1}")
     assert (len(set(first.values())), len(second)) == (count + 3, count)

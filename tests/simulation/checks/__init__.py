@@ -14,6 +14,7 @@ from tests.simulation.checks import (
     deliveries,
     failures,
     fencing,
+    ledgers,
     processing,
     processing_commits,
     records,
@@ -44,6 +45,7 @@ CHECKS = (
     *share_sessions.CHECKS,
     *subscriptions.CHECKS,
     *tables.CHECKS,
+    *ledgers.CHECKS,
     *zookeeper_sessions.CHECKS,
 )
 

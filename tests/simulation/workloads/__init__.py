@@ -3,14 +3,19 @@
 import dataclasses
 from typing import Callable
 
+from tests.simulation.faults import FAULTS
 from tests.simulation.workloads import (
+    consumer_operations,
     group_members,
     grouped_members,
     groups,
+    operation,
     processing,
+    processing_operations,
     processing_tour,
     producers,
     share_groups,
+    share_operations,
     single_consumers,
     subscriptions,
     tables,
@@ -25,7 +30,8 @@ class Workload:
 
     A seed picks one of ``releases`` and of ``fault_seconds``. It picks ``favoured_faults`` more often than others, and
     ``extra_faults`` as often. If the workload ``is_varied``, its settings come from ``setting_ranges``, and its faults
-    aim at single steps of the clients.
+    aim at single steps of the clients. Its ``fixed_settings`` keep their short values. It takes no seeds from the
+    workloads that it ``spares``.
     """
 
     run: Callable
@@ -37,11 +43,22 @@ class Workload:
     fault_seconds: tuple = (5, 10, 15)
     extra_faults: tuple = ()
     is_varied: bool = False
+    fixed_settings: tuple = ()
+    spares: tuple = ()
 
 
 # Consumers have no guarantee for a log that is replaced under their offsets.
 _LOG_REPLACEMENTS = ("recreated_topic", "replaced_cluster")
 _PRODUCER_FAULTS = ("message_size_limit", "request_size_limit", "write_denied", "slow_replication")
+
+
+def _operations(run, weight, releases=("4", "3.9")):
+    """Kafka 2.8 added the topic ids by which clients notice a recreated topic."""
+    excluded = tuple(name for name in FAULTS if name not in operation.START_UP_FAULTS)
+    options = dict(fault_seconds=(0.3, 1), is_varied=True, fixed_settings=operation.FIXED_SETTINGS)
+    # The tour needs all of its quick seeds for the pairs of options.
+    return Workload(run, weight, (groups.INPUT,), releases, excluded, spares=("tour",), **options)
+
 
 WORKLOADS = {
     "produce": Workload(
@@ -110,8 +127,10 @@ WORKLOADS = {
         excluded_faults=(*_LOG_REPLACEMENTS, "message_size_limit"),
         fault_seconds=(1, 5),
     ),
-    "share": Workload(share_groups.run, 12, share_groups.TOPICS, ("4",), share_groups.EXCLUDED_FAULTS, ("freeze",)),
-    "table": Workload(tables.run, 7, tables.TOPICS, tables.RELEASES, tables.EXCLUDED_FAULTS),
+    "share": Workload(
+        share_groups.run, 12, share_groups.TOPICS, ("4",), share_groups.EXCLUDED_FAULTS, ("freeze",), is_varied=True
+    ),
+    "table": Workload(tables.run, 7, tables.TOPICS, tables.RELEASES, tables.EXCLUDED_FAULTS, is_varied=True),
     "subscribe": Workload(
         subscriptions.run,
         7,
@@ -119,4 +138,7 @@ WORKLOADS = {
         excluded_faults=_LOG_REPLACEMENTS + _PRODUCER_FAULTS,
         favoured_faults=("close", "freeze"),
     ),
+    "process-operations": _operations(processing_operations.run, 7),
+    "group-operations": _operations(consumer_operations.run, 4),
+    "share-operations": _operations(share_operations.run, 4, ("4",)),
 }

@@ -71,14 +71,18 @@ async def feed(world, topics):
         world.cluster.feed(topic, partition, random.randint(1, 3))
 
 
-async def connect_consumer(process, topics, kind=kiel.ManagedConsumer, **settings):
+def consumer_settings(process, **settings):
     chosen = process.world.settings
     defaults = dict(deserializer=bytes, auto_offset_reset="earliest", isolation_level="read_committed")
     settings = {**defaults, **chosen.consumer, **_ASSIGNORS[chosen.assignor], **settings}
     if chosen.assignor == "KIP-848":
         # The group's config replaces it.
         del settings["heartbeat_interval_ms"]
-    return await process.connect(kind, GROUP, topics, **settings)
+    return settings
+
+
+async def connect_consumer(process, topics, kind=kiel.ManagedConsumer, **settings):
+    return await process.connect(kind, GROUP, topics, **consumer_settings(process, **settings))
 
 
 async def work(process):

@@ -1,0 +1,31 @@
+"""Without faults, no record is lost, repeated or reordered, whatever operators and callbacks do."""
+
+from tests.simulation.history import APPLIED, Violation
+from tests.simulation.ledger import DUE, LEDGER, OPTIONAL
+
+
+def records_take_effect_once_and_in_order(history):
+    for ledger in history.subjects(LEDGER, 0, history.now()):
+        due = {}
+        optional = set()
+        for time, kind, item, stream in ledger.postings:
+            if kind == DUE:
+                due.pop(item, None)
+                due[item] = stream
+            elif kind == OPTIONAL:
+                due.pop(item, None)
+                optional.add(item)
+            elif item in due:
+                yield APPLIED
+                oldest = next(each for each in due if due[each] == due[item])
+                if due.pop(item) is not None and oldest != item:
+                    yield Violation("record overtook an older one", f"{item} preceded {oldest} at {time:.3f}")
+            elif item in optional:
+                optional.remove(item)
+            else:
+                yield Violation("record took effect unexpectedly", f"{item} at {time:.3f}")
+        for item in due:
+            yield Violation("record took no effect", str(item))
+
+
+CHECKS = (records_take_effect_once_and_in_order,)
