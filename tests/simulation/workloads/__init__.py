@@ -119,6 +119,8 @@ WORKLOADS = {
         (groups.INPUT,),
         excluded_faults=(*_LOG_REPLACEMENTS, "message_size_limit"),
         favoured_faults=processing.FAVOURED_FAULTS,
+        is_varied=True,
+        fixed_settings=processing.FIXED_SETTINGS,
     ),
     "tour": Workload(
         processing_tour.run,

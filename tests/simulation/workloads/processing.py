@@ -53,6 +53,8 @@ MAX_DELAY_MS = 2000
 BUSY_KEY = b"busy"
 SMALL_BUFFER_BYTES = 2**12
 BACKLOG_RECORDS = 50
+# A poison pill crashes up to six members in a row, and the checks expect a fetch to return a single record at once.
+FIXED_SETTINGS = ("session_timeout_ms", "min_bytes")
 FAVOURED_FAULTS = ("eviction_in_commit", "freeze")
 # process() must not change these.
 CONSUMER_SETTINGS = ("autocommit", "auto_commit_interval_ms", "max_bytes", "max_wait_time", "prefetch_bytes")
