@@ -28,9 +28,11 @@ class NotSentError(UsageError):
     """A handler's result cannot be produced: it is not a Message, or process() is not transactional."""
 
 
-def has_messages(result: Any) -> bool:
-    """Whether a handler's result contains a Message."""
-    return isinstance(result, Message) or isinstance(result, list) and any(isinstance(each, Message) for each in result)
+def has_messages(result: Any, depth: int = 2) -> bool:
+    """Whether a handler's result contains a Message. The results of a list of coroutines are a second level."""
+    if isinstance(result, Message):
+        return True
+    return depth > 0 and isinstance(result, (list, tuple)) and any(has_messages(each, depth - 1) for each in result)
 
 
 def to_messages(result: Any, serialize: Callable[[Message], Message]) -> List[Message]:

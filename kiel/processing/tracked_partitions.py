@@ -339,9 +339,9 @@ class TrackedPartitions:
         return bool(self._dirty)
 
     def commits(self, excluded: Collection[str] = ()) -> Dict[TP, Commit]:
-        """Return a Commit for each partition that has changed since its last commit, except for some source topics."""
+        """Return a Commit for each partition that has changed since its last commit, except for some topics."""
         found = {}
-        for partition in [each for each in self._dirty if each.source[0] not in excluded]:
+        for partition in [each for each in self._dirty if each.tp[0] not in excluded]:
             metadata = partition.metadata()
             # The metadata shows a later consume() that records may be waiting in retry topics.
             has_retries = partition.delay == NONE and len(partition.queues.partitions) > 1

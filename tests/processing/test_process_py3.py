@@ -527,12 +527,13 @@ def test_transactions_require_managed_consumer():
 
 
 @pytest.mark.usefixtures("both_group_protocols")
-def test_returning_a_message_requires_transactional_id(brokers, logbook):
+@pytest.mark.parametrize("wrap", [lambda one: one, lambda one: (one, one), lambda one: [None, [one]]])
+def test_returning_a_message_requires_transactional_id(brokers, logbook, wrap):
     async def scenario():
         await produce_orders(brokers, 3)
         consumer = member(brokers)
         with pytest.raises(kiel.UsageError, match="needs a transactional_id"):
-            await consumer.process(lambda record: kiel.Message("other", record.value))
+            await consumer.process(lambda record: wrap(kiel.Message("other", record.value)))
         await consumer.close()
         assert not await total_committed(brokers)
 

@@ -202,6 +202,25 @@ def test_unreadable_match_of_a_pattern_leaves_the_other_topics_running(logbook, 
     logbook.allow("offset commit failed")
 
 
+def test_committed_retry_topic_does_not_make_an_unreadable_match_fatal(logbook):
+    retry_topic = "retry.billing.orders.secret.1s"
+
+    async def scenario():
+        with scripted("orders.secret") as cluster:
+            offsets = cluster.group("billing").offsets
+            inject(cluster, ["fetch"], DENIED, {"orders.secret"})
+            consumer = kiel.ManagedConsumer(cluster.addresses, "billing", re.compile(r"orders\."), **CONSUMER_DEFAULTS)
+            processing = consumer.process(print, on_failure="skip", transactional_id="billing", retry_later_ms=1000)
+            await until(lambda: processing.done() or (status(consumer)["unreadable"] and (retry_topic, 0) in offsets))
+            await asyncio.sleep(3)
+            assert not processing.done() and list(status(consumer)["unreadable"]) == ["orders.secret"]
+            await consumer.close()
+            await processing
+
+    asyncio.run(scenario())
+    logbook.expect("cannot read topic orders.secret")
+
+
 def test_close_commits_a_match_that_has_just_become_readable(logbook):
     handled = []
 

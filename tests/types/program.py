@@ -27,7 +27,7 @@ async def consumer_groups() -> None:
     assert_type(await member.consume("events"), list[Any])
     assert_type(await member.committed("events"), dict[int, int | None])
     assert_type(member.lag("events"), dict[int, int | None])
-    kiel.ManagedConsumer("localhost", "group")  # type: ignore[call-arg]
+    kiel.ManagedConsumer("localhost")  # type: ignore[call-arg]
     texts = kiel.GroupedConsumer("localhost", "group", "localhost:2181", deserializer=bytes.decode)
     assert_type(await texts.consume_records(), list[kiel.Record[str]])
 
