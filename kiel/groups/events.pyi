@@ -9,7 +9,7 @@ class Start(NamedTuple): ...
 class Leave(NamedTuple): ...
 
 class SubscriptionChanged(NamedTuple):
-    topics: Collection[str] | None
+    topics: Optional[Collection[str]]
 
 class TopicsNamed(NamedTuple):
     names: Mapping[bytes, str]

@@ -33,6 +33,7 @@ class Rooms:
     def __init__(self, request, cluster):
         self.cluster = cluster
         self.group = "chat-" + uuid.uuid4().hex
+        self.processing = []
         self._request = request
         for topic in "abc":
             cluster.create_topic(topic, 1)
@@ -52,6 +53,15 @@ class Rooms:
             await consumer.unsubscribe()
             return consumer
         return kiel.ManagedConsumer(brokers, self.group, **{**CONSUMER_DEFAULTS, **MANAGED[kind], **options})
+
+    def run(self, scenario):
+        """Run a scenario, and then wait for the process() calls that it has added to ``processing``."""
+
+        async def main():
+            await scenario()
+            await asyncio.gather(*self.processing)
+
+        asyncio.run(main())
 
     def say(self, *values):
         """Produce each value to the topic that its first letter names."""
@@ -109,7 +119,7 @@ def test_topics_are_added_and_removed_without_loss_or_repetition(rooms, kind):
             expected = ["a1", "a2", "b1", "b2", "b3"] if kind == "single" else ["a2", "b3"]
             assert await collect(consumer, len(expected)) == expected and await stays_empty(consumer)
 
-    asyncio.run(scenario())
+    rooms.run(scenario)
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -127,7 +137,7 @@ def test_unacknowledged_batch_of_a_removed_topic_is_redelivered_when_it_returns(
             await subscribe(consumer, ["a"])
             assert await collect(consumer, 1) == ["a1"]
 
-    asyncio.run(scenario())
+    rooms.run(scenario)
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -146,7 +156,7 @@ def test_pending_call_for_a_removed_topic_ends_with_an_empty_batch(rooms, kind):
                 with pytest.raises(kiel.UsageError, match="not subscribed"):
                     await consumer.consume("a")
 
-    asyncio.run(scenario())
+    rooms.run(scenario)
 
 
 @pytest.mark.parametrize("kind", [*GROUPS, "single"])
@@ -161,7 +171,7 @@ def test_kept_topic_stays_paused_and_removed_topic_does_not(rooms, kind):
             await subscribe(consumer, ["a", "b"])
             assert await collect(consumer, 1) == ["a1"] and await stays_empty(consumer)
 
-    asyncio.run(scenario())
+    rooms.run(scenario)
 
 
 @pytest.mark.parametrize("kind", [*GROUPS, "single"])
@@ -179,7 +189,7 @@ def test_added_topic_starts_at_its_end_with_latest(rooms, kind):
                 assert await collect(consumer, 1) == [name + " after"]
                 consumer.acknowledge()
 
-    asyncio.run(scenario())
+    rooms.run(scenario)
 
 
 def test_wait_until_ready_raises_if_its_rebalance_waits_for_an_unacknowledged_batch(rooms, logbook):
@@ -194,7 +204,7 @@ def test_wait_until_ready_raises_if_its_rebalance_waits_for_an_unacknowledged_ba
             await consumer.wait_until_ready()
             assert await collect(consumer, 1) == ["b1"]
 
-    asyncio.run(scenario())
+    rooms.run(scenario)
     logbook.expect("a rebalance has waited")
 
 
@@ -212,7 +222,7 @@ def test_consumer_is_ready_without_a_subscription_and_with_a_missing_topic(rooms
             await consumer.wait_until_ready()
             assert check_health([consumer])["problems"] == []
 
-    asyncio.run(scenario())
+    rooms.run(scenario)
     logbook.allow("topic missing does not exist")
 
 
@@ -234,7 +244,7 @@ def test_same_or_invalid_subscription_changes_nothing(rooms, kind):
         with pytest.raises(kiel.ClosedError):
             await consumer.subscribe(["a"])
 
-    asyncio.run(scenario())
+    rooms.run(scenario)
 
 
 @pytest.mark.parametrize("kind", [*GROUPS, "share"])
@@ -265,7 +275,7 @@ def test_handler_removes_its_own_topic_and_its_record_is_committed(rooms, kind, 
         await consumer.close()
         await processing
 
-    asyncio.run(scenario())
+    rooms.run(scenario)
     assert handled == ["a1", "b1", "a2"]
 
 
@@ -286,7 +296,7 @@ def test_change_in_a_handler_does_not_fail_its_record_during_close(rooms, kind):
         await consumer.process(handle, max_attempts=1, on_failure="raise")
         assert consumer.subscribed == ["a"] and consumer.cluster.stopped
 
-    asyncio.run(scenario())
+    rooms.run(scenario)
     assert handled == ["a1"]
 
 
@@ -299,7 +309,7 @@ def test_pending_call_ends_if_its_topic_is_removed_before_the_pattern_has_matche
             await consumer.unsubscribe()
             assert await asyncio.wait_for(pending, 30) == []
 
-    asyncio.run(scenario())
+    rooms.run(scenario)
 
 
 @pytest.mark.parametrize("kind", GROUPS)
@@ -315,7 +325,7 @@ def test_rebalance_callback_can_unsubscribe(rooms, kind):
             await until(lambda: not consumer.subscribed)
             assert await stays_empty(consumer) and not consumer.allocation
 
-    asyncio.run(scenario())
+    rooms.run(scenario)
 
 
 def test_subscription_that_would_consume_its_own_dead_letters_is_refused(rooms):
@@ -329,7 +339,7 @@ def test_subscription_that_would_consume_its_own_dead_letters_is_refused(rooms):
         await consumer.close()
         await processing
 
-    asyncio.run(scenario())
+    rooms.run(scenario)
 
 
 @pytest.mark.parametrize("kind", ["eager", "KIP-848", "single"])
@@ -339,7 +349,7 @@ def test_pattern_without_a_match_warns_once(rooms, kind, logbook):
             await consumer.subscribe(re.compile(r"room\."))
             await asyncio.sleep(5)
 
-    asyncio.run(scenario())
+    rooms.run(scenario)
     assert len(logbook.expect("no topic matches the pattern")) == 1
 
 
@@ -354,7 +364,7 @@ def test_static_restart_causes_one_rebalance_only_if_its_assignment_is_outdated(
         async def start(number, topics):
             settings = dict(group_instance_id="web-%d" % number, membership_protocol=assignor, topics=topics)
             consumer = await rooms.consumer("eager", **settings)
-            consumer.process(lambda record: None, on_failure="skip")
+            rooms.processing.append(consumer.process(lambda record: None, on_failure="skip"))
             await until(lambda: consumer.health()["is_member"])
             return consumer
 
@@ -387,7 +397,7 @@ def test_static_restart_causes_one_rebalance_only_if_its_assignment_is_outdated(
         assert rebalances == 0 if change == "nothing" else 1 <= rebalances <= limit
         await asyncio.gather(*(each.close() for each in members))
 
-    asyncio.run(scenario())
+    rooms.run(scenario)
 
 
 @pytest.mark.parametrize("kind", ["eager", "KIP-848"])
@@ -412,7 +422,7 @@ def test_offset_of_a_removed_topic_does_not_apply_to_its_next_incarnation(rooms,
                     await consumer.commit_offsets()
 
             if way == "process":
-                consumer.process(lambda record: seen.append(record.value), on_failure="skip")
+                rooms.processing.append(consumer.process(lambda record: seen.append(record.value), on_failure="skip"))
             await read(3)
             await consumer.unsubscribe()
             assert await rooms.committed() == {"a": 3}
@@ -427,7 +437,7 @@ def test_offset_of_a_removed_topic_does_not_apply_to_its_next_incarnation(rooms,
             await consumer.unsubscribe()
             assert seen == ["a1", "a2", "a3", "a4"] and await rooms.committed() == {"a": 1}
 
-    asyncio.run(scenario())
+    rooms.run(scenario)
 
 
 @pytest.mark.parametrize(
@@ -442,7 +452,7 @@ def test_removed_topics_leave_no_state(rooms, kind, rounds, size):
         sizes = []
         async with consumer:
             if kind == "process":
-                consumer.process(handled.append, retry_later_ms=1000)
+                rooms.processing.append(consumer.process(handled.append, retry_later_ms=1000))
             for number in range(rounds):
                 topics = ["room.%d.%d" % (number, each) for each in range(size)]
                 for topic in topics:
@@ -461,4 +471,4 @@ def test_removed_topics_leave_no_state(rooms, kind, rounds, size):
         grown = {path: count - sizes[0][path] for path, count in sizes[1].items() if count >= sizes[0][path] + size}
         assert {path: count for path, count in grown.items() if not re.search("Histogram|_refreshes", path)} == {}
 
-    asyncio.run(scenario())
+    rooms.run(scenario)
