@@ -443,7 +443,7 @@ def test_offset_of_a_removed_topic_does_not_apply_to_its_next_incarnation(rooms,
 @pytest.mark.parametrize(
     "kind, rounds, size",
     [(kind, 3, 3) for kind in ("eager", "KIP-848", "single", "share", "process")]
-    + [pytest.param("single", 100, 100, marks=[pytest.mark.slow, pytest.mark.timeout(600)])],
+    + [pytest.param("single", 100, 100, marks=[pytest.mark.release, pytest.mark.timeout(600)])],
 )
 def test_removed_topics_leave_no_state(rooms, kind, rounds, size):
     async def scenario():

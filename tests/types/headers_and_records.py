@@ -28,7 +28,8 @@ async def records_without_a_topic() -> None:
         assert_type(record, kiel.Record[int])
     async for record in kiel.GroupedConsumer("localhost", "group", "localhost:2181", deserializer=int).records():
         assert_type(record, kiel.Record[int])
-    kiel.SingleConsumer("localhost").records(until=7)  # type: ignore[arg-type]
+    async for record in kiel.SingleConsumer("localhost", deserializer=int).records():
+        assert_type(record, kiel.Record[int])
 
 
 async def serializers_by_topic() -> None:
