@@ -149,6 +149,9 @@ class ProcessingOperation(OperatedService):
         async def fail(record):
             raise DependencyDown("a shard is down")
 
+        if self._metadata_bytes < DEFAULT_METADATA_BYTES and "scale_out" in self.steps:
+            # The member notices the guest's departure at its next heartbeat, and that rebalance may redeliver too.
+            await asyncio.sleep(self.world.settings.consumer["heartbeat_interval_ms"] / 1000 + 2)
         partition = self._some_partition()
         failing = [self.new_key() for _ in range(self.random.choice([1, 3, 12]))]
         keys = [self.random.choice([self.new_key(), self.random.choice(failing)]) for _ in range(50)]
@@ -433,9 +436,7 @@ class ProcessingOperation(OperatedService):
         for name in f"dlq.other.{INPUT}", f"retry.other.{INPUT}.5s":
             self.state.ensure_topic(name, 1)
             self.append(0, [None], name)
-        # A transactional member that has committed the new topic's retry partition raises instead.
-        may_deny = not (self.is_transactional and self.options.get("retry_later_ms"))
-        with self.failing(READ_APIS * self.random.randrange(2) * may_deny, "TOPIC_AUTHORIZATION_FAILED", {"input2"}):
+        with self.failing(READ_APIS * self.random.randrange(2), "TOPIC_AUTHORIZATION_FAILED", {"input2"}):
             self.state.ensure_topic("input2", 1)
             self.write(0, [self.new_key()] * 2, "input2")
             await asyncio.sleep(5)
