@@ -149,6 +149,16 @@ def test_worker_must_not_idle_during_the_retry_backoff_of_an_isolated_job(scenar
     assert scenario.violations(share_groups.isolated_retries_do_not_block_others) == []
 
 
+@pytest.mark.parametrize(
+    "count, written_at, is_allowed", [(5, 1.95, True), (5, 1, False), (5, NEVER, False), (1, 1.95, False)]
+)
+def test_worker_may_idle_while_it_dead_letters_another_isolated_job(scenario, count, written_at, is_allowed):
+    scenario.deliver(count=count, job=scenario.add_job(dead_lettered_at=written_at), runs=[Span(0, 0)])
+    scenario.deliver(count=4, runs=[Span(0, 0), Span(2, 2)])
+    expected = [] if is_allowed else ["retry backoff blocked a worker"]
+    assert scenario.violations(share_groups.isolated_retries_do_not_block_others) == expected
+
+
 def test_poison_pill_must_not_end_both_isolated_deliveries_of_another_job(scenario):
     pill = scenario.add_job(kind=CRASHING)
     for count in 4, 5:

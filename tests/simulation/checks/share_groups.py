@@ -161,6 +161,18 @@ def _may_be_paused(history, run, delivery, end):
     )
 
 
+def _isolated_dead_letters(run, worker):
+    """Return the Spans in which the worker wrote the dead letter of an isolated delivery, which is still unfinished.
+
+    Manual: "A redelivered record runs alone on its last two deliveries".
+    """
+    return [
+        Span(each.runs[-1].end if each.runs else each.received_at, each.job.dead_lettered_at)
+        for each in worker.deliveries
+        if _is_isolated(run, each) and each.job.dead_lettered_at < each.redelivered_at
+    ]
+
+
 @share_check
 def isolated_retries_do_not_block_others(history, run):
     """During the retry backoff of an isolated job, its worker runs other jobs or fetches them."""
@@ -170,6 +182,8 @@ def isolated_retries_do_not_block_others(history, run):
             received_at = max(each.received_at for each in worker.deliveries if each.received_at <= retry.start)
             # Manual: "It slows to one record per backoff_ms, or per second if that is shorter".
             start = max(failed.end, received_at + worker.backoff_seconds + PROBE_DELAY_SECONDS)
+            writes = _isolated_dead_letters(run, worker)
+            start = max([start] + [each.end for each in writes if each.start < retry.start])
             if retry.start - start < MIN_BACKOFF_SECONDS or _may_be_paused(history, run, delivery, retry.start):
                 continue
             yield APPLIED
