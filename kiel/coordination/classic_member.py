@@ -115,7 +115,8 @@ class ClassicMember(BrokerMember):
 
     def _build_join(self, action):
         previous, generation = self._previous
-        topics, owned = self._client.subscribed, sorted(action.owned)
+        # Until a new pattern has its listing, ``subscribed`` may lack topics that would cause no further rebalance.
+        topics, owned = self._told_topics or [], sorted(action.owned)
         protocols = [
             JoinGroupRequestProtocol(name=each.name, metadata=each.join_metadata(topics, owned, generation, previous))
             for each in self._protocols.values()

@@ -312,6 +312,18 @@ def test_pending_call_ends_if_its_topic_is_removed_before_the_pattern_has_matche
     rooms.run(scenario)
 
 
+def test_join_before_a_new_patterns_listing_omits_no_topic(rooms):
+    async def scenario():
+        rooms.say("b1")
+        async with await rooms.consumer("cooperative", topics=["a"]) as consumer:
+            await consumer.wait_until_ready()
+            consumer.subscribe(["a", "b"])
+            await consumer.subscribe(re.compile("[ab]$"))
+            assert await collect(consumer, 1) == ["b1"]
+
+    rooms.run(scenario)
+
+
 @pytest.mark.parametrize("kind", GROUPS)
 def test_rebalance_callback_can_unsubscribe(rooms, kind):
     async def scenario():
