@@ -101,6 +101,21 @@ def test_next_owner_retries_failures_that_may_belong_to_an_outage():
     assert {task.state for task in successor.take(5)} == {RUNNING}
 
 
+def test_undecided_record_is_not_exhausted_during_the_final_commit():
+    tracker = new_tracker(20, max_attempts=1, concurrency=1)
+    kept = ("orders", 1)
+    tracker.begin(kept, 0, "", 1)
+    tracker.confirm(kept, tracker.commits()[kept])
+    tracker.add(kept, 0, None, b"")
+    fail(tracker, tracker.take(0))
+    (healthy,) = tracker.take(0)
+    tracker.close([TP])
+    tracker.leave_undecided([TP])
+    tracker.done(healthy)
+    assert healthy.tp == kept and tracker.take(0) == []
+    assert tracker.partition(TP).metadata().attempts == {}
+
+
 def test_failures_below_the_breaker_threshold_exhaust_retries_immediately():
     tracker = new_tracker(THRESHOLD - 1, max_attempts=1)
     assert all([tracker.failed(task, 0) for task in tracker.take(0)])
