@@ -30,6 +30,9 @@ LAST_SECONDS = 3.0
 # How long to wait for metadata that exceeds the brokers' limit to shrink as records finish
 TOO_LONG_SECONDS = 30.0
 
+# Metadata of this length lists a few finished ranges, and half of it lists none. Halving the limit stops here.
+SHORT_CHARACTERS = 40
+
 
 class Committer:
     """Commits offsets without transactions. It leaves out unreadable topics, whose commits the broker would deny."""
@@ -104,7 +107,7 @@ class Committer:
         refused = self._group.offsets.shortest_refused_text
         if refused is not None and refused <= self._tracker.max_characters:
             # The brokers' metadata limit is below the default, so the offset was committed without metadata.
-            self._tracker.limit_metadata(refused // 2)
+            self._tracker.limit_metadata(max(refused // 2, min(refused - 1, SHORT_CHARACTERS)))
             self._changed.set()
         for tp, commit in pending.items():
             if refused is None or len(commit.text) < refused:
