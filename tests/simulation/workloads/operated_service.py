@@ -62,7 +62,7 @@ class OperatedService(Operation):
         self._running = {}
         self._may_process = asyncio.Lock()
         self._handler_style = pick(["coroutine", "coroutine", "list"])
-        self._busy = set()
+        self._hanging_since = {}
 
     # Topics
 
@@ -154,12 +154,22 @@ class OperatedService(Operation):
                 self.history.violate("attempt used without a call", f"{record.value}")
         if self.is_traced and not self.options["batch_size"] and traces.current_trace_id() != argument.value + 1:
             self.history.violate("trace broken", f"{argument.value}")
-        if self._busy.intersection(self.stream(each.topic, each.partition, each.key) for each in records):
+        if any(self._is_busy(self.stream(each.topic, each.partition, each.key)) for each in records):
             self.history.violate("handlers of a key overlap", f"{[each.value for each in records]}")
         if self.behaviours.get(records[0].value) == self.hang:
             return self.behaviours.pop(records[0].value)(records[0])
         is_list = self._handler_style == "list" and not self.is_transactional
         return [self._work(records), asyncio.sleep(0)] if is_list else self._work(records)
+
+    def _is_busy(self, stream):
+        """Whether a hanging call holds the stream. It no longer does once a rebalance has stopped waiting for it.
+
+        Manual: "After a rebalance or a cancelled process(), the record is redelivered while the call may still run".
+        """
+        if stream is None or stream not in self._hanging_since:
+            return False
+        since = self._hanging_since[stream]
+        return not any(each.time >= since and "a rebalance waited" in each.text for each in self.history.events)
 
     async def _work(self, records):
         for record in records:
@@ -192,7 +202,7 @@ class OperatedService(Operation):
         """Return work that outlasts the timeout, and cannot be cancelled."""
         stream = self.stream(record.topic, record.partition, record.key)
         future = asyncio.get_running_loop().create_future()
-        self._busy.update([stream] if stream else [])
-        future.add_done_callback(lambda _: self._busy.discard(stream))
+        self._hanging_since[stream] = self.world.now()
+        future.add_done_callback(lambda _: self._hanging_since.pop(stream, None))
         self.world.network.call_at(self.world.now() + TIMEOUT_MS / 1000 + 2.5, future.set_result, None)
         return future
