@@ -39,10 +39,12 @@ def handle_fetch(broker, call, error):
     except ApiError as refusal:
         raise gen.Return(fetch.FetchResponse(error_code=refusal.code))
     may_wait = call.body.max_wait_ms > 0
+    # Kafka does not wait for more than the response can hold.
+    min_bytes = min(call.body.min_bytes, call.body.max_bytes)
     while True:
         results = list(_read(broker, call, error, session))
         is_urgent = any(data.error_code or data.preferred_read_replica >= 0 for _, data in results)
-        has_enough = sum(len(data.records) for _, data in results) >= call.body.min_bytes
+        has_enough = sum(len(data.records) for _, data in results) >= min_bytes
         if is_urgent or has_enough or not may_wait or not broker.is_up:
             break
         was_notified = yield broker.cluster.changed.wait(datetime.timedelta(seconds=max(0.001, deadline - clock.now())))

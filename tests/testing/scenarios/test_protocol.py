@@ -54,6 +54,14 @@ def test_long_poll_waits_for_min_bytes(cluster, wire, topic):
     assert values_of(wire.receive().responses[0].partitions[0]) == [b"a", b"b" * 500]
 
 
+def test_long_poll_ends_when_max_bytes_is_reached_before_min_bytes(wire, topic):
+    for value in b"a", b"b" * 500:
+        wire.produce(topic, batch_of(value))
+    wanted = fetch.FetchTopic(topic=topic, partitions=[fetch.FetchPartition(partition_max_bytes=10000)])
+    request = fetch.FetchRequest(max_wait_ms=600000, min_bytes=500, max_bytes=200, topics=[wanted])
+    assert values_of(wire.ask(request, 12).responses[0].partitions[0]) == [b"a"]
+
+
 def test_fetch_by_unknown_topic_id_returns_unknown_topic_id(wire):
     wanted = fetch.FetchTopic(topic_id=b"x" * 16, partitions=[fetch.FetchPartition()])
     assert error_of(wire.ask(fetch.FetchRequest(topics=[wanted]), 16).responses[0].partitions[0]) == "UNKNOWN_TOPIC_ID"
