@@ -3,6 +3,7 @@
 import random
 
 from kiel import backoff, escaping, futures
+from kiel.exc import ClosedError
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Iterable, Protocol, Set, TypeVar  # noqa: F401
@@ -62,8 +63,13 @@ class BackgroundTasks(object):
         # type: (Future[Any]) -> None
         self._running.discard(task)
         error = None if task.cancelled() else task.exception()
-        if error is not None:
+        if error is not None and not self.is_caused_by_close(error):
             self.log_error(error)
+
+    def is_caused_by_close(self, error):
+        # type: (BaseException) -> bool
+        """Whether `error` only means that the client closed between two requests of a task."""
+        return isinstance(error, ClosedError) and self._client.closing
 
     def log_error(self, error):
         # type: (BaseException) -> None

@@ -332,6 +332,8 @@ class Fetcher(object):
         try:
             yield loop.run()
         except Exception as error:
+            if self._tasks.is_caused_by_close(error):
+                return
             log.exception("fetching from broker %d failed", loop.broker_id)
             told = KielError("fetching from broker %d failed and will be retried: %r" % (loop.broker_id, error))
             for reader in loop.readers:
