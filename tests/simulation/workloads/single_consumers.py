@@ -129,6 +129,8 @@ class Reader(PollLoops):
 
     def _may_be_hidden(self, tp, since):
         """Manual: "A broker whose metadata lags can hide a new partition from either form"."""
+        if not self.world.cluster.state.has_partition(*tp):
+            return False
         lagging = (
             each for each in self.world.history.conditions if (each.kind, each.subject) == (FAULT, "stale_metadata")
         )
