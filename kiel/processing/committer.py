@@ -91,6 +91,9 @@ class Committer:
         pending = self._tracker.commits(self._errors.unreadable())
         if not pending:
             return
+        # Without topic ids, a deleted topic's commit could succeed for its replacement and skip the new records.
+        errors = {tp: self._group.assignment.vanished(tp[0]) for tp in pending}
+        pending = {tp: commit for tp, commit in pending.items() if errors[tp] is None}
         done: Set[TP] = set()
         try:
             await offsets.commit(
@@ -102,6 +105,8 @@ class Committer:
         finally:
             # A failed partition does not block the others.
             self._confirm({tp: pending[tp] for tp in done})
+        for error in filter(None, errors.values()):
+            raise error
 
     def _confirm(self, pending: Dict[TP, Commit]) -> None:
         refused = self._group.offsets.shortest_refused_text
