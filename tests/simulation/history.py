@@ -32,6 +32,7 @@ KEY_REQUIRED = "compacted"  # the topic
 STATE_LOST = "producer state lost"  # the topic, which was recreated alone or with its cluster
 LATE_END_TXN = "late EndTxn"  # the transactional id; the client had already closed the request's connection
 DISCOVERED = "has the metadata"  # the process and the topic
+UNLISTED = "unlisted"  # a stale metadata response omitted the partition with this index
 FROZEN = "frozen"  # the process
 REMOVED = "removed from its group"  # the process
 DISTURBED = "disturbed"  # the process: it crashed, froze, stalled, was removed or had too little time to close

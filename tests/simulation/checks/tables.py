@@ -3,7 +3,7 @@
 import itertools
 
 from tests.simulation.checks.share_locks import APPLICATION_FAULTS
-from tests.simulation.history import ABORTED, APPLIED, FAULT, Violation
+from tests.simulation.history import ABORTED, APPLIED, FAULT, UNLISTED, Violation
 from tests.simulation.table_history import CONNECT, INCARNATION, NEVER, TABLE_RUN, WAIT_FOR, Snapshot, table_check
 
 # Held requests, lost responses and backoff can outlast their fault by this long.
@@ -117,10 +117,12 @@ def waits_return_with_their_writes(history, run, reader):
     """A later incarnation includes all that remains of a write. wait_for() needs a table that knows its incarnation.
 
     Manual: "Until a table notices a recreated topic, wait_for() may return early".
+    Manual: "catch_up() misses a new partition if the broker that it asks does not list it yet".
     """
     for wait in (each for each in reader.waits if INCARNATION in (each.contents or ())):
         incarnation = run.incarnation_at(wait.start)
-        writes = _writes(run, incarnation, wait.start)
+        unlisted = history.subjects(UNLISTED, wait.start, wait.end)
+        writes = [each for each in _writes(run, incarnation, wait.start) if each.partition not in unlisted]
         if wait.call == WAIT_FOR:
             incarnation = wait.write.incarnation
             writes = [wait.write]
