@@ -44,7 +44,9 @@ class ShareOperation(Operation):
         self.state.ensure_topic(SECOND_INPUT, 1)
 
     async def run(self):
-        self.history.log("workload", f"process() {self._runs_process}, on_error {self._on_error}")
+        # The repr of a method has an address, which would differ between runs.
+        on_error = getattr(self._on_error, "__name__", self._on_error)
+        self.history.log("workload", f"process() {self._runs_process}, on_error {on_error}")
         with self.failing(["describe_configs"] * (self._limit_source == "denied"), "GROUP_AUTHORIZATION_FAILED"):
             with registered(self.world.cluster.on_response, self._hide_limit):
                 await super().run()
