@@ -110,6 +110,26 @@ async def test_zookeeper_revocation_waits_for_manual_commit(zookeeper, awaits_co
             assert commit.call and at_revocation[0] == {0: 3, 1: 2} and second.values == []
 
 
+@async_test
+async def test_zookeeper_revocation_waits_for_commit_that_follows_the_awaited_one(zookeeper):
+    group = "back-to-back-commits"
+    with scripted_group(brokers=1) as cluster:
+        async with await grouped_member_of(cluster, zookeeper, group, autocommit=False) as first:
+            await until(lambda: list(first.lag("t").values()) == [3, 2])
+            answer = asyncio.Future()
+            held = Once(cluster.brokers[0], "offset_commit", answer)
+            committing = first.commit_offsets({"t": {0: 1, 1: 1}})
+            second = Bearing(await grouped_member_of(cluster, zookeeper, group, autocommit=False))
+            await until(lambda: held.call and first._group.ownership.withheld)
+            Once(cluster.brokers[0], "offset_commit", Late(0.2))
+            answer.set_result(cluster.brokers[0].usual(held.call))
+            await committing
+            await first.commit_offsets({"t": {0: 3, 1: 2}})
+            await until(lambda: list(second.consumer.lag("t").values()) == [0])
+            await second.stop()
+            assert second.values == []
+
+
 def sent_offsets(cluster):
     return [call.body.topics[0].partitions[0].committed_offset for call in cluster.seen("offset_commit")]
 
