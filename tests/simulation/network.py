@@ -38,7 +38,6 @@ class Network:
         self.listeners = {}
         self.connections = []
         self.on_request = []
-        self.used_apis = set()
         self._numbers = itertools.count(1)
         self._context = contextvars.Context()
 
@@ -138,7 +137,6 @@ class Connection:
             del self._partial[:size]
             self.requests.send(frame)
             api = apis.REQUESTS[struct.unpack_from(">h", frame, 4)[0]].api
-            self._network.used_apis.add(api)
             for callback in list(self._network.on_request):
                 callback(self, api)
 

@@ -4,8 +4,9 @@ from kiel.protocol import errors
 from tests.simulation.history import format_ids
 from tests.simulation.request_trace import read_batch
 
-_ROUTINE = {"api_versions", "metadata", "group_coordinator", "fetch", "heartbeat", "consumer_group_heartbeat", "offset"}
-_ROUTINE |= {"share_fetch", "share_group_heartbeat"}
+PERIODIC_APIS = {"api_versions", "metadata", "fetch", "heartbeat", "consumer_group_heartbeat"}
+PERIODIC_APIS |= {"share_fetch", "share_group_heartbeat"}
+_ROUTINE = PERIODIC_APIS | {"group_coordinator", "offset"}
 
 
 def describe(call, response):
@@ -15,6 +16,14 @@ def describe(call, response):
 def is_routine(call, response):
     """Whether only a verbose history should show the request."""
     return call.api in _ROUTINE and getattr(response, "assignment", None) is None
+
+
+def has_news(call, response):
+    """Whether the response answers a rare request, or has an error, an assignment or records."""
+    if call.api not in PERIODIC_APIS or getattr(response, "error_code", 0) or not is_routine(call, response):
+        return True
+    topics = response.responses if call.api in ("fetch", "share_fetch") else ()
+    return any(each.records or each.error_code for topic in topics for each in topic.partitions)
 
 
 def _name(code):

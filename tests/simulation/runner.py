@@ -86,8 +86,7 @@ def _run_loop(seed, history):
 
 async def _run_world(seed, history, network):
     world = World(seed, history, network)
-    is_aimed = WORKLOADS[world.settings.workload].is_varied
-    tasks = [asyncio.ensure_future(faults.repeat(world, name, is_aimed)) for name in world.settings.faults]
+    tasks = [asyncio.ensure_future(faults.repeat(world, name)) for name in world.settings.faults]
     tasks.append(asyncio.ensure_future(_run_workload(world)))
     try:
         done, pending = await asyncio.wait(

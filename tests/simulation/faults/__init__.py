@@ -15,14 +15,15 @@ OPTIONAL_FAULTS = ("unclean_election", "freeze", "member_removal")
 OPTIONAL_FAULTS += tuple(fault.__name__ for fault in producing.FAULTS + consuming.FAULTS)
 
 
-async def repeat(world, name, is_aimed=False):
-    """Cause a fault at random times until the fault period ends. If it `is_aimed`, many hit a step of a client."""
+async def repeat(world, name):
+    """Cause a fault until the fault period ends: at random times, and at moments in the life of a request."""
     random = world.random(name)
     mean_pause = world.faults_end_at * log_uniform(random, 0.05, 0.5)
     while True:
         await world.sleep(random.expovariate(1 / mean_pause))
-        if is_aimed and random.random() < 0.45:
-            world.busy_process = await moments.step_of_a_client(world, random)
+        if random.random() < 0.55:
+            moment = await moments.aim(world, random)
+            world.busy_process = moment and moment.process
         elif random.random() < 0.6:
             await moments.request_in_flight(world, random)
         if world.have_faults_ended:

@@ -1,12 +1,33 @@
-"""Waits for the moments at which a fault does most harm. Clients are idle at most other times."""
+"""Waits for the moments at which a fault, or a call of an application, does most harm. Clients are mostly idle."""
 
 import asyncio
+import collections
 
+from tests.simulation import request_log, situations
 from tests.simulation.faults.scope import registered
+from tests.simulation.history import FAULT
 from tests.simulation.process import MAX_ITERATIONS
+from tests.simulation.world import log_uniform
 
 # A fault starts anyway if the moment that it waits for has not come by then.
 WAIT_SECONDS = 3
+MAX_DELAY_SECONDS = 3
+# How often a request that any client sends all the time counts as a moment
+ROUTINE_SHARE = 0.1
+
+# Phases of a request
+IN_FLIGHT = "in flight"
+UNANSWERED = "applied but unanswered"
+ANSWERED = "just answered"
+PHASES = (IN_FLIGHT, UNANSWERED, UNANSWERED, ANSWERED)
+
+_DELAYED = {
+    IN_FLIGHT: situations.declare("a fault or a call was aimed at a delayed request"),
+    UNANSWERED: situations.declare("a fault or a call was aimed at a request whose response was late"),
+}
+
+# `call` and `response` are None while the request is in flight. The phase lasts until the time `ends_at`.
+Moment = collections.namedtuple("Moment", "process api phase connection call response ends_at")
 
 
 async def iterations(count):
@@ -14,39 +35,74 @@ async def iterations(count):
         await asyncio.sleep(0)
 
 
-async def request_in_flight(world, random):
-    """Wait until any request is in flight or has just completed."""
-    sent = asyncio.get_running_loop().create_future()
-    with registered(world.network.on_request, lambda *_: sent.done() or sent.set_result(None)):
-        await asyncio.wait([sent], timeout=max(0, world.faults_end_at - world.now()))
-    await world.sleep(random.uniform(0, 3 * world.network.latency))
+async def first(world, hooks, select, seconds=None):
+    """Return the first result of `select` that is not None. `hooks` call it.
 
-
-async def step_of_a_client(world, random):
-    """Wait until a few iterations after a client has sent a request, or has received a response.
-
-    Each API that the run has used is equally likely, so that fetches and heartbeats do not crowd out the rare ones.
-    A client checks its state when a response arrives, and sends the request that this guards some iterations later.
-    Returns the client's process, or None.
+    Returns None after `seconds`, or by default after WAIT_SECONDS or at the end of the faults.
     """
-    network = world.network
-    api = random.choice(sorted(network.used_apis) or ["metadata"])
-    is_response = random.random() < 0.7
     found = asyncio.get_running_loop().create_future()
 
-    def on_request(connection, sent_api):
-        if sent_api == api and not found.done():
-            found.set_result(connection)
+    def hook(*arguments):
+        result = None if found.done() else select(*arguments)
+        if result is not None:
+            found.set_result(result)
+
+    if seconds is None:
+        seconds = max(0, min(WAIT_SECONDS, world.faults_end_at - world.now()))
+    with registered(hooks, hook):
+        await asyncio.wait([found], timeout=seconds)
+    return found.result() if found.done() else None
+
+
+async def aim(world, random, apis=None, process=None, phase=None, seconds=None):
+    """Wait until a request is in one of the PHASES, and return that Moment, or None after `seconds`.
+
+    The request is one of `apis` from `process`. By default, it is of any process and of a random half of the APIs, and
+    seldom a routine one. In a run with faults, and until they end, the request or its response is mostly delayed. The
+    client can then learn of what the caller does next before it gets the response.
+    """
+    phase = phase or random.choice(PHASES)
+    is_chosen = collections.defaultdict(lambda: random.random() < 0.5)
+
+    def select(connection, api, is_routine, call=None, response=None):
+        sender = connection.socket.process
+        if process not in (None, sender) or not connection.is_open:
+            return None
+        if not (api in apis if apis else is_chosen[api] and (not is_routine or random.random() < ROUTINE_SHARE)):
+            return None
+        ends_at = world.now() + world.network.latency
+        if phase != ANSWERED and world.settings.faults and not world.have_faults_ended and random.random() < 0.8:
+            ends_at = _delay(world, random, connection, api, phase)
+        return Moment(sender, api, phase, connection, call, response, ends_at)
+
+    def on_request(connection, api):
+        return select(connection, api, api in request_log.PERIODIC_APIS)
 
     def on_response(channel, call, response):
-        on_request(channel.connection, call.api)
+        return select(channel.connection, call.api, not request_log.has_news(call, response), call, response)
 
-    hook = (world.cluster.on_response, on_response) if is_response else (network.on_request, on_request)
-    with registered(*hook):
-        await asyncio.wait([found], timeout=max(0, min(WAIT_SECONDS, world.faults_end_at - world.now())))
-    if found.done():
-        if is_response:
-            await world.sleep(network.latency)
+    hook = (world.network.on_request, on_request) if phase == IN_FLIGHT else (world.cluster.on_response, on_response)
+    moment = await first(world, *hook, seconds)
+    if moment:
+        if phase == ANSWERED:
+            await asyncio.sleep(world.network.latency)
         await iterations(random.randrange(MAX_ITERATIONS))
-        return found.result().socket.process
-    return None
+    return moment
+
+
+def _delay(world, random, connection, api, phase):
+    """Hold back a connection's requests or responses, mostly for less than the timeout. Return when that ends."""
+    longest = min(MAX_DELAY_SECONDS, 1.2 * world.settings.client["request_timeout_ms"] / 1000)
+    seconds = log_uniform(random, 4 * world.network.latency, longest) if random.random() < 0.4 else None
+    pipe = connection.requests if phase == IN_FLIGHT else connection.responses
+    pipe.hold(world.now() + (seconds or random.uniform(0, longest)))
+    world.history.log("fault", f"{connection.name} {api}: {phase} until {pipe.held_until:.3f}")
+    world.history.begin(FAULT, "delay").end = pipe.held_until
+    world.history.reach(_DELAYED[phase])
+    return pipe.held_until
+
+
+async def request_in_flight(world, random):
+    """Wait until any request is in flight or has just completed."""
+    await first(world, world.network.on_request, lambda *_: True, max(0, world.faults_end_at - world.now()))
+    await world.sleep(random.uniform(0, 3 * world.network.latency))

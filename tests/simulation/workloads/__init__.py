@@ -29,9 +29,8 @@ class Workload:
     """``run(world)`` returns when its applications have finished.
 
     A seed picks one of ``releases`` and of ``fault_seconds``. It picks ``favoured_faults`` more often than others, and
-    ``extra_faults`` as often. If the workload ``is_varied``, its settings come from ``setting_ranges``, and its faults
-    aim at single steps of the clients. Its ``fixed_settings`` keep their short values. It takes no seeds from the
-    workloads that it ``spares``.
+    ``extra_faults`` as often. If the workload ``is_varied``, its settings come from ``setting_ranges``. Its
+    ``fixed_settings`` keep their short values. It takes no seeds from the workloads that it ``spares``.
     """
 
     run: Callable
