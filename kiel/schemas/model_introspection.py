@@ -9,13 +9,16 @@ import decimal
 import functools
 import sys
 import typing
-from typing import Any, Dict, FrozenSet, Iterator, List, Mapping, NamedTuple, Optional, Tuple
+from typing import Any, Dict, FrozenSet, Iterator, List, Mapping, Optional, Tuple
 
 _CONTAINERS = frozenset([dict, list, tuple])
+# isinstance() is slow for an abstract class, so list comes first.
+_SEQUENCES = list, collections.abc.Sequence
 _PRINTED_TYPES = datetime.date, datetime.time, decimal.Decimal
 
 
-class Layout(NamedTuple):
+@dataclasses.dataclass(frozen=True)
+class Layout:
     """A model class's fields, by their serialized names. ``record_name`` is the Avro record that it stands for."""
 
     library: str
@@ -29,6 +32,9 @@ class Layout(NamedTuple):
     custom: FrozenSet[str] = frozenset()
     # A pydantic RootModel is serialized as its only field.
     is_root: bool = False
+
+
+_NO_MODEL = Layout("", "", {}, frozenset(), frozenset())
 
 
 class ModelFields(Dict[str, Any]):
@@ -121,36 +127,28 @@ def serialized(value: Any) -> Any:
 def _with_names(dumped: Any, original: Any) -> Any:
     """Restore the class names that pydantic drops. `original` is the value that became `dumped`, or None if unknown."""
     kind: Any = type(original)
-    layout = layout_of(kind)
-    if layout is not None and layout.is_root:
+    layout = layout_of(kind) or _NO_MODEL
+    if layout.is_root:
         return _with_names(dumped, original.root)
-    if type(dumped) in (list, tuple):
-        is_parallel = isinstance(original, collections.abc.Sequence) and len(original) == len(dumped)
-        return type(dumped)(map(_with_names, dumped, original if is_parallel else [None] * len(dumped)))
     if type(dumped) is not dict:
-        return dumped
-    if not _CONTAINERS.isdisjoint(map(type, dumped.values())):
-        # The application's own serializer may have reordered or replaced the values.
-        custom = layout.custom if layout else ()
-        dumped = {
-            key: _with_names(each, None if key in custom else child_of(original, key))
-            if type(each) in _CONTAINERS
-            else each
-            for key, each in dumped.items()
-        }
-    for key in layout.custom if layout else ():
-        if type(dumped.get(key)) is str and isinstance(child_of(original, key), _PRINTED_TYPES):
-            dumped[key] = SerializedText(dumped[key])
+        if type(dumped) not in _CONTAINERS:
+            return dumped
+        is_parallel = isinstance(original, _SEQUENCES) and len(original) == len(dumped)
+        return type(dumped)(map(_with_names, dumped, original if is_parallel else [None] * len(dumped)))
     if kind is dict:
-        return dumped
-    fields = ModelFields(dumped)
-    if layout is not None:
-        fields.name = layout.record_name
-        fields.derived = layout.derived
+        fields: Any = dict(dumped)
     else:
+        fields = ModelFields(dumped)
         # A consumed record keeps the name of its branch.
-        fields.name = getattr(original, "name", "") if isinstance(original, dict) else ""
-        fields.derived = frozenset()
+        fields.name = layout.record_name or (getattr(original, "name", "") if isinstance(original, dict) else "")
+        fields.derived = layout.derived
+    for key, each in dumped.items():
+        if type(each) in _CONTAINERS:
+            # The application's own serializer may have reordered or replaced the values.
+            fields[key] = _with_names(each, None if key in layout.custom else child_of(original, key))
+    for key in layout.custom:
+        if type(dumped.get(key)) is str and isinstance(child_of(original, key), _PRINTED_TYPES):
+            fields[key] = SerializedText(dumped[key])
     return fields
 
 

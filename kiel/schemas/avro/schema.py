@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from typing import Any, Dict, Iterator, List, Optional, Set, Tuple
 
 from kiel import libraries
@@ -32,6 +33,11 @@ def short_name(name: str) -> str:
     return name.rpartition(".")[2]
 
 
+def _interned(name: Any) -> Any:
+    """Kinds and field names are compared for every value, which is faster if equal strings are identical."""
+    return sys.intern(name) if type(name) is str else name
+
+
 class NamedRecord(Dict[str, Any]):
     """A record or map from a union in which it is ambiguous. ``name`` selects its branch when it is written."""
 
@@ -45,10 +51,9 @@ class AvroType:
     """
 
     def __init__(self, kind: str, definition: Dict[str, Any], name: Optional[str] = None) -> None:
-        self.kind = kind
+        self.kind = self.label = _interned(kind)
         self.definition = definition
         self.name = name or kind
-        self.label = kind
         self.logical = logical_types.of(kind, definition)
         self.children: List[AvroType] = []
 
@@ -110,6 +115,8 @@ class AvroSchema:
             named.label = f"t{len(self._named)}"
             self._open.add(name)
             fields = definition["fields"] if named.kind == "record" else ()
+            for field in fields:
+                field["name"] = _interned(field["name"])
             self._add(named, [field["type"] for field in fields], name.rpartition(".")[0])
             self._open.remove(name)
         return self._named[name]

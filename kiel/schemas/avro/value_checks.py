@@ -17,7 +17,9 @@ from kiel.schemas.base_format import Write
 from kiel.schemas.model_adapters import FieldError, ModelAdapter, check_leaves, fields_of, inside
 from kiel.schemas.model_introspection import Hint, ModelFields, SerializedText, serialized
 
-_EXACT_TYPES = {"null": type(None), "boolean": bool, "double": float, "string": str}
+_EXACT_TYPES = {"null": type(None), "boolean": bool, "int": int, "long": int, "double": float, "string": str}
+_ARRAYS = list, tuple, set, frozenset
+_MISSING = object()
 _NAMED_VALUES = ModelFields, NamedRecord, *unions.NAMED_SCALARS.values()
 
 
@@ -214,7 +216,7 @@ class ValueChecks:
         check_item = self.of(node.children[0])
 
         def check(value: Any) -> List[Any]:
-            if not isinstance(value, (list, tuple, set, frozenset)) or type(value) is Branch:
+            if not isinstance(value, _ARRAYS) or type(value) is Branch:
                 raise unexpected(node, value)
             items: List[Any] = []
             try:
@@ -244,8 +246,8 @@ class ValueChecks:
         return check
 
     def _record(self, node: AvroType) -> Check:
-        # (name, the type that needs no check, check)
-        fields: List[Tuple[str, Optional[type], Check]] = []
+        # (name, the type that needs no check unless it is an integer beyond 32 bits, check)
+        fields: List[Tuple[str, Any, Check]] = []
         definitions = {field["name"]: (field, child) for field, child in node.fields()}
         defaults: Dict[str, Any] = {}
 
@@ -264,10 +266,9 @@ class ValueChecks:
             result = dict(given)
             try:
                 for name, exact, check_field in fields:
-                    if name not in result:
-                        result[name] = default(name)
-                    elif type(result[name]) is not exact:
-                        result[name] = check_field(result[name])
+                    each = result.get(name, _MISSING)
+                    if type(each) is not exact or (exact is int and each.bit_length() > 31):
+                        result[name] = default(name) if each is _MISSING else check_field(each)
             except INVALID as error:
                 raise inside(name, error) from None
             if len(result) > len(fields):
@@ -289,10 +290,14 @@ class ValueChecks:
 
     def _union(self, node: AvroType) -> Check:
         branches = UnionBranches(node, [(each, self.of(each)) for each in self._ordered(node.children)])
+        # The types that need neither a check nor a choice
+        labels: Dict[type, str] = {type(None): "null"} if branches.is_nullable else {}
+        if [(each.kind, each.logical) for each, _ in branches.not_null] == [("string", None)]:
+            labels[str] = "string"
 
         def check(value: Any) -> Tuple[str, Any]:
-            if value is None and branches.is_nullable:
-                return "null", None
+            if type(value) in labels:
+                return labels[type(value)], value
             if type(value) is Branch:
                 if not branches.named(value.name):
                     raise FieldError(f"the union has no branch {value.name}")
