@@ -151,9 +151,9 @@ def _others():
     yield Scenario("echo", "Produce and consume 200 records/s", ONE, (KIEL, AIOKAFKA), job, baselines)
     job = {"work": "quiet", "seconds": 6, "group": "quiet"}
     yield Scenario("quiet", "Idle group member", ONE, (), job, (KIEL, AIOKAFKA, CONFLUENT_AIO))
-    # The warm-up keeps the start of confluent-kafka's 1,000 threads out of the measurement.
+    # A blocking client would need 1,000 threads, whose contention for the GIL would decide its figure.
     job = {"work": "handle", "group": "handlers", "handler_ms": 100, "seconds": 5, "warm_up": 0.6}
-    yield Scenario("handle-waiting", "1,000 handlers of 100 ms", SIX_PARTITIONS, (), job, PAIR + (BARE_LOOP,))
+    yield Scenario("handle-waiting", "1,000 handlers of 100 ms", SIX_PARTITIONS, (), job, (KIEL, BARE_LOOP))
     # Rare keys run concurrently at first. The hot keys set the pace only after the warm-up.
     by_zipf, job = Data(6, 600000, batch=10000, keys=10000), dict(job, seconds=3, warm_up=0.5)
     yield Scenario("zipf-waiting", "1,000 handlers of 100 ms, Zipf keys", by_zipf, (), job, (KIEL,))

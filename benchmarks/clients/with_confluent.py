@@ -1,8 +1,6 @@
 """confluent-kafka. Of its producer's settings none made it faster than it comes."""
-import collections
 import functools
 import time
-from concurrent import futures
 
 import confluent_kafka
 
@@ -43,34 +41,6 @@ def _handled(messages, job):
     if job.loads:
         return [job.loads(message.value()) for message in messages]
     return [message.value() for message in messages]
-
-
-def handle(job, meter):
-    """Run handlers in a pool of ``at_once`` threads, and store their offsets in the order of the records."""
-    settings = {"group.id": job.group, "auto.offset.reset": "earliest", "enable.auto.offset.store": False}
-    consumer = confluent_kafka.Consumer(dict(settings, **TUNED_CONSUMER), **{"bootstrap.servers": job.brokers})
-    consumer.subscribe(job.topics)
-    pool, under_way = futures.ThreadPoolExecutor(job.at_once), collections.deque()
-
-    def work(message):
-        time.sleep(job.handler_ms / 1000)
-
-    def store(most):
-        """Store what is done, and wait while more than `most` are under way: gives how many were."""
-        count = 0
-        while under_way and (len(under_way) > most or under_way[0][1].done()):
-            message, handled = under_way.popleft()
-            handled.result()
-            consumer.store_offsets(message=message)
-            count += 1
-        return count
-
-    while meter.add(store(job.at_once)):
-        for message in _checked(consumer.consume(BATCH, 0.1)):
-            under_way.append((message, pool.submit(work, message)))
-    store(0)
-    pool.shutdown()
-    consumer.close()
 
 
 def _producer(job):
