@@ -33,7 +33,10 @@ from tests.support import maven
 
 DOCS = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "docs")
 README = os.path.join(os.path.dirname(DOCS), "README.md")
-OTHERS = ("confluent-kafka", "aiokafka", "kafka-python", "tornado", "orjson")
+OTHERS = ("confluent-kafka", "aiokafka", "kafka-python", "tornado", "orjson", "fastavro", "pydantic")
+# Follows a published figure that rests on one run
+SINGLE_RUN = "†"
+LEGEND = "%s marks a figure from a single run." % SINGLE_RUN
 
 # (figure, heading, format)
 COLUMNS = (
@@ -132,11 +135,12 @@ def suite_text(suite):
 
 
 def _suite_rows(suite):
-    yield ["\\", *_suite_headings(suite["rows"]), "goal"]
+    headings = _suite_headings(suite["rows"])
+    yield ["\\", *headings, "goal"]
     for row in suite["rows"]:
         value, bounds = row["value"], (row.get("at_least"), row.get("at_most"))
         goal = "" if bounds == (None, None) else "%s: %s" % goals.verdict(value, *bounds)
-        yield [row["label"], *_suite_cells(row), goal]
+        yield [row["label"], *(_suite_cells(row) + ["", ""])[:len(headings)], goal]
 
 
 def _suite_headings(rows):
@@ -146,7 +150,12 @@ def _suite_headings(rows):
 def _suite_cells(row):
     values = [row[key] for key in ("value", "baseline") if key in row]
     cells = [("{:,.0f} {}" if abs(value) >= 100 else "{:.3g} {}").format(value, row["unit"]) for value in values]
-    return cells + (["%.2f" % (row["value"] / row["baseline"])] if "baseline" in row else [])
+    cells += ["%.2f" % (row["value"] / row["baseline"])] if "baseline" in row else []
+    return [_marked(cell, row.get("runs")) for cell in cells]
+
+
+def _marked(cell, runs):
+    return cell + SINGLE_RUN if runs == 1 else cell
 
 
 def _lines(rows):
@@ -176,19 +185,22 @@ def _by_client(results, scenario, columns):
 
 def _cells(results, wanted):
     """The texts of (scenario, client, figure, format) each; "" for what wasn't measured."""
-    values = [goals.over_rounds(results, (scenario, client), figure) for scenario, client, figure, _ in wanted]
-    return ["" if value is None else form.format(value) for value, (_, _, _, form) in zip(values, wanted)]
+    cells = []
+    for scenario, client, figure, form in wanted:
+        value = goals.over_rounds(results, (scenario, client), figure)
+        cells.append("" if value is None else _marked(form.format(value), len(results[scenario][client])))
+    return cells
 
 
 def rst(saved):
     """Yield the parts of measured.inc. docs/performance.rst includes each by its markers."""
     marks, sentences = _provenance(saved, [*saved["results"], *saved["suites"]])
-    parts = {"machine": "\n\n".join(sentences)}
+    parts = {"machine": "\n\n".join(sentences + [LEGEND])}
     parts.update((name, _rst_table(_comparison(saved["results"], chosen, marks))) for name, chosen in TABLES.items())
     for name in suites.PUBLISHED:
         rows = [row for row in (saved["suites"].get(name) or {}).get("rows", ()) if row.get("is_published")]
         table = [["\\", *_suite_headings(rows)]] + [[row["label"] + marks[name], *_suite_cells(row)] for row in rows]
-        parts[name] = _rst_table(table) if rows else "The latest run produced no result."
+        parts[name] = _rst_table(table) if rows else "There is no result."
     for name, part in parts.items():
         yield ".. begin %s\n\n%s\n\n.. end %s\n" % (name, part, name)
 
@@ -251,6 +263,8 @@ def headlines(saved):
     counts = [len(runs) for name in names for runs in results[name].values() if runs]
     if counts:
         sentences.insert(0, "Runs per figure: %s (the median is shown)." % _span(counts, "{}"))
+    if 1 in counts:
+        sentences.append(LEGEND)
     table = "\n".join("| %s |" % " | ".join(row) for row in rows)
     return "\n\n".join([table, *_fallback(results), " ".join(sentences)])
 

@@ -4,6 +4,8 @@ Measured on 2026-12-27 with kiel 0.10.0 (compiled record codec); confluent-kafka
 
 Rows marked [1] were measured on 2026-12-28 with kiel 0.10.0 (compiled record codec); confluent-kafka 2.16.2, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.2, orjson 3.13.0; Python 3.11.17 (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores.
 
+† marks a figure from a single run.
+
 .. end machine
 
 .. begin service-cpu
@@ -42,25 +44,25 @@ Produce transactions of ten             1,268      1,329       510              
 
 .. begin bulk
 
-=====================================  =========  =========  ========  =========================  ==========================  ============
-\                                           kiel  kiel-pure  aiokafka  confluent-kafka (asyncio)  confluent-kafka (blocking)  kafka-python
-=====================================  =========  =========  ========  =========================  ==========================  ============
-Consume                                1,842,275    235,878   272,922                    365,208                     407,076        50,622
-Consume 1 KiB values                     289,114               97,328                                                340,438
-Consume batches of one                 1,160,761     23,302   168,188                                                434,992
-Consume transactions of one              531,059               88,385                                                206,084
-Consume JSON                             220,458               86,932                                                 83,492
-Consume gzip                             998,782                                                                     299,672
-Consume snappy                         1,896,088                                                                     515,889
-Consume lz4                            1,844,972                                                                     463,586
-Consume zstd                           1,305,543                                                                     495,948
-Consume over TLS                       1,418,087              199,952                                                452,350
-Consume over a 20 ms link                886,547              227,367                                                463,831
-Produce                                  428,666    302,020    34,963                                                352,021        18,823
-Produce over TLS                         443,800               47,916                                                254,778
-Produce 1 kB values over a 20 ms link     79,475               26,262                                                 31,421
-Produce transactions of 10,000           306,555               49,844                                                187,204
-=====================================  =========  =========  ========  =========================  ==========================  ============
+=====================================  ==========  =========  ========  =========================  ==========================  ============
+\                                            kiel  kiel-pure  aiokafka  confluent-kafka (asyncio)  confluent-kafka (blocking)  kafka-python
+=====================================  ==========  =========  ========  =========================  ==========================  ============
+Consume                                 1,842,275    235,878   272,922                    365,208                     407,076       50,622†
+Consume 1 KiB values                      289,114              97,328†                                                340,438
+Consume batches of one                  1,160,761    23,302†  168,188†                                                434,992
+Consume transactions of one               531,059              88,385†                                                206,084
+Consume JSON                              220,458              86,932†                                                 83,492
+Consume gzip                             998,782†                                                                    299,672†
+Consume snappy                         1,896,088†                                                                    515,889†
+Consume lz4                            1,844,972†                                                                    463,586†
+Consume zstd                           1,305,543†                                                                    495,948†
+Consume over TLS                        1,418,087             199,952†                                                452,350
+Consume over a 20 ms link                 886,547             227,367†                                                463,831
+Produce                                   428,666   302,020†   34,963†                                                352,021       18,823†
+Produce over TLS                          443,800              47,916†                                                254,778
+Produce 1 kB values over a 20 ms link      79,475              26,262†                                                 31,421
+Produce transactions of 10,000            306,555              49,844†                                                187,204
+=====================================  ==========  =========  ========  =========================  ==========================  ============
 
 .. end bulk
 
@@ -70,8 +72,8 @@ Produce transactions of 10,000           306,555               49,844           
 \                                               kiel  kiel-pure  aiokafka  aiokafka (yielding)  confluent-kafka (asyncio)  confluent-kafka (thread)  confluent-kafka (blocking)
 =============================================  =====  =========  ========  ===================  =========================  ========================  ==========================
 Produce and await one at a time (p50)           1.07       1.22      0.91                                            0.89                      0.58                        0.58
-Produce and consume 200 records/s (p50)         3.05                 3.34                                            2.32
-Produce 500 records/s over a 20 ms link (p50)  26.77                35.53                                                                                                 33.83
+Produce and consume 200 records/s (p50)         3.05                 3.34                                           2.32†
+Produce 500 records/s over a 20 ms link (p50)  26.77               35.53†                                                                                                 33.83
 Consume in a web server (event-loop lag, p99)    5.1        8.1     194.7                 22.4                        9.6
 Consume in a web server (HTTP response, p99)     9.7       15.9     190.3                 28.7                       15.2
 =============================================  =====  =========  ========  ===================  =========================  ========================  ==========================
@@ -84,10 +86,10 @@ Consume in a web server (HTTP response, p99)     9.7       15.9     190.3       
 \                                                     kiel  kiel-pure  aiokafka  confluent-kafka (asyncio)  confluent-kafka (blocking)  kafka-python
 ===============================================  =========  =========  ========  =========================  ==========================  ============
 Import the client (ms)                                 216                  182                                                     14
-Consume (peak MiB)                                      46         55        51                         88                          83            60
-Idle group member (CPU ms/s)                          3.63                 4.23                       1.77
-1,000 handlers of 100 ms (records/s)                 8,776                                                                       1,256
-1,000 handlers of 100 ms, Zipf keys (records/s)      1,527
+Consume (peak MiB)                                      46         55        51                         88                          83           60†
+Idle group member (CPU ms/s)                         3.63†                4.23†                      1.77†
+1,000 handlers of 100 ms (records/s)                8,776†
+1,000 handlers of 100 ms, Zipf keys (records/s)     1,527†
 Consume 10 partitions (records/s)                1,982,319
 Consume 1,000 partitions (records/s)               959,784
 Produce bursts, unsampled trace (CPU µs/record)      40.65
@@ -95,6 +97,12 @@ Produce bursts, sampled trace (CPU µs/record)       183.84
 ===============================================  =========  =========  ========  =========================  ==========================  ============
 
 .. end resources
+
+.. begin avro
+
+There is no result.
+
+.. end avro
 
 .. begin share_group
 

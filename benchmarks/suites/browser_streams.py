@@ -187,7 +187,8 @@ async def _compare(
         for server, figures in zip(servers, results):
             figures.append(await asyncio.wait_for(run(server), WAIT_SECONDS))
     ours, theirs = [map(statistics.median, zip(*figures)) for figures in results]
-    return [{"value": value, "baseline": baseline, "is_published": True} for value, baseline in zip(ours, theirs)]
+    common = {"runs": len(results[0]), "is_published": True}
+    return [dict(common, value=value, baseline=baseline) for value, baseline in zip(ours, theirs)]
 
 
 async def _broadcast_rows(servers: List[Server], transport: str, pages: int, smoke: bool) -> Rows:

@@ -20,14 +20,15 @@ from tests.support.kafka import random_id
 
 TITLE = "Share groups"
 DESCRIPTION = (
-    "One member reads and accepts 100-byte records from one partition. The limit per fetch is 500 records, both "
-    "clients' default, or 2,000, the most that a partition locks by default. Record batches hold 500 records, because "
-    "confluent-kafka exceeds its limit to finish a batch. Figures are medians of alternating runs after a warm-up. "
+    "One member reads and accepts 100-byte records from one partition. The limit per fetch is 10 or 100 records, as "
+    "for jobs; 500, both clients' default; or 2,000, the most that a partition locks by default. A record batch holds "
+    "no more than the limit, because confluent-kafka exceeds its limit to finish a batch. The baseline is "
+    "confluent-kafka. Figures are medians of alternating runs after a warm-up. "
     "A share session allows one request at a time, and the broker writes accepted offsets to ``__share_group_state`` "
     "before it responds. The broker's ceiling is the throughput of a client that takes no time: it counts only the "
     "waits for responses on a bare socket."
 )
-BATCH_SIZE = 500
+SMALL_LIMITS = 10, 100
 DEFAULT_LIMIT = 500
 MAX_LIMIT = 2000
 
@@ -39,7 +40,7 @@ Row = Dict[str, Any]
 
 class ShareRun(NamedTuple):
     rate: float
-    busy: float
+    cpu_us: float
 
 
 class ShareStopwatch:
@@ -58,7 +59,7 @@ class ShareStopwatch:
 
     def result(self) -> ShareRun:
         seconds = time.perf_counter() - self._began
-        return ShareRun(self._count / seconds, 100 * (time.process_time() - self._cpu) / seconds)
+        return ShareRun(self._count / seconds, 1e6 * (time.process_time() - self._cpu) / self._count)
 
 
 class BareShareClient:
@@ -123,12 +124,12 @@ class ShareBenchmark:
         self._count = count
         self._port = port
 
-    async def fill(self, admin: Any) -> None:
+    async def fill(self, admin: Any, batch_size: int) -> None:
         self._admin = admin
         await admin.create_topics(self._topic, 1, 1)
-        async with kiel.Producer(self._address, serializer=bytes, batch_size=BATCH_SIZE, linger_ms=1000) as producer:
-            for _ in range(self._count // BATCH_SIZE):
-                await producer.produce_many(self._topic, [b"x" * 100] * BATCH_SIZE)
+        async with kiel.Producer(self._address, serializer=bytes, batch_size=batch_size, linger_ms=1000) as producer:
+            for _ in range(self._count // batch_size):
+                await producer.produce_many(self._topic, [b"x" * 100] * batch_size)
             self._partition = SharePartition(self._topic, 0, cast(Any, producer).cluster.topic_ids[self._topic])
 
     async def _new_group(self) -> str:
@@ -201,14 +202,13 @@ async def _compare(bench: ShareBenchmark, limit: int, rounds: int) -> List[Row]:
     runs = []
     for _ in range(rounds):
         runs.append([await client(limit) for client in clients])
-    ours, theirs, ceiling = (sorted(each)[len(each) // 2] for each in zip(*runs))
+    ours, theirs, ceiling = (ShareRun(*map(statistics.median, zip(*each))) for each in zip(*runs))
+    published = {"runs": rounds, "is_published": True}
+    goal = {"at_least": 1.5 * theirs.rate} if limit >= DEFAULT_LIMIT else {}
     rows: List[Row] = [
-        {"label": "kiel", "value": ours.rate, "unit": "records/s", "is_published": True},
-        {"label": "confluent-kafka", "value": theirs.rate, "unit": "records/s", "is_published": True},
-        {"label": "kiel / confluent-kafka", "value": ours.rate / theirs.rate, "unit": "times", "at_least": 1.5},
-        {"label": "broker's ceiling / confluent-kafka", "value": ceiling.rate / theirs.rate, "unit": "times"},
-        {"label": "kiel's CPU", "value": ours.busy, "unit": "% of a core"},
-        {"label": "confluent-kafka's CPU", "value": theirs.busy, "unit": "% of a core"},
+        dict(published, label="throughput", value=ours.rate, baseline=theirs.rate, unit="records/s", **goal),
+        dict(published, label="CPU time per record", value=ours.cpu_us, baseline=theirs.cpu_us, unit="µs"),
+        {"label": "broker's ceiling", "value": ceiling.rate, "baseline": theirs.rate, "unit": "records/s"},
     ]
     return [dict(row, label=f"limit {limit:,}: {row['label']}") for row in rows]
 
@@ -216,11 +216,16 @@ async def _compare(bench: ShareBenchmark, limit: int, rounds: int) -> List[Row]:
 async def _measure(port: int, smoke: bool) -> List[Row]:
     bench = ShareBenchmark(port, 4000 if smoke else 500000)
     async with kiel.Admin("127.0.0.1:%d" % port) as admin:
-        await bench.fill(admin)
+        await bench.fill(admin, DEFAULT_LIMIT)
         for _ in range(0 if smoke else WARM_UP_RUNS):
             await bench.ceiling(DEFAULT_LIMIT)
         growth = await bench.growth_mib()
-        rows = await _compare(bench, DEFAULT_LIMIT, 1 if smoke else 5)
+        rows = []
+        for limit in SMALL_LIMITS:
+            jobs = ShareBenchmark(port, limit * (8 if smoke else 500))
+            await jobs.fill(admin, limit)
+            rows += await _compare(jobs, limit, 1 if smoke else 5)
+        rows += await _compare(bench, DEFAULT_LIMIT, 1 if smoke else 5)
         rows += await _compare(bench, MAX_LIMIT, 1 if smoke else 3)
         response = await bench.response_ms()
         lag = await bench.lag_ms()

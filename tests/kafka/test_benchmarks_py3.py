@@ -54,6 +54,16 @@ def test_timeout_is_reported_but_is_no_error(monkeypatch, capsys):
     assert capsys.readouterr().out.endswith("no result: import, kiel\nno result: share_group, kiel\n")
 
 
+@pytest.mark.slow
+def test_avro_and_share_group_rows_are_published(tmpdir):
+    needs.kafka()
+    path = str(tmpdir.join("results.json"))
+    assert main(["--smoke", "--only", "avro,share_group", "--save", path]) == 0
+    tables = "".join(report.rst(report.load(path)))
+    for label in "Produce dicts", "Consume pydantic models", "limit 10: throughput", "limit 100: CPU time per record":
+        assert label in tables
+
+
 def test_rerun_replaces_only_its_own_results(tmpdir):
     path = str(tmpdir.join("results.json"))
     report.save(path, MACHINE, RESULTS, {})
@@ -86,7 +96,7 @@ def test_publish_rewrites_the_readme_figures(tmpdir):
         "| Run 100 handlers that each await 1 ms | 5.00 |  |",
         "| Produce bursts of 1,000 | 8.00 | 4.00 |",
     ]
-    assert "p99 lag is 4.0 ms with kiel and 80.0 ms with aiokafka." in text
+    assert "p99 lag is 4.0 ms with kiel and 80.0† ms with aiokafka." in text and report.LEGEND in text
     assert "takes 2.0 to 4.0 times as much CPU time to consume." in text
     assert "Runs per figure: 1 to 3 " in text
 
@@ -122,6 +132,20 @@ def test_goals():
     assert lines[1].startswith("Idle group member, CPU") and "at most 0.5 times that of aiokafka" in lines[1]
 
 
+def test_suite_marks_rows_from_a_single_run():
+    rows = [
+        {"label": "once", "value": 1, "baseline": 2, "unit": "s", "runs": 1},
+        {"label": "twice", "value": 1, "baseline": 2, "unit": "s", "runs": 2},
+        {"label": "alone", "value": 1, "unit": "s", "at_most": 1},
+    ]
+    lines = report.suite_text({"title": "Stalls", "description": "", "rows": rows}).splitlines()[-3:]
+    assert [" ".join(line.split()) for line in lines] == [
+        "once 1 s† 2 s† 0.50†",
+        "twice 1 s 2 s 0.50",
+        "alone 1 s at most 1: met",
+    ]
+
+
 def test_tables_have_figures_but_no_goals(tmpdir):
     row = {"label": "join", "value": 2, "unit": "s", "at_most": 1}
     suite = {"title": "Stalls", "description": "", "rows": [dict(row, is_published=True), dict(row, label="internal")]}
@@ -131,6 +155,6 @@ def test_tables_have_figures_but_no_goals(tmpdir):
     rows = [" ".join(line.split()) for line in text.splitlines()]
     assert "Consume 2,000,000 600,000 200,000 500,000" in rows
     assert "Produce bursts of 1,000 8.00 4.00" in rows
-    assert "Idle group member (CPU ms/s) 2.00 2.50" in rows
+    assert "Idle group member (CPU ms/s) 2.00† 2.50†" in rows
     assert "join 2 s" in rows and "internal" not in text and "MET" not in text
     assert "at most 1: NOT MET" in report.suite_text(suite)
