@@ -199,7 +199,8 @@ class Cluster:
         """
         history = self.history
         builder = records.BatchBuilder(codec)
-        fields = dict(partition=partition, outcome=ACKNOWLEDGED, finished_at=history.now())
+        epoch, _ = self.state.log(topic, partition).epochs[-1]
+        fields = dict(partition=partition, outcome=ACKNOWLEDGED, finished_at=history.now(), leader_epoch=epoch)
         added = [history.add_record("feed", topic, **fields) for _ in range(count)]
         for record in added:
             key = b"%d:" % record.id if has_keys else None

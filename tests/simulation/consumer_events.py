@@ -6,6 +6,8 @@ from kiel.protocol.consumer_protocol import ConsumerProtocolAssignment, Consumer
 from kiel.testing.state.errors import codes
 
 _REBALANCE_CODES = (codes.REBALANCE_IN_PROGRESS, codes.ILLEGAL_GENERATION, codes.STALE_MEMBER_EPOCH)
+# The first version of OffsetCommit with leader epochs
+EPOCH_COMMIT_VERSION = 6
 
 # Kinds of ConsumerEvent that an application notes
 STARTED = "starts"  # The partition was assigned, and has no position yet.
@@ -13,6 +15,7 @@ DELIVERED = "receives"  # `since` is when the call began.
 # For these two, `since` is when the application last had no batch. A rebalance may have waited for it since then.
 REVOKED = "revokes"  # It is graceful. Only members with a pre_rebalance_callback note it.
 ACKNOWLEDGED = "acknowledges"
+HANDED_OVER = "hands over"  # With autocommit, pre_rebalance_callback returns with this offset acknowledged.
 GIVEN_BACK = "gives back"  # The record is the partition's first unhandled one.
 SOUGHT = "seeks"
 PAUSED = "pauses"
@@ -33,20 +36,23 @@ STORED = "commits"
 STORED_LATE = "commits late"  # The client had already closed the request's connection.
 REBALANCING = "cannot commit during a rebalance:"
 
+# `epoch` is the leader epoch of a commit, if its version has one.
 ConsumerEvent = collections.namedtuple(
-    "ConsumerEvent", "time process kind tp offset record_id since connection", defaults=(None,) * 4
+    "ConsumerEvent", "time process kind tp offset record_id since connection epoch", defaults=(None,) * 5
 )
 
 # `subscriptions` is {member id: topics}, and `partitions` is {member id: [(topic, partition)]}.
 Assignment = collections.namedtuple("Assignment", "time assignor subscriptions partitions")
 
 
-def note(process, kind, tp, offset=None, record_id=None, since=None, connection=None):
+def note(process, kind, tp, offset=None, record_id=None, since=None, connection=None, epoch=None):
     history = process.world.history
-    event = ConsumerEvent(history.now(), process.name, kind, tp, offset, record_id, since, connection)
+    event = ConsumerEvent(history.now(), process.name, kind, tp, offset, record_id, since, connection, epoch)
     history.consumer_events.append(event)
     details = ("" if offset is None else f" offset {offset}") + ("" if record_id is None else f", r{record_id}")
     history.log(process.name, f"{kind} {tp[0]}[{tp[1]}]{details}", is_routine=kind in (GRANTED, STORED, REBALANCING))
+    for callback in list(process.world.on_consumer_event):
+        callback(process, event)
 
 
 class AssignmentObserver:
@@ -86,7 +92,8 @@ def observe_coordinator(channel, call, response):
                 tp = results.name, each.partition_index
                 if not result.error_code:
                     kind = STORED if channel.connection.is_open else STORED_LATE
-                    note(process, kind, tp, each.committed_offset, connection=channel.connection.name)
+                    epoch = each.committed_leader_epoch if call.version >= EPOCH_COMMIT_VERSION else None
+                    note(process, kind, tp, each.committed_offset, connection=channel.connection.name, epoch=epoch)
                 elif result.error_code in _REBALANCE_CODES:
                     note(process, REBALANCING, tp, each.committed_offset)
     elif call.api == "sync_group" and response.assignment:

@@ -83,6 +83,7 @@ class Record:
     source: Optional[int] = None
     contents: Optional[Contents] = None
     chosen_partition: Optional[int] = None
+    leader_epoch: Optional[int] = None
 
     def __str__(self):
         return f"r{self.id}"

@@ -23,7 +23,7 @@ class Network:
 
     Faults change ``bandwidth_limits`` (bytes per second), ``max_delay`` and ``blocked_until`` (for new connections).
     None of these delays anything beyond ``faults_end_at``. Each of ``on_request`` is called with the Connection and the
-    API name, when a request has left the client.
+    API name, when a request has left the client. ``on_receive`` get the Connection when a response reaches its socket.
     """
 
     def __init__(self, loop, random, latency, send_buffer_bytes, faults_end_at):
@@ -38,6 +38,7 @@ class Network:
         self.listeners = {}
         self.connections = []
         self.on_request = []
+        self.on_receive = []
         self._numbers = itertools.count(1)
         self._context = contextvars.Context()
 
@@ -116,7 +117,7 @@ class Connection:
         self.name = f"{sock.process.name}#{sock.number}"
         self.socket = sock
         self.requests = Pipe(network, self._deliver_request)
-        self.responses = Pipe(network, sock.receive)
+        self.responses = Pipe(network, self._deliver_response)
         self.loses_responses = False
         self.channel = broker.accept(self)
         self._network = network
@@ -143,6 +144,11 @@ class Connection:
     def _deliver_request(self, frame):
         self.socket.update_events()
         self.channel.receive(frame)
+
+    def _deliver_response(self, data):
+        self.socket.receive(data)
+        for callback in list(self._network.on_receive) if data != END else ():
+            callback(self)
 
     def respond(self, data):
         if self.is_open and not self.loses_responses:

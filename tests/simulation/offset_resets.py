@@ -1,6 +1,7 @@
 """Notes where a consumer without a valid offset may start, from the responses that it gets: docs/offsets.rst."""
 
 import collections
+import contextlib
 import math
 
 from kiel.protocol.list_offsets import EARLIEST, LATEST
@@ -8,6 +9,7 @@ from kiel.testing.state.errors import codes
 from tests.simulation import consumer_events as events
 from tests.simulation import situations
 from tests.simulation.determinism import WALL_CLOCK_START
+from tests.simulation.faults.scope import registered
 from tests.simulation.history import DISCOVERED
 
 _TIMESTAMPS = {"earliest": EARLIEST, "latest": LATEST, "none": None}
@@ -30,6 +32,18 @@ class OffsetResets:
 
     def expect_start(self, process, tp, timestamp):
         self._starts[process, tp] = timestamp
+
+    def _observe_event(self, process, event):
+        """A seek ends the reasons for a lookup."""
+        if event.kind == events.SOUGHT:
+            self._starts.pop((process, event.tp), None)
+            self._out_of_range[process].discard(event.tp)
+
+    @contextlib.contextmanager
+    def observing(self):
+        with registered(self._world.cluster.on_response, self.observe):
+            with registered(self._world.on_consumer_event, self._observe_event):
+                yield
 
     def observe(self, channel, call, response):
         """This belongs in ``Cluster.on_response``."""

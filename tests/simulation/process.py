@@ -26,7 +26,10 @@ class InjectedFailure(kiel.KielError):
 
 
 class Process:
-    """``calls`` are the pending Futures that a fault may cancel. ``timers`` are all that the process has set."""
+    """``calls`` are the pending Futures that a fault may cancel. ``timers`` are all that the process has set.
+
+    A fault may ask the application to stay in its current step until the time ``lingers_until``.
+    """
 
     def __init__(self, world, name):
         self.world = world
@@ -34,6 +37,7 @@ class Process:
         self.random = world.random(name)
         self.has_crashed = False
         self.is_frozen = False
+        self.lingers_until = 0.0
         self.postponed = []
         self.calls = []
         self.timers = []

@@ -14,7 +14,8 @@ RECOVERY_SECONDS = 5.0
 class World:
     """Faults end at ``faults_end_at``. ``processes`` are all that were ever started.
 
-    ``busy_process`` is the one whose step a fault last waited for, or None.
+    ``busy_process`` and ``busy_partition`` are those of the moment that a fault last waited for, or None. Each of
+    ``on_fault`` is called with the name of a fault that begins, and ``on_consumer_event`` with a process and its event.
     """
 
     def __init__(self, seed, history, network):
@@ -27,6 +28,9 @@ class World:
         self.cluster = Cluster(settings, network, self.history)
         self.processes = []
         self.busy_process = None
+        self.busy_partition = None
+        self.on_fault = []
+        self.on_consumer_event = []
         self._seed = seed
         if settings.socket_request_max_bytes:
             self.history.begin(REQUEST_LIMIT, settings.socket_request_max_bytes)
@@ -34,6 +38,11 @@ class World:
     def random(self, name):
         """Return an independent random number generator for one workload or fault."""
         return random.Random(f"{self._seed} {name}")
+
+    def some_partition(self, random):
+        """Return a partition for a fault: the busy one, if there is one."""
+        partitions = self.cluster.partitions()
+        return self.busy_partition if self.busy_partition in partitions else random.choice(partitions)
 
     @property
     def have_faults_ended(self):

@@ -19,13 +19,13 @@ from tests.simulation.checks import (
     processing_commits,
     records,
     requests,
+    sessions,
     share_groups,
     share_locks,
     share_sessions,
     subscriptions,
     tables,
     transactions,
-    zookeeper_sessions,
 )
 from tests.simulation.history import APPLIED
 
@@ -46,7 +46,7 @@ CHECKS = (
     *subscriptions.CHECKS,
     *tables.CHECKS,
     *ledgers.CHECKS,
-    *zookeeper_sessions.CHECKS,
+    *sessions.CHECKS,
 )
 
 

@@ -11,6 +11,9 @@ from tests.simulation.history import APPLIED, DISTURBED, FAULT, Violation
 HARMLESS_FAULTS = {"cancellation", "close", "crash", "freeze", "member_removal"}
 HARMLESS_FAULTS |= {"leader_move", "throttling", "unclean_election"}
 HARMLESS_FAULTS |= {"retention", "added_partition", "read_errors", "damaged_fetches", "schema lookup"}
+# One commit is slow or needs a retry.
+COMMIT_GLITCH = "commit glitch"
+HARMLESS_FAULTS.add(COMMIT_GLITCH)
 # A connection may stay broken, or a session in doubt, for this long after its fault.
 FAULT_EFFECT_SECONDS = 10
 # A member notices that it has lost its partitions within this time, if its connections work.
@@ -21,6 +24,7 @@ DRAIN_MARGIN_SECONDS = 0.1
 IMMEDIATE_SECONDS = 0.5
 # The default of retry_backoff_max_ms
 MAX_BACKOFF_SECONDS = 1.0
+_COMMITS = (events.STORED, events.STORED_LATE, events.SAVED)
 
 
 def _describe(partition, event):
@@ -36,7 +40,7 @@ def commits_cover_only_acknowledged_records(history):
                 acknowledged.add(event.record_id)
             elif event.kind in (events.SOUGHT, events.RESET):
                 acknowledged.update(*partition.records_before(event.offset))
-            elif event.kind in (events.STORED, events.STORED_LATE, events.SAVED):
+            elif event.kind in _COMMITS:
                 yield APPLIED
                 versions = partition.records_before(event.offset)
                 if not any(acknowledged.issuperset(ids) for ids in versions):
@@ -115,7 +119,8 @@ def latest_start_is_committed(history):
             if event.kind != events.POSITIONED:
                 continue
             deadline = _start_commit_deadline(history, partition, event)
-            if _is_undisturbed(history, event.process, event.time, deadline):
+            is_retrying = COMMIT_GLITCH in history.subjects(FAULT, event.time - 2 * MAX_BACKOFF_SECONDS, deadline)
+            if is_undisturbed(history, event.process, event.time, deadline) and not is_retrying:
                 yield APPLIED
                 if stored_at > deadline:
                     yield Violation("start position not committed", _describe(partition, event))
@@ -131,7 +136,7 @@ def _start_commit_deadline(history, partition, positioned):
     return deadline
 
 
-def _is_undisturbed(history, process, start, end):
+def is_undisturbed(history, process, start, end):
     """Whether a member had a connection to its coordinator, and its partitions, throughout a period."""
     faults = history.subjects(FAULT, start - FAULT_EFFECT_SECONDS, end)
     return HARMLESS_FAULTS.issuperset(faults) and process not in history.subjects(
@@ -150,7 +155,7 @@ def _could_commit(history, delivery, acknowledgement, until):
     Manual: "a rebalance waits up to rebalance_drain_ms for all their batches, after which unacknowledged records are
     redelivered". Manual: "After a crash or a session timeout, records since the last commit are redelivered".
     """
-    return _is_within_drain(history, acknowledgement) and _is_undisturbed(
+    return _is_within_drain(history, acknowledgement) and is_undisturbed(
         history, delivery.process, delivery.time, until
     )
 
@@ -221,7 +226,54 @@ def graceful_handover_repeats_nothing(history):
                     yield Violation("acknowledged record redelivered", text)
 
 
+def revocation_commits_the_acknowledged_offset(history):
+    """This includes what pre_rebalance_callback acknowledges, and a seek."""
+    for partition in partitions(history):
+        committed = handover = None
+        for event in partition.events:
+            if event.kind in _COMMITS:
+                committed = event.offset
+            elif event.kind == events.HANDED_OVER:
+                handover = event
+            elif handover and event.kind in (events.ACKNOWLEDGED, events.SOUGHT, events.RESET):
+                handover = None
+            elif handover and event.kind == events.STARTED:
+                is_certain = not partition.was_truncated(0, event.time)
+                if is_certain and is_undisturbed(history, handover.process, handover.time, event.time):
+                    yield APPLIED
+                    if committed != handover.offset:
+                        text = f"{_describe(partition, handover)}, but the committed offset is {committed}"
+                        yield Violation("revoked without its commit", text)
+                handover = None
+
+
+def commits_carry_the_leader_epoch(history):
+    """The epoch is that of the last record before the offset.
+
+    Manual: "Commits include the leader epoch, so a group also detects truncation that happened while it was stopped".
+    Manual: "Offsets that you supply are not checked".
+    """
+    for partition in partitions(history):
+        # {process: {offset: the delivery of the record before it}}
+        delivered = collections.defaultdict(dict)
+        seekers = {each.process for each in partition.events if each.kind == events.SOUGHT}
+        for event in partition.events:
+            own = delivered[event.process]
+            if event.kind in (events.STARTED, events.RESET):
+                own.clear()
+            elif event.kind == events.DELIVERED:
+                own[event.offset + 1] = event
+            elif event.kind == events.STORED and event.epoch is not None and event.offset in own:
+                delivery = own[event.offset]
+                if not (partition.was_truncated(0, event.time) or event.process in seekers):
+                    yield APPLIED
+                    if event.epoch != history.records[delivery.record_id].leader_epoch:
+                        yield Violation("wrong leader epoch", f"{_describe(partition, event)} has {event.epoch}")
+
+
 CHECKS = (
+    revocation_commits_the_acknowledged_offset,
+    commits_carry_the_leader_epoch,
     commits_cover_only_acknowledged_records,
     commits_move_back_only_on_request,
     only_the_owner_commits,

@@ -42,6 +42,7 @@ class _Reader:
     def seek(self, event):
         self._before_seek = self._before_seek | self.positions | self.resets
         self._sought_at = event.time
+        self.resets = set()
         self._delivered = {}
         self.positions = self._partition.positions_at(event.offset)
         self.is_starting = False

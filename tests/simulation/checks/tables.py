@@ -10,6 +10,8 @@ from tests.simulation.table_history import CONNECT, INCARNATION, NEVER, TABLE_RU
 FAULT_EFFECT_SECONDS = 8
 # A wait needs a few round trips, but no long poll.
 MAX_WAIT_SECONDS = 1.5
+# on_change starts a few event loop iterations after its update is visible.
+CALLBACK_START_SECONDS = 0.002
 
 
 def _numbers(run, reader, snapshot, key):
@@ -185,7 +187,8 @@ def callbacks_match_the_changes(history, run, reader):
     loads = [each for each in reader.waits if each.call == CONNECT and each.contents is not None]
     if not (reader.has_callback and loads):
         return
-    early = {each.key: each.old for each in reversed(reader.changes) if each.start <= loads[0].end}
+    loaded_at = loads[0].end + CALLBACK_START_SECONDS
+    early = {each.key: each.old for each in reversed(reader.changes) if each.start <= loaded_at}
     replayed = {**loads[0].contents, **early}
     busy_until = 0.0
     for change in reader.changes:

@@ -16,17 +16,29 @@ OPTIONAL_FAULTS += tuple(fault.__name__ for fault in producing.FAULTS + consumin
 
 
 async def repeat(world, name):
-    """Cause a fault until the fault period ends: at random times, and at moments in the life of a request."""
+    """Cause a fault until the fault period ends: at random times, and at the steps of requests and applications."""
     random = world.random(name)
     mean_pause = world.faults_end_at * log_uniform(random, 0.05, 0.5)
     while True:
         await world.sleep(random.expovariate(1 / mean_pause))
-        if random.random() < 0.55:
-            moment = await moments.aim(world, random)
-            world.busy_process = moment and moment.process
-        elif random.random() < 0.6:
-            await moments.request_in_flight(world, random)
+        world.busy_process, world.busy_partition = await _next_moment(world, random)
         if world.have_faults_ended:
             return
         with world.history.during(FAULT, name):
+            for callback in list(world.on_fault):
+                callback(name)
             await FAULTS[name](world, random)
+
+
+async def _next_moment(world, random):
+    """Return the process and the partition that the moment concerns. Either may be None."""
+    has_consumers = bool(world.history.consumer_events)
+    if has_consumers and random.random() < 0.35:
+        return await moments.step_of_an_application(world, random)
+    if random.random() < 0.55:
+        moment = await moments.aim(world, random)
+        if moment:
+            return moment.process, moments.partition_of(world, random, moment) if has_consumers else None
+    elif random.random() < 0.6:
+        await moments.request_in_flight(world, random)
+    return None, None

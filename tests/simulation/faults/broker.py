@@ -69,7 +69,7 @@ async def leader_move(world, random):
 async def unclean_election(world, random):
     """Elect a replica that lacks the partition's last batches. New records may take their offsets at once."""
     cluster = world.cluster
-    topic, partition = random.choice(cluster.partitions())
+    topic, partition = world.some_partition(random)
     log = cluster.state.log(topic, partition)
     # Consumers detect log truncation from Kafka 2.4.
     if log.batches and cluster.state.live_brokers() and world.settings.kafka != "2.0":

@@ -2,20 +2,21 @@
 
 from kiel.testing.state.errors import InjectedError, codes
 from kiel.testing.state.fetch_sessions import FetchSessionCache
+from tests.simulation.faults import moments
 from tests.simulation.faults.scope import duration, fault_period, registered
 
 MAX_PARTITIONS = 5
 _READ_APIS = ("fetch", "offset", "offset_for_leader_epoch")
 _READ_ERRORS = ("KAFKA_STORAGE_ERROR", "NOT_LEADER_OR_FOLLOWER", "UNKNOWN_LEADER_EPOCH", "UNKNOWN_TOPIC_OR_PARTITION")
-_GROUP_APIS = ("group_coordinator", "join_group", "sync_group", "heartbeat", "consumer_group_heartbeat")
-_GROUP_APIS += ("offset_fetch", "offset_commit")
+_MEMBER_APIS = ("join_group", "sync_group", "heartbeat", "consumer_group_heartbeat")
+_GROUP_APIS = ("group_coordinator", *_MEMBER_APIS, "offset_fetch", "offset_commit")
 
 
 async def retention(world, random):
     """Delete a partition's oldest records, whether or not a consumer has read them."""
     cluster = world.cluster
     for tp in cluster.partitions() if "unclean_election" not in world.settings.faults else ():
-        if random.random() < 0.6:
+        if tp == world.busy_partition or random.random() < 0.6:
             if random.random() < 0.5:
                 # These are deleted before any consumer can fetch them.
                 cluster.feed(*tp, 3)
@@ -113,7 +114,42 @@ async def rejected_commits(world, random):
         await fault_period(world, random, f"{name} for commits")
 
 
+async def silent_coordinator(world, random):
+    """Keep a member from its coordinator for about a session, after a late response. It can still fetch.
+
+    Records arrive around the end of its session, when it must stop delivering.
+    """
+    seconds = world.settings.consumer["session_timeout_ms"] / 1000
+    moment = await moments.aim(world, random, _MEMBER_APIS, phase=moments.UNANSWERED)
+    if moment is None or world.now() + seconds > world.faults_end_at:
+        return
+    ends_at = world.now() + seconds + random.uniform(0, 2)
+    way = random.choice(["held back", "reset", "NOT_COORDINATOR"])
+    numbers = set()
+
+    def on_request(connection, api):
+        if connection.socket.process is moment.process and api in _MEMBER_APIS:
+            numbers.add(connection.socket.number)
+            if way == "held back":
+                connection.requests.hold(ends_at)
+            elif way == "reset":
+                connection.reset()
+
+    def inject(call):
+        is_hit = way == "NOT_COORDINATOR" and call.api in _MEMBER_APIS and call.connection in numbers
+        return InjectedError(codes.NOT_COORDINATOR) if is_hit else None
+
+    world.history.log("fault", f"the group requests of {moment.process.name} are {way} until {ends_at:.3f}")
+    with registered(world.network.on_request, on_request), registered(world.cluster.error_sources, inject):
+        await world.sleep(seconds - 0.3)
+        while world.now() < min(ends_at, world.faults_end_at):
+            for tp in world.cluster.partitions():
+                world.cluster.feed(*tp, 1, has_keys=True)
+            await world.sleep(0.4)
+
+
 FAULTS = (
+    silent_coordinator,
     retention,
     added_partition,
     recreated_input,

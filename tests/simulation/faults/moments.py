@@ -3,6 +3,7 @@
 import asyncio
 import collections
 
+from tests.simulation import consumer_events as events
 from tests.simulation import request_log, situations
 from tests.simulation.faults.scope import registered
 from tests.simulation.history import FAULT
@@ -12,6 +13,7 @@ from tests.simulation.world import log_uniform
 # A fault starts anyway if the moment that it waits for has not come by then.
 WAIT_SECONDS = 3
 MAX_DELAY_SECONDS = 3
+MAX_LINGER_SECONDS = 1.2
 # How often a request that any client sends all the time counts as a moment
 ROUTINE_SHARE = 0.1
 
@@ -100,6 +102,38 @@ def _delay(world, random, connection, api, phase):
     world.history.begin(FAULT, "delay").end = pipe.held_until
     world.history.reach(_DELAYED[phase])
     return pipe.held_until
+
+
+def partition_of(world, random, moment):
+    """Return a partition whose records or offsets a response carries, or None."""
+    found = []
+    if moment.response is not None and moment.api == "fetch":
+        names = world.cluster.state.names_by_id()
+        for topic in moment.response.responses:
+            name = topic.topic or names.get(topic.topic_id)
+            found += [(name, each.partition_index) for each in topic.partitions if each.records]
+    elif moment.response is not None and moment.api == "offset_for_leader_epoch":
+        found = [(topic.topic, each.partition) for topic in moment.response.topics for each in topic.partitions]
+    elif moment.response is not None and moment.api in ("offset", "offset_commit"):
+        found = [(topic.name, each.partition_index) for topic in moment.response.topics for each in topic.partitions]
+    return random.choice(found) if found else None
+
+
+async def step_of_an_application(world, random):
+    """Wait until a consuming application has a batch, or gains or revokes a partition, and mostly keep it in that step.
+
+    Returns the process and the partition, or None for both.
+    """
+    kinds = random.choice([[events.DELIVERED], [events.DELIVERED], [events.STARTED, events.REVOKED, events.SOUGHT]])
+
+    def select(process, event):
+        if event.kind not in kinds:
+            return None
+        if random.random() < 0.8:
+            process.lingers_until = world.now() + random.uniform(0, MAX_LINGER_SECONDS)
+        return process, event.tp
+
+    return await first(world, world.on_consumer_event, select) or (None, None)
 
 
 async def request_in_flight(world, random):

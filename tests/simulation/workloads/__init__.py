@@ -85,7 +85,7 @@ WORKLOADS = {
         extra_faults=group_members.EXTRA_FAULTS,
         is_varied=True,
         excluded_faults=_LOG_REPLACEMENTS + _PRODUCER_FAULTS,
-        favoured_faults=("unclean_election", "freeze"),
+        favoured_faults=("unclean_election", "freeze", "silent_coordinator"),
         # A group needs a few seconds to form, and again after each fault.
         fault_seconds=(10, 15),
     ),
@@ -93,6 +93,8 @@ WORKLOADS = {
         grouped_members.run,
         10,
         producers.TOPICS,
+        extra_faults=group_members.LOG_FAULTS,
+        is_varied=True,
         excluded_faults=_LOG_REPLACEMENTS + _PRODUCER_FAULTS,
         favoured_faults=("unclean_election", "freeze"),
         fault_seconds=(10, 15),

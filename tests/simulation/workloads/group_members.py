@@ -7,20 +7,37 @@ import re
 import kiel
 from kiel.testing.state.errors import InjectedError, codes
 from tests.simulation import consumer_events as events
-from tests.simulation import situations
+from tests.simulation import group_sessions, situations
+from tests.simulation.checks.commits import COMMIT_GLITCH
+from tests.simulation.checks.sessions import STATIC
 from tests.simulation.faults.broker import member_removal
 from tests.simulation.faults.scope import registered
 from tests.simulation.history import DISCOVERED, FAULT
 from tests.simulation.offset_resets import OffsetResets
 from tests.simulation.workloads import groups
 from tests.simulation.workloads.log_feed import LogFeed
-from tests.simulation.workloads.poll_loops import Habits, PollLoops, choose_consumer_settings, replaces_records
+from tests.simulation.workloads.poll_loops import (
+    SHORT_POLL_INTERVAL_MS,
+    Habits,
+    PollLoops,
+    choose_consumer_settings,
+    replaces_records,
+)
 
 RELEASES = ("4", "4", "4", "3.9", "3.9", "2.4", "2.0")
-EXTRA_FAULTS = ("retention", "added_partition", "added_partition") * 2 + ("describe_denied",)
-EXTRA_FAULTS += ("read_errors", "damaged_fetches", "group_errors", "rejected_commits")
+LOG_FAULTS = ("retention", "added_partition", "read_errors", "damaged_fetches")
+EXTRA_FAULTS = (
+    *LOG_FAULTS,
+    "retention",
+    *["added_partition"] * 3,
+    "describe_denied",
+    "group_errors",
+    "rejected_commits",
+)
 # A member usually has its starting offsets this long after its assignment.
 LOOKUP_SECONDS = 0.25
+# Less than the shortest request timeout
+GLITCH_SECONDS = 0.25
 
 # Ways to commit
 AUTOMATIC = "automatic"
@@ -51,7 +68,8 @@ async def run(world):
         settings.assignor = "auto"
     with registered(world.cluster.on_response, events.AssignmentObserver(world.history).observe):
         member_class = functools.partial(ManagedMember, subscription=subscription)
-        await run_group(world, member_class, events.observe_coordinator, _remove_members)
+        with group_sessions.observed(world):
+            await run_group(world, member_class, events.observe_coordinator, _remove_members)
 
 
 async def run_group(world, member_class, observe_response, disturb_members):
@@ -72,12 +90,11 @@ async def run_group(world, member_class, observe_response, disturb_members):
             await member_class(process, habits, way, store).main(finished)
 
     async def write():
-        rejections = [_reject_commits(world)] if way in (MANUAL, ALSO_EXPLICIT) and random.random() < 0.5 else []
+        rejections = [_disturb_commits(world)] if random.random() < 0.6 else []
         feeding = LogFeed(world, habits.has_invalid_records).run()
         await asyncio.gather(feeding, _deploy(world, random), disturb_members(world), *rejections)
 
-    hooks = world.cluster.on_response
-    with registered(hooks, observe_response), registered(hooks, OffsetResets(world).observe):
+    with registered(world.cluster.on_response, observe_response), OffsetResets(world).observing():
         await groups.run_members(world, write(), main, functools.partial(has_caught_up, world), counts=[2, 2, 3, 3])
         await asyncio.gather(*(process.task for process in world.processes))
 
@@ -111,17 +128,36 @@ async def _remove_members(world):
         await world.sleep(random.uniform(0.5, 3))
 
 
-async def _reject_commits(world):
-    """Make some commits wait for a retry, so that later ones overtake them."""
+async def _disturb_commits(world):
+    """Reject some commits, or delay or lose their responses. The next attempt succeeds, so every guarantee holds."""
     random = world.random("rejections")
-    error = InjectedError(codes.COORDINATOR_LOAD_IN_PROGRESS)
+    # {connection number: process}, and {process: what happens to its latest commit}
+    senders = {}
+    glitches = {}
+
+    def on_request(connection, api):
+        if api == "offset_commit":
+            process = senders[connection.socket.number] = connection.socket.process
+            is_hit = not glitches.get(process) and random.random() < 0.3
+            glitches[process] = random.choice(["rejected", "rejected", "lost", "late"]) if is_hit else None
+            if is_hit:
+                world.history.log("fault", f"{connection.name} offset_commit: {glitches[process]}")
+                world.history.mark(FAULT, COMMIT_GLITCH)
+                if random.random() < 0.5 or glitches[process] == "late":
+                    connection.responses.hold(world.now() + random.uniform(0, GLITCH_SECONDS))
 
     def inject(call):
-        return error if call.api == "offset_commit" and random.random() < 0.2 else None
+        is_hit = call.api == "offset_commit" and glitches.get(senders.get(call.connection)) == "rejected"
+        return InjectedError(codes.COORDINATOR_LOAD_IN_PROGRESS) if is_hit else None
 
-    await world.sleep(random.uniform(0, world.faults_end_at))
-    with registered(world.cluster.error_sources, inject), world.history.during(FAULT, "rejected commits"):
-        await world.sleep(world.faults_end_at)
+    def on_response(channel, call, response):
+        if call.api == "offset_commit" and glitches.get(senders.get(call.connection)) == "lost":
+            channel.connection.loses_responses = True
+            world.network.call_at(world.now() + random.uniform(0, GLITCH_SECONDS), channel.connection.reset)
+
+    with registered(world.network.on_request, on_request), registered(world.cluster.error_sources, inject):
+        with registered(world.cluster.on_response, on_response):
+            await world.sleep(world.faults_end_at)
 
 
 class Member(PollLoops):
@@ -145,9 +181,9 @@ class Member(PollLoops):
             autocommit=self._way not in (MANUAL, CALLBACK_STORE),
             auto_commit_interval_ms=random.choice([100, 100, 1000, 3000, 5000]),
             rebalance_check_ms=random.choice([200, 500, 1000]),
-            max_poll_interval_ms=4000 if self.habits.stalls else random.choice([10000, 300000]),
+            max_poll_interval_ms=SHORT_POLL_INTERVAL_MS if self.habits.stalls else random.choice([10000, 300000]),
             offset_refresh_ms=random.choice([1000, 3600000]),
-            pre_rebalance_callback=random.choice([None, None, self._before_revocation]),
+            pre_rebalance_callback=random.choice([None, self._before_revocation]),
             post_rebalance_callback=self._after_assignment,
             **self.reading_settings(),
         )
@@ -173,6 +209,12 @@ class Member(PollLoops):
         for tp in sorted(revoked) if not consumer.closing else ():
             self.note(events.REVOKED, tp, since=self.busy_since)
         await asyncio.sleep(self.random.choice([0, 0.05]))
+        if self._way == AUTOMATIC and not consumer.closing:
+            for tp in sorted(revoked.intersection(self._seekable())):
+                if self.habits.seeks and self.is_unlucky(0.5):
+                    await self._seek(*tp)
+                if tp[1] in consumer.acknowledged.get(tp[0], ()):
+                    self.note(events.HANDED_OVER, tp, consumer.acknowledged[tp[0]][tp[1]])
 
     def _after_assignment(self, consumer, old, new):
         for tp in sorted(consumer.starting_partitions):
@@ -299,6 +341,7 @@ class ManagedMember(Member):
     async def connect(self, topics, kind, **settings):
         if self._is_static:
             settings["group_instance_id"] = self._name
+            self.world.history.mark(STATIC, self.process.name)
             earlier = self.world.processes[: self.world.processes.index(self.process)]
             # Two members with one id would fence each other.
             for predecessor in (each for each in earlier if each.name.partition(".")[0] == self._name):

@@ -15,7 +15,7 @@ from kiel.clients import consumer as consumer_module
 from kiel.testing.state.errors import InjectedError, codes
 from tests.simulation import consumer_events as events
 from tests.simulation import situations
-from tests.simulation.checks.zookeeper_sessions import UNCONFIRMED
+from tests.simulation.checks.sessions import UNCONFIRMED
 from tests.simulation.faults.scope import overridden, registered
 from tests.simulation.history import CLOSE_EXPIRED, CLOSING, DISTURBED, FAULT, Condition
 from tests.simulation.virtual_loop import current_process

@@ -2,22 +2,27 @@
 
 import asyncio
 import collections
+import contextlib
 import dataclasses
 
 import kiel
 from kiel.clients.consumer import BaseConsumer
 from tests.simulation import consumer_events as events
 from tests.simulation import situations
-from tests.simulation.history import DISTURBED, record_id
+from tests.simulation.checks.sessions import ABSENT
+from tests.simulation.faults import moments
+from tests.simulation.history import DISTURBED, Condition, record_id
 from tests.simulation.process import CallCancelled, InjectedFailure
 from tests.simulation.workloads.groups import RETRY_SECONDS
 from tests.simulation.workloads.slow_schemas import SlowSchemas
 
-# A handler that stalls for this long exceeds the shorter max_poll_interval_ms.
+SHORT_POLL_INTERVAL_MS = 4000
 STALL_SECONDS = 5
 RACK = "zone-a"
 
 LATE_CANCELLATION = situations.declare("a consumer's caller was cancelled after its call had completed")
+SEEK_CANCELLED = situations.declare("a call that had taken records was cancelled after a seek")
+SEEK_IN_LOOKUP = situations.declare("an application sought a partition whose position was being looked up")
 CALLBACK_FAILED = situations.declare("an on_error callback failed")
 situations.logged("a consumer detected log truncation", "(log truncation)")
 situations.logged("a consumer received a damaged batch", "CorruptRecordError")
@@ -62,10 +67,10 @@ class Habits:
         chance = world.random("habits").random
         return cls(
             iterates=(0, 0.5, 1)[int(3 * chance())],
-            fails=chance() < 0.5,
+            fails=chance() < 0.6,
             cancels=chance() < 0.5,
             # Manual: "Offsets that you supply are not checked" for log truncation.
-            seeks=chance() < 0.35 and not replaces_records(world),
+            seeks=chance() < 0.5 and not replaces_records(world),
             pauses=chance() < 0.35,
             stalls=chance() < 0.15,
             has_slow_deserializer=chance() < 0.3,
@@ -94,6 +99,10 @@ class PollLoops:
         self._calls = {}
         self._busy_topics = set()
         self.busy_since = 0.0
+        # {topic: the task that runs its loop's call}
+        self._callers = {}
+        # Each is called with the partition of a record that a call is deserializing.
+        self._on_deserialize = []
         # Otherwise the application's own step positions the partitions that are starting.
         self.may_seek_starting = False
 
@@ -134,6 +143,9 @@ class PollLoops:
         )
 
     def _read_id(self, data):
+        for callback in list(self._on_deserialize):
+            record = self.world.history.records[record_id(data)]
+            callback((record.topic, record.partition))
         if record_id(data) in self.world.history.invalid_records:
             raise ValueError("invalid record")
         return record_id(data)
@@ -237,6 +249,7 @@ class PollLoops:
     async def _take_batch(self, topic):
         since = self._acknowledge_with_call(topic)
         call = self._watch(topic, self.consume(topic, self.random.choice([None, None, 1, 4])))
+        self._check_acknowledged_offsets()
         try:
             if self.habits.cancels and self.is_unlucky(0.2):
                 batch = await asyncio.wait_for(call, self.random.choice([0.00002, 0.001, 0.1]))
@@ -249,6 +262,14 @@ class PollLoops:
         finally:
             del self._calls[topic]
         await self._handle(topic, batch, since)
+
+    def _check_acknowledged_offsets(self):
+        """A commit of an offset beyond the position would skip the records in between."""
+        for topic, offsets in self.consumer.acknowledged.items() if not self.consumer.closing else ():
+            for partition, position in self.consumer.offsets.get(topic, {}).items():
+                if 0 <= position < offsets.get(partition, 0):
+                    text = f"{self.process.name} has {topic}[{partition}] at {position}, and {offsets[partition]}"
+                    self.world.history.violate("acknowledged beyond the position", f"{text} acknowledged")
 
     async def iterate(self, topic, iterator):
         """Return whether the iterator has ended. The loop may also break, as after a failure."""
@@ -271,6 +292,7 @@ class PollLoops:
     def _watch(self, topic, call):
         """Sometimes cancel the caller during its call, or just after that completes."""
         self._calls[topic] = call
+        self._callers[topic] = asyncio.current_task()
         if self.habits.cancels and self.is_unlucky(0.1):
             task = asyncio.current_task()
             loop = asyncio.get_running_loop()
@@ -310,12 +332,22 @@ class PollLoops:
             await self.finish_batch(topic, handled)
 
     async def _work(self, batch_size):
-        if self.habits.stalls and self.is_unlucky(0.01):
-            await self.stall(STALL_SECONDS)
+        failure_rate = 0.05
+        if self.process.lingers_until > self.world.now():
+            await self.world.sleep(self.process.lingers_until - self.world.now())
+            failure_rate = 0.5
+        elif self.habits.stalls and self.is_unlucky(0.015):
+            await self._exceed_poll_interval()
         elif self.is_unlucky(0.15 / batch_size**0.5):
             await self.world.sleep(self.random.expovariate(self.random.choice([6, 6, 1.5])))
-        if self.habits.fails and self.is_unlucky(0.05):
+        if self.habits.fails and self.is_unlucky(failure_rate):
             raise HandlerError()
+
+    async def _exceed_poll_interval(self):
+        absent_from = self.world.now() + SHORT_POLL_INTERVAL_MS / 1000
+        await self.stall(STALL_SECONDS)
+        if None in self._callers and self.world.now() > absent_from:
+            self.world.history.conditions.append(Condition(ABSENT, self.process.name, absent_from, self.world.now()))
 
     async def finish_batch(self, topic, handled):
         """Subclasses may commit here. Otherwise the next call acknowledges the records."""
@@ -342,23 +374,58 @@ class PollLoops:
     # Calls from outside the loops, as from an operator's HTTP request
 
     async def _operate(self):
-        actions = [self._seek] * self.habits.seeks + [self._pause] * self.habits.pauses
+        actions = [self._seek] * 3 * self.habits.seeks + [self._pause] * self.habits.pauses
+        # The consumer then learns of a new leader while a response of the former one may be in flight.
+        actions += [self._refresh_metadata] * 2 * replaces_records(self.world)
         while actions and not self.world.have_faults_ended:
-            await self.world.sleep(self.random.expovariate(1.5))
-            if not (self.consumer.closing or self.world.have_faults_ended) and self._seekable():
-                await self.random.choice(actions)(*self.random.choice(self._seekable()))
+            action = self.random.choice(actions)
+            tp = await self._next_moment(action == self._refresh_metadata)
+            tps = [] if self.consumer.closing or self.world.have_faults_ended else self._seekable()
+            if tps:
+                await action(*(tp if tp in tps else self.random.choice(tps)))
+                await self.world.sleep(self.random.expovariate(5))
         await asyncio.Event().wait()
 
+    async def _next_moment(self, follows_fault):
+        """Wait for a fault, a record's deserialization, a request or a random time. Return its partition, or None."""
+        world = self.world
+        random = self.random
+        kind = "fault" if follows_fault else random.choice(["record", "record", "fetch", "request", "time"])
+        if kind == "fault":
+            await moments.first(world, world.on_fault, str)
+        elif kind == "record":
+            tp = await moments.first(world, self._on_deserialize, tuple)
+            await moments.iterations(random.choice([0, 0, 1, 2]))
+            return tp
+        elif kind == "time":
+            await world.sleep(random.expovariate(1.5))
+        else:
+            moment = await moments.aim(world, random, ["fetch"] if kind == "fetch" else None, self.process)
+            return moment and moments.partition_of(world, random, moment)
+        return None
+
+    async def _refresh_metadata(self, topic, partition):
+        with contextlib.suppress(kiel.KielError):
+            await self.consumer.cluster.heal()
+
     async def _seek(self, topic, partition):
+        completed = [each for each, call in self._calls.items() if call.done()]
+        cancels = self.habits.cancels and self.random.random() < 0.5
         # The records of a completed call precede the seek, but the loop would note them after it.
-        if any(call.done() for call in self._calls.values()):
+        if completed and not cancels:
             return
+        log = self.world.cluster.state.log(topic, partition)
         position = self.consumer.position(topic, partition)
-        if position is not None:
-            end = self.world.cluster.state.log(topic, partition).last_stable_offset
-            offset = max(0, min(position + self.random.randint(-6, 3), end))
-            self.note(events.SOUGHT, (topic, partition), offset)
-            self.consumer.seek(topic, partition, offset)
+        if position is None:
+            self.world.history.reach(SEEK_IN_LOOKUP)
+            position = self.random.randint(log.start, log.end)
+        offset = max(0, min(position + self.random.randint(-6, 3), log.last_stable_offset))
+        self.note(events.SOUGHT, (topic, partition), offset)
+        self.consumer.seek(topic, partition, offset)
+        for loop_topic in list(self._calls) if cancels else ():
+            self._callers[loop_topic].cancel()
+            if loop_topic in completed:
+                self.world.history.reach(SEEK_CANCELLED)
 
     async def _pause(self, topic, partition):
         partitions = self.random.choice([None, [partition]])

@@ -9,7 +9,6 @@ from tests.simulation import consumer_events as events
 from tests.simulation import situations
 from tests.simulation.determinism import WALL_CLOCK_START
 from tests.simulation.faults.consuming import MAX_PARTITIONS
-from tests.simulation.faults.scope import registered
 from tests.simulation.history import DISCOVERED, FAULT
 from tests.simulation.offset_resets import OffsetResets
 from tests.simulation.workloads import groups
@@ -41,7 +40,7 @@ async def run(world):
         if not finished.is_set():
             await reader_class(process, habits, store, start, resets).main(finished)
 
-    with registered(world.cluster.on_response, resets.observe):
+    with resets.observing():
         feeding = LogFeed(world, habits.has_invalid_records).run()
         await groups.run_members(world, feeding, main, functools.partial(has_caught_up, world), counts=[1])
 

@@ -4,7 +4,7 @@ import pytest
 
 from tests.simulation import checks
 from tests.simulation import consumer_events as events
-from tests.simulation.checks import commits, zookeeper_sessions
+from tests.simulation.checks import commits, sessions
 from tests.simulation.history import FROZEN, Condition, History
 from tests.simulation.test_consumer_checks_py3 import history_of, kinds
 
@@ -30,9 +30,9 @@ MOVED_BACK = "commit moved the group back"
 )
 def test_unconfirmed_member_must_stall(process, kind, since, time, expected):
     history = History(None)
-    history.conditions += [Condition(zookeeper_sessions.UNCONFIRMED, "a", 4, 8), Condition(FROZEN, "a", 6, 7)]
+    history.conditions += [Condition(sessions.UNCONFIRMED, "a", 4, 8), Condition(FROZEN, "a", 6, 7)]
     history.consumer_events.append(events.ConsumerEvent(time, process, kind, ("t", 0), 1, 1, since))
-    assert [each.kind for each in checks.check(history, zookeeper_sessions.CHECKS)] == expected
+    assert [each.kind for each in checks.check(history, sessions.CHECKS)] == expected
 
 
 @pytest.mark.parametrize(
