@@ -10,8 +10,10 @@ from tests.simulation.faults.scope import overridden
 
 # {module: {constant: its low value}}
 KNOBS = {
-    # This matters only in the runs in which reading the clock takes time.
-    "kiel.constants": dict(SLICE_SECONDS=0.0002),
+    # This matters only if reading the clock takes time. Half a slice must be longer than one reading.
+    "kiel.constants": dict(SLICE_SECONDS=0.0003),
+    "kiel.clients.table": dict(BATCH_RECORDS=2),
+    "kiel.clients.table.contents": dict(STEP_KEYS=2),
     "kiel.coordination.ownership": dict(BEGUN_AT_A_TIME=1, ASKED_AT_A_TIME=1),
     "kiel.groups.protocol": dict(ITEMS_A_STEP=1),
     "kiel.groups.same_topics": dict(ITEMS_A_STEP=1),
@@ -20,6 +22,8 @@ KNOBS = {
     "kiel.processing.consumer_group_runner": dict(BLOCKED_WARNING_SECONDS=1),
     "kiel.processing.events": dict(MAX_PENDING_EVENTS=2),
     "kiel.processing.retry_consumer": dict(READ_RECORDS=2, SCAN_RECORDS=3, PARTITIONS_PER_ITERATION=1),
+    "kiel.producing.batch": dict(RECORDS_PER_STEP=2),
+    "kiel.producing.written_batch_search": dict(FETCH_BYTES=100),
     "kiel.producing.outcomes": dict(_FUTURES_PER_STEP=1),
     "kiel.share.fetcher": dict(OVERFETCH_SAMPLE_BYTES=100, MAX_OVERFETCH=1),
 }

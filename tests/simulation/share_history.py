@@ -76,7 +76,7 @@ class Worker:
     """One ShareConsumer. It runs process() with `slots` for records, or calls consume() if `slots` is None.
 
     `stopped_at` is when close() was called, or process() was cancelled. `pill` is the Delivery that crashed it.
-    `failed_count` is the final value of the metric of failed acknowledgements.
+    `failed_count` and `finished_count` are the final metrics of failed acknowledgements, and of accepts and rejects.
     """
 
     name: str
@@ -91,6 +91,7 @@ class Worker:
     close_timeout_ms: float = NEVER
     pill: Optional[Delivery] = None
     failed_count: int = 0
+    finished_count: int = 0
     deliveries: list = _list()
     requests: list = _list()
     assignments: list = _list()

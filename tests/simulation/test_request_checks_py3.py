@@ -125,6 +125,15 @@ def test_epoch_must_be_bumped_as_soon_as_the_transaction_ends(at, expected):
     assert kinds(requests.lost_request_ends_its_epoch, trace) == expected
 
 
+@pytest.mark.parametrize("epoch, expected", [(1, ["epoch of a lost bump used"]), (2, [])])
+def test_transaction_must_not_use_the_epoch_of_a_lost_bump(epoch, expected):
+    trace = [
+        request("init_producer_id", 1, is_answered=False),
+        request("add_partitions_to_txn", 2, producer=(7, epoch)),
+    ]
+    assert kinds(requests.lost_bump_is_repeated, trace) == expected
+
+
 def is_fencing_explained(*trace, conditions=()):
     """The producer commits a transaction at 2, and receives FencedError at 10."""
     own = [request("init_producer_id", 1, transaction_timeout=4), request("end_txn", 2)]

@@ -282,3 +282,10 @@ def test_fetches_must_pause_when_empty_or_throttled(scenario):
     scenario.send(1, ended_at=1, is_throttled=True)
     scenario.send(5, max_records=1)
     assert scenario.violations(share_sessions.fetches_are_paced) == ["request storm", "fetch within the quota window"]
+
+
+@pytest.mark.parametrize("outcome, expected", [(ACCEPT, []), (None, ["unconfirmed acknowledgement counted"])])
+def test_metrics_may_count_only_confirmed_acknowledgements(scenario, outcome, expected):
+    scenario.finish(outcome=outcome)
+    scenario.worker.finished_count = 1
+    assert scenario.violations(share_locks.only_confirmed_acknowledgements_count) == expected

@@ -152,3 +152,10 @@ def test_tables_may_differ_only_after_the_tombstone_of_a_moved_key_is_compacted(
     history = History(None)
     history.mark(TABLE_RUN, run)
     assert [violation.kind for violation in check(history, [tables.caught_up_tables_are_equal])] == expected
+
+
+@pytest.mark.parametrize("seen, expected", [(contents(), []), (contents(tea=3), ["catch_up() returned early"])])
+def test_catch_up_must_include_a_deletion_whose_tombstone_was_removed(monkeypatch, seen, expected):
+    for write in WRITES:
+        monkeypatch.setattr(write, "removed_at", 60)
+    assert violations(tables.catch_up_returns_with_deletions, waits=[Wait(CATCH_UP, 70, 71, seen)]) == expected

@@ -243,6 +243,20 @@ def lost_request_ends_its_epoch(history):
                 ended = request
 
 
+def lost_bump_is_repeated(history):
+    """Without KIP-890, no transaction uses the epoch that a delayed copy of an unanswered bump would return."""
+    for requests in request_trace.by_process(history).values() if history.settings.kafka == "3.9" else ():
+        for bump in requests:
+            if bump.api != "init_producer_id" or bump.is_answered or bump.error or bump.producer in (None, (-1, -1)):
+                continue
+            later = (each for each in requests if each.api in TRANSACTION_APIS and each.sent_at > bump.sent_at)
+            for request in itertools.islice(later, 1):
+                if not history.subjects(STATE_LOST, 0, request.handled_at):
+                    yield APPLIED
+                    if request.producer == (bump.producer[0], bump.producer[1] + 1):
+                        yield Violation("epoch of a lost bump used", f"{request.process} at {request.sent_at:.3f}")
+
+
 CHECKS = (
     requests_respect_their_limits,
     pipelining_follows_an_acknowledgement,
@@ -254,4 +268,5 @@ CHECKS = (
     results_keep_batch_order,
     transaction_ends_after_its_requests,
     lost_request_ends_its_epoch,
+    lost_bump_is_repeated,
 )

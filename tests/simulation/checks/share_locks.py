@@ -8,6 +8,7 @@ from tests.simulation.share_history import (
     ACCEPT,
     LOCK_SECONDS,
     NEVER,
+    REJECT,
     RELEASE,
     RENEW,
     SHORT_CLOSE_MS,
@@ -188,6 +189,17 @@ def failed_acknowledgements_are_reported(history, run):
             yield Violation("failed acknowledgements miscounted", text)
 
 
+@share_check
+def only_confirmed_acknowledgements_count(history, run):
+    """An acknowledgement stays in the lock tracker until the broker confirms it, or it is reported as failed."""
+    for worker in (each for each in run.workers if each.crashed_at == NEVER and each.finished_count):
+        yield APPLIED
+        confirmed = sum(each.outcome in (ACCEPT, REJECT) for each in worker.deliveries)
+        if worker.finished_count > confirmed:
+            text = f"{worker} counted {worker.finished_count} acknowledgements, but brokers confirmed {confirmed}"
+            yield Violation("unconfirmed acknowledgement counted", text)
+
+
 CHECKS = (
     only_finished_jobs_are_accepted_or_rejected,
     jobs_are_released_only_for_a_reason,
@@ -195,4 +207,5 @@ CHECKS = (
     held_jobs_stay_locked,
     verdicts_reach_the_broker,
     failed_acknowledgements_are_reported,
+    only_confirmed_acknowledgements_count,
 )

@@ -4,7 +4,16 @@ import itertools
 
 from tests.simulation.checks.share_locks import APPLICATION_FAULTS
 from tests.simulation.history import ABORTED, APPLIED, FAULT, UNLISTED, Violation
-from tests.simulation.table_history import CONNECT, INCARNATION, NEVER, TABLE_RUN, WAIT_FOR, Snapshot, table_check
+from tests.simulation.table_history import (
+    CATCH_UP,
+    CONNECT,
+    INCARNATION,
+    NEVER,
+    TABLE_RUN,
+    WAIT_FOR,
+    Snapshot,
+    table_check,
+)
 
 # Held requests, lost responses and backoff can outlast their fault by this long.
 FAULT_EFFECT_SECONDS = 8
@@ -143,6 +152,21 @@ def waits_return_with_their_writes(history, run, reader):
 
 
 @table_check
+def catch_up_returns_with_deletions(history, run, reader):
+    """A key stays deleted although compaction has removed its tombstone, or retention its records."""
+    for wait in (each for each in reader.waits if each.call == CATCH_UP and each.contents is not None):
+        incarnation = run.incarnation_at(wait.start)
+        if incarnation != run.incarnation_at(wait.end) or history.subjects(UNLISTED, wait.start, wait.end):
+            continue
+        for key, value in _expected(run, reader, wait.start).items():
+            writes = [each for each in run.by_key[incarnation, key] if each.written_at <= wait.end]
+            if value is None and all(each.removed_at < wait.start for each in writes):
+                yield APPLIED
+                if key in wait.contents:
+                    yield Violation("catch_up() returned early", f"{reader.name} had {key} at {wait.end:.3f}")
+
+
+@table_check
 def waits_are_prompt(history, run, reader):
     """Only broker and network faults, open transactions and on_change delay a wait after the load.
 
@@ -235,6 +259,7 @@ CHECKS = (
     tables_serve_one_complete_load,
     keys_never_go_back,
     waits_return_with_their_writes,
+    catch_up_returns_with_deletions,
     waits_are_prompt,
     caught_up_tables_equal_the_log,
     caught_up_tables_are_equal,

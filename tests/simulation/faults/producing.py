@@ -4,32 +4,27 @@ import asyncio
 import contextlib
 import weakref
 
+import kiel
 from kiel.protocol.produce import BatchIndexAndErrorMessage
 from kiel.testing.state import batch_format
 from kiel.testing.state.errors import InjectedError, codes
+from tests.simulation.faults import application, moments
 from tests.simulation.faults.scope import fault_period, overridden, registered
 from tests.simulation.history import KEY_REQUIRED, STATE_EXPIRED, STATE_LOST, WRITE_DENIED
+from tests.simulation.process import Process
 from tests.simulation.request_trace import TRANSACTION_APIS
 
 # A fault ends if the moment that it waits for has not come by then.
 WAIT_SECONDS = 4
+# A leader can return these for a batch that it has appended.
+ERRORS_AFTER_APPEND = ("NOT_LEADER_OR_FOLLOWER", "REQUEST_TIMED_OUT", "KAFKA_STORAGE_ERROR", "UNKNOWN_SERVER_ERROR")
 
 # The connections that _next_request has returned
 _targets = weakref.WeakSet()
 
 
 async def _until(world, hooks, select):
-    """Return the first result of `select` that is not None, or None after a timeout. `hooks` call it."""
-    found = asyncio.get_running_loop().create_future()
-
-    def hook(*arguments):
-        result = None if found.done() else select(*arguments)
-        if result is not None:
-            found.set_result(result)
-
-    with registered(hooks, hook):
-        await asyncio.wait([found], timeout=max(0, min(WAIT_SECONDS, world.faults_end_at - world.now())))
-    return found.result() if found.done() else None
+    return await moments.first(world, hooks, select, max(0, min(WAIT_SECONDS, world.faults_end_at - world.now())))
 
 
 async def _next_request(world, *apis):
@@ -98,26 +93,76 @@ async def held_request(world, random):
             await world.sleep(random.uniform(0, 0.4))
 
 
+async def lost_requests(world, random):
+    """Lose a request or its response, and often the requests with which the producer recovers.
+
+    The application may cancel its calls just before, so that no retry reveals what happened.
+    """
+    process = None
+    is_explicit = world.settings.kafka != "4"
+    apis = random.choice([("end_txn", "txn_offset_commit"), ("produce",)] + [TRANSACTION_APIS[:2]] * 2 * is_explicit)
+    for _ in range(random.randint(1, 3)):
+        moment = await moments.aim(world, random, apis, process, random.choice([moments.IN_FLIGHT, moments.UNANSWERED]))
+        if moment is None:
+            return
+        process = world.busy_process = moment.process
+        if random.random() < 0.5:
+            await application.cancellation(world, random)
+        world.history.log("fault", f"{moment.connection.name} {moment.api}: reset")
+        moment.connection.reset(delivers_requests=random.random() < 0.5)
+        apis = random.choice([("init_producer_id",), ("init_producer_id", *TRANSACTION_APIS)])
+
+
+@contextlib.contextmanager
+def _non_retriable_errors(world):
+    with contextlib.ExitStack() as stack:
+        for topic in world.settings.topics:
+            stack.enter_context(world.history.during(WRITE_DENIED, topic))
+        yield
+
+
+async def _reject_next_batches(world, process, random):
+    error = InjectedError(codes.TOPIC_AUTHORIZATION_FAILED)
+    world.history.log("fault", "writes are denied until the next produce request")
+    with registered(world.cluster.error_sources, lambda call: error if call.api == "produce" else None):
+        with _non_retriable_errors(world):
+            await _next_call(world, "produce", process=process)
+    for _ in range(random.randint(0, 3)):
+        await _next_call(world, "produce", process=process)
+
+
 async def rejected_retry(world, random):
     """Reject the retry of a batch for good. Its first attempt is already stored, or arrives after a newer batch."""
     connection = await _next_request(world, "produce")
     if connection is None:
         return
-    process = connection.socket.process
-    error = InjectedError(codes.TOPIC_AUTHORIZATION_FAILED)
     with _held(world, connection) if random.random() < 0.6 else contextlib.nullcontext():
         connection.reset(delivers_requests=True)
         await world.sleep(2 * world.network.latency)
-        with contextlib.ExitStack() as denial:
-            world.history.log("fault", "writes are denied until the next produce request")
-            denial.enter_context(
-                registered(world.cluster.error_sources, lambda call: error if call.api == "produce" else None)
-            )
-            for topic in world.settings.topics:
-                denial.enter_context(world.history.during(WRITE_DENIED, topic))
-            await _next_call(world, "produce", process=process)
-        for _ in range(random.randint(0, 3)):
-            await _next_call(world, "produce", process=process)
+        await _reject_next_batches(world, connection.socket.process, random)
+
+
+async def error_after_append(world, random):
+    """Store a request's batches but report an error, and reject their retry for good."""
+    name = random.choice(ERRORS_AFTER_APPEND)
+
+    def replace(channel, call, response):
+        results = (
+            [each for topic in response.responses for each in topic.partition_responses]
+            if call.api == "produce"
+            else ()
+        )
+        if not results or any(each.error_code for each in results):
+            return None
+        world.history.log("fault", f"{channel.connection.name} gets {name} instead")
+        for each in results:
+            each.error_code = getattr(codes, name)
+            each.base_offset = -1
+        return channel.connection.socket.process
+
+    process = await _until(world, world.cluster.on_response, replace)
+    if process is not None:
+        await _reject_next_batches(world, process, random)
 
 
 async def restart_in_pipeline(world, random):
@@ -214,6 +259,40 @@ async def unconfirmed_commit(world, random):
         await world.sleep(world.settings.client["api_timeout_ms"] / 1000 * random.uniform(1, 1.5))
 
 
+async def rival_producer(world, random):
+    """Fence a producer while it waits for a response, which is then lost. Its process is named after its id."""
+    apis = random.choice([("end_txn",), TRANSACTION_APIS])
+    moment = await moments.aim(world, random, apis, phase=random.choice([moments.IN_FLIGHT, *[moments.UNANSWERED] * 2]))
+    if moment is None:
+        return
+    transactional_id = moment.process.name.partition(".")[0]
+    moment.connection.responses.clear()
+    moment.connection.loses_responses = True
+    rival = Process(world, f"rival.{len(world.processes)}")
+    rival.start(lambda process: process.connect(kiel.Producer, transactional_id=transactional_id))
+    await asyncio.wait([rival.task])
+    moment.connection.reset()
+
+
+async def coordinator_error(world, random):
+    """Answer one of a transaction's requests with UNKNOWN_SERVER_ERROR. An EndTxn may have taken effect."""
+    api = random.choice(["end_txn"] * 3 + list(TRANSACTION_APIS))
+    error = InjectedError(codes.UNKNOWN_SERVER_ERROR)
+
+    def replace(channel, call, response):
+        if call.api != api or response.error_code:
+            return None
+        response.error_code = error.code
+        return call
+
+    world.history.log("fault", f"the next {api} gets UNKNOWN_SERVER_ERROR")
+    if api == "end_txn" and random.random() < 0.7:
+        await _until(world, world.cluster.on_response, replace)
+    else:
+        with registered(world.cluster.error_sources, lambda call: error if call.api == api else None):
+            await _next_call(world, api)
+
+
 async def compacted_topic(world, random):
     """Reject batches that have a record without a key, and name those records (KIP-467, Kafka 2.4)."""
     if not world.settings.has_record_batches:
@@ -247,4 +326,8 @@ FAULTS = (
     eviction_in_commit,
     unconfirmed_commit,
     compacted_topic,
+    lost_requests,
+    error_after_append,
+    coordinator_error,
+    rival_producer,
 )

@@ -1,8 +1,13 @@
 """Producers that write bursts of records during the faults, and fresh records after them."""
 
 import asyncio
+import contextvars
+
+from tornado.ioloop import IOLoop
 
 import kiel
+from kiel.metrics import loop_delay
+from tests.simulation import knobs
 from tests.simulation.checks.failures import FUTURE_BYTES
 from tests.simulation.history import BATCH_LIMIT, RECORD_LIMIT
 from tests.simulation.process import CallCancelled, supervise
@@ -15,6 +20,7 @@ TOPICS = ("orders", "stock")
 BURSTS = 14
 PIPELINE_FAULTS = ("restart_in_pipeline", "expiry_in_pipeline")
 FAVOURED_FAULTS = ("rejected_retry", "rejected_retry", "replaced_cluster", *PIPELINE_FAULTS)
+FAVOURED_FAULTS += ("error_after_append", "error_after_append", "recreated_topic")
 EXTRA_FAULTS = ("compacted_topic", "compacted_topic", "freeze")
 RELEASES = ("4", "4", "3.9", "2.4") * 2 + ("3.9", "0.10")
 ACKNOWLEDGEMENTS = [{}] * 4 + [dict(enable_idempotence=False), dict(required_acks=1), dict(required_acks=0)]
@@ -24,7 +30,7 @@ IDLE_SECONDS = 65
 
 async def run(world):
     random = world.random("producers")
-    if not _needs_pipelining(world) and "rejected_retry" not in world.settings.faults:
+    if not _needs_pipelining(world) and {"rejected_retry", "error_after_append"}.isdisjoint(world.settings.faults):
         world.settings.producer.update(random.choice(ACKNOWLEDGEMENTS))
     # The trace pairs each request with its response.
     if world.settings.producer.get("required_acks") != 0:
@@ -36,7 +42,8 @@ async def run(world):
         world.settings.producer.update(
             batch_size=random.choice([1, 2]), max_in_flight_requests=random.choice([2, 5, 8])
         )
-    await asyncio.gather(*(supervise(world, f"producer{number}", produce) for number in range(count)))
+    with knobs.lowered(world.history, world.random("knobs")):
+        await asyncio.gather(*(supervise(world, f"producer{number}", produce) for number in range(count)))
     # With required_acks=0, the last records may still be in flight.
     await asyncio.sleep(2 * world.network.latency)
 
@@ -45,7 +52,9 @@ def limit_sizes(world):
     """Note the producer's own size limit. In some runs, make the buffer or the topics' limit smaller than a burst."""
     random = world.random("size limits")
     producer = world.settings.producer
-    if WriterHabits.choose(world).tries and random.random() < 0.7:
+    if random.random() < (
+        0.7 if WriterHabits.choose(world).tries or "recreated_topic" in world.settings.faults else 0.2
+    ):
         producer["buffer_bytes"] = int(log_uniform(random, 1024, 8000))
     world.history.begin(RECORD_LIMIT, min(producer["max_request_bytes"], producer["buffer_bytes"] - FUTURE_BYTES))
     if random.random() < 0.3 and "message_size_limit" not in world.settings.faults:
@@ -106,6 +115,17 @@ async def produce(process):
         await asyncio.sleep(IDLE_SECONDS)
     produce_fresh(process, writer, topics)
     await writer.wait()
+    check_buffer_is_empty(process, producer)
+
+
+def check_buffer_is_empty(process, producer):
+    """Once every record has an outcome, the whole buffer must be free again."""
+    # metrics() would start this timer of the event loop, and it would pass for a leak of the process.
+    contextvars.Context().run(loop_delay.of(IOLoop.current()).snapshot)
+    metrics = producer.metrics()
+    if metrics["buffered_bytes"] or metrics["unsent_records"]:
+        text = f"{process.name} counts {metrics['unsent_records']} records and {metrics['buffered_bytes']} bytes"
+        process.world.history.violate("buffer space leaked", text)
 
 
 async def _flush(process, writer):

@@ -31,6 +31,7 @@ HEADERS = (None, None, None, {"trace": "0af7651916cd43dd", "empty": None}, [("ta
 MAX_BURST = 600
 
 BUFFER_FULL = situations.declare("try_produce() found the buffer full")
+SOURCE_BROKEN = situations.declare("the iterable of produce_many() raised")
 BULK_FAILED = situations.declare("produce_many() failed for only some of its records")
 
 
@@ -89,11 +90,23 @@ def _choose_partition(key, partitions):
     return partitions[len(_to_bytes(key) or b"") % len(partitions)]
 
 
-class Messages:
-    """A collection for produce_many(). It creates each message when that is read, which fixes the record's order."""
+class BrokenSource(Exception):
+    """The iterable of produce_many() fails."""
 
-    def __init__(self, count, create):
+
+class Messages:
+    """A collection for produce_many(). It creates each message when that is read, which fixes the record's order.
+
+    If it `is_broken`, it raises instead of returning the last message. ``flushed_count`` is the number of messages that
+    had been read when a later flush() returned.
+    """
+
+    def __init__(self, topic, count, create, is_broken, is_sized):
+        self.topic = topic
         self.records = []
+        self.is_sized = is_sized
+        self.flushed_count = count
+        self._is_broken = is_broken
         self._count = count
         self._create = create
 
@@ -101,10 +114,12 @@ class Messages:
         return self._count
 
     def __iter__(self):
-        for _ in range(self._count):
+        for _ in range(self._count - self._is_broken):
             record, value = self._create()
             self.records.append(record)
             yield value
+        if self._is_broken:
+            raise BrokenSource()
 
 
 class RecordWriter:
@@ -180,9 +195,10 @@ class RecordWriter:
 
     def produce_many(self, topic, count, is_small=False):
         partition = self._some_partition(topic)
-        messages = Messages(count, functools.partial(self._create, topic, partition, is_small=is_small))
+        create = functools.partial(self._create, topic, partition, is_small=is_small)
+        messages = Messages(topic, count, create, self._random.random() < 0.15, self._random.random() < 0.5)
         self._process.log(f"calls produce_many() with {count} records for {topic}")
-        iterable = messages if self._random.random() < 0.5 else iter(messages)
+        iterable = messages if messages.is_sized else iter(messages)
         self._watch(self._target.produce_many(topic, iterable, partition=partition), messages, self._produced_many)
 
     def produce_some(self, topics):
@@ -207,11 +223,13 @@ class RecordWriter:
             await asyncio.wait(self._pending)
 
     async def flush(self, timeout_ms=None):
-        earlier = [(future, each) for future, each in self._pending.items() if not isinstance(each, Messages)]
+        earlier = list(self._pending.items())
         await self._target.flush(timeout_ms)
-        for future, record in earlier:
-            if not future.done() and record.outcome == PENDING:
-                self._history.violate("flush() returned early", f"{record} has no outcome")
+        for future, subject in earlier:
+            if isinstance(subject, Messages):
+                subject.flushed_count = min(subject.flushed_count, len(subject.records))
+            elif not future.done() and subject.outcome == PENDING:
+                self._history.violate("flush() returned early", f"{subject} has no outcome")
 
     def _watch(self, future, subject, record_outcome):
         def finished(_):
@@ -239,9 +257,17 @@ class RecordWriter:
 
     def _produced_many(self, messages, future):
         error = None if future.cancelled() else future.exception()
-        if future.cancelled() or error is not None:
+        if self._transaction is not None and not future.cancelled() and len(messages.records) < len(messages):
+            # This stands for the unread messages, without which the transaction must not commit.
+            self._finish([self._create(messages.topic, is_small=True)[0]], UNOBSERVED)
+        if isinstance(error, BrokenSource):
+            self._history.reach(SOURCE_BROKEN)
+            self._finish(messages.records, UNOBSERVED)
+        elif future.cancelled() or error is not None:
             self._finish(messages.records, UNOBSERVED, error)
         else:
+            if messages.is_sized and messages.flushed_count < len(messages):
+                self._history.violate("flush() returned early", f"{messages.records[-1]} had not been read")
             if future.result() != len(messages):
                 self._history.violate("wrong count", f"produce_many() returned {future.result()} of {len(messages)}")
             self._finish(messages.records, ACKNOWLEDGED)

@@ -69,7 +69,7 @@ class Interruptions:
         self._limit = limit
         self._random = world.random("interruptions")
         kinds = [self._close, self._cancel, self._change_leader, self._recreate_topic, self._revoke]
-        kinds += [self._reset, self._fail_acknowledgement] * 2
+        kinds += [self._reset, self._fail_acknowledgement, self._close_without_dead_letters] * 2
         self._kinds = self._random.sample(kinds, self._random.choice([2, 3, 4]))
         self._tasks = []
         # {member id: the partition that the coordinator withholds}
@@ -102,13 +102,17 @@ class Interruptions:
             (_, partition), _, count = max(acquired, key=lambda each: each[2])
             is_last = count >= self._limit
             if self._random.random() < (0.8 if is_last else 0.2):
-                kind = self._random.choice(self._kinds + [self._reset] * 3 * is_last)
+                kind = self._random.choice(
+                    self._kinds + [self._reset, self._reset, self._close, self._cancel] * is_last
+                )
                 interruption = self._interrupt(kind, channel.connection, call.body.member_id, partition)
                 self._tasks.append(asyncio.ensure_future(interruption))
 
     async def _interrupt(self, kind, connection, member_id, partition):
         world = self._world
-        await world.sleep(self._random.uniform(0, self._random.choice([2 * world.network.latency, 0.05, 0.3])))
+        # The shortest delay ends before the response arrives.
+        longest = self._random.choice([world.network.latency, 2 * world.network.latency, 0.05, 0.3])
+        await world.sleep(self._random.uniform(0, longest))
         if (
             not (world.have_faults_ended or connection.socket.process.stopping.done())
             and TOPIC in world.cluster.state.topics
@@ -122,6 +126,15 @@ class Interruptions:
     async def _close(self, connection, member_id, partition):
         self._world.history.mark(FAULT, "close")
         connection.socket.process.close(SHORT_CLOSE_MS)
+
+    async def _close_without_dead_letters(self, connection, member_id, partition):
+        world = self._world
+        error = InjectedError(codes.TOPIC_AUTHORIZATION_FAILED)
+        world.history.log("fault", "dead letters are refused")
+        with registered(world.cluster.error_sources, lambda call: error if call.api == "produce" else None):
+            with world.history.during(FAULT, "write_denied"):
+                await self._close(connection, member_id, partition)
+                await world.sleep(SHORT_CLOSE_MS / 1000)
 
     async def _cancel(self, connection, member_id, partition):
         process = connection.socket.process

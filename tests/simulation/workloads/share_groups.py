@@ -173,7 +173,9 @@ class JobQueue:
                 worker.crashed_at = closed_at[worker.name]
         for each in self._applications:
             if each.consumer is not None:
-                each.worker.failed_count = each.consumer.metrics()["acknowledgements"]["failed"]
+                counts = each.consumer.metrics()["acknowledgements"]
+                each.worker.failed_count = counts["failed"]
+                each.worker.finished_count = counts["accepted"] + counts["rejected"]
         for delivery in self._run.deliveries():
             self.observer.inspect_lock(delivery)
 

@@ -4,6 +4,7 @@ import asyncio
 
 import kiel
 from kiel.testing.apis.share_groups import share_group
+from tests.simulation import situations
 from tests.simulation.faults.scope import overridden, registered
 from tests.simulation.history import record_id
 from tests.simulation.workloads.groups import GROUP, INPUT
@@ -11,6 +12,8 @@ from tests.simulation.workloads.operation import Operation, step
 
 SECOND_INPUT = "input2"
 WINDOW = 100
+
+SWITCHED = situations.declare("a share consumer called process() with an unacknowledged batch")
 
 
 async def run(world):
@@ -25,7 +28,7 @@ class ShareOperation(Operation):
     def __init__(self, world):
         super().__init__(world)
         pick = self.random.choice
-        self._runs_process = pick([False, False, True])
+        self._runs_process = pick([False, True])
         self._topics = pick([[INPUT], [INPUT, SECOND_INPUT]])
         self._on_error = pick(["skip", "raise", self._note_undecodable, self._note_undecodable_later])
         self._key_deserializer = pick([None, bytes])
@@ -78,6 +81,8 @@ class ShareOperation(Operation):
             await consumer.wait_until_ready()
             self._was_ready = True
         if self._runs_process:
+            if self.has_started and self.random.random() < 0.7:
+                await self._take_batch(consumer)
             await consumer.process(self._handle, on_failure=self._note_undecodable_later)
         while not process.stopping.done():
             try:
@@ -93,6 +98,11 @@ class ShareOperation(Operation):
                 for record in batch:
                     self.ledger.done(record.value)
                 consumer.acknowledge()
+
+    async def _take_batch(self, consumer):
+        """Call consume() before process(), which must redeliver the unacknowledged batch."""
+        if await consumer.consume_records(max_records=2):
+            self.history.reach(SWITCHED)
 
     async def _handle(self, record):
         if record.value in self._blocked:

@@ -38,6 +38,7 @@ class TableTopic:
         self._producer_id = None
         # {topic id: incarnation}
         self.incarnations = {}
+        self._changing = asyncio.Lock()
         self.has_grown = False
         self._timestamp = 0
         self._has_hidden_tombstone = False
@@ -47,7 +48,7 @@ class TableTopic:
         if self.expires_tombstones:
             run.may_reload_at = 0
         # A transaction can deliver a record after its key's tombstone has been forgotten.
-        self.forgets_tombstones = self._random.random() < 0.3
+        self.forgets_tombstones = self._random.random() < 0.4
         self.is_deserializer_down = False
         self.events = [
             (self.write_burst, 10),
@@ -64,9 +65,13 @@ class TableTopic:
         ]
         self._fill({})
 
-    async def change(self):
-        (event,) = self._random.choices(*zip(*self.events))
-        await event()
+    async def change(self, is_aimed=False):
+        """Events that take time do not overlap. An aimed one replaces or removes records, if this run has such."""
+        rare = [each for each in self.events if each[0] in (self.recreate, self.delete_records) and each[1]]
+        (event,) = self._random.choices(*zip(*(rare if is_aimed and rare else self.events)))
+        if not (is_aimed and self._changing.locked()):
+            async with self._changing:
+                await event()
 
     async def finish(self):
         await self.end_transaction()

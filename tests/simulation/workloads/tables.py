@@ -8,7 +8,9 @@ import json
 import kiel
 from kiel.clients import table as table_module
 from kiel.testing.state.errors import InjectedError, codes
+from tests.simulation import knobs
 from tests.simulation.checks.tables import FAULT_EFFECT_SECONDS, is_caught_up
+from tests.simulation.faults import moments
 from tests.simulation.faults.scope import overridden, registered
 from tests.simulation.process import CallCancelled, InjectedFailure, supervise
 from tests.simulation.table_history import (
@@ -60,7 +62,15 @@ async def run(world):
         while not world.have_faults_ended:
             await world.sleep(random.expovariate(EVENTS / seconds))
             await topic.change()
+        await aiming
         await topic.finish()
+
+    async def change_topic_in_lookups():
+        """A table compares the results of several requests, and the topic may change between any two."""
+        while not world.have_faults_ended:
+            if await moments.aim(world, random, random.choice([("offset",), ("offset", "metadata")])):
+                await topic.change(is_aimed=True)
+            await world.sleep(random.expovariate(WAITS / seconds) * random.randrange(2))
 
     async def serve(process):
         await Application(process, table_run, topic).run(seconds / WAITS, changing)
@@ -68,6 +78,7 @@ async def run(world):
     async def serve_late(process):
         await Application(process, table_run, topic).load(table_run.readers[-2].reads_committed)
 
+    aiming = asyncio.ensure_future(change_topic_in_lookups() if random.random() < 0.6 else asyncio.sleep(0))
     changing = asyncio.ensure_future(change_topic())
     names = [f"table{number}" for number in range(random.choice([1, 1, 1, 2]))]
     is_denied = not topic.expires_tombstones and random.random() < 0.3
@@ -76,6 +87,7 @@ async def run(world):
         stack.enter_context(
             registered(world.cluster.error_sources, lambda call: denial if call.api == "describe_configs" else None)
         )
+        stack.enter_context(knobs.lowered(world.history, world.random("knobs")))
         if topic.forgets_tombstones:
             stack.enter_context(overridden(table_module, "TOMBSTONE_SECONDS", SHORT_TOMBSTONE_SECONDS))
         await asyncio.gather(changing, *(supervise(world, name, serve) for name in names))
@@ -110,8 +122,11 @@ class Application:
         start = self._world.now()
         await self._process.connect(self._create_table)
         self._reader.waits.append(Wait(CONNECT, start, self._world.now(), self._look()))
-        while not (self._world.have_faults_ended or self._process.stopping.done()):
-            await self._world.sleep(self._random.expovariate(1 / mean_pause))
+        while not (changing.done() or self._process.stopping.done()):
+            await asyncio.sleep(self._random.expovariate(1 / mean_pause))
+            if self._random.random() < 0.4:
+                # The table may have just noticed a change, or be reloading.
+                await moments.aim(self._world, self._random, ("metadata", "offset"), self._process, seconds=mean_pause)
             try:
                 await self._process.call(self._wait(CATCH_UP if self._random.random() < 0.35 else WAIT_FOR))
             except (kiel.KielError, CallCancelled) as error:
@@ -186,7 +201,7 @@ class Application:
 
     async def _wait(self, name, timeout_ms=None):
         table = self._table
-        timeout_ms = timeout_ms or self._random.choice([300, 2000, 2000])
+        timeout_ms = timeout_ms or self._random.choice([300, 2000, 2000, 10000])
         # Metadata is the only sign that the table has noticed a recreated topic before it has reloaded.
         noticed = self._topic.incarnations.get(table.client.cluster.topic_ids.get(TOPIC), 0)
         known = max(noticed, self._look().get(INCARNATION, 0))

@@ -6,22 +6,31 @@ import contextvars
 import functools
 
 import kiel
-from tests.simulation import situations
+from tests.simulation import knobs, situations
+from tests.simulation.checks.exemptions import MAX_HOLD_SECONDS
+from tests.simulation.faults import moments
 from tests.simulation.history import ABORTED, COMMITTED, FENCED, OPEN, UNCERTAIN, Transaction
 from tests.simulation.process import CallCancelled, supervise
-from tests.simulation.request_trace import RequestTrace
+from tests.simulation.request_trace import TRANSACTION_APIS, RequestTrace
 from tests.simulation.workloads import producers
 from tests.simulation.workloads.record_writer import RecordWriter
 
 TRANSACTIONS = 9
 FAVOURED_FAULTS = ("held_request", "held_request", "held_request", "rejected_retry", "restart_in_pipeline")
-FAVOURED_FAULTS += ("unconfirmed_commit",)
+FAVOURED_FAULTS += (
+    "unconfirmed_commit",
+    "coordinator_error",
+    "coordinator_error",
+    "rival_producer",
+    *["lost_requests"] * 4,
+)
 # The first transaction after the faults may still abort, when it finds that its epoch or producer id is stale.
 FRESH_ATTEMPTS = 2
 
 BEGIN_CANCELLED = situations.declare("a transaction was cancelled before it had begun")
 COMMIT_CANCELLED = situations.declare("abort() reported that a cancelled commit had succeeded")
 COMMIT_REPEATED = situations.declare("the outcome of a commit was unknown")
+OVERDUE = situations.declare("a transaction neared or outlasted transaction_timeout_ms without a fault")
 LATE_RECORD = situations.declare("code from an ended transaction produced during the next one")
 
 
@@ -33,7 +42,8 @@ async def run(world):
     RequestTrace(world).start()
     producers.limit_sizes(world)
     names = [f"writer{number}" for number in range(world.random("writers").choice([1, 1, 1, 2]))]
-    await asyncio.gather(*(supervise(world, name, functools.partial(write, name)) for name in names))
+    with knobs.lowered(world.history, world.random("knobs")):
+        await asyncio.gather(*(supervise(world, name, functools.partial(write, name)) for name in names))
 
 
 def record_fencing(process, error):
@@ -161,7 +171,8 @@ class Transactor:
 async def write(transactional_id, process):
     world = process.world
     random = process.random
-    transactor = Transactor(process, await producers.connect_producer(process, transactional_id=transactional_id))
+    producer = await producers.connect_producer(process, transactional_id=transactional_id)
+    transactor = Transactor(process, producer)
     topics = producers.choose_topics(process)
 
     async def write_some(transaction, writer):
@@ -174,6 +185,8 @@ async def write(transactional_id, process):
             elif random.random() < 0.5:
                 # The transaction may then end while requests are in flight.
                 await world.sleep(random.uniform(0, 4 * world.network.latency))
+            elif random.random() < 0.5:
+                await moments.aim(world, random, ("produce", *TRANSACTION_APIS), process, seconds=0.1)
             if random.random() < 0.4:
                 await producers.pause(process, TRANSACTIONS)
         if random.random() < 0.25:
@@ -182,12 +195,26 @@ async def write(transactional_id, process):
     async def write_fresh(transaction, writer):
         producers.produce_fresh(process, writer, topics)
 
+    async def write_slowly(transaction, writer):
+        await write_fresh(transaction, writer)
+        await asyncio.sleep(world.settings.producer["transaction_timeout_ms"] / 1000 * random.uniform(0.85, 1.5))
+        world.history.reach(OVERDUE)
+
+    async def commit_fresh():
+        for _ in range(FRESH_ATTEMPTS):
+            if await transactor.transact(write_fresh):
+                return
+        world.history.violate("no recovery", f"{process.name} cannot commit a transaction after the faults")
+
     while not world.have_faults_ended:
         await transactor.transact(write_some)
         if random.random() < 0.8:
             await producers.pause(process, 2 * TRANSACTIONS)
     await world.recovery()
-    for _ in range(FRESH_ATTEMPTS):
-        if await transactor.transact(write_fresh):
-            return
-    world.history.violate("no recovery", f"{process.name} cannot commit a transaction after the faults")
+    await commit_fresh()
+    if random.random() < 0.3:
+        # From then on, no fault explains a FencedError.
+        await asyncio.sleep(MAX_HOLD_SECONDS)
+        await transactor.transact(write_slowly)
+        await commit_fresh()
+    producers.check_buffer_is_empty(process, producer)

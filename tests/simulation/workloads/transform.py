@@ -6,6 +6,7 @@ import functools
 import kiel
 from tests.simulation import situations
 from tests.simulation.history import FAULT, format_ids, record_id
+from tests.simulation.process import CallCancelled
 from tests.simulation.request_trace import RequestTrace
 from tests.simulation.workloads import producers, transactions
 from tests.simulation.workloads.groups import (
@@ -22,6 +23,7 @@ from tests.simulation.workloads.groups import (
 INPUTS = (INPUT, "input2")
 TOPICS = (*INPUTS, OUTPUT)
 FAVOURED_FAULTS = ("eviction_in_commit",) * 3 + ("held_request", "rejected_offsets", "freeze", "unconfirmed_commit")
+FAVOURED_FAULTS += ("lost_requests", "coordinator_error", "rival_producer", "rival_producer", "rival_producer")
 # A filter drops runs of this many records, so that some transactions commit offsets without output.
 FILTERED_RUN = 4
 
@@ -34,6 +36,7 @@ TASK_PER_TOPIC = "has a task per topic, which consumes inside the transaction"
 NAMED_TOPICS = "has a task per topic, which consumes before the transaction and names its topic"
 WAYS = (INSIDE, INSIDE, BEFORE, BEFORE, SEND_OFFSETS, EXPLICIT, TASK_PER_TOPIC, NAMED_TOPICS)
 
+PRODUCER_REPLACED = situations.declare("a transforming consumer outlasted its fenced producer")
 REVOKED = situations.declare("input was revoked inside a transaction")
 
 
@@ -69,16 +72,23 @@ class Transformer:
         self._eviction_share = self._world.random("evictions").choice([0, 0.1, 0.2])
         self._lock = asyncio.Lock()
         self._consumer = None
+        self._name = None
+        self._producer = None
         self._transactor = None
+        self._outlasts_producer = way != EXPLICIT and self._world.random("fencing").random() < 0.6
 
     async def main(self, name, topics, finished):
         process = self._process
-        producer = await producers.connect_producer(process, transactional_id=name)
-        self._transactor = transactions.Transactor(process, producer)
+        self._name = name
+        await self._connect_producer()
         self._consumer = await connect_consumer(process, topics, autocommit=False)
         loops = [asyncio.ensure_future(self._loop(topic, finished)) for topic in topics]
         await asyncio.wait(loops)
         await asyncio.gather(*loops)
+
+    async def _connect_producer(self):
+        self._producer = await producers.connect_producer(self._process, transactional_id=self._name)
+        self._transactor = transactions.Transactor(self._process, self._producer)
 
     async def _loop(self, topic, finished):
         try:
@@ -87,7 +97,7 @@ class Transformer:
                     if self._way == EXPLICIT:
                         raise kiel.KielError("explicit offsets do not rewind the consumer")
                     await asyncio.sleep(RETRY_SECONDS)
-        except kiel.KielError as error:
+        except (kiel.KielError, CallCancelled) as error:
             self._process.check_error(error)
             self._process.close(10000)
             raise
@@ -109,7 +119,16 @@ class Transformer:
         arguments = () if self._way in (SEND_OFFSETS, EXPLICIT) else (self._consumer,)
         options = dict(topics=[topic]) if self._way == NAMED_TOPICS else {}
         async with self._lock:
-            return await self._transactor.transact(functools.partial(self._copy, topic, records), *arguments, **options)
+            try:
+                body = functools.partial(self._copy, topic, records)
+                return await self._transactor.transact(body, *arguments, **options)
+            except kiel.FencedError:
+                if not self._outlasts_producer or self._process.stopping.done():
+                    raise
+            self._world.history.reach(PRODUCER_REPLACED)
+            await self._producer.close(timeout_ms=100)
+            await self._connect_producer()
+            return False
 
     async def _copy(self, topic, records, transaction, writer):
         process = self._process
