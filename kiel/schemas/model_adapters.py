@@ -145,7 +145,7 @@ class ModelAdapter:
 
 def fields_of(value: Any) -> Optional[Mapping[str, Any]]:
     """Return the fields of a mapping or of a serialized model instance, or None for another value."""
-    value = serialized(value)
+    value, _ = serialized(value)
     return value if isinstance(value, Mapping) else None
 
 

@@ -7,9 +7,14 @@ import dataclasses
 import datetime
 import decimal
 import functools
+import itertools
 import sys
 import typing
-from typing import Any, Dict, FrozenSet, Iterator, List, Mapping, Optional, Tuple
+from typing import Any, Dict, FrozenSet, Iterable, Iterator, List, Mapping, Optional, Tuple
+
+# Serialization drops the classes of nested instances, which select union branches. So a serialized value is passed on
+# with its source: the object that it was made from, or None if that is unknown. OWN marks a value that needs no source.
+OWN = object()
 
 _CONTAINERS = frozenset([dict, list, tuple])
 # isinstance() is slow for an abstract class, so list comes first.
@@ -35,15 +40,6 @@ class Layout:
 
 
 _NO_MODEL = Layout("", "", {}, frozenset(), frozenset())
-
-
-class ModelFields(Dict[str, Any]):
-    """A serialized instance. ``name`` is the record name of its class, and ``derived`` is as in its Layout."""
-
-    __slots__ = ("name", "derived")
-
-    name: str
-    derived: FrozenSet[str]
 
 
 class SerializedText(str):
@@ -104,52 +100,66 @@ def is_root_model(kind: object) -> bool:
     return getattr(kind, "__pydantic_root_model__", False) is True
 
 
-def serialized(value: Any) -> Any:
-    """Return a model instance as its library serializes it, usually as ModelFields. Other values are unchanged."""
+def serialized(value: Any, source: Any = OWN) -> Tuple[Any, Any]:
+    """Return a model instance as its library serializes it, with its source. Other values are unchanged."""
     kind: Any = type(value)
     layout = layout_of(kind)
     if layout is None:
-        return value
+        return value, source if kind in _CONTAINERS else OWN
     if layout.library == "pydantic":
-        return _with_names(kind.__pydantic_serializer__.to_python(value, by_alias=True, warnings=False), value)
-    fields = ModelFields({name: getattr(value, attribute) for name, attribute in layout.attributes.items()})
+        return kind.__pydantic_serializer__.to_python(value, by_alias=True, warnings=False), value
+    fields = {name: getattr(value, attribute) for name, attribute in layout.attributes.items()}
     if layout.library == "msgspec":
         unset = sys.modules["msgspec"].UNSET
         for name in [name for name, each in fields.items() if each is unset]:
             del fields[name]
         for tag_field in layout.derived:
             fields[tag_field] = kind.__struct_config__.tag
-    fields.name = layout.record_name
-    fields.derived = layout.derived
-    return fields
+    return fields, value
 
 
-def _with_names(dumped: Any, original: Any) -> Any:
-    """Restore the class names that pydantic drops. `original` is the value that became `dumped`, or None if unknown."""
-    kind: Any = type(original)
+def _without_root(source: Any) -> Any:
+    kind: Any = type(source)
+    return _without_root(source.root) if (layout_of(kind) or _NO_MODEL).is_root else source
+
+
+def source_name(source: Any) -> Optional[str]:
+    """Return the record name for a serialized dict: "" if it is unknown, and None if the source is a plain dict."""
+    source = _without_root(source)
+    kind: Any = type(source)
+    if source is OWN or kind is dict:
+        return None
+    layout = layout_of(kind)
+    if layout is not None:
+        return layout.record_name
+    # A consumed record keeps the name of its branch.
+    return getattr(source, "name", "") if isinstance(source, dict) else ""
+
+
+def derived_fields(source: Any) -> FrozenSet[str]:
+    kind: Any = type(_without_root(source))
+    return (layout_of(kind) or _NO_MODEL).derived
+
+
+def field_with_source(value: Any, key: Any, parent: Any) -> Tuple[Any, Any]:
+    """Return a value of a serialized dict with its own source. `parent` is the source of the dict."""
+    kind: Any = type(parent)
     layout = layout_of(kind) or _NO_MODEL
     if layout.is_root:
-        return _with_names(dumped, original.root)
-    if type(dumped) is not dict:
-        if type(dumped) not in _CONTAINERS:
-            return dumped
-        is_parallel = isinstance(original, _SEQUENCES) and len(original) == len(dumped)
-        return type(dumped)(map(_with_names, dumped, original if is_parallel else [None] * len(dumped)))
-    if kind is dict:
-        fields: Any = dict(dumped)
-    else:
-        fields = ModelFields(dumped)
-        # A consumed record keeps the name of its branch.
-        fields.name = layout.record_name or (getattr(original, "name", "") if isinstance(original, dict) else "")
-        fields.derived = layout.derived
-    for key, each in dumped.items():
-        if type(each) in _CONTAINERS:
-            # The application's own serializer may have reordered or replaced the values.
-            fields[key] = _with_names(each, None if key in layout.custom else child_of(original, key))
-    for key in layout.custom:
-        if type(dumped.get(key)) is str and isinstance(child_of(original, key), _PRINTED_TYPES):
-            fields[key] = SerializedText(dumped[key])
-    return fields
+        return field_with_source(value, key, parent.root)
+    if key not in layout.custom:
+        return value, child_of(parent, key) if type(value) in _CONTAINERS else OWN
+    is_printed = type(value) is str and isinstance(child_of(parent, key), _PRINTED_TYPES)
+    # The application's own serializer may have reordered or replaced the contents.
+    return SerializedText(value) if is_printed else value, None
+
+
+def item_sources(items: Any, source: Any) -> Iterable[Any]:
+    """Return the source of each item of an array."""
+    if source is OWN or type(items) not in _CONTAINERS:
+        return itertools.repeat(OWN)
+    source = _without_root(source)
+    return source if isinstance(source, _SEQUENCES) and len(source) == len(items) else itertools.repeat(None)
 
 
 def child_of(value: Any, step: Any) -> Any:

@@ -6,10 +6,12 @@ import io
 import json
 import re
 import time
+import typing
 import uuid
 
 import fastavro
 import hypothesis
+import pydantic
 import pytest
 from hypothesis import strategies
 
@@ -121,6 +123,22 @@ def test_union_of_identical_records_keeps_branch(reader):
     value = read(EVENTS, data, reader)
     assert (value, value.name) == ({"id": 3}, "shop.Refund")
     assert write(EVENTS, value) == data
+
+
+@pytest.mark.parametrize(
+    "schema, nest",
+    [
+        (EVENTS, lambda each: each),
+        (["null", array(EVENTS)], lambda each: [each]),
+        ({"type": "map", "values": array(EVENTS)}, lambda each: {"key": (each,)}),
+        ([record("A", y=EVENTS), record("B", y=EVENTS)], lambda each: ("B", {"y": each})),
+    ],
+)
+@pytest.mark.parametrize("wrap", [lambda each: each, pydantic.RootModel[typing.Any]])
+def test_class_nested_in_a_model_selects_its_branch(schema, nest, wrap):
+    refund = pydantic.create_model("Refund", id=(int, ...))(id=3)
+    outer = pydantic.create_model("Outer", x=(typing.Any, ...))(x=wrap(nest(wrap(refund))))
+    assert write(record("Outer", x=schema), outer) == write(schema, nest(("Refund", {"id": 3})))
 
 
 @async_test

@@ -20,6 +20,7 @@ from kiel.schemas.avro.unions import INVALID, AmbiguousValue, Branch, Check, Fit
 from kiel.schemas.avro.value_checks import ValueChecks
 from kiel.schemas.exact_json import ExactNumber
 from kiel.schemas.model_adapters import FieldError
+from kiel.schemas.model_introspection import OWN
 
 log = escaping.logger(__name__)
 
@@ -47,7 +48,7 @@ class JsonChecks(ValueChecks):
     def _real(self, node: AvroType) -> Check:
         inner = super()._real(node)
 
-        def check(value: Any) -> Any:
+        def check(value: Any, source: Any = OWN) -> Any:
             if type(value) is ExactNumber and math.isinf(value):
                 raise FieldError(f"the number is out of range for {node.kind}")
             return inner(value)
@@ -64,7 +65,7 @@ class JsonChecks(ValueChecks):
             return base64.b64decode(value, validate=True)
         return logical.parse(value) if logical else value
 
-    def _choose(self, branches: UnionBranches, value: Any) -> Fit:
+    def _choose(self, branches: UnionBranches, value: Any, source: Any) -> Fit:
         fits: List[Fit] = []
         name = next(iter(value)) if type(value) is dict and len(value) == 1 else "null"
         if name == "null" or not branches.named(name):
@@ -119,7 +120,7 @@ class CsvChecks(JsonChecks):
     def field(self, node: AvroType) -> Check:
         inner = self.of(node)
 
-        def check(value: Any) -> Any:
+        def check(value: Any, source: Any = OWN) -> Any:
             if not isinstance(value, str):
                 return inner(value)
             errors = []

@@ -7,8 +7,10 @@ from typing import Any, Callable, Dict, List, NamedTuple, Sequence, Tuple
 
 from kiel.schemas.avro.schema import AvroType, short_name
 from kiel.schemas.model_adapters import FieldError
+from kiel.schemas.model_introspection import OWN
 
-Check = Callable[[Any], Any]
+# Takes a value and, optionally, its source (see OWN)
+Check = Callable[..., Any]
 # A branch and its check
 Option = Tuple[AvroType, Check]
 # A branch and the value that its check returned
@@ -87,16 +89,16 @@ class UnionBranches:
         """Return the branch with this full name, or else those with the same short name."""
         return self._by_name.get(name) or self._by_name.get(short_name(name), [])
 
-    def first_fit(self, options: List[Option], value: Any) -> Fit:
-        return self.fits(options, value, 1)[0]
+    def first_fit(self, options: List[Option], value: Any, source: Any) -> Fit:
+        return self.fits(options, value, source, 1)[0]
 
-    def fits(self, options: List[Option], value: Any, limit: int = 0) -> List[Fit]:
+    def fits(self, options: List[Option], value: Any, source: Any = OWN, limit: int = 0) -> List[Fit]:
         """Return the branches that accept the value, or raise the most specific error if there is none."""
         found: List[Fit] = []
         errors = []
         for branch, check in options:
             try:
-                found.append((branch, check(value)))
+                found.append((branch, check(value, source)))
             except AmbiguousValue:
                 raise
             except INVALID as error:

@@ -8,19 +8,28 @@ import io
 import numbers
 import struct
 import uuid
-from typing import Any, Dict, List, Mapping, Optional, Set, Tuple
+from typing import Any, Callable, Dict, List, Mapping, Optional, Set, Tuple
 
 from kiel.schemas.avro import unions
 from kiel.schemas.avro.schema import AvroSchema, AvroType, NamedRecord, codec, has_no_length, parse_wrapped
 from kiel.schemas.avro.unions import INVALID, Branch, Check, Fit, Option, UnionBranches, unexpected
 from kiel.schemas.base_format import Write
-from kiel.schemas.model_adapters import FieldError, ModelAdapter, check_leaves, fields_of, inside
-from kiel.schemas.model_introspection import Hint, ModelFields, SerializedText, serialized
+from kiel.schemas.model_adapters import FieldError, ModelAdapter, check_leaves, inside
+from kiel.schemas.model_introspection import (
+    OWN,
+    Hint,
+    SerializedText,
+    derived_fields,
+    field_with_source,
+    item_sources,
+    serialized,
+    source_name,
+)
 
 _EXACT_TYPES = {"null": type(None), "boolean": bool, "int": int, "long": int, "double": float, "string": str}
 _ARRAYS = list, tuple, set, frozenset
 _MISSING = object()
-_NAMED_VALUES = ModelFields, NamedRecord, *unions.NAMED_SCALARS.values()
+_NAMED_VALUES = NamedRecord, *unions.NAMED_SCALARS.values()
 
 
 def compile_writer(schema: AvroSchema, model: Optional[ModelAdapter] = None, legacy_bytes: bool = False) -> Write:
@@ -35,24 +44,24 @@ def compile_writer(schema: AvroSchema, model: Optional[ModelAdapter] = None, leg
     def write_instance(value: Any) -> bytes:
         if type(value) in others:
             raise FieldError(f"expected {schema.root.name}, not {type(value).__name__}")
-        return write(serialized(own.instance(value) if type(value) is dict else value))
+        return write(*serialized(own.instance(value) if type(value) is dict else value))
 
     return write_instance
 
 
-def payload_writer(root: AvroType, checks: ValueChecks, legacy_bytes: bool) -> Write:
+def payload_writer(root: AvroType, checks: ValueChecks, legacy_bytes: bool) -> Callable[..., bytes]:
     return checks.field(root) if has_no_length(root, legacy_bytes) else type_writer(root, checks)
 
 
-def type_writer(root: AvroType, checks: ValueChecks) -> Write:
+def type_writer(root: AvroType, checks: ValueChecks) -> Callable[..., bytes]:
     wrap = root.kind != "record"
     layout = _layout(root, set())
     parsed = parse_wrapped(layout) if wrap else codec().parse_schema(layout)
     encode = codec().schemaless_writer
     check = checks.field(root)
 
-    def write(value: Any) -> bytes:
-        value = check(value)
+    def write(value: Any, source: Any = OWN) -> bytes:
+        value = check(value, source)
         stream = io.BytesIO()
         try:
             encode(stream, parsed, {"value": value} if wrap else value)
@@ -130,7 +139,7 @@ class ValueChecks:
         return self._records.get(node) or builders[node.kind](node)
 
     def _exact(self, node: AvroType) -> Check:
-        def check(value: Any) -> Any:
+        def check(value: Any, source: Any = OWN) -> Any:
             if type(value) is not _EXACT_TYPES[node.kind]:
                 raise unexpected(node, value)
             return value
@@ -143,7 +152,7 @@ class ValueChecks:
         low = -high
         wants_timestamp = bool(logical and logical.python is datetime.datetime)
 
-        def check(value: Any) -> Any:
+        def check(value: Any, source: Any = OWN) -> Any:
             if type(value) is not int:
                 value = self._parse(node, value)
                 # A datetime is also a date.
@@ -160,7 +169,7 @@ class ValueChecks:
         return check
 
     def _real(self, node: AvroType) -> Check:
-        def check(value: Any) -> float:
+        def check(value: Any, source: Any = OWN) -> float:
             if type(value) is not float and (not isinstance(value, numbers.Real) or isinstance(value, bool)):
                 raise unexpected(node, value)
             if node.kind == "float":
@@ -173,7 +182,7 @@ class ValueChecks:
         logical = node.logical
         size = node.definition["size"] if node.kind == "fixed" else None
 
-        def check(value: Any) -> Any:
+        def check(value: Any, source: Any = OWN) -> Any:
             value = self._parse(node, value)
             if logical and isinstance(value, logical.python):
                 return logical.write(value)
@@ -186,7 +195,7 @@ class ValueChecks:
         return check
 
     def _string(self, node: AvroType) -> Check:
-        def check(value: Any) -> str:
+        def check(value: Any, source: Any = OWN) -> str:
             text = value
             if isinstance(value, enum.Enum):
                 text = value.value
@@ -204,7 +213,7 @@ class ValueChecks:
     def _enum(self, node: AvroType) -> Check:
         symbols = _symbol_labels(node)
 
-        def check(value: Any) -> str:
+        def check(value: Any, source: Any = OWN) -> str:
             symbol = value.value if isinstance(value, enum.Enum) else value
             if not isinstance(symbol, str) or symbol not in symbols:
                 raise FieldError(f"expected one of {', '.join(node.definition['symbols'])}")
@@ -215,13 +224,13 @@ class ValueChecks:
     def _array(self, node: AvroType) -> Check:
         check_item = self.of(node.children[0])
 
-        def check(value: Any) -> List[Any]:
+        def check(value: Any, source: Any = OWN) -> List[Any]:
             if not isinstance(value, _ARRAYS) or type(value) is Branch:
                 raise unexpected(node, value)
             items: List[Any] = []
             try:
-                for item in value:
-                    items.append(check_item(item))
+                for item, item_source in zip(value, item_sources(value, source)):
+                    items.append(check_item(item, item_source))
             except INVALID as error:
                 raise inside(len(items), error) from None
             return items
@@ -232,13 +241,15 @@ class ValueChecks:
         check_key = self._string(AvroType("string", {}))
         check_item = self.of(node.children[0])
 
-        def check(value: Any) -> Dict[str, Any]:
+        def check(value: Any, source: Any = OWN) -> Dict[str, Any]:
             if not isinstance(value, Mapping):
                 raise unexpected(node, value)
+            is_serialized = source is not OWN and type(value) is dict
             items = {}
             for key, item in value.items():
+                item, item_source = field_with_source(item, key, source) if is_serialized else (item, OWN)
                 try:
-                    items[check_key(key)] = check_item(item)
+                    items[check_key(key)] = check_item(item, item_source)
                 except INVALID as error:
                     raise inside(key, error) from None
             return items
@@ -259,22 +270,30 @@ class ValueChecks:
                 defaults[name] = DefaultChecks().of(child)(field["default"])
             return defaults[name]
 
-        def check(value: Any) -> Dict[str, Any]:
-            given = value if type(value) is dict or type(value) is ModelFields else fields_of(value)
-            if given is None:
-                raise unexpected(node, value)
+        def check(value: Any, source: Any = OWN) -> Dict[str, Any]:
+            given = value
+            if type(value) is not dict:
+                given, source = serialized(value)
+                if not isinstance(given, Mapping):
+                    raise unexpected(node, value)
             result = dict(given)
             try:
                 for name, exact, check_field in fields:
                     each = result.get(name, _MISSING)
                     if type(each) is not exact or (exact is int and each.bit_length() > 31):
-                        result[name] = default(name) if each is _MISSING else check_field(each)
+                        if each is _MISSING:
+                            result[name] = default(name)
+                        elif source is OWN:
+                            result[name] = check_field(each, OWN)
+                        else:
+                            each, field_source = field_with_source(each, name, source)
+                            result[name] = check_field(each, field_source)
             except INVALID as error:
                 raise inside(name, error) from None
             if len(result) > len(fields):
                 # The schema need not store what the model derives.
                 for key in given:
-                    if key not in definitions and key not in getattr(given, "derived", ()):
+                    if key not in definitions and key not in derived_fields(source):
                         raise FieldError(f"{node.name} has no such field", key)
             return result
 
@@ -295,7 +314,7 @@ class ValueChecks:
         if [(each.kind, each.logical) for each, _ in branches.not_null] == [("string", None)]:
             labels[str] = "string"
 
-        def check(value: Any) -> Tuple[str, Any]:
+        def check(value: Any, source: Any = OWN) -> Tuple[str, Any]:
             if type(value) in labels:
                 return labels[type(value)], value
             if type(value) is Branch:
@@ -303,19 +322,22 @@ class ValueChecks:
                     raise FieldError(f"the union has no branch {value.name}")
                 branch, value = _only_fit(branches.fits(branches.named(value.name), value.value))
             else:
-                branch, value = self._choose(branches, value)
+                branch, value = self._choose(branches, value, source)
             return branch.label, value
 
         return check
 
-    def _choose(self, branches: UnionBranches, value: Any) -> Fit:
+    def _choose(self, branches: UnionBranches, value: Any, source: Any) -> Fit:
         if type(value) is tuple and len(value) == 2 and isinstance(value[0], str) and branches.named(value[0]):
-            return _only_fit(branches.fits(branches.named(value[0]), value[1]))
-        value = serialized(value)
-        if type(value) in _NAMED_VALUES:
-            return _only_fit(branches.fits(branches.named(value.name) or self._unclaimed(branches, value.name), value))
+            _, (inner, source) = zip(value, item_sources(value, source))
+            return _only_fit(branches.fits(branches.named(value[0]), inner, source))
+        value, source = serialized(value, source)
+        own_name = value.name if type(value) in _NAMED_VALUES else None
+        name = source_name(source) if type(value) is dict else own_name
+        if name is not None:
+            return _only_fit(branches.fits(branches.named(name) or self._unclaimed(branches, name), value, source))
         named = branches.named(type(value).__name__) if isinstance(value, enum.Enum) else []
-        return branches.first_fit(named or branches.not_null, value)
+        return branches.first_fit(named or branches.not_null, value, source)
 
     def _unclaimed(self, branches: UnionBranches, name: str) -> List[Option]:
         """Return the branches for a class without one of its name. Readers would take the others for another class."""
@@ -349,7 +371,7 @@ class DefaultChecks(ValueChecks):
 
     def _real(self, node: AvroType) -> Check:
         check = super()._real(node)
-        return lambda value: check(float(value) if value in ("NaN", "Infinity", "-Infinity") else value)
+        return lambda value, source=OWN: check(float(value) if value in ("NaN", "Infinity", "-Infinity") else value)
 
     def _ordered(self, branches: List[AvroType]) -> List[AvroType]:
         return branches
