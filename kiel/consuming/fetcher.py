@@ -205,7 +205,8 @@ class Fetcher(object):
 
     def may_deliver(self, tp):
         """Whether the (topic, partition) is neither paused by the application nor withheld by the consumer group."""
-        return not (tp in self._gate.withheld or tp in self.paused)
+        withheld = self._gate.withheld
+        return not ((withheld and tp in withheld) or self.paused.covers(tp))
 
     @property
     def topics_with_news(self):
@@ -463,10 +464,15 @@ class PausedPartitions(object):
         # The paused partitions of other topics, and the resumed partitions of those in `_topics`
         self._exceptions = {}  # type: Dict[str, Set[int]]
 
-    def __contains__(self, tp):
+    def covers(self, tp):
         # type: (TP) -> bool
+        """Whether the partition is paused. ``process()`` asks for every record, and ``in`` is a slower call."""
         topic, partition = tp
-        return (topic in self._topics) != (partition in self._exceptions.get(topic, ()))
+        if topic in self._exceptions and partition in self._exceptions[topic]:
+            return topic not in self._topics
+        return topic in self._topics
+
+    __contains__ = covers
 
     def pause(self, topic, partitions):
         # type: (str, Optional[Collection[int]]) -> None

@@ -92,6 +92,7 @@ class BrokerMember(Member):
         self._client = group.client
         self._tasks = group.tasks
         self.machine = machine
+        self.is_session_valid = machine.is_session_valid  # type: ignore[method-assign]
         self._session_timeout_ms = int(round(1000 * machine.settings.session_timeout))
         # The timeout for a request that the coordinator answers immediately
         self._response_timeout_ms = min(
@@ -145,11 +146,6 @@ class BrokerMember(Member):
     def in_doubt(self):  # type: ignore[override]
         # type: () -> FrozenSet[TP]
         return self.machine.owned if self.machine.is_in_doubt else frozenset()
-
-    @property
-    def is_session_valid(self):  # type: ignore[override]
-        # type: () -> bool
-        return self.machine.is_session_valid(clock.now())
 
     @property
     def is_assigned(self):  # type: ignore[override]

@@ -20,7 +20,6 @@ class Member(object):
     - ``commit_generation``: the CommitGeneration for commits; None while commits are not allowed
     - ``withheld``: assigned partitions whose delivery is suspended
     - ``in_doubt``: withheld partitions that may have been reassigned without notice
-    - ``is_session_valid``: false as soon as the session may have expired, even before the member's timer notices
     - ``is_assigned``: whether the assignment is known
     - ``is_current``: whether that assignment was made for the current subscription
     - ``is_rebalancing``: whether it is a healthy member that waits for its next assignment
@@ -36,10 +35,15 @@ class Member(object):
     commit_generation = None  # type: Optional[CommitGeneration]
     withheld = in_doubt = frozenset()  # type: TPs
     is_assigned = is_rebalancing = awaits_application = has_epochs = False
-    is_session_valid = is_current = True
+    is_current = True
 
     # One attempt to find the coordinator. A GroupContext replaces it, to include an override of that step.
     look_up = staticmethod(coordinator.find)  # type: Any
+
+    def is_session_valid(self, now):
+        # type: (float) -> bool
+        """Return False as soon as the session may have expired, even before the member's timer notices."""
+        return True
 
     def set_coordinator(self, broker_id):
         # type: (Optional[int]) -> bool

@@ -1,6 +1,7 @@
 """Cumulative latency histograms for ``metrics()``."""
 
 import bisect
+import collections
 
 from kiel.exc import error_name
 
@@ -28,7 +29,8 @@ class Histogram(object):
 
     def add(self, seconds):
         # type: (float) -> None
-        self.counts[bisect.bisect_left(BOUNDS, seconds)] += 1
+        # Most durations fall in the first bucket, and the search costs more than the rest of this method.
+        self.counts[bisect.bisect_left(BOUNDS, seconds) if seconds > BOUNDS[0] else 0] += 1
         self.seconds += seconds
 
     def snapshot(self):
@@ -51,19 +53,16 @@ class LatencyHistograms(object):
     def __init__(self):
         # type: () -> None
         self.listeners = []  # type: List[Callable[[str, Any, Optional[str], float], None]]
-        self._found = {}  # type: Dict[Tuple[str, Hashable, Optional[str]], Histogram]
+        self._found = collections.defaultdict(Histogram)  # type: Dict[Tuple[str, Hashable, Optional[str]], Histogram]
 
     def add(self, what, which, seconds, error=None):
         # type: (str, Hashable, float, Optional[BaseException]) -> None
         """Record a duration. `what` is REQUEST, HANDLER or COMMIT, and `which` is its key."""
         name = None if error is None else error_name(error)
-        histogram = self._found.get((what, which, name))
-        if histogram is None:
-            histogram = Histogram()
-            self._found[what, which, name] = histogram
-        histogram.add(seconds)
-        for listener in self.listeners:
-            listener(what, which, name, seconds)
+        self._found[what, which, name].add(seconds)
+        if self.listeners:
+            for listener in self.listeners:
+                listener(what, which, name, seconds)
 
     def successes(self, what):
         # type: (str) -> int

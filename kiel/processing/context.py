@@ -8,7 +8,7 @@ import dataclasses
 import operator
 from typing import TYPE_CHECKING, Any, Callable, Dict, Hashable, List, Optional
 
-from kiel import futures
+from kiel import clock, futures
 from kiel.consuming.deserializer_holds import DeserializerHolds
 from kiel.metrics.latency_histograms import LatencyHistograms
 from kiel.processing.buffer_usage import BufferUsage
@@ -168,10 +168,10 @@ class GroupProcessingContext(ProcessingContext):
         """A consumer group's partition must also be assigned and not paused, and the member's session valid."""
         group = self.group
         return (
-            super().is_open(source)
+            ProcessingContext.is_open(self, source)  # super() would cost as much as the call
             and source in group.ownership.tps
             and group.assignment.fetcher.may_deliver(source)
-            and group.member.is_session_valid
+            and group.member.is_session_valid(clock.now())
         )
 
     def is_owned(self, tp: TP) -> bool:
@@ -182,4 +182,4 @@ class GroupProcessingContext(ProcessingContext):
     def weights(self, records: List[Record]) -> List[float]:
         """Return the buffer space that each record takes: 1, plus its share of `prefetch_bytes`."""
         per_byte = self.capacity / int(self.consumer.prefetch_bytes)
-        return [1.0 + size * per_byte for size in map(content_size, records)]
+        return [1.0 + per_byte * size for size in map(content_size, records)]

@@ -44,7 +44,7 @@ class Deserialization:
             if hold is not None and hold.is_blocking and hold.task not in tasks:
                 self._tracker.cancelled(self._remove_rest(tasks, index))
                 continue
-            values, obstacle = deserialize(self._function, [raw.value if is_plain else raw], float, 0.0)  # no clock
+            values, obstacle = deserialize(self._function, (raw.value if is_plain else raw,), float, 0.0)  # no clock
             if obstacle is not None:
                 return obstacle
             if hold is not None:

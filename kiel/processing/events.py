@@ -92,10 +92,8 @@ class EventReporter:
 
     def time(self, tasks: List[Task], seconds: float, error: Optional[BaseException]) -> None:
         """Record one handler call's duration. A batch from several topics counts under the topic ""."""
-        topic = tasks[0].record.topic
-        if len(tasks) > 1 and any(task.record.topic != topic for task in tasks):
-            topic = ""
-        self._durations.add(HANDLER, topic, seconds, error)
+        is_mixed = len(tasks) > 1 and len({task.record.topic for task in tasks}) > 1
+        self._durations.add(HANDLER, "" if is_mixed else tasks[0].record.topic, seconds, error)
 
     def emit(
         self,

@@ -27,11 +27,10 @@ from typing import (
 
 from kiel import clock, escaping, futures
 from kiel.exc import DeserializationError, HandlerTimeoutError, KielError
-from kiel.processing import events
+from kiel.processing import current_attempt, events
 from kiel.processing.call_pacing import SLICE_SECONDS, HandlerRateLimiter, TimeSlices
 from kiel.processing.callback_results import RefusedResultError, is_work, resolve
 from kiel.processing.context import ProcessingContext
-from kiel.processing.current_attempt import CURRENT_TASKS
 from kiel.processing.deserialization import Deserialization
 from kiel.processing.output_records import NotSentError, has_messages
 from kiel.processing.partition_state import Task
@@ -50,16 +49,13 @@ CANCELLED_SECONDS = 1.0
 
 
 class Job:
-    """One handler call. Most calls keep the defaults below, so they are not set for each one."""
+    """One handler call. Most calls never read the defaults below, so they are not set for each one."""
 
     handling: asyncio.Future[None]
     has_returned = False  # the handler's result is being produced
     is_cancelled = False  # kiel has cancelled it for a rebalance or shutdown
     is_paced = False  # it has reached the rate limiter
-    is_refused = False  # the gate closed before the handler could be called
-    timeout: Optional[HandlerTimeoutError] = None  # set once it has exceeded the timeout
     is_stuck = False  # it has ignored the timeout's cancellation, and the timeout has been reported
-    span: Any = None
     submitted: Optional[concurrent.futures.Future[Any]] = None  # its Future in the executor
     thread = 0  # the identifier of the executor's thread
 
@@ -68,6 +64,9 @@ class Job:
         self.since = now
         self.has_begun = False
         self.is_called = False  # the handler has been called, and the timeout runs from `since`
+        self.is_refused = False  # the gate closed before the handler could be called
+        self.timeout: Optional[HandlerTimeoutError] = None  # set once it has exceeded the timeout
+        self.span: Any = None
 
     @property
     def holds_thread(self) -> bool:
@@ -138,7 +137,7 @@ class HandlerCalls:
         for tasks in calls:
             job = Job(tasks, now)
             self._active[job] = None
-            job.handling = create_task(self._handle(job, is_traced), name="handler")
+            job.handling = create_task(self._handle(job, is_traced))
 
     async def _handle(self, job: Job, is_traced: bool) -> None:
         job.has_begun = True
@@ -164,7 +163,7 @@ class HandlerCalls:
                     now = clock.now()
                 if is_traced:
                     job.span = await self._spans.begin([task.record for task in tasks])
-                CURRENT_TASKS.set(tasks)
+                current_attempt.CURRENT_TASKS.set(tasks)
                 argument = records if self._takes_batches else records[0]
                 if self._executor is None:
                     result = self._call(job, argument, now)
@@ -211,7 +210,8 @@ class HandlerCalls:
             self._tracker.called(job.tasks)
         job.since = now
         job.is_called = True
-        return self._handler(argument)
+        handler = self._handler  # A direct call would first look for a method of that name.
+        return handler(argument)
 
     async def _submit(self, job: Job, argument: Union[Record, List[Record]]) -> Any:
         """Return the handler's result from the executor."""
@@ -283,7 +283,8 @@ class HandlerCalls:
         if not job.tasks:
             return
         if error is None:
-            self._succeeded(job.tasks, clock.now() - job.since)
+            succeeded = self._succeeded  # as for the handler in `_call`
+            succeeded(job.tasks, clock.now() - job.since)
         else:
             if job.holds_thread:
                 self._abandoned.append(job)
@@ -297,7 +298,7 @@ class HandlerCalls:
     @property
     def is_caller(self) -> bool:
         """Whether a running handler is calling. One in a thread can reach the event loop only through another task."""
-        tasks = CURRENT_TASKS.get(None)
+        tasks = current_attempt.CURRENT_TASKS.get(None)
         jobs = [job for job in self._active if job.tasks is tasks]
         current = asyncio.current_task()
         # An eager task calls the handler before `start` has stored it.
@@ -400,10 +401,13 @@ async def wait_for_cancelled(handling: List[asyncio.Future[None]]) -> None:
 
 
 def _task_starter(loop: asyncio.AbstractEventLoop) -> Callable[..., asyncio.Future[None]]:
-    """An eager task saves an event-loop callback per call, but would bypass the application's task factory."""
-    if sys.version_info >= (3, 12) and loop.get_task_factory() is None:
-        return partial(asyncio.Task, loop=loop, eager_start=True)
-    return loop.create_task
+    """Creating the task directly is cheaper, but would bypass the application's task factory."""
+    if loop.get_task_factory() is not None:
+        return partial(loop.create_task, name="handler")
+    if sys.version_info >= (3, 12):
+        # An eager task saves an event-loop callback per call.
+        return partial(asyncio.Task, loop=loop, name="handler", eager_start=True)
+    return partial(asyncio.Task, loop=loop, name="handler")
 
 
 def _executor_error(reason: str) -> RefusedResultError:

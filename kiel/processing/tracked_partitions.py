@@ -56,7 +56,7 @@ class TrackedPartitions:
         self._partitions: Dict[TP, PartitionState] = {}
         self._queues: Dict[TP, KeyQueues] = {}
         # Partitions that may have changed since their last commit
-        self._dirty: Dict[PartitionState, None] = collections.OrderedDict()
+        self._dirty: Dict[PartitionState, None] = {}
         self.limit_metadata(max_characters)
 
     def limit_metadata(self, max_characters: int) -> None:
@@ -98,7 +98,8 @@ class TrackedPartitions:
 
     def may_start(self, task: Task) -> bool:
         """Whether the record's handler may be called now. An executor's thread may ask."""
-        return not task.partition.is_closing and self.is_open(task.partition.source)
+        partition, is_open = task.partition, self.is_open
+        return not partition.is_closing and is_open(partition.source)
 
     def _withhold(self, partition: PartitionState) -> None:
         if partition.announced is not None:
