@@ -37,6 +37,7 @@ FROZEN = "frozen"  # the process
 REMOVED = "removed from its group"  # the process
 DISTURBED = "disturbed"  # the process: it crashed, froze, stalled, was removed or had too little time to close
 OUTAGE = "outage"  # the handlers' dependency
+CLOCK_STEP = "clock step"  # the seconds by which the wall clock was set
 STALLED = "stalled"  # the deserializer
 PAUSED = "paused"  # the process, which has paused its input
 ENCOUNTER = "encounter"  # a process() member, and what it met; see checks/processing_pairs.py
@@ -122,7 +123,8 @@ class HandlerCall:
     `is_breaker_open` is the circuit breaker's state when the call began. `has_outage_error` means that it failed with
     one of the ``outage_errors``, and `is_permanent` with a ``dont_retry`` error. `outage` is the kind of outage during
     which it began. `is_assigned` and `is_paused` are what the application then knew of its records' partitions, and
-    `silent_seconds` is the time since the coordinator had last heard from the process.
+    `silent_seconds` is the time since the coordinator had last heard from the process. The handler ran until
+    `stopped_at`, even if it was cancelled, and may have asked for `retry_after_ms`.
     """
 
     process: str
@@ -140,6 +142,8 @@ class HandlerCall:
     is_assigned: bool = True
     is_paused: bool = False
     silent_seconds: float = 0.0
+    stopped_at: float = 0.0
+    retry_after_ms: int = 0
 
 
 @dataclasses.dataclass

@@ -4,6 +4,7 @@ import subprocess
 
 import kiel
 from tests.simulation.command import ROOT
+from tests.simulation.settings import choose
 
 # Add each seed that fails in a soak run, once its cause is fixed.
 ONCE_FAILED = """
@@ -12,7 +13,13 @@ ONCE_FAILED = """
     42225 42779 43881 44755 44942 47966 48128 48239 51373 52448 87756 93646
     100174 101369 101826 102302 102516 103720 103828 103986 104191 104476 104996 105572 107872 109244
 """
-QUICK_SEEDS = (*range(1, 421), *map(int, ONCE_FAILED.split()))
+# A seed of these workloads takes little time, so they get more: {workload: the end of its range of seeds}.
+_LONGER_RANGES = {"table": 1000, "transactions": 560, "produce": 560}
+QUICK_SEEDS = (
+    *range(1, 421),
+    *(seed for seed in range(421, 1000) if seed < _LONGER_RANGES.get(choose(seed).workload, 0)),
+    *map(int, ONCE_FAILED.split()),
+)
 SOAK_SEED_COUNT = 10000
 
 

@@ -300,7 +300,7 @@ def handlers_start_behind_an_open_gate(history):
             yield Violation("record handled without a session", text)
 
 
-def _consecutive_calls(history):
+def consecutive_calls(history):
     """Yield (job id, call, the next call with that job) where both belong to the same assignment of a process."""
     last = {}
     for call in history.calls:
@@ -321,7 +321,7 @@ def permanent_errors_are_not_retried(history):
     may_return = any(call.options["transactional_id"] or call.options.get("retry_later_ms") for call in history.calls)
     if any(call.is_permanent for call in history.calls):
         yield APPLIED
-    for job_id, before, call in _consecutive_calls(history):
+    for job_id, before, call in consecutive_calls(history):
         if before.is_permanent and len(before.record_ids) == 1:
             period = history.jobs[job_id].produced_at, call.began_at
             if not (may_return and is_disturbed(history, call.process, *period)):
@@ -338,7 +338,7 @@ def outages_keep_batches_together(history):
     for call in history.calls:
         for job_id in call.record_ids:
             first.setdefault(job_id, call)
-    for job_id, before, call in _consecutive_calls(history):
+    for job_id, before, call in consecutive_calls(history):
         is_new = len(before.record_ids) > 1 and all(first[each] is before for each in before.record_ids)
         is_limited = call.options["circuit_breaker_threshold"] or call.options["max_records_per_second"]
         if is_new and before.has_outage_error and job_id == before.record_ids[0] and not is_limited:

@@ -120,6 +120,7 @@ WORKLOADS = {
         (groups.INPUT,),
         excluded_faults=(*_LOG_REPLACEMENTS, "message_size_limit"),
         favoured_faults=processing.FAVOURED_FAULTS,
+        extra_faults=processing.EXTRA_FAULTS,
         is_varied=True,
         fixed_settings=processing.FIXED_SETTINGS,
     ),
@@ -129,6 +130,8 @@ WORKLOADS = {
         (groups.INPUT,),
         excluded_faults=(*_LOG_REPLACEMENTS, "message_size_limit"),
         fault_seconds=(1, 5),
+        is_varied=True,
+        fixed_settings=processing.FIXED_SETTINGS,
     ),
     "share": Workload(
         share_groups.run, 12, share_groups.TOPICS, ("4",), share_groups.EXCLUDED_FAULTS, ("freeze",), is_varied=True

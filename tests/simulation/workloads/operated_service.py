@@ -28,14 +28,21 @@ class OperatedService(Operation):
     ``errors`` are those that process() has raised while ``expects_errors``.
     """
 
+    # The steps that need retry topics, transactions or a pattern subscription
+    RETRY_TOPIC_STEPS = ()
+    TRANSACTION_STEPS = ()
+    PATTERN_STEPS = ()
+
     def __init__(self, world):
         super().__init__(world)
         pick = self.random.choice
-        self.is_transactional = pick([False, True])
+        self.choose_steps()
+        needs_retry_topic = self._has_any(self.RETRY_TOPIC_STEPS)
+        self.is_transactional = pick([False, False, False, False, True]) or self._has_any(self.TRANSACTION_STEPS)
         self.is_traced = pick([False, False, False, True])
-        self.has_pattern = pick([False, False, True])
+        self.has_pattern = pick([False, False, False, False, True]) or self._has_any(self.PATTERN_STEPS)
         self.options = dict(
-            ordering=pick(["key"] * 4 + ["partition", "unordered"]),
+            ordering=pick(["key"] * 4 + ["unordered"] + ["partition"] * 4 * (not needs_retry_topic)),
             concurrency=pick([3, 100, 100]),
             batch_size=pick([None, None, 4]),
             batch_wait_ms=pick([0, 20, 100]),
@@ -48,7 +55,7 @@ class OperatedService(Operation):
             dead_letter_topic=pick([None, None, "{topic}.DLT", "input-failures"]),
         )
         if self.options["ordering"] != "partition":
-            self.options["retry_later_ms"] = pick([(), *[(RETRY_DELAY_MS,)] * 3])
+            self.options["retry_later_ms"] = (RETRY_DELAY_MS,) if pick([False, True]) or needs_retry_topic else ()
         self.settings = dict(pick([{}, SMALL_BUFFER]), auto_commit_interval_ms=pick([100, 100, 700]))
         if self.is_transactional:
             # process() must read only committed input anyway.
@@ -63,6 +70,9 @@ class OperatedService(Operation):
         self._may_process = asyncio.Lock()
         self._handler_style = pick(["coroutine", "coroutine", "list"])
         self._hanging_since = {}
+
+    def _has_any(self, steps):
+        return not set(steps).isdisjoint(self.steps)
 
     # Topics
 

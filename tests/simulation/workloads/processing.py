@@ -6,18 +6,22 @@ import functools
 import itertools
 
 import kiel
+from kiel.protocol import records
 from kiel.web import health
-from tests.simulation import situations
+from tests.simulation import knobs, situations
 from tests.simulation.checks import processing_pairs as pairs
 from tests.simulation.checks.exemptions import faults_during
 from tests.simulation.cluster import read_entries
+from tests.simulation.faults import moments
 from tests.simulation.faults.producing import rejected_offsets
 from tests.simulation.faults.scope import overridden
 from tests.simulation.history import (
     ACKNOWLEDGED,
+    CLOCK_STEP,
     COMMITTED,
     DISTURBED,
     ENCOUNTER,
+    FAILED,
     OUTAGE,
     PAUSED,
     STALLED,
@@ -29,7 +33,7 @@ from tests.simulation.history import (
     record_value,
 )
 from tests.simulation.process import supervise
-from tests.simulation.request_trace import RequestTrace
+from tests.simulation.request_trace import TRANSACTION_APIS, RequestTrace
 from tests.simulation.workloads.groups import GROUP, INPUT, OUTPUT, connect_consumer
 from tests.simulation.workloads.processing_handlers import (
     CRASHING,
@@ -56,11 +60,14 @@ BACKLOG_RECORDS = 50
 # A poison pill crashes up to six members in a row, and the checks expect a fetch to return a single record at once.
 FIXED_SETTINGS = ("session_timeout_ms", "min_bytes")
 FAVOURED_FAULTS = ("eviction_in_commit", "freeze")
+EXTRA_FAULTS = ("held_request", "lost_requests", "coordinator_error", "unconfirmed_commit", "member_removal")
+HEADERS = ([], [], [("tag", b"a"), ("empty", None), ("tag", b"b")])
 # process() must not change these.
 CONSUMER_SETTINGS = ("autocommit", "auto_commit_interval_ms", "max_bytes", "max_wait_time", "prefetch_bytes")
 # The requests that renew a session
 GROUP_APIS = ("heartbeat", "join_group", "sync_group", "consumer_group_heartbeat")
 
+INTERRUPTED = situations.declare("process() was cancelled or closed while it waited for a write or a commit")
 DEAD_LETTER_REFUSED = situations.declare("process() ended because a dead letter was too large")
 
 
@@ -87,6 +94,9 @@ class Service:
         # {member: the arguments of its latest process() call}
         self._options = {}
         self._should_pause = False
+        self._consumer_settings = dict(
+            max_wait_time=500, auto_commit_interval_ms=100, max_poll_interval_ms=random.choice([10000, 60000, 60000])
+        )
         self._members = []
         self._retired = set()
         self._late_members = []
@@ -99,6 +109,7 @@ class Service:
         random = self._random
         faults = [self._outage, self._outage, self._deploy, self._clock_step, self._deserializer_stall, self._pause]
         chosen = random.sample(faults, random.randint(1, len(faults))) + [self._abort] * self._is_transactional
+        chosen += [self._interrupt] * (random.random() < 0.7)
         delays = [0] + [random.uniform(0, self._world.faults_end_at) for _ in range(random.choice([0, 0, 1, 2]))]
         return [
             self._feed(),
@@ -111,8 +122,9 @@ class Service:
         RequestTrace(world, GROUP).start()
         world.cluster.state.ensure_topic(OUTPUT, 2)
         world.cluster.on_response.append(self._note_group_request)
-        await asyncio.gather(*self._work())
-        await asyncio.gather(*self._late_members)
+        with knobs.lowered(self._history, world.random("knobs")):
+            await asyncio.gather(*self._work())
+            await asyncio.gather(*self._late_members)
         self._history.dead_letters = self._dead_letters()
         self._history.written = [
             Log(topic, partition, read_entries(world.cluster.state.log(topic, partition)))
@@ -147,7 +159,31 @@ class Service:
                 self._append_ignored()
 
     async def _abort(self, random):
+        for _ in range(random.choice([0, 3])):
+            self._append(self._keys[0])
         await rejected_offsets(self._world, random)
+        if random.random() < 0.5:
+            # The aborted records wait for the next transaction.
+            await self._stop_at(random, ("end_txn", "init_producer_id"))
+
+    async def _interrupt(self, random):
+        for _ in range(random.randint(1, 3)):
+            for _ in range(3):
+                self._append(random.choice(self._keys), random.choice([*self._kinds[-2:], HEALTHY]))
+            await self._stop_at(random, random.choice([("produce",), ("produce", "offset_commit", *TRANSACTION_APIS)]))
+
+    async def _stop_at(self, random, apis):
+        """Close a member, or make it call process() anew, when it has sent one of these requests."""
+        moment = await moments.aim(self._world, random, apis)
+        for member in self._members if moment else ():
+            process = member.process
+            if process is moment.process and member.running and not process.is_frozen:
+                self._history.reach(INTERRUPTED)
+                if random.random() < 0.3:
+                    process.close(10000)
+                else:
+                    self._history.mark(DISTURBED, process.name)
+                    process.cancel(member.running)
 
     async def _deploy(self, random):
         for process in self._world.processes:
@@ -157,6 +193,7 @@ class Service:
     async def _clock_step(self, random):
         step = random.choice([-CLOCK_STEP_SECONDS, CLOCK_STEP_SECONDS])
         self._history.log("fault", f"the wall clock steps by {step} s")
+        self._history.mark(CLOCK_STEP, step)
         self._world.network.loop.wall_clock_offset += step
 
     @contextlib.contextmanager
@@ -196,7 +233,11 @@ class Service:
             "feed", INPUT, partition=partition, outcome=ACKNOWLEDGED, finished_at=world.now()
         )
         self._history.jobs[record.id] = Job(record.id, partition, key, kind, world.now(), is_prompt)
-        offset = world.cluster.append(INPUT, partition, [record_value(record, bytes(100))], key=key)
+        headers = HEADERS[record.id % len(HEADERS)]
+        builder = records.BatchBuilder()
+        builder.append(world.cluster.state.timers.timestamp(), key, record_value(record, bytes(100)), headers)
+        offset = world.cluster.state.write(INPUT, partition, builder.build())
+        self._handlers.inputs[record.id] = INPUT, partition, offset, key, headers
         self._history.log("feed", f"{kind} {record} with key {key} at {INPUT}[{partition}] offset {offset}")
 
     def _append_ignored(self):
@@ -213,7 +254,7 @@ class Service:
                 self._append(random.choice(self._keys), random.choice(self._kinds))
             await world.sleep(random.expovariate(8 / world.faults_end_at))
         if await self._catch_up(CATCH_UP_SECONDS):
-            if FLAKY in self._kinds and self._is_group_stable():
+            if self._is_group_stable():
                 await self._feed_busy_key()
                 await self._catch_up(20)
             if all(each["ordering"] != "partition" for each in self._options.values()):
@@ -310,6 +351,7 @@ class Service:
             max_records_per_second=pick([None, None, 40]),
             transactional_id=name if self._is_transactional else None,
             serializer=bytes if self._is_transactional else None,
+            key_serializer=bytes if self._is_transactional else None,
             timeout_ms=300000,
             dont_retry=(),
             on_failure="dead-letter",
@@ -320,24 +362,28 @@ class Service:
             is_on_event_async=False,
         )
 
+    def _drain_seconds(self):
+        """With the short max_poll_interval_ms, the final commit leaves the handlers little or no time."""
+        is_short = self._consumer_settings["max_poll_interval_ms"] <= 10000 and self._is_transactional
+        return 0 if is_short else self._world.settings.consumer["rebalance_drain_ms"] / 1000
+
     async def _main(self, name, process):
         if name in self._retired:
             return
         options = self._choose_options(name, process.random.choice)
         process.log(f"starts with {dict(options, executor=bool(options['executor']))}")
         has_small_buffer = process.random.random() < 1 / 3
-        self._options[name] = dict(options, has_small_buffer=has_small_buffer)
+        self._options[name] = dict(options, has_small_buffer=has_small_buffer, drain_seconds=self._drain_seconds())
         member = Member(process, self._options[name])
         member.consumer = await connect_consumer(
             process,
             [INPUT],
             deserializer=self._deserialize,
-            max_wait_time=500,
-            auto_commit_interval_ms=100,
             prefetch_bytes=SMALL_BUFFER_BYTES if has_small_buffer else 2**24,
             max_bytes=2**11,
             pre_rebalance_callback=functools.partial(self._revoked, member),
             post_rebalance_callback=functools.partial(self._assigned, member),
+            **self._consumer_settings,
         )
         self._members.append(member)
         process.stopping.add_done_callback(lambda _: self._note_if_pending(member, pairs.CLOSE))
@@ -356,7 +402,7 @@ class Service:
             self._members.remove(member)
 
     async def _process_records(self, member, options):
-        """Run process() until it ends. Return whether to call it again, after on_failure="raise" has ended it."""
+        """Run process() until it ends. Return whether to call it again, after a cancellation or a record's error."""
         process = member.process
         consumer = member.consumer
         settings = [getattr(consumer, each) for each in CONSUMER_SETTINGS]
@@ -365,6 +411,7 @@ class Service:
         if options["on_failure"] == "callback":
             arguments["on_failure"] = lambda record, error: asyncio.sleep(0.01)
         running = consumer.process(functools.partial(self._handlers.handle, member), **arguments)
+        member.running = running
         while not (running.done() or self._finished.is_set() or process.stopping.done()):
             await asyncio.wait([running, process.stopping], timeout=1, return_when=asyncio.FIRST_COMPLETED)
             self._probe_liveness(process, consumer)
@@ -376,13 +423,15 @@ class Service:
         if not (running.done() or process.stopping.done()):
             await consumer.close()
         await asyncio.wait([running])
+        if running.cancelled():
+            return not (process.stopping.done() or consumer.closing)
         if options["on_failure"] != "raise" or not self._is_record_error(running.exception()):
             return await running
         self._history.mark(ENCOUNTER, (process.name, pairs.RAISED))
         if self._is_transactional:
             # The end of process() cancels the calls whose output is still in flight.
             self._history.mark(DISTURBED, process.name)
-        failed = [call for call in self._history.calls if call.process == process.name and call.outcome != SUCCEEDED]
+        failed = [call for call in self._history.calls if call.process == process.name and call.outcome == FAILED]
         self._handlers.repaired.update(each for call in failed for each in call.record_ids)
         await asyncio.sleep(0.1)
         return not (process.stopping.done() or consumer.closing)

@@ -5,6 +5,7 @@ import collections
 import concurrent.futures
 import contextvars
 import functools
+import math
 import time
 
 import kiel
@@ -88,6 +89,7 @@ class Member:
         self.partitions = set()
         self.pause = None
         self.events = set()
+        self.running = None
 
 
 class Handlers:
@@ -102,6 +104,8 @@ class Handlers:
         # The jobs that have ended process() with on_failure="raise", after which an operator repairs them
         self.repaired = set()
         self.heard_at = {}
+        # {job id: its topic, partition, offset, key and headers}
+        self.inputs = {}
         self._failures = collections.Counter()
 
     def handle(self, member, argument):
@@ -115,12 +119,16 @@ class Handlers:
             self._history.violate("handler context shared", f"{process.name} at {ids}")
         _is_in_handler.set(True)
         call = HandlerCall(process.name, member.options, member.assignment, ids, kiel.current_attempt().number, now)
+        call.stopped_at = now
         call.is_breaker_open = consumer.health()["processing"]["is_outage"]
         assigned = member.partitions.intersection(consumer.allocation.get(INPUT, ()))
         call.is_assigned = not consumer.closing and assigned.issuperset(record.partition for record in records)
         call.outage = FULL_OUTAGE if self.is_down else PARTIAL_OUTAGE if self.is_shard_down else None
         call.is_paused = member.pause is not None
         call.silent_seconds = now - self.heard_at[process]
+        for record in records:
+            if (record.topic, record.partition, record.offset, record.key, record.headers) != self.inputs[record.value]:
+                self._history.violate("record changed", f"{process.name} got {record}")
         if not process.has_crashed:
             self._history.calls.append(call)
         work = functools.partial(self._run, member, call)
@@ -128,17 +136,22 @@ class Handlers:
 
     async def _run(self, member, call):
         options = member.options
+        call.stopped_at = math.inf
         try:
             await self._work(member, [self._history.jobs[each] for each in call.record_ids])
         except (ConnectionError, ValueError, InvalidJob, kiel.Retry) as error:
             call.has_outage_error = isinstance(error, options["outage_errors"])
             call.is_permanent = isinstance(error, options["dont_retry"])
+            call.retry_after_ms = THROTTLE_MS * isinstance(error, kiel.Retry)
             self._end(member.process, call, FAILED)
             if member.process.random.random() < 0.5:
                 raise LibraryError() from error
             raise
+        finally:
+            call.stopped_at = self._world.now()
         self._end(member.process, call, SUCCEEDED)
-        return [kiel.Message(OUTPUT, b"%d:" % each) for each in call.record_ids] if options["serializer"] else None
+        messages = [kiel.Message(OUTPUT, b"%d:" % each, self._history.jobs[each].key) for each in call.record_ids]
+        return messages if options["serializer"] else None
 
     def _end(self, process, call, outcome):
         if not process.has_crashed:
@@ -163,8 +176,9 @@ class Handlers:
             elif job.kind == INVALID:
                 raise InvalidJob("invalid")
             elif job.kind == HANGING and member.options["timeout_ms"] == TIMEOUT_MS:
+                await asyncio.sleep(0.9 * TIMEOUT_MS / 1000)
                 self.repaired.add(job.id)
-                await asyncio.sleep(2 * TIMEOUT_MS / 1000)
+                await asyncio.sleep(TIMEOUT_MS / 1000)
             elif job.kind == CRASHING and self.crashes:
                 self.crashes -= 1
                 self._history.mark(DISTURBED, process.name)

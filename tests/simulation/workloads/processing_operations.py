@@ -17,8 +17,13 @@ from tests.simulation.workloads.processing_handlers import DependencyDown
 
 DEFAULT_METADATA_BYTES = 4096
 BUSY_KEY_RECORDS = 130
-RETRY_TOPIC_STEPS = ("recover_key", "reset_offsets", "lose_retries", "overflow_retry_topic", "deny_retry_topic")
-TRANSACTION_STEPS = ("filter_output", "interrupt_commit", "refuse_resent_output")
+# {API: a retriable error}
+UNAVAILABLE = dict(
+    offset_commit="COORDINATOR_LOAD_IN_PROGRESS",
+    produce="NOT_ENOUGH_REPLICAS",
+    fetch="KAFKA_STORAGE_ERROR",
+    offset="NOT_LEADER_OR_FOLLOWER",
+)
 READ_APIS = ("fetch", "offset_commit", "txn_offset_commit")
 # process() must refuse each of these, and leave the consumer usable.
 WRONG_OPTIONS = (
@@ -43,15 +48,21 @@ async def run(world):
 
 class ProcessingOperation(OperatedService):
     STEP_COUNT = 5
+    RETRY_TOPIC_STEPS = (
+        "recover_key",
+        "reset_offsets",
+        "lose_retries",
+        "overflow_retry_topic",
+        "deny_retry_topic",
+        "inherit_retries",
+    )
+    TRANSACTION_STEPS = ("filter_output", "interrupt_commit", "refuse_resent_output")
+    PATTERN_STEPS = ("add_topics",)
 
     def __init__(self, world):
         super().__init__(world)
         pick = self.random.choice
         options = self.options
-        excluded = [] if options.get("retry_later_ms") else [*RETRY_TOPIC_STEPS]
-        excluded += [] if self.is_transactional else TRANSACTION_STEPS
-        excluded += [] if self.has_pattern else ["add_topics"]
-        self.choose_steps(excluded)
         if {"add_partition", "add_topics", "recreate_topic"}.intersection(self.steps):
             world.settings.client["metadata_max_age_ms"] = 3000
         if {"hang_handler", "ask_for_backoff"}.intersection(self.steps):
@@ -292,7 +303,7 @@ class ProcessingOperation(OperatedService):
     @step("output was refused when it was resent after an abort")
     async def refuse_resent_output(self):
         with self.aborted_commit() as rejected:
-            self.write(self._some_partition(), [self.new_key()])
+            self.write(self._some_partition(), [self.new_key()] * self.random.choice([1, 4]))
             await rejected.wait()
         if self.random.random() < 0.5:
             with self.failing(["produce"], "INVALID_RECORD", {OUTPUT}):
@@ -304,7 +315,31 @@ class ProcessingOperation(OperatedService):
             self.write_transaction(self._some_partition(), self.random.random() < 0.5)
             await asyncio.sleep(self.random.choice([0, 0.2]))
 
+    @step("a member started while its retry topic was unreadable")
+    async def inherit_retries(self):
+        """It must hold back a key's newer records until it knows that an older one waits."""
+        partition = self._some_partition()
+        key = self.new_key()
+        await self._until_in_retry_topic(self._write_with(self.fail_until_retry_topic, partition, key))
+        await self.until(self.is_source_committed, "the commit")
+        api = self.random.choice(["fetch", "fetch", "offset"])
+        with self.failing([api], UNAVAILABLE[api], {self.retry_topic()}):
+            async with self.stopped():
+                self.write(partition, [key, self.new_key(), key])
+            await asyncio.sleep(self.random.uniform(0.3, 2))
+
     # Steps of the operator
+
+    @step("one partition refused the requests of process() for a while")
+    async def refuse_requests(self):
+        """Nothing changes afterwards, so only a retry can finish the work."""
+        apis = self.random.choice([["offset_commit", "txn_offset_commit"]] * 2 + [["produce"], ["fetch"]])
+        partition = self._some_partition()
+        topics = INPUT, OUTPUT, self.retry_topic(), self.dead_letter_topic()
+        with self.failing(apis, UNAVAILABLE[apis[0]], {(each, partition) for each in topics}):
+            self._write_dead_letter(partition)
+            self.write_to_each_partition(3)
+            await asyncio.sleep(self.random.uniform(0.5, 3))
 
     @step("process() lost the permission to read a retry topic")
     async def deny_retry_topic(self):

@@ -5,15 +5,18 @@ checks/processing_pairs.py computes which pairs have really occurred.
 """
 
 import asyncio
+import contextlib
 import itertools
 
+from tests.simulation.faults import moments
 from tests.simulation.faults.scope import overridden, registered
-from tests.simulation.history import FAULT
+from tests.simulation.history import DISTURBED, FAULT
 from tests.simulation.workloads.groups import INPUT
 from tests.simulation.workloads.processing import CATCH_UP_SECONDS, GROUP_APIS, Service
 from tests.simulation.workloads.processing_handlers import (
     FLAKY,
     HANGING,
+    HEALTHY,
     INVALID,
     POISON,
     SHARD,
@@ -36,6 +39,8 @@ class Tour(Service):
     def __init__(self, world):
         super().__init__(world)
         random = world.random("tour")
+        # No choice that depends on timing uses this, so a change to a client keeps each seed's options and events.
+        self._plan = random
         self._handlers.crashes = 0
         self._kinds = []
         self._is_transactional = random.random() < 0.5 and world.settings.kafka != "2.4"
@@ -44,19 +49,27 @@ class Tour(Service):
             retry_topic=random.choice([None] + ["retry.{topic}.{delay}.of.{group}"] * 3),
             dead_letter_topic=random.choice([None] + ["dlq.{topic}"] * 3),
         )
+        self._consumer_settings.update(
+            max_wait_time=random.choice([500, 1000, 1000]), auto_commit_interval_ms=random.choice([10, 100, 100, 300])
+        )
+        if world.settings.topics[INPUT] == 1 and random.random() < 0.6:
+            # With one partition and ordering="partition", every outage is a full one.
+            world.settings.topics[INPUT] = 1 + world.cluster.add_partition(INPUT)
         self._round = {}
         self._numbers = itertools.count()
         self._on_failures = random.sample(ON_FAILURE, len(ON_FAILURE))
+        self._orderings = random.sample(ORDERINGS, len(ORDERINGS))
         self._next_round()
 
     def _next_round(self):
-        pick = self._random.choice
-        ordering = pick(ORDERINGS)
+        pick = self._plan.choice
+        self._orderings.append(self._orderings.pop(0))
+        ordering = self._orderings[0]
         threshold = pick([None, 2, 2])
         self._on_failures.append(self._on_failures.pop(0))
         self._round = dict(
             ordering=ordering,
-            concurrency=pick([1, 100]),
+            concurrency=pick([1, 2, 100]),
             timeout_ms=pick([TIMEOUT_MS, TIMEOUT_MS, 300000]),
             max_attempts=pick([1, 2, 2]),
             dont_retry=pick([(), InvalidJob, InvalidJob]),
@@ -81,18 +94,18 @@ class Tour(Service):
         """Each member meets failures, a full outage, close(), and its part of the other events."""
         events = [self._busy_key, self._paused, self._expiry, self._partial_outage, self._revocation]
         for _ in ON_FAILURE:
-            steps = [self._failures, self._full_outage, *self._random.sample(events, 2)]
-            steps += [self._partial_outage] * (self._random.random() < 0.2)
-            self._random.shuffle(steps)
+            steps = [self._failures, self._full_outage, *self._plan.sample(events, 2)]
+            steps += [self._partial_outage] * (self._plan.random() < 0.3)
+            self._plan.shuffle(steps)
             # A second member would take the records of later steps.
             for step in sorted(steps, key=lambda each: each == self._revocation):
                 if not await self._catch_up(CATCH_UP_SECONDS, 0.25):
                     return self._finished.set()
                 await step()
-            if self._round["on_failure"] == "dead-letter" and self._random.random() < 0.4:
+            if self._round["on_failure"] == "dead-letter" and self._plan.random() < 0.4:
                 await self._dead_letter_limit()
             self._next_round()
-            await self._behind_backlog(self._replace_members)
+            await self._plan.choice([self._behind_backlog, self._behind_backlog, self._in_write])(self._replace_members)
         await self._catch_up(CATCH_UP_SECONDS)
         self._finished.set()
 
@@ -109,12 +122,23 @@ class Tour(Service):
             await asyncio.sleep(0.3)
             await event()
 
+    async def _in_write(self, event):
+        """Run `event` while records are being written to another topic, and newer ones of their keys follow them."""
+        for kind in self._plan.sample([FLAKY, FLAKY, INVALID, HEALTHY], 3):
+            key = b"key %d" % next(self._numbers)
+            for each in kind, HEALTHY:
+                self._append(key, each)
+        for _ in range(self._plan.randint(1, 2)):
+            await moments.aim(self._world, self._random, ("produce",), seconds=0.5)
+        await event()
+        self._append(key)
+
     async def _release_deserializer(self, seconds):
         self._can_deserialize.set()
         await asyncio.sleep(seconds)
 
     async def _failures(self):
-        for kind in self._random.sample([FLAKY, POISON, INVALID, HANGING], 4):
+        for kind in self._plan.sample([FLAKY, POISON, INVALID, HANGING], 4):
             self._append_distinct(1, kind=kind)
             self._append_distinct(1)
         await asyncio.sleep(1)
@@ -151,7 +175,21 @@ class Tour(Service):
                 self._note_expired_sessions()
                 await self._release_deserializer(0.5)
 
-        await self._behind_backlog(cut_off)
+        async def freeze():
+            """The waiting records become ready before the member's timers have told it of the expiry."""
+            members = [each for each in self._members if not (each.process.stopping.done() or each.process.is_frozen)]
+            self._history.log("fault", "the members freeze")
+            with self._history.during(FAULT, "freeze"), contextlib.ExitStack() as stack:
+                for member in members:
+                    stack.enter_context(self._history.during(DISTURBED, member.process.name))
+                    stack.enter_context(overridden(member.process, "is_frozen", True))
+                self._can_deserialize.set()
+                await asyncio.sleep(seconds)
+                self._note_expired_sessions()
+            for member in members:
+                asyncio.get_running_loop().run_postponed(member.process)
+
+        await self._behind_backlog(self._plan.choice([cut_off, cut_off, cut_off, freeze]))
 
     async def _full_outage(self):
         with self._dependency_down():
@@ -162,7 +200,7 @@ class Tour(Service):
     async def _partial_outage(self):
         self._history.log("fault", "a shard of the dependency is down")
         with overridden(self._handlers, "is_shard_down", True):
-            self._append_distinct(2, SHARD)
+            self._append_distinct(1 if self._round["ordering"] == "partition" else 2, SHARD)
             for _ in range(3):
                 self._append_distinct(self._world.settings.topics[INPUT])
                 await asyncio.sleep(0.5)

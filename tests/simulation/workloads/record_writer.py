@@ -98,16 +98,17 @@ class Messages:
     """A collection for produce_many(). It creates each message when that is read, which fixes the record's order.
 
     If it `is_broken`, it raises instead of returning the last message. ``flushed_count`` is the number of messages that
-    had been read when a later flush() returned.
+    had been read when a later flush() returned. Each message takes `seconds` of CPU time.
     """
 
-    def __init__(self, topic, count, create, is_broken, is_sized):
+    def __init__(self, topic, count, create, is_broken, is_sized, seconds):
         self.topic = topic
         self.records = []
         self.is_sized = is_sized
         self.flushed_count = count
         self._is_broken = is_broken
         self._count = count
+        self._seconds = seconds
         self._create = create
 
     def __len__(self):
@@ -117,6 +118,7 @@ class Messages:
         for _ in range(self._count - self._is_broken):
             record, value = self._create()
             self.records.append(record)
+            asyncio.get_running_loop().selector.now += self._seconds
             yield value
         if self._is_broken:
             raise BrokenSource()
@@ -196,7 +198,8 @@ class RecordWriter:
     def produce_many(self, topic, count, is_small=False):
         partition = self._some_partition(topic)
         create = functools.partial(self._create, topic, partition, is_small=is_small)
-        messages = Messages(topic, count, create, self._random.random() < 0.15, self._random.random() < 0.5)
+        seconds = self._random.choice([0, 0.002]) * (count <= 12)
+        messages = Messages(topic, count, create, self._random.random() < 0.15, self._random.random() < 0.5, seconds)
         self._process.log(f"calls produce_many() with {count} records for {topic}")
         iterable = messages if messages.is_sized else iter(messages)
         self._watch(self._target.produce_many(topic, iterable, partition=partition), messages, self._produced_many)

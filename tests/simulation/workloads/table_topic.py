@@ -39,6 +39,8 @@ class TableTopic:
         # {topic id: incarnation}
         self.incarnations = {}
         self._changing = asyncio.Lock()
+        # These are called when a record that a table may hold or wait for is removed.
+        self.on_removal = []
         self.has_grown = False
         self._timestamp = 0
         self._has_hidden_tombstone = False
@@ -58,9 +60,10 @@ class TableTopic:
             (self.write_in_transaction, pick([0, 4]) * (not self.forgets_tombstones)),
             (self.end_transaction, 4),
             (self.compact, pick([0, 2])),
-            (self.recreate, pick([0, 0, 1, 2])),
+            (self.recreate, pick([0, 1, 2])),
             (self.add_partition, pick([0, 2])),
             (self.delete_records, pick([0, 2]) * self._has_retention),
+            (self.expire_backlog, pick([0, 2]) * self._has_retention),
             (self.hide_tombstone, 2 * self.expires_tombstones),
         ]
         self._fill({})
@@ -79,7 +82,7 @@ class TableTopic:
             # The tables read the records first, and no later write hides that their keys have expired.
             await asyncio.sleep(0.5)
             for _ in range(2):
-                await self.delete_records()
+                await self._random.choice([self.delete_records, self.expire_backlog])()
 
     def _fill(self, kept):
         """Give a new topic its first records. `kept` are values that it shares with its predecessor."""
@@ -202,6 +205,18 @@ class TableTopic:
             if write.partition == partition and write.offset < start:
                 write.removed_at = min(write.removed_at, now)
                 write.expired_at = min(write.expired_at, now)
+        self._announce_removal()
+
+    async def expire_backlog(self):
+        """Delete records that a table has fetched, but perhaps not yet applied."""
+        for _ in range(3):
+            await self.write_burst()
+        await asyncio.sleep(self._random.uniform(1, 5) * self._world.network.latency)
+        await self.delete_records()
+
+    def _announce_removal(self):
+        for callback in list(self.on_removal):
+            callback()
 
     async def hide_tombstone(self):
         """Once per run, fail all fetches until compaction has removed a new tombstone of every other key."""
@@ -221,6 +236,7 @@ class TableTopic:
                 await asyncio.sleep(TOMBSTONE_SECONDS + 0.01)
                 await self.compact()
                 world.history.log("fault", "over: fetches fail")
+                self._announce_removal()
 
     async def recreate(self):
         world = self._world
@@ -235,3 +251,4 @@ class TableTopic:
             world.history.log("fault", f"{TOPIC} is recreated")
             world.cluster.create_topic(TOPIC)
             self._fill({key: value for key, value in latest.items() if value and random.random() < 0.3})
+        self._announce_removal()

@@ -123,12 +123,15 @@ class Application:
         await self._process.connect(self._create_table)
         self._reader.waits.append(Wait(CONNECT, start, self._world.now(), self._look()))
         while not (changing.done() or self._process.stopping.done()):
-            await asyncio.sleep(self._random.expovariate(1 / mean_pause))
-            if self._random.random() < 0.4:
+            seconds = self._random.expovariate(1 / mean_pause)
+            is_aimed = await moments.first(self._world, self._topic.on_removal, lambda: True, seconds)
+            if self._random.random() < 0.3:
                 # The table may have just noticed a change, or be reloading.
                 await moments.aim(self._world, self._random, ("metadata", "offset"), self._process, seconds=mean_pause)
             try:
-                await self._process.call(self._wait(CATCH_UP if self._random.random() < 0.35 else WAIT_FOR))
+                await self._process.call(
+                    self._wait(CATCH_UP if self._random.random() < (0.7 if is_aimed else 0.3) else WAIT_FOR)
+                )
             except (kiel.KielError, CallCancelled) as error:
                 self._process.log_or_raise(error)
         await asyncio.shield(changing)
