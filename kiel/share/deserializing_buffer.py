@@ -5,7 +5,7 @@ from __future__ import annotations
 import collections
 import math
 import time
-from typing import TYPE_CHECKING, Any, Awaitable, Callable, Collection, Deque, Dict, List, Optional
+from typing import TYPE_CHECKING, Any, Awaitable, Callable, Collection, Deque, Dict, List, Optional, Set
 
 from kiel import awaitable_results, callback_errors, clock, constants, escaping
 from kiel.consuming.deserializer_holds import (
@@ -21,6 +21,7 @@ from kiel.exc import DeserializationError
 from kiel.log_once import INTERVAL_SECONDS, LogOnce
 from kiel.share.lock_tracker import REJECT, RELEASE
 from kiel.share.record_decoder import RecordSlice
+from kiel.type_aliases import TP
 
 if TYPE_CHECKING:
     from kiel.share.consumer_interface import ShareConsumer
@@ -52,6 +53,10 @@ class RawSlice:
         return self.records.take(count)
 
     @property
+    def is_held(self) -> bool:
+        return self.hold is not None and bool(self.hold.attempts)
+
+    @property
     def due(self) -> float:
         return math.inf if self.running is not None and not self.running.future.done() else self.retry_at
 
@@ -72,8 +77,10 @@ class DeserializingBuffer:
         self._schema_error: Optional[Exception] = None  # raised once the preceding records are delivered
         self.ready: Deque[RecordSlice] = collections.deque()
 
-    def __len__(self) -> int:
-        return sum(map(len, self.ready)) + sum(len(each.records) for each in self._raw)
+    @property
+    def is_empty(self) -> bool:
+        """Whether there is neither a record nor an error."""
+        return not (self.ready or self._raw) and self._schema_error is None
 
     def add(self, slices: List[RecordSlice]) -> None:
         self._raw += map(RawSlice, slices)
@@ -82,8 +89,8 @@ class DeserializingBuffer:
         """Remove and return up to `count` deserialized records."""
         taken = []
         while self.ready and count:
-            taken.append(self.ready.popleft() if len(self.ready[0]) <= count else self.ready[0].take(count))
-            count -= len(taken[-1])
+            taken.append(self.ready.popleft() if len(self.ready[0].values) <= count else self.ready[0].take(count))
+            count -= len(taken[-1].values)
         return taken
 
     def clear(self) -> List[RecordSlice]:
@@ -107,30 +114,35 @@ class DeserializingBuffer:
     @property
     def is_working(self) -> bool:
         """Whether more records are about to become ready."""
-        return any(each.hold is None for each in self._raw)
+        return bool(self._raw) and any(each.hold is None for each in self._raw)
 
-    def held(self) -> List[RecordSlice]:
-        """Return the records that are held for a deserializer outage."""
-        return [each.records for each in self._raw if each.hold is not None and each.hold.attempts]
+    def held(self) -> Set[TP]:
+        """Return the partitions whose records are held for a deserializer outage."""
+        return {each.records.acquisition.tp[:2] for each in self._raw if each.is_held}
+
+    def count_unheld(self) -> int:
+        """Return the number of raw records that are not held."""
+        return sum([len(each.records) for each in self._raw if not each.is_held])
 
     def prepare(self) -> float:
         """Deserialize for one time slice, and return when to continue. Raises what `on_error` calls for."""
         now = clock.now()
         slice_end = time.monotonic() + constants.SLICE_SECONDS
-        self.ready = collections.deque(each for each in self.ready if not each.acquisition.is_lost)
+        if self.ready:
+            self.ready = collections.deque(each for each in self.ready if not each.acquisition.is_lost)
         has_time = True
         for raw in self._raw:
             if raw.records.acquisition.is_lost:
                 raw.take(len(raw.records))
-            while has_time and raw.records and raw.due <= now:
+            while has_time and raw.records.values and raw.due <= now:
                 self._step(raw, slice_end)
                 has_time = time.monotonic() < slice_end
-        self._raw = [each for each in self._raw if each.records]
+        self._raw = [each for each in self._raw if each.records.values]
         if self._schema_error is not None and not self.ready:
             error = self._schema_error
             self._schema_error = None
             raise error
-        return min([each.due for each in self._raw], default=math.inf)
+        return min(each.due for each in self._raw) if self._raw else math.inf
 
     def _step(self, raw: RawSlice, slice_end: float) -> None:
         decoder = self._deserializer

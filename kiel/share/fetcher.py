@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Callable, Counter, Dict, FrozenSet, List,
 
 from kiel import clock, escaping, futures
 from kiel.coordination.error_pacing import ErrorPacing
-from kiel.exc import BrokerError, ConfigurationError, DecompressionLimitError, ProtocolError
+from kiel.exc import BrokerError, ConfigurationError, CorruptRecordError, DecompressionLimitError, ProtocolError
 from kiel.log_once import INTERVAL_SECONDS, LogOnce
 from kiel.share.delivery_limit import DeliveryLimit
 from kiel.share.lock_tracker import FAILED, HELD, OUTCOMES, RELEASE, Acks, Acquisition, LockTracker, SharePartition
@@ -180,34 +180,38 @@ class ShareFetcher:
             elif link.session.is_open and not (link.locks or is_needed):
                 link.close_session()
         if can_fetch:
-            self._fetch(sorted(can_fetch, key=lambda each: each[0].fetched_at))
+            self._fetch(can_fetch, now)
         self._set_timer(now)
         self._changed.ring()
 
-    def _fetch(self, idle: List[Tuple[ShareSessionHandler, Acks]]) -> None:
+    def _fetch(self, idle: List[Tuple[ShareSessionHandler, Acks]], now: float) -> None:
         """Leaders that had records split the demand, and the others get one record each."""
         demand = self.receiver.demand() if self.may_fetch and self.limit.is_ready else 0
-        recent = clock.now() - STALLED_SECONDS
+        recent = now - STALLED_SECONDS
         longest = self.client.max_wait_time / 2000.0
-        leaders = [link for link in self.links.values() if link.assigned and link.connection is not None]
-        leaders = [link for link in leaders if not link.is_busy or link.sent_at > recent]
-        active = sum(link.had_records for link in leaders)
-        quota = math.ceil((demand - len(leaders) + active) / active if active else demand / len(leaders))
-        left = demand - sum(link.requested for link in self.links.values() if link.fetched_at > recent)
-        for link, acks in idle:
+        leaders = active = 0
+        left = demand
+        for link in self.links.values():
+            if link.assigned and link.connection is not None and (not link.is_busy or link.sent_at > recent):
+                leaders += 1
+                active += link.had_records
+            if link.fetched_at > recent:
+                left -= link.requested
+        quota = math.ceil((demand - leaders + active) / active if active else demand / leaders)
+        for link, acks in sorted(idle, key=lambda each: each[0].fetched_at):
             count = min(left, max(1, quota) if link.had_records or not active else 1)
             if count > 0:
                 left -= count
                 wait = LONG_WAIT_SECONDS
-                if active > link.had_records and (link.had_records or demand < len(leaders)):
+                if active > link.had_records and (link.had_records or demand < leaders):
                     wait = 0.0
-                elif demand < len(leaders) or link.locks.has_unacknowledged or (active and len(leaders) > 1):
+                elif demand < leaders or link.locks.has_unacknowledged or (active and leaders > 1):
                     wait = BRIEF_WAIT_SECONDS
                 link.fetch(acks, count, min(wait, longest), min(BRIEF_WAIT_SECONDS, longest))
                 self.has_fetched = True
             elif acks:
                 link.acknowledge(acks)
-            elif not demand and clock.now() < self._start_until and self.may_fetch and self.limit.is_ready:
+            elif not demand and now < self._start_until and self.may_fetch and self.limit.is_ready:
                 unstarted = link.assigned - self.started
                 if unstarted:
                     link.fetch({}, 1, START_WAIT_SECONDS, 0, unstarted)
@@ -254,21 +258,27 @@ class ShareFetcher:
 
     def receive(self, decoders: List[ShareRecordDecoder]) -> None:
         """A link has finished its request."""
-        slices = [each for decoder in decoders for each in decoder.slices]
+        slices: List[RecordSlice] = []
         for decoder in decoders:
             self._check_overfetch(decoder)
-        for error in filter(None, [decoder.error for decoder in decoders]):
-            if isinstance(error.cause, DecompressionLimitError) or not isinstance(error.cause, ProtocolError):
-                # A codec is missing or the limit is too low. Further fetches would use up valid records' deliveries.
-                self._fatal = ConfigurationError("this ShareConsumer has stopped fetching: %s" % error)
-            self._delay((error.topic, error.partition))
-            self.reroute()
-            self.report(error)
-        for each in slices:
-            if not self._is_subscribed(each.acquisition.tp.topic):
-                each.acknowledge(RELEASE)
-        self.receiver.receive([each for each in slices if self._is_subscribed(each.acquisition.tp.topic)])
+            if decoder.error is not None:
+                self._unreadable(decoder.error)
+        for decoder in decoders:
+            if self._is_subscribed(decoder.tp.topic):
+                slices += decoder.slices
+            else:
+                for each in decoder.slices:
+                    each.acknowledge(RELEASE)
+        self.receiver.receive(slices)
         self.wake()
+
+    def _unreadable(self, error: CorruptRecordError) -> None:
+        if isinstance(error.cause, DecompressionLimitError) or not isinstance(error.cause, ProtocolError):
+            # A codec is missing or the limit is too low. Further fetches would use up valid records' deliveries.
+            self._fatal = ConfigurationError("this ShareConsumer has stopped fetching: %s" % error)
+        self._delay((error.topic, error.partition))
+        self.reroute()
+        self.report(error)
 
     def forget(self, topic: str) -> None:
         """Discard the counts of an unsubscribed topic."""
@@ -340,6 +350,11 @@ class ShareFetcher:
         """Discard this error if it is still queued."""
         if self._errors.error is error:
             self._errors.error = None
+
+    @property
+    def has_error(self) -> bool:
+        """Whether ``take_error`` may return one."""
+        return self._fatal is not None or self._errors.error is not None
 
     def take_error(self) -> Optional[Exception]:
         return self._fatal or self._errors.take(clock.now())

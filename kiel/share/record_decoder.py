@@ -63,7 +63,7 @@ class RecordSlice:
     def take(self, count: int) -> RecordSlice:
         """Remove and return the first `count` records."""
         head = RecordSlice(self.acquisition, self.columns, self.timestamp_type, self.start, self.values[:count])
-        self.start = self.start + len(head)
+        self.start = self.start + len(head.values)
         self.values = self.values[count:]
         head.keys = self.keys[:count]
         self.keys = self.keys[count:]
@@ -75,7 +75,7 @@ class RecordSlice:
 
     def acknowledge(self, kind: int) -> None:
         if self.values:
-            self.acquisition.acknowledge(kind, self.offset(0), self.offset(len(self) - 1))
+            self.acquisition.acknowledge(kind, self.offset(0), self.offset(len(self.values) - 1))
 
     def records(self) -> Iterator[ShareRecord]:
         columns = self.columns
@@ -132,13 +132,15 @@ class ShareRecordDecoder:
                 self._advance(batch.next_offset, GAP)
                 yield None
             # A truncated batch may still have records at the remaining offsets.
-            self._advance(self._end, GAP if size == len(span) else RELEASE)
+            self._advance(self._end, GAP if size == self.size else RELEASE)
         except UNREADABLE as cause:
             self._fail(cause, self._end)
 
     def _estimate_acquired_size(self, size: int, next_offset: int) -> None:
         (base_offset,) = _BASE_OFFSET.unpack_from(self._span.data, self._span.start)
-        acquired = sum(len(each.states) for each in self._remaining)
+        acquired = 0
+        for each in self._remaining:
+            acquired += len(each.states)
         self.acquired_size = size * acquired // max(acquired, next_offset - base_offset)
 
     def _read(self, batch: Union[records.Batch, records.MessageSet]) -> Iterator[None]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Dict, FrozenSet, Iterable, List
+from typing import Dict, FrozenSet, Iterable, List
 
 from kiel.protocol.share_acknowledge import (
     AcknowledgementBatch,
@@ -50,20 +50,26 @@ class ShareSession:
         """Return a request that waits `wait` seconds to acquire up to `count` records."""
         before = self.partitions
         self.partitions = assigned
-        added, removed = ((), ()) if assigned is before else (assigned - before, before - assigned)
+        forgotten = []
+        if assigned is not before:
+            acks = {**dict.fromkeys(assigned - before, []), **acks}
+            forgotten = [
+                ShareForgottenTopic(topic_id=topic_id, partitions=[tp.partition for tp in tps])
+                for topic_id, tps in _by_topic_id(before - assigned).items()
+            ]
         return ShareFetchRequest(
+            group_id=self._group,
+            member_id=self._member_id,
+            share_session_epoch=self._advance(),
             max_wait_ms=int(wait * 1000),
             min_bytes=1,
             max_bytes=max_bytes,
             max_records=count,
             batch_size=count,
             share_acquire_mode=RECORD_LIMIT,
-            topics=_topics({**dict.fromkeys(added, []), **acks}),
-            forgotten_topics_data=[
-                ShareForgottenTopic(topic_id=topic_id, partitions=[tp.partition for tp in tps])
-                for topic_id, tps in _by_topic_id(removed).items()
-            ],
-            **self._advance(),
+            is_renew_ack=False,
+            topics=_topics(acks),
+            forgotten_topics_data=forgotten,
         )
 
     def open(self) -> ShareFetchRequest:
@@ -71,7 +77,13 @@ class ShareSession:
         return self.fetch(frozenset(), {}, 1, 0, 1)
 
     def acknowledge(self, acks: Acks) -> ShareAcknowledgeRequest:
-        return ShareAcknowledgeRequest(is_renew_ack=_has_renewal(acks), topics=_topics(acks), **self._advance())
+        return ShareAcknowledgeRequest(
+            group_id=self._group,
+            member_id=self._member_id,
+            share_session_epoch=self._advance(),
+            is_renew_ack=_has_renewal(acks),
+            topics=_topics(acks),
+        )
 
     def close(self) -> ShareAcknowledgeRequest:
         self.epoch = CLOSE_EPOCH
@@ -79,14 +91,19 @@ class ShareSession:
         self.reset()
         return request
 
-    def _advance(self) -> Dict[str, Any]:
+    def _advance(self) -> int:
+        """Return the epoch of the request that is being built."""
         epoch = self.epoch
         self.epoch = self.epoch % MAX_EPOCH + 1
-        return {"group_id": self._group, "member_id": self._member_id, "share_session_epoch": epoch}
+        return epoch
 
 
 def _has_renewal(acks: Acks) -> bool:
-    return any(each.kind == RENEW for ranges in acks.values() for each in ranges)
+    for ranges in acks.values():
+        for each in ranges:
+            if each.kind == RENEW:
+                return True
+    return False
 
 
 def _by_topic_id(tps: Iterable[SharePartition]) -> Dict[bytes, List[SharePartition]]:
@@ -97,14 +114,14 @@ def _by_topic_id(tps: Iterable[SharePartition]) -> Dict[bytes, List[SharePartiti
 
 
 def _topics(acks: Acks) -> List[AcknowledgeTopic]:
-    def partition(tp: SharePartition) -> AcknowledgePartition:
+    topics: Dict[bytes, AcknowledgeTopic] = {}
+    for tp, ranges in acks.items():
         batches = [
             AcknowledgementBatch(first_offset=first, last_offset=last, acknowledge_types=[kind])
-            for first, last, kind, _ in acks[tp]
+            for first, last, kind, _ in ranges
         ]
-        return AcknowledgePartition(partition_index=tp.partition, acknowledgement_batches=batches)
-
-    return [
-        AcknowledgeTopic(topic_id=topic_id, partitions=[partition(tp) for tp in tps])
-        for topic_id, tps in _by_topic_id(acks).items()
-    ]
+        if tp.topic_id not in topics:
+            topics[tp.topic_id] = AcknowledgeTopic(topic_id=tp.topic_id, partitions=[])
+        partition = AcknowledgePartition(partition_index=tp.partition, acknowledgement_batches=batches)
+        topics[tp.topic_id].partitions.append(partition)
+    return list(topics.values())

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import itertools
 import math
+import operator
 from typing import TYPE_CHECKING, Any, Dict, FrozenSet, Iterator, List, Optional, Union
 
 from tornado import gen
@@ -35,6 +37,8 @@ MAX_ACQUIRED_OFFSETS = 2**26
 # Kafka's default quota.window.num times quota.window.size.seconds. A fetch within this time of a throttled one is
 # measured against the same traffic, and is likely to be throttled too.
 QUOTA_WINDOW_SECONDS = 11.0
+
+_RANGE_OF = operator.attrgetter("first_offset", "last_offset", "delivery_count")
 
 
 class ShareSessionHandler:
@@ -117,15 +121,11 @@ class ShareSessionHandler:
         error = sending.exception() or sending.result()[self._broker_id]
         if error is not None:
             self._fail(error)
-        steps = self._decode()
+        steps = itertools.chain.from_iterable(map(ShareRecordDecoder.steps, self._decoders))
         if futures.are_taken(steps):
             self._finish()
         else:
             self._fetcher.tasks.spawn(self._finish_after(steps))
-
-    def _decode(self) -> Iterator[None]:
-        for decoder in self._decoders:
-            yield from decoder.steps()
 
     @gen.coroutine
     def _finish_after(self, steps: Iterator[None]) -> Any:
@@ -165,15 +165,23 @@ class ShareSessionHandler:
         is_fetch = response.api == "share_fetch"
         failures = self._failures
         # Confirmations go first, because a failure also expires the old locks of other partitions.
-        for tp in sorted(self._acks, key=lambda tp: tp not in results or _acknowledge_code(results[tp], is_fetch) != 0):
-            self._acknowledged(tp, self._acks[tp], results.get(tp), is_fetch, response)
+        refused = []
+        for tp, ranges in self._acks.items():
+            if tp in results and not _acknowledge_code(results[tp], is_fetch):
+                self.locks.confirm(ranges, self.sent_at)
+            else:
+                refused.append(tp)
+        for tp in refused:
+            self._acknowledgement_failed(tp, self._acks[tp], results.get(tp), is_fetch, response)
+        failed = set()
         for tp, result in results.items() if is_fetch else ():
             if result.error_code:
+                failed.add(tp)
                 self._partition_failed(tp, self._error(result.error_code, result.error_message, tp), result, response)
             elif result.acquired_records:
                 self._acquired(tp, result, response.request.max_wait_ms / 1000.0)
         if is_fetch:
-            self._fetcher.fetch_answered(self.session.partitions, {tp for tp in results if results[tp].error_code})
+            self._fetcher.fetch_answered(self.session.partitions, failed)
         if self.requested and response.throttle_time_ms > 0 and not self._decoders:
             # The broker acquires records before it checks the quota, and then omits them from its response.
             pause = QUOTA_WINDOW_SECONDS + min(response.throttle_time_ms / 1000.0, MAX_THROTTLE_SECONDS)
@@ -183,7 +191,7 @@ class ShareSessionHandler:
             self._failures = 0
         return None
 
-    def _acknowledged(
+    def _acknowledgement_failed(
         self,
         tp: SharePartition,
         ranges: List[AckRange],
@@ -194,8 +202,6 @@ class ShareSessionHandler:
         if result is None:
             return self.locks.lose({each.acquisition for each in ranges}, "the response omitted the partition")
         code = _acknowledge_code(result, is_fetch)
-        if not code:
-            return self.locks.confirm(ranges, self.sent_at)
         error = self._error(code, result.acknowledge_error_message if is_fetch else result.error_message, tp)
         if error.name == "INVALID_RECORD_STATE":
             if self.locks.refuse(ranges, clock.now()):
@@ -208,14 +214,19 @@ class ShareSessionHandler:
             self.locks.lose({each.acquisition for each in ranges}, str(error))
 
     def _acquired(self, tp: SharePartition, result: PartitionData, wait: float) -> None:
-        ranges = sorted((each.first_offset, each.last_offset, each.delivery_count) for each in result.acquired_records)
-        bounds = [bound for first, last, _ in ranges for bound in (first, last + 1)]
-        if bounds != sorted(bounds) or sum(bounds[1::2]) - sum(bounds[::2]) > MAX_ACQUIRED_OFFSETS:
-            raise ProtocolError("invalid acquired offsets for %s[%d]" % tp[:2], "share_fetch")
+        ranges = sorted(map(_RANGE_OF, result.acquired_records))
+        end = ranges[0][0]
+        count = 0
+        for first, last, _ in ranges:
+            count += last + 1 - first
+            if not end <= first <= last + 1 or count > MAX_ACQUIRED_OFFSETS:
+                raise ProtocolError("invalid acquired offsets for %s[%d]" % tp[:2], "share_fetch")
+            end = last + 1
         # After a blocked event loop, the locks are older than the response seems.
         acquisitions = self.locks.acquire(tp, ranges, min(clock.now(), self.sent_at + wait))
-        self._decoders.append(ShareRecordDecoder(result.records, acquisitions, self._client.max_decompressed_bytes))
-        self._fetcher.fetched(tp, len(result.records))
+        decoder = ShareRecordDecoder(result.records, acquisitions, self._client.max_decompressed_bytes)
+        self._decoders.append(decoder)
+        self._fetcher.fetched(tp, decoder.size)
 
     def _partition_failed(
         self, tp: SharePartition, error: BrokerError, result: PartitionData, response: ShareResponse

@@ -214,9 +214,7 @@ class ShareConsumer(Subscriber, Client):
     def _release_and_close(self, timeout_ms: float, acknowledge: bool) -> Any:
         if not self.closing:
             self._close_seconds = timeout_ms / 1000.0
-            self._delivery.settle(ACCEPT if acknowledge else RELEASE)
-            self._delivery.fail(closed_error(self))
-            self._delivery.buffer.clear()
+            self._delivery.close(ACCEPT if acknowledge else RELEASE, closed_error(self))
         try:
             yield super()._close(timeout_ms)
         finally:
