@@ -47,6 +47,13 @@ def test_the_next_commit_waits_for_the_interval():
     assert kept.pause(11) == 4 and kept.pause(15) == 0 and kept.pause(99) == 0
 
 
+def test_revocation_without_offsets_does_not_delay_the_first_commit():
+    kept = commits(A)
+    assert kept.take(10, is_last=True) == ({}, {})
+    kept.acknowledge(A, 3)
+    assert kept.pause(11) == 0
+
+
 def test_what_passes_is_sent_again_after_a_back_off_that_grows():
     kept = commits(A)
     kept.acknowledge(A, 3)
