@@ -22,6 +22,7 @@ PAUSED = "pauses"
 RESUMED = "resumes"
 POSITIONED = "has the position"  # A member with autocommit has seen it.
 REPORTED = "skips the invalid"  # It has received the DeserializationError.
+CLAIMED = "counts as acknowledged"  # The consumer's ``acknowledged`` has this offset.
 SAVED = "saves"  # The offset is in the application's own store.
 REQUESTED = "asks to commit"
 CONFIRMED = "has committed"  # A manual commit that began at `since` has returned.
@@ -35,6 +36,8 @@ GRANTED = "is assigned"
 STORED = "commits"
 STORED_LATE = "commits late"  # The client had already closed the request's connection.
 REBALANCING = "cannot commit during a rebalance:"
+
+_ROUTINE = (CLAIMED, GRANTED, STORED, REBALANCING)
 
 # `epoch` is the leader epoch of a commit, if its version has one.
 ConsumerEvent = collections.namedtuple(
@@ -50,7 +53,7 @@ def note(process, kind, tp, offset=None, record_id=None, since=None, connection=
     event = ConsumerEvent(history.now(), process.name, kind, tp, offset, record_id, since, connection, epoch)
     history.consumer_events.append(event)
     details = ("" if offset is None else f" offset {offset}") + ("" if record_id is None else f", r{record_id}")
-    history.log(process.name, f"{kind} {tp[0]}[{tp[1]}]{details}", is_routine=kind in (GRANTED, STORED, REBALANCING))
+    history.log(process.name, f"{kind} {tp[0]}[{tp[1]}]{details}", is_routine=kind in _ROUTINE)
     for callback in list(process.world.on_consumer_event):
         callback(process, event)
 

@@ -111,6 +111,9 @@ def choose(seed):
             max_bytes=pick([2000, 2**20]),
         ),
     )
+    if "unclean_election" in set(faults).intersection(workload.favoured_faults):
+        # The former leader can then still respond after the election.
+        settings.brokers = max(2, settings.brokers)
     if workload.is_varied:
         _draw_from_ranges(settings, source, workload.fixed_settings)
     return settings

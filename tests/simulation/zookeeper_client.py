@@ -60,7 +60,7 @@ class Connection:
         network = client.network
 
         def delay():
-            return network.latency + network.random.random() * network.max_delay
+            return network.latency + client.extra_latency + network.random.random() * network.max_delay
 
         def call_later(seconds, callback):
             network.call_at(network.loop.time() + seconds, callback)
@@ -124,6 +124,7 @@ class SimulatedKazooClient(KazooClient):
         self.network = network
         self.process = current_process.get()
         self.cut_count = 0
+        self.extra_latency = 0
         self.survives_freeze = False
         self.response_times = []
         self.stopped_at = math.inf

@@ -1,11 +1,12 @@
 """A consumer group commits what its members acknowledged, no more and no less: docs/offsets.rst."""
 
 import collections
+import itertools
 import math
 
 from tests.simulation import consumer_events as events
 from tests.simulation.checks.partition_history import partitions
-from tests.simulation.history import APPLIED, DISTURBED, FAULT, Violation
+from tests.simulation.history import APPLIED, CLOSING, DISTURBED, FAULT, Violation
 
 # These faults cannot prevent a commit, or they mark the only process that they affect as DISTURBED.
 HARMLESS_FAULTS = {"cancellation", "close", "crash", "freeze", "member_removal"}
@@ -24,6 +25,9 @@ DRAIN_MARGIN_SECONDS = 0.1
 IMMEDIATE_SECONDS = 0.5
 # The default of retry_backoff_max_ms
 MAX_BACKOFF_SECONDS = 1.0
+# Kinds of Condition, whose subject is (process, seconds)
+AUTOCOMMITS = "auto commit interval"
+RECOMMITS = "offset refresh interval"
 _COMMITS = (events.STORED, events.STORED_LATE, events.SAVED)
 
 
@@ -40,7 +44,7 @@ def commits_cover_only_acknowledged_records(history):
                 acknowledged.add(event.record_id)
             elif event.kind in (events.SOUGHT, events.RESET):
                 acknowledged.update(*partition.records_before(event.offset))
-            elif event.kind in _COMMITS:
+            elif event.kind in _COMMITS or event.kind == events.CLAIMED:
                 yield APPLIED
                 versions = partition.records_before(event.offset)
                 if not any(acknowledged.issuperset(ids) for ids in versions):
@@ -115,7 +119,8 @@ def latest_start_is_committed(history):
     for partition in partitions(history) if history.settings.consumer.get("auto_offset_reset") == "latest" else ():
         stored = (each.time for each in partition.events if each.kind in (events.STORED, events.STORED_LATE))
         stored_at = next(stored, math.inf)
-        for event in partition.events:
+        # A seek replaces the start position.
+        for event in itertools.takewhile(lambda each: each.kind != events.SOUGHT, partition.events):
             if event.kind != events.POSITIONED:
                 continue
             deadline = _start_commit_deadline(history, partition, event)
@@ -271,7 +276,61 @@ def commits_carry_the_leader_epoch(history):
                         yield Violation("wrong leader epoch", f"{_describe(partition, event)} has {event.epoch}")
 
 
+def _is_settled(history, partition, process, start, end):
+    """Whether a member was undisturbed, and no assignment, seek or reset interfered with its commits."""
+    changes = events.STARTED, events.SOUGHT, events.RESET, events.GRANTED, events.REVOKED, events.REBALANCING
+    return (
+        not any(each.kind in changes and start <= each.time <= end for each in partition.events)
+        and not partition.was_truncated(0, end)
+        and is_undisturbed(history, process, start, end)
+    )
+
+
+def _commit_deadline(history, start, seconds):
+    """Each commit that fails delays the next one by its interval or a backoff."""
+    deadline = start + seconds + IMMEDIATE_SECONDS
+    for each in history.conditions:
+        if each.subject == COMMIT_GLITCH and start - MAX_BACKOFF_SECONDS <= each.start <= deadline:
+            deadline += max(seconds, MAX_BACKOFF_SECONDS) + IMMEDIATE_SECONDS
+    return deadline
+
+
+def acknowledgements_are_committed_in_time(history):
+    """With autocommit, the commit follows within auto_commit_interval_ms, or when the member closes."""
+    intervals = dict(history.subjects(AUTOCOMMITS, 0, math.inf))
+    for partition in partitions(history) if intervals else ():
+        called_at = {}
+        stored = [each for each in partition.events if each.kind in _COMMITS]
+        for event in partition.events:
+            if event.kind == events.DELIVERED:
+                called_at[event.process] = event.since
+            elif event.kind == events.ACKNOWLEDGED and event.process in intervals:
+                deadline = _commit_deadline(history, event.time, intervals[event.process])
+                if any(each.offset > event.offset and each.time <= deadline for each in stored):
+                    yield APPLIED
+                elif _is_within_drain(history, event):
+                    if _is_settled(history, partition, event.process, called_at[event.process], deadline):
+                        yield Violation("acknowledgement not committed", _describe(partition, event))
+
+
+def idle_offsets_are_recommitted(history):
+    """Manual: "kiel recommits each committed offset within offset_refresh_ms"."""
+    intervals = dict(history.subjects(RECOMMITS, 0, math.inf))
+    for partition in partitions(history) if intervals else ():
+        stored = [each for each in partition.events if each.kind in (events.STORED, events.STORED_LATE)]
+        for event, next_time in zip(stored, [each.time for each in stored[1:]] + [math.inf]):
+            if event.process in intervals:
+                deadline = _commit_deadline(history, event.time, intervals[event.process])
+                if next_time <= deadline:
+                    yield APPLIED
+                elif event.process not in history.subjects(CLOSING, 0, deadline):
+                    if _is_settled(history, partition, event.process, event.time - NOTICE_SECONDS, deadline):
+                        yield Violation("offset not recommitted", _describe(partition, event))
+
+
 CHECKS = (
+    acknowledgements_are_committed_in_time,
+    idle_offsets_are_recommitted,
     revocation_commits_the_acknowledged_offset,
     commits_carry_the_leader_epoch,
     commits_cover_only_acknowledged_records,

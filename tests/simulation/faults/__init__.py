@@ -13,14 +13,17 @@ FAULTS = {fault.__name__: fault for module in _MODULES for fault in module.FAULT
 # These apply only to the workloads that list them, because the others have no guarantee under them.
 OPTIONAL_FAULTS = ("unclean_election", "freeze", "member_removal")
 OPTIONAL_FAULTS += tuple(fault.__name__ for fault in producing.FAULTS + consuming.FAULTS)
+# These often recur while a consumer is still recovering from them.
+_BURSTY_FAULTS = ("unclean_election", "leader_move", "retention", "cancellation")
 
 
 async def repeat(world, name):
     """Cause a fault until the fault period ends: at random times, and at the steps of requests and applications."""
     random = world.random(name)
     mean_pause = world.faults_end_at * log_uniform(random, 0.05, 0.5)
+    is_burst = False
     while True:
-        await world.sleep(random.expovariate(1 / mean_pause))
+        await world.sleep(0 if is_burst else random.expovariate(1 / mean_pause))
         world.busy_process, world.busy_partition = await _next_moment(world, random)
         if world.have_faults_ended:
             return
@@ -28,6 +31,7 @@ async def repeat(world, name):
             for callback in list(world.on_fault):
                 callback(name)
             await FAULTS[name](world, random)
+        is_burst = name in _BURSTY_FAULTS and bool(world.history.consumer_events) and random.random() < 0.6
 
 
 async def _next_moment(world, random):
@@ -35,8 +39,9 @@ async def _next_moment(world, random):
     has_consumers = bool(world.history.consumer_events)
     if has_consumers and random.random() < 0.35:
         return await moments.step_of_an_application(world, random)
-    if random.random() < 0.55:
-        moment = await moments.aim(world, random)
+    is_read = has_consumers and random.random() < 0.3
+    if is_read or random.random() < 0.55:
+        moment = await moments.aim(world, random, consuming.READ_APIS if is_read else None)
         if moment:
             return moment.process, moments.partition_of(world, random, moment) if has_consumers else None
     elif random.random() < 0.6:

@@ -74,7 +74,9 @@ async def unclean_election(world, random):
     # Consumers detect log truncation from Kafka 2.4.
     if log.batches and cluster.state.live_brokers() and world.settings.kafka != "2.0":
         cluster.truncate(topic, partition, random.randint(1, min(4, len(log.batches))))
-        leader = random.choice(cluster.state.live_brokers()).node_id
+        live = [each.node_id for each in cluster.state.live_brokers()]
+        others = [each for each in live if each != cluster.state.topics[topic][partition]]
+        leader = random.choice(live + others * 3)
         world.history.log("fault", f"broker {leader} leads {topic}[{partition}], truncated to offset {log.end}")
         cluster.set_leader(topic, partition, leader)
         for _ in range(random.choice([0, 1, 3])):

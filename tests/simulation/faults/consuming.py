@@ -4,11 +4,13 @@ from kiel.testing.state.errors import InjectedError, codes
 from kiel.testing.state.fetch_sessions import FetchSessionCache
 from tests.simulation.faults import moments
 from tests.simulation.faults.scope import duration, fault_period, registered
+from tests.simulation.history import DISTURBED
 
 MAX_PARTITIONS = 5
-_READ_APIS = ("fetch", "offset", "offset_for_leader_epoch")
+READ_APIS = ("fetch", "offset", "offset_for_leader_epoch")
 _READ_ERRORS = ("KAFKA_STORAGE_ERROR", "NOT_LEADER_OR_FOLLOWER", "UNKNOWN_LEADER_EPOCH", "UNKNOWN_TOPIC_OR_PARTITION")
-_MEMBER_APIS = ("join_group", "sync_group", "heartbeat", "consumer_group_heartbeat")
+_HEARTBEAT_APIS = ("heartbeat", "consumer_group_heartbeat")
+_MEMBER_APIS = ("join_group", "sync_group", *_HEARTBEAT_APIS)
 _GROUP_APIS = ("group_coordinator", *_MEMBER_APIS, "offset_fetch", "offset_commit")
 
 
@@ -57,7 +59,7 @@ async def read_errors(world, random):
     probability = random.choice([0.3, 1.0])
 
     def inject(call):
-        if call.api in _READ_APIS and random.random() < probability:
+        if call.api in READ_APIS and random.random() < probability:
             names = _READ_ERRORS + ("CORRUPT_MESSAGE",) * (call.api == "fetch")
             return InjectedError(getattr(codes, random.choice(names)), tps)
         return None
@@ -85,7 +87,7 @@ async def describe_denied(world, random):
     """Metadata then reports an error for the topic, instead of its partitions."""
     topic = random.choice(list(world.settings.topics))
     error = InjectedError(codes.TOPIC_AUTHORIZATION_FAILED, {topic})
-    apis = ("metadata", "offset_fetch", "offset_commit", *_READ_APIS)
+    apis = ("metadata", "offset_fetch", "offset_commit", *READ_APIS)
     with registered(world.cluster.error_sources, lambda call: error if call.api in apis else None):
         await fault_period(world, random, f"Describe denied on {topic}")
 
@@ -120,10 +122,13 @@ async def silent_coordinator(world, random):
     Records arrive around the end of its session, when it must stop delivering.
     """
     seconds = world.settings.consumer["session_timeout_ms"] / 1000
-    moment = await moments.aim(world, random, _MEMBER_APIS, phase=moments.UNANSWERED)
+    apis = random.choice([_MEMBER_APIS, _HEARTBEAT_APIS, _HEARTBEAT_APIS])
+    moment = await moments.aim(world, random, apis, phase=moments.UNANSWERED)
     if moment is None or world.now() + seconds > world.faults_end_at:
         return
-    ends_at = world.now() + seconds + random.uniform(0, 2)
+    longest = min(moments.MAX_DELAY_SECONDS, world.settings.client["request_timeout_ms"] / 1000)
+    moment.connection.responses.hold(world.now() + random.uniform(0.3, 0.9) * longest)
+    ends_at = moment.connection.responses.held_until + seconds + random.uniform(0, 1)
     way = random.choice(["held back", "reset", "NOT_COORDINATOR"])
     numbers = set()
 
@@ -141,11 +146,17 @@ async def silent_coordinator(world, random):
 
     world.history.log("fault", f"the group requests of {moment.process.name} are {way} until {ends_at:.3f}")
     with registered(world.network.on_request, on_request), registered(world.cluster.error_sources, inject):
-        await world.sleep(seconds - 0.3)
-        while world.now() < min(ends_at, world.faults_end_at):
-            for tp in world.cluster.partitions():
-                world.cluster.feed(*tp, 1, has_keys=True)
-            await world.sleep(0.4)
+        with world.history.during(DISTURBED, moment.process.name):
+            await world.sleep(max(seconds, ends_at - world.now() - 2) - 0.3)
+            await _trickle(world, ends_at)
+
+
+async def _trickle(world, until):
+    """Keep records coming in every partition, so that a member that must not deliver has the chance to."""
+    while world.now() < min(until, world.faults_end_at):
+        for tp in world.cluster.partitions():
+            world.cluster.feed(*tp, 1, has_keys=True)
+        await world.sleep(0.4)
 
 
 FAULTS = (

@@ -116,6 +116,9 @@ def partition_of(world, random, moment):
         found = [(topic.topic, each.partition) for topic in moment.response.topics for each in topic.partitions]
     elif moment.response is not None and moment.api in ("offset", "offset_commit"):
         found = [(topic.name, each.partition_index) for topic in moment.response.topics for each in topic.partitions]
+    elif moment.response is not None and moment.api == "offset_fetch":
+        group = moment.response.groups[0] if moment.response.groups else moment.response
+        found = [(topic.name, each.partition_index) for topic in group.topics for each in topic.partitions]
     return random.choice(found) if found else None
 
 

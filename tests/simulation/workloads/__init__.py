@@ -87,7 +87,7 @@ WORKLOADS = {
         excluded_faults=_LOG_REPLACEMENTS + _PRODUCER_FAULTS,
         favoured_faults=("unclean_election", "freeze", "silent_coordinator"),
         # A group needs a few seconds to form, and again after each fault.
-        fault_seconds=(10, 15),
+        fault_seconds=(10, 10, 14),
     ),
     "grouped": Workload(
         grouped_members.run,
@@ -97,7 +97,7 @@ WORKLOADS = {
         is_varied=True,
         excluded_faults=_LOG_REPLACEMENTS + _PRODUCER_FAULTS,
         favoured_faults=("unclean_election", "freeze"),
-        fault_seconds=(10, 15),
+        fault_seconds=(10, 10, 14),
     ),
     "single": Workload(
         single_consumers.run,

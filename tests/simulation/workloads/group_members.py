@@ -8,13 +8,15 @@ import kiel
 from kiel.testing.state.errors import InjectedError, codes
 from tests.simulation import consumer_events as events
 from tests.simulation import group_sessions, situations
-from tests.simulation.checks.commits import COMMIT_GLITCH
+from tests.simulation.checks.commits import AUTOCOMMITS, COMMIT_GLITCH, RECOMMITS
 from tests.simulation.checks.sessions import STATIC
 from tests.simulation.faults.broker import member_removal
+from tests.simulation.faults.consuming import silent_coordinator
 from tests.simulation.faults.scope import registered
-from tests.simulation.history import DISCOVERED, FAULT
+from tests.simulation.history import DISCOVERED, DISTURBED, FAULT
 from tests.simulation.offset_resets import OffsetResets
 from tests.simulation.workloads import groups
+from tests.simulation.workloads.announcements import Announcements
 from tests.simulation.workloads.log_feed import LogFeed
 from tests.simulation.workloads.poll_loops import (
     SHORT_POLL_INTERVAL_MS,
@@ -115,7 +117,10 @@ async def _deploy(world, random):
     mean_seconds = random.choice([1, 3, 3, 100])
     await world.sleep(random.expovariate(1 / mean_seconds))
     while not world.have_faults_ended:
-        random.choice(world.processes[-3:]).close(10000)
+        process = random.choice(world.processes[-3:])
+        # Otherwise few members would live to the end of a session timeout.
+        if process.name not in world.history.subjects(DISTURBED, world.now(), world.now()) or random.random() < 0.2:
+            process.close(10000)
         await world.sleep(random.expovariate(1 / mean_seconds))
 
 
@@ -123,6 +128,10 @@ async def _remove_members(world):
     """Other faults take a session timeout to cost a member its partitions, and so do that too rarely."""
     random = world.random("removals")
     is_enabled = random.random() < 0.6
+    if not is_enabled and world.settings.faults:
+        await world.sleep(random.uniform(0.5, 3))
+        with world.history.during(FAULT, "silent_coordinator"):
+            await silent_coordinator(world, random)
     while is_enabled and not world.have_faults_ended:
         await member_removal(world, random)
         await world.sleep(random.uniform(0.5, 3))
@@ -170,19 +179,26 @@ class Member(PollLoops):
         self._way = way
         self._store = store
         self._commits = []
+        self._announcements = Announcements(process)
         self.may_seek_starting = way == INHERITED_STEPS
 
     async def main(self, finished):
         random = self.random
         topics = self.choose_topics()
+        commit_interval_ms = random.choice([100, 100, 1000, 3000, 5000])
+        refresh_ms = random.choice([1000, 3600000])
+        if self._way == AUTOMATIC:
+            self.world.history.mark(AUTOCOMMITS, (self.process.name, commit_interval_ms / 1000))
+        if self._way in (AUTOMATIC, MANUAL) and self.loses_idle_offsets():
+            self.world.history.mark(RECOMMITS, (self.process.name, refresh_ms / 1000))
         self.consumer = await self.connect(
             topics,
             self._consumer_class(),
             autocommit=self._way not in (MANUAL, CALLBACK_STORE),
-            auto_commit_interval_ms=random.choice([100, 100, 1000, 3000, 5000]),
+            auto_commit_interval_ms=commit_interval_ms,
             rebalance_check_ms=random.choice([200, 500, 1000]),
             max_poll_interval_ms=SHORT_POLL_INTERVAL_MS if self.habits.stalls else random.choice([10000, 300000]),
-            offset_refresh_ms=random.choice([1000, 3600000]),
+            offset_refresh_ms=refresh_ms,
             pre_rebalance_callback=random.choice([None, self._before_revocation]),
             post_rebalance_callback=self._after_assignment,
             **self.reading_settings(),
@@ -198,6 +214,17 @@ class Member(PollLoops):
     def connect(self, topics, kind, **settings):
         return groups.connect_consumer(self.process, topics, kind, **settings)
 
+    def loses_idle_offsets(self):
+        return self.world.settings.kafka == "2.0"
+
+    def watch(self, topic, call):
+        self._announcements.call_started(topic, call)
+        return super().watch(topic, call)
+
+    def handle(self, topic, batch, since):
+        self._announcements.call_returned(topic, batch)
+        return super().handle(topic, batch, since)
+
     def _save(self, tp, offset):
         if not self.process.has_crashed:
             self._store[tp] = offset
@@ -206,9 +233,11 @@ class Member(PollLoops):
     # Rebalances
 
     async def _before_revocation(self, consumer, revoked):
+        self._announcements.revoked(revoked)
         for tp in sorted(revoked) if not consumer.closing else ():
             self.note(events.REVOKED, tp, since=self.busy_since)
         await asyncio.sleep(self.random.choice([0, 0.05]))
+        await self._linger_in_callback()
         if self._way == AUTOMATIC and not consumer.closing:
             for tp in sorted(revoked.intersection(self._seekable())):
                 if self.habits.seeks and self.is_unlucky(0.5):
@@ -216,14 +245,21 @@ class Member(PollLoops):
                 if tp[1] in consumer.acknowledged.get(tp[0], ()):
                     self.note(events.HANDED_OVER, tp, consumer.acknowledged[tp[0]][tp[1]])
 
+    async def _linger_in_callback(self):
+        if self.process.lingers_until > self.world.now():
+            await self.stall(self.process.lingers_until - self.world.now())
+
     def _after_assignment(self, consumer, old, new):
+        self._announcements.assigned(new)
         for tp in sorted(consumer.starting_partitions):
             # One that is still starting after a seek keeps that position.
             if consumer.position(*tp) is None:
                 self.note(events.STARTED, tp)
+        if self._way == CALLBACK_STORE:
+            return self._load(consumer.starting_partitions)
         if self._way in (AUTOMATIC, ALSO_EXPLICIT):
             self.world.network.call_at(self.world.now() + LOOKUP_SECONDS, self._note_positions)
-        return self._load(consumer.starting_partitions) if self._way == CALLBACK_STORE else None
+        return self._linger_in_callback() if self.random.random() < 0.5 else None
 
     def _note_positions(self):
         if self.consumer is not None and not (self.process.stopping.done() or self.consumer.closing):

@@ -98,6 +98,9 @@ class GroupedMember(group_members.Member):
         super().__init__(*args)
         self._allocator = allocator
 
+    def loses_idle_offsets(self):
+        return True
+
     def connect(self, topics, kind, **settings):
         topics = self.random.choice([topics, topics, None])
         return connect(self.process, topics, kind, allocator_fn=self._allocator, **settings)
@@ -266,7 +269,7 @@ class ZooKeeperFaults:
         client.cut_count += client.process.has_crashed
 
     async def run(self):
-        chances = {self._reset: 0.5, self._isolate: 0.7, self._restart: 0.3}
+        chances = {self._reset: 0.5, self._isolate: 0.7, self._restart: 0.3, self._slow_down: 0.5}
         chosen = [fault for fault, chance in chances.items() if self._random.random() < chance]
         await asyncio.gather(*map(self._repeat, chosen))
 
@@ -312,6 +315,13 @@ class ZooKeeperFaults:
         """A short disconnection changes nothing, so no check exempts it."""
         self._world.history.log("fault", f"{client.process.name} loses its ZooKeeper connection")
         client.reset()
+
+    async def _slow_down(self, client):
+        """Other members then change znodes between this one's requests."""
+        seconds = self._random.uniform(0.02, 0.3)
+        self._world.history.log("fault", f"{client.process.name} has {seconds:.3f} s more latency to ZooKeeper")
+        with overridden(client, "extra_latency", seconds):
+            await self._world.sleep(self._random.uniform(1, 5))
 
     async def _isolate(self, client):
         """The member still reaches Kafka, which would accept its commits."""

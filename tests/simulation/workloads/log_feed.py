@@ -30,8 +30,10 @@ class LogFeed:
         world = self._world
         random = self._random
         while not world.have_faults_ended:
+            tps = world.cluster.partitions()
+            tps = random.choice([tps, [random.choice(tps)]])
             for _ in range(random.choice([1, 1, 2, 5])):
-                self._write(random.choice(world.cluster.partitions()))
+                self._write(random.choice(tps))
             await world.sleep(random.expovariate(BURSTS / world.faults_end_at))
         for tp, producer_id in sorted(self._open):
             self._end_transaction(tp, producer_id)

@@ -19,6 +19,8 @@ from tests.simulation.workloads.slow_schemas import SlowSchemas
 SHORT_POLL_INTERVAL_MS = 4000
 STALL_SECONDS = 5
 RACK = "zone-a"
+FAILURE_RATE = 0.05
+_LOOKUP_APIS = ("offset", "offset_fetch", "offset_for_leader_epoch")
 
 LATE_CANCELLATION = situations.declare("a consumer's caller was cancelled after its call had completed")
 SEEK_CANCELLED = situations.declare("a call that had taken records was cancelled after a seek")
@@ -61,6 +63,7 @@ class Habits:
     has_invalid_records: bool
     has_key_deserializer: bool
     has_schemas: bool
+    inspects: bool
 
     @classmethod
     def choose(cls, world):
@@ -77,6 +80,8 @@ class Habits:
             has_invalid_records=chance() < 0.35,
             has_key_deserializer=chance() < 0.25,
             has_schemas=chance() < 0.2,
+            # Reading ``acknowledged`` also brings it up to date, which could hide a fault.
+            inspects=chance() < 0.7,
         )
 
 
@@ -105,6 +110,10 @@ class PollLoops:
         self._on_deserialize = []
         # Otherwise the application's own step positions the partitions that are starting.
         self.may_seek_starting = False
+        # {tp: the offset that ``acknowledged`` had last}
+        self._claimed = {}
+        # The probability that the next record fails, which is higher after a rare event
+        self._failure_rate = FAILURE_RATE
 
     def note(self, kind, tp, *details, **fields):
         if not self.process.has_crashed:
@@ -248,8 +257,9 @@ class PollLoops:
 
     async def _take_batch(self, topic):
         since = self._acknowledge_with_call(topic)
-        call = self._watch(topic, self.consume(topic, self.random.choice([None, None, 1, 4])))
-        self._check_acknowledged_offsets()
+        max_records = self.random.choice([None, None, 1, 4])
+        call = self.watch(topic, self.consume(topic, max_records))
+        self._inspect()
         try:
             if self.habits.cancels and self.is_unlucky(0.2):
                 batch = await asyncio.wait_for(call, self.random.choice([0.00002, 0.001, 0.1]))
@@ -261,11 +271,19 @@ class PollLoops:
             return
         finally:
             del self._calls[topic]
-        await self._handle(topic, batch, since)
+        if len(batch) > (max_records or len(batch)):
+            self.world.history.violate("batch too large", f"{self.process.name} has {len(batch)} of {max_records}")
+        await self.handle(topic, batch, since)
 
-    def _check_acknowledged_offsets(self):
-        """A commit of an offset beyond the position would skip the records in between."""
-        for topic, offsets in self.consumer.acknowledged.items() if not self.consumer.closing else ():
+    def _inspect(self):
+        """The acknowledged offsets must be safe to commit at any time, although few of them are committed."""
+        if self.consumer.closing or not self.habits.inspects:
+            return
+        for topic, offsets in self.consumer.acknowledged.items():
+            for partition, offset in offsets.items():
+                if self._claimed.get((topic, partition)) != offset:
+                    self._claimed[topic, partition] = offset
+                    self.note(events.CLAIMED, (topic, partition), offset)
             for partition, position in self.consumer.offsets.get(topic, {}).items():
                 if 0 <= position < offsets.get(partition, 0):
                     text = f"{self.process.name} has {topic}[{partition}] at {position}, and {offsets[partition]}"
@@ -277,7 +295,7 @@ class PollLoops:
         try:
             async for record in _Watched(iterator, lambda call: self._watch_step(topic, call)):
                 del self._calls[topic]
-                await self._handle(topic, [record], since)
+                await self.handle(topic, [record], since)
                 if self.consumer.closing or self.random.random() < 0.05:
                     return False
                 since = self._acknowledge_with_call(topic)
@@ -286,10 +304,10 @@ class PollLoops:
         return not self.consumer.closing
 
     def _watch_step(self, topic, call):
-        self._watch(topic, call)
+        self.watch(topic, call)
         return _gathered(call) if self.habits.cancels and self.is_unlucky(0.2) else call
 
-    def _watch(self, topic, call):
+    def watch(self, topic, call):
         """Sometimes cancel the caller during its call, or just after that completes."""
         self._calls[topic] = call
         self._callers[topic] = asyncio.current_task()
@@ -309,7 +327,7 @@ class PollLoops:
                 loop.call_soon(cancel, self.random.choice([0, 0, 1, 2, 3, 5]))
         return call
 
-    async def _handle(self, topic, batch, since):
+    async def handle(self, topic, batch, since):
         if batch:
             self.busy_since = self.busy_since if self._busy_topics else self.world.now()
             self._busy_topics.add(topic)
@@ -332,16 +350,23 @@ class PollLoops:
             await self.finish_batch(topic, handled)
 
     async def _work(self, batch_size):
-        failure_rate = 0.05
         if self.process.lingers_until > self.world.now():
-            await self.world.sleep(self.process.lingers_until - self.world.now())
-            failure_rate = 0.5
+            await self.linger()
+            self._inspect()
+            self._failure_rate = 0.5
         elif self.habits.stalls and self.is_unlucky(0.015):
             await self._exceed_poll_interval()
         elif self.is_unlucky(0.15 / batch_size**0.5):
             await self.world.sleep(self.random.expovariate(self.random.choice([6, 6, 1.5])))
-        if self.habits.fails and self.is_unlucky(failure_rate):
+        is_failing = self.habits.fails and self.is_unlucky(self._failure_rate)
+        self._failure_rate = max(FAILURE_RATE, self._failure_rate / 2)
+        if is_failing:
             raise HandlerError()
+
+    async def linger(self):
+        """Stay in the current step for as long as a fault has asked."""
+        if self.process.lingers_until > self.world.now():
+            await self.world.sleep(self.process.lingers_until - self.world.now())
 
     async def _exceed_poll_interval(self):
         absent_from = self.world.now() + SHORT_POLL_INTERVAL_MS / 1000
@@ -370,27 +395,36 @@ class PollLoops:
             for record in {record.partition: record for record in reversed(batch[len(handled) :])}.values():
                 self.note_record(events.GIVEN_BACK, record)
             self.consumer.give_back(batch[0].topic, len(handled))
+            self._inspect()
 
     # Calls from outside the loops, as from an operator's HTTP request
 
     async def _operate(self):
-        actions = [self._seek] * 3 * self.habits.seeks + [self._pause] * self.habits.pauses
-        # The consumer then learns of a new leader while a response of the former one may be in flight.
-        actions += [self._refresh_metadata] * 2 * replaces_records(self.world)
-        while actions and not self.world.have_faults_ended:
-            action = self.random.choice(actions)
-            tp = await self._next_moment(action == self._refresh_metadata)
-            tps = [] if self.consumer.closing or self.world.have_faults_ended else self._seekable()
-            if tps:
-                await action(*(tp if tp in tps else self.random.choice(tps)))
-                await self.world.sleep(self.random.expovariate(5))
+        kinds = ["record", "fetch", "request", "time"]
+        operators = []
+        if self.habits.seeks:
+            chosen = ["lookup", *self.random.sample(kinds, 2)]
+            operators += [self._repeat(self._seek, kind) for kind in chosen]
+        if self.habits.pauses:
+            operators.append(self._repeat(self._pause, self.random.choice(kinds)))
+        if replaces_records(self.world):
+            # The consumer then learns of a new leader while a response of the former one may be in flight.
+            operators.append(self._repeat(self._refresh_metadata, "fault"))
+        await asyncio.gather(*operators)
         await asyncio.Event().wait()
 
-    async def _next_moment(self, follows_fault):
+    async def _repeat(self, action, kind):
+        while not self.world.have_faults_ended:
+            tp = await self._next_moment(kind)
+            tps = [] if self.consumer.closing or self.world.have_faults_ended else self._seekable()
+            if tps and (tp or kind != "lookup"):
+                await action(*(tp if tp in tps else self.random.choice(tps)))
+                await self.world.sleep(self.random.expovariate(1) if kind != "fault" else 0)
+
+    async def _next_moment(self, kind):
         """Wait for a fault, a record's deserialization, a request or a random time. Return its partition, or None."""
         world = self.world
         random = self.random
-        kind = "fault" if follows_fault else random.choice(["record", "record", "fetch", "request", "time"])
         if kind == "fault":
             await moments.first(world, world.on_fault, str)
         elif kind == "record":
@@ -400,7 +434,8 @@ class PollLoops:
         elif kind == "time":
             await world.sleep(random.expovariate(1.5))
         else:
-            moment = await moments.aim(world, random, ["fetch"] if kind == "fetch" else None, self.process)
+            apis = {"fetch": ["fetch"], "lookup": _LOOKUP_APIS}.get(kind)
+            moment = await moments.aim(world, random, apis, self.process)
             return moment and moments.partition_of(world, random, moment)
         return None
 
@@ -422,6 +457,7 @@ class PollLoops:
         offset = max(0, min(position + self.random.randint(-6, 3), log.last_stable_offset))
         self.note(events.SOUGHT, (topic, partition), offset)
         self.consumer.seek(topic, partition, offset)
+        self._failure_rate = 0.5
         for loop_topic in list(self._calls) if cancels else ():
             self._callers[loop_topic].cancel()
             if loop_topic in completed:
