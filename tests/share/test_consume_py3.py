@@ -274,6 +274,16 @@ async def test_authorization_error_is_raised_and_the_next_call_recovers(queue, a
 
 
 @scenario()
+async def test_call_raises_an_earlier_error_without_waiting_for_records(queue):
+    async with kiel.Producer(queue.brokers, compression="gzip") as producer:
+        await producer.produce(queue.topic, "x" * 10000)
+    consumer = await queue.consumer(max_decompressed_bytes=1000, max_wait_time=3600000)
+    for _ in range(10):  # more than the remaining responses, each of which wakes a call
+        with pytest.raises(kiel.ConfigurationError, match="has stopped fetching"):
+            await asyncio.wait_for(consumer.consume(), 30)
+
+
+@scenario()
 async def test_invalid_topic_error_is_raised_to_the_caller(queue):
     queue.cluster.topic_error(queue.topic, "INVALID_TOPIC_EXCEPTION")
     with pytest.raises(kiel.InvalidTopicError):
