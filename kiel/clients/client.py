@@ -11,7 +11,7 @@ from kiel.background_tasks import BackgroundTasks
 from kiel.clients import exit_hooks
 from kiel.clients.coordinator_router import CoordinatorRouter
 from kiel.clients.first_connection import FirstConnection
-from kiel.clients.pending_responses import Dispatch, PendingResponse
+from kiel.clients.pending_responses import HANDLER_NAMES, Dispatch, PendingResponse
 from kiel.cluster import Cluster
 from kiel.connection import Settings, tls
 from kiel.connection.address_map import parse as parse_address_map
@@ -428,7 +428,7 @@ class Client(object):
         return backoff.delay(attempt, self.reconnect_backoff_ms, longest, random.random()) / 1000.0
 
     def _handler(self, request):
-        name = "handle_%s_response" % request.api
+        name = HANDLER_NAMES[request.api]
         handler = getattr(self, name, None)
         if handler is None:
             text = "%s has no method %s; define it before sending this request"
@@ -451,10 +451,11 @@ class Client(object):
         sending = Dispatch(self, self._tasks, self._durations, requests, lane)
         try:
             self._check_connected()
-            answers = [
-                PendingResponse(sending, broker_id, request, self._handler(request))
-                for broker_id, request in requests.items()
-            ]
+            answers = []
+            for broker_id in requests:
+                request = requests[broker_id]
+                answers.append(PendingResponse(sending, broker_id, request, self._handler(request)))
+                sending.results[broker_id] = None
         except KielError as error:
             futures.reject(sending.ended, error)
             return sending.ended

@@ -26,6 +26,18 @@ if False:  # Python 2.7 has no typing module.
 HANDLER_CHECK_SECONDS = 60
 
 
+class _HandlerNames(dict):  # type: ignore[type-arg]
+    """{api: the name of the method that handles its responses}"""
+
+    def __missing__(self, api):
+        # type: (str) -> str
+        self[api] = name = "handle_%s_response" % api
+        return name
+
+
+HANDLER_NAMES = _HandlerNames()
+
+
 class _SingleResult(dict):  # type: ignore[type-arg]
     """The results of a call with one request, under any broker id."""
 
@@ -38,13 +50,15 @@ class _SingleResult(dict):  # type: ignore[type-arg]
 class Dispatch(object):
     """One call. ``ended`` is the Future of its results, and ``waits_for`` counts the outstanding ones."""
 
+    __slots__ = ("ended", "client", "tasks", "durations", "results", "waits_for", "exc_info", "_lane")
+
     def __init__(self, client, tasks, durations, requests, lane):
         # type: (Client, BackgroundTasks, LatencyHistograms, Dict[int, Request], Optional[str]) -> None
         self.ended = Future()  # type: Future[Dict[int, Any]]
         self.client = client
         self.tasks = tasks
         self.durations = durations
-        self.results = dict.fromkeys(requests)
+        self.results = {}  # type: Dict[int, Any]
         self.waits_for = len(requests)
         self.exc_info = None  # type: Optional[ExcInfo]
         self._lane = lane
@@ -115,7 +129,7 @@ class PendingResponse(object):
         if response is not None:
             response.broker_id = self.broker_id
             try:
-                result = callback_errors.call("handle_%s_response" % response.api, self._handler, response)
+                result = callback_errors.call(HANDLER_NAMES[response.api], self._handler, response)
             except Exception:  # application handlers may raise anything
                 self._dispatch.exc_info = sys.exc_info()
         if result is not None and awaitable_results.is_awaitable(result):
@@ -129,7 +143,7 @@ class PendingResponse(object):
         # type: (Future[Any]) -> Any
         """End with the result of an asynchronous handler. One that hangs does not block close()."""
         client = self._dispatch.client
-        name = "handle_%s_response" % self.request.api
+        name = HANDLER_NAMES[self.request.api]
         result = None
         while not (handling.done() or client.cluster.stopped):
             pause = self._dispatch.tasks.sleep_unless_closed(HANDLER_CHECK_SECONDS)

@@ -4,6 +4,7 @@ An Intake (kiel.producing.intake) takes them to the accumulator (batching), a Se
 tell those who wait what has become of them.
 """
 import functools
+import math
 import numbers
 import random
 import sys
@@ -17,7 +18,7 @@ from kiel import awaitable_results, clock, escaping, futures, settings, tracing
 from kiel import compression as codecs
 from kiel.clients.client import Client
 from kiel.clients.record import RecordMetadata
-from kiel.clients.record_serialization import serialized, serialized_key, to_json
+from kiel.clients.record_serialization import NOT_SERDES, serialized, serialized_key, to_json
 from kiel.clients.serde_arguments import SERIALIZER
 from kiel.clients.times import record_timestamp
 from kiel.clients.transaction import Transaction
@@ -26,7 +27,7 @@ from kiel.cluster import coordinator
 from kiel.exc import BufferFullError, ConfigurationError, DeadlineError, KielError, UsageError
 from kiel.metrics.producer_counts import ProducerCounts
 from kiel.producing import batching, sender, transaction_requests
-from kiel.producing.batch import PendingRecord
+from kiel.producing.batch import pending_record
 from kiel.producing.intake import Intake
 from kiel.producing.outcomes import Outcomes, Tally
 from kiel.producing.partitioner import BUILT_IN, BrokerAvailability, StickyPartitioner, keyed
@@ -36,7 +37,7 @@ from kiel.producing.spans import SpanFuture, Traced, is_traced
 from kiel.producing.transaction_manager import TransactionManager
 from kiel.protocol import records
 from kiel.protocol.produce import ProduceRequest, newest_magic
-from kiel.serde_interface import Deferred, Serde, placeholder, without_id_header
+from kiel.serde_interface import Deferred, placeholder, without_id_header
 from kiel.settings import FUNCTION, Integer, Kind, Number, Setting
 
 log = escaping.logger(__name__)
@@ -305,14 +306,14 @@ class Producer(Client):
         return future
 
     @six.wraps(Client.send, assigned=("__doc__",))
-    def send(self, *args, **kwargs):
+    def send(self, requests=None, *args, **kwargs):
         # Other clients have send(topic, value). Their users may never await it, so this raises instead of rejecting.
-        if "topic" in kwargs or args and isinstance(args[0], (six.text_type, bytes)):
+        if type(requests) is not dict and ("topic" in kwargs or isinstance(requests, (six.text_type, bytes))):
             raise UsageError(
                 "to send a record, call produce(topic, value, key=...); "
                 "Producer.send() takes {broker_id: request} and sends protocol requests"
             )
-        return super(Producer, self).send(*args, **kwargs)
+        return super(Producer, self).send(requests, *args, **kwargs)
 
     def try_produce(self, topic, message, key=None, partition=None, timestamp=None, headers=None):
         """Like ``produce``, but raise BufferFullError instead of waiting for buffer space.
@@ -521,21 +522,22 @@ class Producer(Client):
                 if type(key) not in _PLAIN_KEYS:
                     awaitable_results.refuse_awaitable("key_maker" if key_maker is self.key_maker else "key", key)
             value = None if message is None else serialized(message, self.serializer, topic)
-            if type(key) is six.text_type and self.key_serializer is None:
-                key = partitioner_key = key.encode("utf-8")
-            elif key is None or type(key) is bytes and self.key_serializer is None:
+            if key is None or type(key) is bytes and self.key_serializer is None:
                 partitioner_key = key
+            elif type(key) is six.text_type and self.key_serializer is None:
+                key = partitioner_key = key.encode("utf-8")
             else:
                 key, partitioner_key = serialized_key(key, self.key_serializer, topic)
-            timestamp = int(time.time() * 1000) if timestamp is None else record_timestamp(timestamp)
+            timestamp = math.trunc(time.time() * 1000.0) if timestamp is None else record_timestamp(timestamp)
             if headers is not None:
                 headers = records.to_headers(headers)
-                if isinstance(self.serializer, Serde) or isinstance(self.key_serializer, Serde):
+                if type(self.serializer) not in NOT_SERDES or type(self.key_serializer) not in NOT_SERDES:
                     headers = without_id_header(headers, self.serializer, False, topic)
                     headers = without_id_header(headers, self.key_serializer, True, topic)
             if partition is not None or type(topic) is not str:
                 _check_partition(topic, partition)
-            if isinstance(waiter, Traced) or type(value) is Deferred or type(key) is Deferred:
+            is_deferred = type(value) is Deferred or type(key) is Deferred
+            if is_deferred or type(waiter) is not Future and isinstance(waiter, Traced):
                 headers, size, cost = self._measure(waiter, topic, placeholder(key), placeholder(value), headers, cost)
             else:
                 size = records.record_size(key, value, headers)
@@ -544,7 +546,9 @@ class Producer(Client):
             number = partition if isinstance(partition, numbers.Integral) else None
             (refuse or self._outcomes.refuse)([waiter], topic, number, error, True)
             return
-        record = PendingRecord(waiter, topic, partition, timestamp, key, value, headers, size, cost, partitioner_key)
+        record = pending_record(
+            waiter, topic, partition, timestamp, key, value, headers, size, cost, partitioner_key, is_deferred
+        )
         if put is None:
             self._intake.add(record)
         else:

@@ -55,7 +55,7 @@ _NOT_FOR_BYTES = (six.text_type,) if six.PY2 else (six.text_type, numbers.Number
 
 _TEXT = six.text_type
 # Ruling out a Serde by isinstance() takes longer than this lookup.
-_FUNCTIONS = frozenset((types.FunctionType, types.BuiltinFunctionType))
+NOT_SERDES = frozenset((types.FunctionType, types.BuiltinFunctionType, type, type(None)))
 
 # What str() makes of the missing values of NumPy and pandas
 _MISSING = "nan", "NaT", "<NA>"
@@ -85,7 +85,7 @@ def serialized(message, serializer, topic="", is_key=False):
         if type(message) is _TEXT:
             return message.encode("utf-8")
         serializer = _as_text
-    elif type(serializer) not in _FUNCTIONS and isinstance(serializer, Serde):
+    elif type(serializer) not in NOT_SERDES and isinstance(serializer, Serde):
         return serializer.encode(message, topic, is_key)
     try:
         value = serializer(message)

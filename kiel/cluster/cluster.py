@@ -109,8 +109,10 @@ class Cluster(ConnectionPool):
 
     def leader(self, topic, partition):
         """The id of the broker that leads the partition, or None if that isn't known or there is none."""
-        found = self.topics.get(topic, {}).get(partition)
-        return found.leader if found is not None else None
+        try:
+            return self.topics[topic][partition].leader
+        except KeyError:
+            return None
 
     get_leader = leader  # kiel 0.9's name
 

@@ -8,7 +8,7 @@ from kiel.protocol import records
 from kiel.protocol.primitives import Span
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Deque, Dict, Iterable, Iterator, List, Optional, Sequence, Tuple, Union  # noqa: F401
+    from typing import Any, Deque, Dict, Iterable, Iterator, List, Optional, Sequence, Tuple, Union  # noqa: F401
 
     from _typeshed import MaybeNone  # noqa: F401
 
@@ -52,9 +52,9 @@ class UnsupportedRecords(Exception):
 class PendingRecord(object):
     """A serialized record that is not in a batch yet.
 
-    ``waiter`` receives its outcome. ``partition`` is None until one is chosen. ``key`` and ``value`` are Deferred while
-    they wait for a schema id. ``size`` is from ``records.record_size``, and ``cost`` is the buffer space that the
-    record needs. ``partitioner_key`` is the key that a custom partitioner receives.
+    ``waiter`` receives its outcome. ``partition`` is None until one is chosen. While ``is_deferred``, ``key`` or
+    ``value`` is a Deferred that waits for a schema id. ``size`` is from ``records.record_size``, and ``cost`` is the
+    buffer space that the record needs. ``partitioner_key`` is the key that a custom partitioner receives.
 
     The Intake sets the others when it accepts the record: its ``topic_state``, the ``deadline`` at which it fails,
     and the accumulator's ``generation`` at that time.
@@ -71,32 +71,44 @@ class PendingRecord(object):
         "size",
         "cost",
         "partitioner_key",
+        "is_deferred",
         "topic_state",
         "deadline",
         "generation",
     )
 
-    def __init__(self, waiter, topic, partition, timestamp, key, value, headers, size, cost, partitioner_key=None):
-        # type: (Waiter, str, Optional[int], int, Data, Data, Headers, int, int, object) -> None
-        self.waiter = waiter
-        self.topic = topic
-        self.partition = partition
-        self.timestamp = timestamp
-        self.key = key
-        self.value = value
-        self.headers = headers
-        self.size = size
-        self.cost = cost
-        self.partitioner_key = partitioner_key
+    if False:  # Type checkers do not read __slots__.
+
+        def __getattr__(self, name):
+            # type: (str) -> Any
+            pass
+
+
+def pending_record(waiter, topic, partition, timestamp, key, value, headers, size, cost, partitioner_key, is_deferred):
+    # type: (Waiter, str, Optional[int], int, Data, Data, Headers, int, int, object, bool) -> PendingRecord
+    """Return a PendingRecord. Calling a class that has ``__init__`` would cost almost twice as much."""
+    record = PendingRecord()  # type: Any
+    record.waiter = waiter
+    record.topic = topic
+    record.partition = partition
+    record.timestamp = timestamp
+    record.key = key
+    record.value = value
+    record.headers = headers
+    record.size = size
+    record.cost = cost
+    record.partitioner_key = partitioner_key
+    record.is_deferred = is_deferred
+    return record
 
 
 class Batch(object):
     """Records for one partition that are sent and acknowledged together.
 
     ``waiters`` has each record's Future or Tally, and is emptied once they have their outcome. ``most_bytes`` limits
-    the uncompressed size; ``sent_bytes`` is the size that `build` returned. ``sent_at`` is the time of the first
-    attempt, and ``was_sent`` is whether any attempt reached a connection. ``counted_bytes`` is how much the sticky
-    partitioner has accounted for.
+    the uncompressed size, and ``free_bytes`` is what remains of it. ``sent_bytes`` is the size that `build` returned.
+    ``sent_at`` is the time of the first attempt, and ``was_sent`` is whether any attempt reached a connection.
+    ``counted_bytes`` is how much the sticky partitioner has accounted for.
 
     ``deadline`` is that of the newest record, so that no record expires early. The batch accepts no record whose
     deadline is after ``max_deadline``.
@@ -118,6 +130,7 @@ class Batch(object):
         "created",
         "deadline",
         "most_bytes",
+        "free_bytes",
         "is_full",
         "sent_bytes",
         "sent_at",
@@ -152,6 +165,7 @@ class Batch(object):
         self.deadline = deadline
         self.max_deadline = deadline
         self.most_bytes = most_bytes
+        self.free_bytes = 0
         self.is_full = False
         self.sent_bytes = 0
         self.counted_bytes = 0
@@ -264,7 +278,7 @@ class Batch(object):
     def takes(self, size, generation):
         # type: (int, int) -> bool
         """Whether a record of up to `size` bytes can be appended."""
-        return not self.is_full and self.generation == generation and self.builder.size + size <= self.most_bytes
+        return not self.is_full and self.generation == generation and size <= self.free_bytes
 
 
 class Queue(object):

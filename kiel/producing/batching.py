@@ -18,7 +18,7 @@ from kiel.exc import (
     UnsupportedVersionError,
 )
 from kiel.producing import batch_completion, pipelining, size_limits
-from kiel.producing.batch import Batch, PendingRecord, Queue, needed
+from kiel.producing.batch import Batch, Queue, needed, pending_record
 from kiel.protocol import errors, records
 
 # When nothing is due.
@@ -80,11 +80,11 @@ class Accumulator(object):
 
     def room(self, topic, partition, generation):
         """(number of records, bytes) that still go into the partition's open batch, or else into a new one."""
-        queue = self._queues.get((topic, partition))
+        queue = self._queues.get(topic, {}).get(partition)
         batch = queue.open_batch(0, generation) if queue is not None else None
         if batch is None:
             return self._batch_size, self._most_bytes(topic) - records.EMPTY_BYTES
-        return self._batch_size - batch.builder.count, batch.most_bytes - batch.builder.size
+        return self._batch_size - batch.builder.count, batch.free_bytes
 
     def _most_bytes(self, topic):
         return self._limits[topic].most_bytes if topic in self._limits else self._batch_bytes
@@ -94,30 +94,34 @@ class Accumulator(object):
 
         Raises ProtocolError, and changes nothing, if the record cannot be encoded.
         """
-        topic, partition, deadline = record.topic, record.partition, record.deadline
-        queue = self._queues.get((topic, partition)) or self._new_queue(topic, partition)
+        try:
+            queue = self._queues[record.topic][record.partition]
+        except KeyError:
+            queue = Queue(record.topic, record.partition)
+            self._queues.setdefault(record.topic, {})[record.partition] = queue
         batch = queue.waiting[-1] if queue.waiting else None
+        deadline = record.deadline
         # This repeats Batch.takes, because it runs for every record.
         is_new = (
             batch is None or batch.is_full or batch.generation != record.generation or deadline > batch.max_deadline
-            or batch.builder.size + record.size > batch.most_bytes
+            or record.size > batch.free_bytes
         )  # fmt: skip
         if is_new:
+            topic, partition = queue.topic, queue.partition
             builder = self._new_builder(topic, partition)
             batch = Batch(topic, partition, builder, record.generation, now, deadline, self._most_bytes(topic))
-        builder, headers = batch.builder, record.headers
-        if headers and builder.magic < 2:
-            headers = needed(headers, record.waiter)
-        builder.append(record.timestamp, record.key, record.value, headers)
+        headers = record.headers if batch.builder.magic == 2 else needed(record.headers, record.waiter)
+        size = batch.builder.append(record.timestamp, record.key, record.value, headers)
+        batch.free_bytes = batch.most_bytes - size
         batch.waiters.append(record.waiter)
         batch.timestamps.append(record.timestamp)
         batch.cost += record.cost
         self.used_bytes += record.cost
         if is_new:
-            self._enqueue(queue, batch)
+            self._enqueue(queue, batch, size)
         elif deadline > batch.deadline:
             batch.deadline = deadline
-        if len(batch.waiters) >= self._batch_size or builder.size >= batch.most_bytes:
+        if len(batch.waiters) >= self._batch_size or size >= batch.most_bytes:
             batch.is_full = True
         elif not is_new:
             return False
@@ -126,37 +130,38 @@ class Accumulator(object):
 
     def last_batch(self, topic, partition):
         """Return the batch that the partition's latest record was appended to."""
-        return self._queues[topic, partition].waiting[-1]
+        return self._queues[topic][partition].waiting[-1]
 
     def extend(self, topic, partition, timestamp, values, cost, waiter, now, deadline, generation):
         """Add records that are nothing but values as `append` does, all to one batch; `cost` is the sum of their sizes.
 
         No more than `room` has said: else the batch is larger than it should be.
         """
-        first = PendingRecord(waiter, topic, partition, timestamp, None, values[0], None, cost, cost)
+        first = pending_record(waiter, topic, partition, timestamp, None, values[0], None, cost, cost, None, False)
         first.deadline, first.generation = deadline, generation
         needs_wakeup = self.append(first, now)
-        queue = self._queues[topic, partition]
+        queue = self._queues[topic][partition]
         batch = queue.waiting[-1]
         add = batch.builder.append
         for value in itertools.islice(values, 1, None):
             add(timestamp, None, value)
         batch.waiters.extend([waiter] * (len(values) - 1))
         batch.timestamps.extend([timestamp] * (len(values) - 1))
-        if len(batch.waiters) >= self._batch_size or batch.builder.size >= batch.most_bytes:
+        batch.free_bytes = batch.most_bytes - batch.builder.size
+        if len(batch.waiters) >= self._batch_size or batch.free_bytes <= 0:
             batch.is_full = True
         self._update(queue)
         return needs_wakeup or batch.is_full
 
     def unacknowledged(self, topic, partition):
         """What Queue.unacknowledged gives for the partition."""
-        queue = self._queues.get((topic, partition))
+        queue = self._queues.get(topic, {}).get(partition)
         return queue.unacknowledged() if queue is not None else (None, 0)
 
     def strand(self, topics):
         """Count the batches of a set of topics that have lost their metadata. Append nothing until `unstrand`."""
         self.stranded.update(dict.fromkeys(topics, 0))
-        for queue in six.itervalues(self._queues):
+        for queue in self._all_queues():
             if queue.topic in topics:
                 cost = sum(batch.cost for batch in queue.batches())
                 self.stranded[queue.topic] += cost
@@ -166,14 +171,16 @@ class Accumulator(object):
         """Count the topic's batches like all others again."""
         self.stranded_bytes -= self.stranded.pop(topic, 0)
 
-    def _new_queue(self, topic, partition):
-        queue = self._queues[topic, partition] = Queue(topic, partition)
-        return queue
+    def _all_queues(self):
+        return [queue for queues in six.itervalues(self._queues) for queue in six.itervalues(queues)]
 
-    def _enqueue(self, queue, batch):
-        """Queue a new batch, which has its first record."""
-        batch.is_oversized = batch.builder.size > self._batch_bytes
-        batch.max_deadline += max(self._linger, min(MAX_OPEN_SECONDS, MAX_OPEN_FRACTION * self._delivery_timeout()))
+    def _enqueue(self, queue, batch, size):
+        """Queue a new batch, which has `size` bytes with its first record."""
+        batch.is_oversized = size > self._batch_bytes
+        open_seconds = MAX_OPEN_FRACTION * self._delivery_timeout()
+        if open_seconds > MAX_OPEN_SECONDS:
+            open_seconds = MAX_OPEN_SECONDS
+        batch.max_deadline += open_seconds if open_seconds > self._linger else self._linger
         if queue.waiting:
             # Nothing may join it any more, or it would overtake what is in the new one.
             queue.waiting[-1].is_full = True
@@ -184,9 +191,9 @@ class Accumulator(object):
     def _update(self, queue):
         """Track whether the queue is sendable, so that `ready` does not scan those that wait for a response."""
         if queue.waiting and (not queue.in_flight or self._may_pipeline(queue, 1)):
-            self._sendable[queue.topic, queue.partition] = queue
-        else:
-            self._sendable.pop((queue.topic, queue.partition), None)
+            self._sendable[queue] = None
+        elif queue in self._sendable:
+            del self._sendable[queue]
 
     def _may_pipeline(self, queue, requests):
         """Whether the next batch may follow those in flight, if their broker has that many `requests` in flight."""
@@ -214,13 +221,13 @@ class Accumulator(object):
         requests, sizes = {}, {}
         self.lacks_leader, self.unconnected, self._next_due = set(), set(), NEVER
         self.numbering.begin_round()
-        for tp, queue in list(self._sendable.items()):
+        for queue in list(self._sendable):
             batch = queue.waiting[0]
             due = self._due(queue, batch) if self._linger or batch.attempts or queue.in_flight else 0
             if due > now and not batch.attempts:
                 self._next_due = min(self._next_due, due)
                 continue
-            broker_id = leader(*tp)
+            broker_id = leader(queue.topic, queue.partition)
             if broker_id is None:
                 self._note_no_leader(batch)
                 continue
@@ -275,35 +282,35 @@ class Accumulator(object):
         batch.sent_at = now if batch.sent_at is None else batch.sent_at
         batch.attempts += 1
         queue.was_sent_to = True
-        del self._sendable[queue.topic, queue.partition]
+        del self._sendable[queue]
         return batch
 
     def sent(self, batches):
         """Record that batches from `ready` were passed to their connection, so that others can follow them."""
         for batch in batches:
             batch.was_sent = True
-            queue = self._queues[batch.topic, batch.partition]
+            queue = self._queues[batch.topic][batch.partition]
             if queue.waiting:
                 self._update(queue)
 
     def note_failure(self, error, topic, partition):
         """Remember what keeps the batches that wait there from being sent, for the time when they are overdue."""
-        self._queues[topic, partition].waiting[0].failure = error
+        self._queues[topic][partition].waiting[0].failure = error
 
     def note_no_identity(self, error):
         """Remember why there is no producer id, for batches that have failed by nothing else."""
-        for queue in six.itervalues(self._sendable):
+        for queue in self._sendable:
             queue.waiting[0].failure = queue.waiting[0].failure or error
 
     def wake_at(self):
         """When `ready` or `expire` may have something new though nothing has happened; infinity for never."""
-        return min(self._next_due, self._next_deadline)
+        return self._next_due if self._next_due < self._next_deadline else self._next_deadline
 
     # -- answers come in
 
     def has_retry_for(self, broker_id):
         """Whether a batch waits that was sent to this broker last."""
-        return any(queue.waiting[0].broker_id == broker_id for queue in six.itervalues(self._sendable))
+        return any(queue.waiting[0].broker_id == broker_id for queue in self._sendable)
 
     def request_ended(self, broker_id):
         """The broker has room for another request."""
@@ -328,7 +335,7 @@ class Accumulator(object):
 
     def _blocks_smaller_records(self, batch):
         """Whether records within batch_bytes wait behind the batch, in its partition or for buffer space."""
-        queue = self._queues[batch.topic, batch.partition]
+        queue = self._queues[batch.topic][batch.partition]
         if any(not each.is_oversized for each in itertools.chain(queue.in_flight, queue.waiting)):
             return True
         return any(records.EMPTY_BYTES + each.size <= self._batch_bytes for each in self.waiting_for_space())
@@ -344,7 +351,7 @@ class Accumulator(object):
             self._update_size_limit(batch, result.kind, now)
         if batch.sent_bytes > self._accepted_bytes and result.kind == batch_completion.ACKNOWLEDGED:
             self._accepted_bytes = batch.sent_bytes
-        queue = self._queues[batch.topic, batch.partition]
+        queue = self._queues[batch.topic][batch.partition]
         outcomes = self._completion.complete(queue, batch, result, now)
         self._update(queue)
         return outcomes
@@ -376,16 +383,16 @@ class Accumulator(object):
 
     def topics(self):
         """A set of the topics that have batches."""
-        return {topic for (topic, _), queue in six.iteritems(self._queues) if queue.in_flight or queue.waiting}
+        return {queue.topic for queue in self._all_queues() if queue.in_flight or queue.waiting}
 
     def sequenced_topics(self):
         """Return the set of topics that have sequence numbers."""
-        return {queue.topic for queue in six.itervalues(self._queues) if queue.has_sequence}
+        return {queue.topic for queue in self._all_queues() if queue.has_sequence}
 
     def replace(self, topics):
         """Discard the sequence numbers of these replaced topics. Return the Outcomes."""
         outcomes = []
-        for queue in six.itervalues(self._queues):
+        for queue in self._all_queues():
             if queue.topic in topics:
                 outcomes += self._completion.replace(queue)
                 self._update(queue)
@@ -396,12 +403,10 @@ class Accumulator(object):
 
         Which numbers a partition has when it comes back, the numbering says (``forget``).
         """
-        tps = [tp for tp in self._queues if tp[0] in topics]
         busy = self.topics() & topics
-        for tp in tps:
-            if tp[0] not in busy:
-                self.numbering.forget(self._queues.pop(tp))
-        for topic in topics - busy:
+        for topic in sorted(topics - busy):
+            for queue in six.itervalues(self._queues.pop(topic, {})):
+                self.numbering.forget(queue)
             self._limits.pop(topic, None)
         return busy
 
@@ -413,7 +418,7 @@ class Accumulator(object):
             return []
         outcomes = []
         self._next_deadline = NEVER
-        for queue in six.itervalues(self._queues):
+        for queue in self._all_queues():
             expired = []
             for batch in queue.batches():
                 if batch.deadline > now:
@@ -427,21 +432,20 @@ class Accumulator(object):
     def fail_waiting(self, error, tps=None):
         """Fail the batches that are not in flight, in `tps` or else in all sendable partitions. Return the Outcomes."""
         outcomes = []
-        for tp in list(self._sendable) if tps is None else tps:
-            queue = self._queues[tp]
+        for queue in list(self._sendable) if tps is None else [self._queues[topic][each] for topic, each in tps]:
             outcomes += self._drop(queue, [(batch, error) for batch in queue.batches() if batch not in queue.in_flight])
         return outcomes
 
     def fail_all(self, error):
         """Fail every batch, including those in flight. Return the Outcomes."""
         outcomes = []
-        for queue in six.itervalues(self._queues):
+        for queue in self._all_queues():
             outcomes += self._drop(queue, [(batch, error) for batch in queue.batches()])
         return outcomes
 
     def waiting_tps(self):
         """Return [(topic, partition, whether anything was ever sent there)] of the sendable partitions."""
-        return [(queue.topic, queue.partition, queue.was_sent_to) for queue in six.itervalues(self._sendable)]
+        return [(queue.topic, queue.partition, queue.was_sent_to) for queue in self._sendable]
 
     def _drop(self, queue, failures):
         outcomes = self._completion.drop(queue, failures)

@@ -19,6 +19,7 @@ import six
 
 from kiel.producing.batching import NEVER
 from kiel.protocol.records import to_bytes
+from kiel.protocol.records.chosen import keyed
 from kiel.protocol.records.chosen import murmur2 as hashed
 
 if False:  # Python 2.7 has no typing module.
@@ -30,7 +31,6 @@ if False:  # Python 2.7 has no typing module.
     from kiel.producing.batching import Accumulator  # noqa: F401
     from kiel.producing.intake import TopicState  # noqa: F401
 
-_POSITIVE = 0x7FFFFFFF
 _STRINGS = (bytes, six.text_type, bytearray, memoryview)
 
 # The maximum length of a turn, in addition to the linger time.
@@ -71,16 +71,6 @@ def murmur2(data):
     # type: (Union[bytes, str]) -> int
     """The 32-bit MurmurHash2 of `data` (text as UTF-8) as Kafka's Java client computes it, but unsigned."""
     return hashed(to_bytes(data))
-
-
-def keyed(key, partitions):
-    # type: (Union[bytes, str], List[int]) -> int
-    """The partition among `partitions` (a sorted list of all of the topic's) for a record with this key.
-
-    It is the one that the Java client's default partitioner chooses, so that records of one key meet in one
-    partition whoever wrote them.
-    """
-    return partitions[(hashed(key if type(key) is bytes else to_bytes(key)) & _POSITIVE) % len(partitions)]
 
 
 def keyed_by_crc32(key, partitions):
@@ -295,7 +285,7 @@ class StickyPartitioner(object):
         # type: (float) -> float
         """End the expired turns, and return when the next one expires."""
         next_end = NEVER
-        for topic in list(self._open):
+        for topic in list(self._open) if self._open else ():
             turn = topic.turn
             if turn.batch is None or turn.batch.is_full or turn.ends_at <= now:
                 turn.end()

@@ -9,7 +9,7 @@ from tornado import gen
 from kiel import clock, constants, escaping
 from kiel.exc import ConfigurationError
 from kiel.log_once import warn_of_mistake
-from kiel.producing.batch import PendingRecord
+from kiel.producing.batch import pending_record
 from kiel.protocol import records
 from kiel.serde_interface import Deferred, placeholder
 
@@ -138,6 +138,7 @@ class ProduceMany(object):
                 self._intake.put_run(topic, tally, chosen, partition is None, timestamp, values, cost, generation)
             if last is not None:
                 value, size = last
-                self._intake.add(PendingRecord(tally, topic.name, partition, timestamp, None, value, None, size, size))
+                fields = None, value, None, size, size, None, type(value) is Deferred
+                self._intake.add(pending_record(tally, topic.name, partition, timestamp, *fields))
         return tally.taken > before
 

@@ -9,7 +9,7 @@ import random
 
 from tornado import gen, locks
 
-from kiel import clock, constants, escaping
+from kiel import clock, constants, escaping, loop_affinity
 from kiel.compression import SMALL_BYTES
 from kiel.exc import MOST_NAMED, BrokerConnectionError, KielError, ProtocolError, UnsupportedVersionError
 from kiel.producing import batch_completion, batching, written_batch_search
@@ -19,6 +19,7 @@ from kiel.producing.pipelining import PipelineWindow
 from kiel.protocol import errors
 from kiel.protocol.init_producer_id import InitProducerIdRequest
 from kiel.protocol.produce import PartitionProduceData, ProduceRequest, TopicProduceData, newest_magic
+from kiel.protocol.structs import constructor
 
 log = escaping.logger(__name__)
 
@@ -27,6 +28,10 @@ _TRANSACTION_TIMEOUT_MS = 2 ** 31 - 1
 
 # Stands until there is another reason why a request has no answer.
 _NO_ANSWER = ProtocolError("the request ended without a response", "produce")
+
+_new_request = constructor(ProduceRequest)
+_new_topic_data = constructor(TopicProduceData)
+_new_partition_data = constructor(PartitionProduceData)
 
 
 class Sender(object):
@@ -73,7 +78,7 @@ class Sender(object):
         """Have the pump run soon."""
         if not self._is_scheduled:
             self._is_scheduled = True
-            self._client.loop.add_callback(self._pump)
+            loop_affinity.call_soon(self._client.loop, self._pump)
 
     def drop(self, error):
         """Have all fail with `error` that waits to be sent, or comes back unanswered; None: no more."""
@@ -114,9 +119,9 @@ class Sender(object):
             self._settle(self._accumulator.fail_waiting(self.dropping))
         while True:
             ready = self._accumulator.ready(now, self._client.cluster.leader, self._connections.get)
-            for broker_id, batches in ready.items():
+            for broker_id in ready:
                 self._availability.sent(broker_id, now)
-                self._send(broker_id, batches)
+                self._send(broker_id, ready[broker_id])
             if not (ready and self._accumulator.are_waiting):
                 break
         if self._accumulator.lacks_leader and not self._is_refreshing:
@@ -130,8 +135,10 @@ class Sender(object):
                 wake_at = min(wake_at, self._ask_identity_at)
         if self._accumulator.unconnected or self._availability.has_unresponsive:
             self._connections.open_needed()
-        turn_ends_at = self._turns.end_expired_turns(now)
-        self._wake(min(wake_at, self._accumulator.wake_at(), turn_ends_at, self._stalled.check_at))
+        for due in self._turns.end_expired_turns(now), self._accumulator.wake_at(), self._stalled.check_at:
+            if due < wake_at:
+                wake_at = due
+        self._wake(wake_at)
 
     def _close_stalled_connections(self, now):
         in_flight = [batch for _, batches, _, _ in self._requests.values() for batch in batches]
@@ -159,7 +166,7 @@ class Sender(object):
 
     def _send(self, broker_id, batches):
         """Send one request: at once if there is little to be done for it, as nearly always."""
-        request = ProduceRequest(transactional_id=None, acks=self._acks, timeout_ms=self._ack_timeout_ms, topic_data=[])
+        request = _new_request(transactional_id=None, acks=self._acks, timeout_ms=self._ack_timeout_ms, topic_data=[])
         if self.transactions is not None:
             self.transactions.mark(request)
         self._requests[id(request)] = broker_id, batches, None, None
@@ -190,15 +197,16 @@ class Sender(object):
             self.schedule()
 
     def _transmit(self, request, connection):
-        broker_id, batches, _, _ = self._requests[id(request)]
+        key = id(request)
+        broker_id, batches, _, _ = self._requests[key]
         if not batches or self.is_over:
-            self._end_without_response(id(request), connection.cause or _NO_ANSWER)
+            self._end_without_response(key, connection.cause or _NO_ANSWER)
             return
         if self._acks == 0:
             tps = [(batch.topic, batch.partition) for batch in batches]
             request.acks = self._checks.acks(broker_id, connection, tps)
         now = clock.now()
-        self._requests[id(request)] = broker_id, batches, now, connection
+        self._requests[key] = broker_id, batches, now, connection
         self._counts.sent(batches, now)
         self._accumulator.sent(batches)
         sending = self._client.send({broker_id: request})
@@ -282,13 +290,13 @@ class Sender(object):
         """
         topics = {}
         request.magic, request.codec = magic, batches[0].builder.codec
-        for batch in list(batches):
+        for batch in batches[:]:
             yield
             if batch.search_range:
                 batches.remove(batch)
                 self._tasks.spawn(self._search_log(batch))
                 continue
-            unsupported = {}
+            unsupported = None
             builder = batch.builder
             try:
                 if batch.waiters and (builder.magic != magic or builder.codec and builder.size > SMALL_BYTES):
@@ -298,13 +306,14 @@ class Sender(object):
                 unsupported = error.errors
             if batch.waiters and not unsupported:
                 is_transactional = request.transactional_id is not None
-                data = PartitionProduceData(index=batch.partition, records=batch.build(is_transactional))
+                data = _new_partition_data(index=batch.partition, records=batch.build(is_transactional))
                 number = self._accumulator.parts(batch)
                 if number == 1 and (batch.builder is builder or batch.is_pinned):
-                    if batch.topic not in topics:
-                        topics[batch.topic] = TopicProduceData(name=batch.topic, partition_data=[])
-                        request.topic_data.append(topics[batch.topic])
-                    topics[batch.topic].partition_data.append(data)
+                    if batch.topic in topics:
+                        topics[batch.topic].append(data)
+                    else:
+                        partition_data = topics[batch.topic] = [data]
+                        request.topic_data.append(_new_topic_data(name=batch.topic, partition_data=partition_data))
                     continue
                 groups = split_indexes(batch.builder.count, number)
                 for builders in batch.regroup(groups):
@@ -326,14 +335,16 @@ class Sender(object):
 
     def take_produce_response(self, response):
         """Give each batch its answer: it is acknowledged, has failed, or is to be sent again."""
-        broker_id, batches, sent_at, _ = self._requests.pop(id(response.request), (None, (), None, None))
+        broker_id, batches, sent_at, connection = self._requests.pop(id(response.request), (None, (), None, None))
         if broker_id is None:
             return
         self._accumulator.request_ended(broker_id)
-        now, cluster, leaders = clock.now(), self._client.cluster, {}
+        now, leaders = clock.now(), {}
         self._availability.answered(broker_id, now)
-        self._update_window(broker_id, now - sent_at)
-        pending, outcomes = {(batch.topic, batch.partition): batch for batch in batches}, []
+        self._update_window(broker_id, connection, now - sent_at)
+        pending, outcomes = {}, []
+        for batch in batches:
+            pending[batch.topic, batch.partition] = batch
         for topic in response.responses:
             for answer in topic.partition_responses:
                 batch = pending.pop((topic.name, answer.index), None)
@@ -344,21 +355,23 @@ class Sender(object):
                 if answer.error_code and errors.lookup(answer.error_code).reaction == errors.REFRESH_METADATA:
                     leaders[topic.name, answer.index] = answer.current_leader
                 outcomes += self._accumulator.answered(batch, answer, now)
-        for batch in pending.values():
-            missing = ProtocolError("the response omits %s" % batch.partition_name, "produce")
-            outcomes += self._accumulator.unanswered(batch, missing, now)
+        for tp in pending:
+            missing = ProtocolError("the response omits %s" % pending[tp].partition_name, "produce")
+            outcomes += self._accumulator.unanswered(pending[tp], missing, now)
         self._settle(outcomes)
         if leaders:
-            cluster.follow(leaders, response.node_endpoints)
-            if any(cluster.leader(*tp) in (broker_id, None) for tp in leaders):
-                self._client.heal_cluster = True
+            self._follow(broker_id, leaders, response.node_endpoints)
         # This runs right after the callers that were just woken, so their next records need no further iteration.
         self.schedule()
 
-    def _update_window(self, broker_id, round_trip):
-        connection = self._client.cluster.connected(broker_id)
-        if connection is None:
-            return
+    def _follow(self, broker_id, leaders, endpoints):
+        """Adopt the leaders that a broker named. Refresh the metadata unless each partition has a new one."""
+        cluster = self._client.cluster
+        cluster.follow(leaders, endpoints)
+        if any(cluster.leader(*tp) in (broker_id, None) for tp in leaders):
+            self._client.heal_cluster = True
+
+    def _update_window(self, broker_id, connection, round_trip):
         windows = self._accumulator.windows
         if self._measured.get(broker_id) is not connection:
             self._measured[broker_id] = connection

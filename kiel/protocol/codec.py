@@ -202,7 +202,7 @@ def absent(cls, version):
     """What a struct has besides its body: {name: default}, and [(name, what makes it)] where it can be changed."""
     absent = [field for field in cls.parts if not field.in_body(version)]
     shared = dict((field.name, field.fresh()) for field in absent if not field.mutable)
-    return shared, [(field.name, field.fresh) for field in absent if field.mutable]
+    return shared, [(field.name, field.factory) for field in absent if field.mutable]
 
 
 def reading_steps(cls, version, compact):

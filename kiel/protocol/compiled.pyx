@@ -9,6 +9,7 @@ codec's functions, from the beginning of the struct: they can do it, or say what
 cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.long cimport PyLong_AsLongLongAndOverflow
+from cpython.object cimport PyObject, PyTypeObject
 from cpython.pyport cimport PY_SSIZE_T_MAX
 from cpython.unicode cimport PyUnicode_DecodeUTF8
 from libc.stdint cimport int8_t, int16_t, int32_t, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
@@ -16,6 +17,10 @@ from libc.string cimport memcpy
 
 from kiel.exc import ProtocolError
 from kiel.protocol.primitives import Span
+
+cdef extern from "Python.h":
+    object PyType_GenericNew(PyTypeObject *cls, PyObject *arguments, PyObject *options)
+    int PyObject_GenericSetDict(object made, object values, void *context) except -1
 
 cdef enum:
     LONGEST_STRING = 0x7FFF
@@ -93,15 +98,19 @@ cdef class Reader:
     `shared` and `fresh` are what a struct has that isn't in the data.
     """
 
-    cdef object _cls, _slow
+    cdef type _cls
+    cdef object _slow
     cdef dict _shared
     cdef list _fresh, _parts
     cdef bint _is_compact
 
     def __init__(self, cls, shared, fresh, parts, is_compact, slow):
-        self._cls, self._shared, self._fresh, self._parts = cls, shared, fresh, parts
+        self._cls, self._fresh, self._parts = cls, fresh, parts
+        # With every name in place, a copy never has to grow.
+        self._shared = dict(dict.fromkeys(field.name for field in cls.parts), **shared)
         self._is_compact, self._slow = is_compact, slow
 
+    @cython.binding(False)
     def read(self, data, at, end):
         return self.read_short(data, at, end, PY_SSIZE_T_MAX) or self._slow(data, at, end)
 
@@ -207,8 +216,8 @@ cdef class Reader:
                         return None
                     items.append(item)
                 values[part.name] = items
-        made = self._cls.__new__(self._cls)
-        made.__dict__ = values
+        made = PyType_GenericNew(<PyTypeObject *>self._cls, NULL, NULL)
+        PyObject_GenericSetDict(made, values, NULL)
         return made
 
 
@@ -294,8 +303,9 @@ cdef class Writer:
         self._left_out, self._parts = left_out, parts
         self._is_compact, self._slow = is_compact, slow
 
+    @cython.binding(False)
     def write(self, list out, made):
-        cdef Sink sink = Sink(out)
+        cdef Sink sink = Sink.__new__(Sink, out)
         cdef Py_ssize_t before = len(out)
         cdef bint is_usual = False
         try:

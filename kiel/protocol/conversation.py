@@ -22,9 +22,6 @@ _length = struct.Struct(">i")
 _request_start = struct.Struct(">ihhi")
 _write_client_id = String.writer(False, True, "client_id")
 
-# ``request`` is None where a token was sent.
-_Sent = collections.namedtuple("_Sent", ("correlation_id", "request", "version"))
-
 # What speaks there instead of Kafka, by the first bytes: records of TLS (an alert, a handshake), or a response of HTTP.
 TLS, HTTP = "TLS", "HTTP"
 _SPOKEN = {b"\x15\x03": TLS, b"\x16\x03": TLS, b"HTTP": HTTP}
@@ -47,10 +44,12 @@ class Conversation(object):
     def __init__(self, client_id, max_frame_bytes=constants.MAX_FRAME_BYTES, first_correlation_id=0):
         client_pieces = []
         _write_client_id(client_pieces, client_id)
-        self._client_id = b"".join(client_pieces)
+        # The end of a request header: without tagged fields, and with none of them.
+        self._header_ends = b"".join(client_pieces), b"".join(client_pieces + [b"\0"])
         self._max_frame_bytes = max_frame_bytes
         self._most_at_once = 4 + min(max_frame_bytes, LONG_BYTES - 1)
         self._next_id = first_correlation_id
+        # (correlation id, request or None for a token, version) of the unanswered requests
         self._sent = collections.deque()
         self.left_out = []
         self.spoken = None
@@ -77,14 +76,17 @@ class Conversation(object):
         A request that can't be encoded raises ProtocolError and leaves the conversation as it was.
         """
         self._check()
-        body = request.pieces(version)
-        tags = b"\0" if request.is_flexible(version) else b""
-        size = 8 + len(self._client_id) + len(tags) + sum(map(len, body))
+        pieces = request.pieces(version)
+        header_end = self._header_ends[request.is_flexible(version)]
+        size = 8 + len(header_end)
+        for piece in pieces:
+            size += len(piece)
         if size > LAST_CORRELATION_ID:
             raise ProtocolError("a request of %d bytes is too large for a frame" % size, request.api, version)
         correlation_id = self._number(request, version, answered)
         start = _request_start.pack(size, request.key, request.header_version or version, correlation_id)
-        return correlation_id, b"".join([start, self._client_id, tags] + body)
+        pieces.insert(0, start + header_end)
+        return correlation_id, b"".join(pieces)
 
     def send_token(self, token, answered=True):
         """(correlation id, bytes) for a token of SASL; its response is bytes, too, and the id is known here alone."""
@@ -95,7 +97,7 @@ class Conversation(object):
         correlation_id = self._next_id
         self._next_id = 0 if correlation_id == LAST_CORRELATION_ID else correlation_id + 1
         if answered:
-            self._sent.append(_Sent(correlation_id, request, version))
+            self._sent.append((correlation_id, request, version))
         return correlation_id
 
     def receive(self, data):
@@ -183,52 +185,46 @@ class Conversation(object):
     @property
     def awaits_token(self):
         """Whether the next response is a token of SASL."""
-        return bool(self._sent) and self._sent[0].request is None
+        return bool(self._sent) and self._sent[0][1] is None
 
     def _read(self, frame):
         """(correlation id, response) of a whole frame."""
-        if self.awaits_token:
-            return self._sent.popleft().correlation_id, frame
-        sent, start = self._read_header(frame)
-        return self._end(sent, sent.request.response.decode(frame, sent.version, start, self.is_strict))
+        if self._sent and self._sent[0][1] is None:
+            return self._sent.popleft()[0], frame
+        request, version, start = self._read_header(frame)
+        return self._end(request.response.decode(frame, version, start, self.is_strict))
 
     def _read_in_steps(self, frame):
-        sent, start = self._read_header(frame)
-        for response in sent.request.response.decode_in_steps(frame, sent.version, start, self.is_strict):
+        request, version, start = self._read_header(frame)
+        for response in request.response.decode_in_steps(frame, version, start, self.is_strict):
             if response is None:
                 yield None
-        yield self._end(sent, response)
+        yield self._end(response)
 
-    def _end(self, sent, response):
-        response.attach_request(sent.request)
-        self._sent.popleft()
-        return sent.correlation_id, response
+    def _end(self, response):
+        correlation_id, request, _ = self._sent.popleft()
+        response.attach_request(request)
+        return correlation_id, response
 
     def _read_header(self, frame):
-        """What a response answers, and where in its frame it starts."""
-        correlation_id = _length.unpack_from(frame)[0]
+        """Return the request that a response answers, its version, and where the body starts in the frame."""
+        (received,) = _length.unpack_from(frame)
         if not self._sent:
-            raise ProtocolError("received correlation id %d with no request in flight" % correlation_id)
-        sent = self._sent[0]
-        if sent.request.may_be_left_out and len(self._sent) > 1 and self._sent[1].correlation_id == correlation_id:
-            self.left_out.append(self._sent.popleft().correlation_id)
-            sent = self._sent[0]
-        if sent.correlation_id != correlation_id and not (correlation_id == 0 and sent.request.may_lose_its_id):
-            raise ProtocolError(
-                "received correlation id %d, expected %d" % (correlation_id, sent.correlation_id),
-                sent.request.api, sent.version, 0,
-            )
-        response_class = sent.request.response
-        if response_class.flexible_header and response_class.is_flexible(sent.version):
-            return sent, self._after_tags(frame, sent)
-        return sent, 4
-
-    def _after_tags(self, frame, sent):
+            raise ProtocolError("received correlation id %d with no request in flight" % received)
+        expected, request, version = self._sent[0]
+        if received != expected:
+            if request.may_be_left_out and len(self._sent) > 1 and self._sent[1][0] == received:
+                self.left_out.append(self._sent.popleft()[0])
+                _, request, version = self._sent[0]
+            elif not (received == 0 and request.may_lose_its_id):
+                text = "received correlation id %d, expected %d" % (received, expected)
+                raise ProtocolError(text, request.api, version, 0)
+        response_class = request.response
+        if not (response_class.flexible_header and response_class.is_flexible(version)):
+            return request, version, 4
         if frame[4:5] == b"\0":  # no tagged fields, as nearly always
-            return 5
+            return request, version, 5
         try:
-            return skip_tags(frame, 4, len(frame))
+            return request, version, skip_tags(frame, 4, len(frame))
         except ProtocolError as error:
-            reason = "header: %s" % error.reason
-            six.raise_from(ProtocolError(reason, sent.request.api, sent.version, error.position), None)
-
+            six.raise_from(ProtocolError("header: %s" % error.reason, request.api, version, error.position), None)

@@ -144,10 +144,11 @@ class Response(Message):
 
 
 def _plan(cls, version, plans=_plans, compile_one=compile_plan):
-    plan = plans.get((cls, version))
-    if plan is None:
+    try:
+        return plans[cls][version]
+    except KeyError:
         first, last = cls.versions
-        if not first <= version <= last:
-            raise ProtocolError("unsupported version (kiel supports %d to %d)" % (first, last))
-        plan = plans[cls, version] = compile_one(cls, version, cls.is_flexible(version))
+    if not first <= version <= last:
+        raise ProtocolError("unsupported version (kiel supports %d to %d)" % (first, last))
+    plan = plans.setdefault(cls, {})[version] = compile_one(cls, version, cls.is_flexible(version))
     return plan

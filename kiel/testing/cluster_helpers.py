@@ -18,6 +18,7 @@ from kiel.exc import ConfigurationError, DeadlineError, DeserializationError, Sc
 from kiel.producing import partitioner
 from kiel.producing.produce_many import check_messages
 from kiel.protocol.records import to_headers
+from kiel.protocol.records.chosen import keyed
 from kiel.testing.cluster_loop import InlineExecutor, LoopThread
 from kiel.testing.state.errors import ApiError
 
@@ -184,7 +185,7 @@ class ClusterHelpers(object):
             partitions = [settings.whole("partition", partition, 0, len(partitions) - 1)]
         by_partition = collections.defaultdict(list)
         for row in rows:
-            by_partition[partitions[0] if row[1] is None else partitioner.keyed(row[1], partitions)].append(row)
+            by_partition[partitions[0] if row[1] is None else keyed(row[1], partitions)].append(row)
         self._call(lambda store: store.append(topic, by_partition))
 
     def records(self, topic, deserializer=from_json, isolation_level="read_committed", key_deserializer=None):

@@ -8,7 +8,7 @@ from kiel.exc import (
     UncertainError,
     UnsupportedVersionError,
 )
-from kiel.producing.batch import Identity, PendingRecord
+from kiel.producing.batch import Identity, pending_record
 from kiel.producing.batching import Accumulator
 from kiel.producing.sequence_numbers import SequenceNumbers
 from kiel.protocol import errors, records
@@ -36,7 +36,7 @@ def put(box, *values, **where):
     key, headers, added = where.get("key"), where.get("headers"), []
     for value in values:
         size = records.record_size(key, value, headers)
-        record = PendingRecord(value, topic, partition, 1000 + int(now), key, value, headers, size, 100)
+        record = pending_record(value, topic, partition, 1000 + int(now), key, value, headers, size, 100, None, False)
         record.deadline, record.generation = deadline, where.get("generation", box.generation)
         added.append(box.append(record, now))
     return added
@@ -138,7 +138,7 @@ def test_many_values_join_the_open_batch_at_once_as_far_as_it_has_room():
 def test_records_do_not_join_an_overtaken_or_failed_batch():
     box = accumulator()
     put(box, b"a", b"x" * 9950, b"b")
-    small, large = list(box._queues["t", 0].waiting)[:2]
+    small, large = list(box._queues["t"][0].waiting)[:2]
     put(box, b"c", partition=1, deadline=5)
     late = box.last_batch("t", 1)
     assert [each.waiters for each in box.expire(6)] == [[b"c"]]
@@ -380,7 +380,7 @@ def test_sequence_numbers_wrap_to_zero():
     box = accumulator()
     put(box, b"a")
     batch = only_batch(box)
-    box._queues["t", 0].sequence = 2 ** 31 - 2
+    box._queues["t"][0].sequence = 2 ** 31 - 2
     answered(box, batch, "NONE")
     put(box, b"b", b"c", b"d")
     batch = only_batch(box)

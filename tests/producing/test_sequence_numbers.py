@@ -168,7 +168,7 @@ def test_evicted_topic_continues_its_sequence_unless_epoch_changed():
 def test_sequence_wraps_around_after_int32_max():
     acc = transactional_accumulator()
     send(acc, b"a")
-    acc._queues["t", 0].sequence = 2**31 - 1
+    acc._queues["t"][0].sequence = 2**31 - 1
     assert send(acc, b"b", b"c") == ((7, 0, 2**31 - 1), [b"b", b"c"])
     assert send(acc, b"d") == ((7, 0, 1), [b"d"])
 

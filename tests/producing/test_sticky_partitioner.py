@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from kiel.producing.batch import Identity, PendingRecord
+from kiel.producing.batch import Identity, pending_record
 from kiel.producing.batching import Accumulator
 from kiel.producing.partitioner import TURN_SECONDS, BrokerAvailability, StickyPartitioner, StickyState, draw
 from kiel.producing.sequence_numbers import SequenceNumbers
@@ -56,7 +56,7 @@ class Simulation(object):
     def put(self, size, partition=None):
         """Produce a record and return its partition."""
         chosen = self.partitioner.choose(self.topic, size, 0, self.now) if partition is None else partition
-        record = PendingRecord(self.now, "t", chosen, 0, None, b"x" * size, None, size + 30, size)
+        record = pending_record(self.now, "t", chosen, 0, None, b"x" * size, None, size + 30, size, None, False)
         record.deadline = 1000
         record.generation = 0
         self.accumulator.append(record, self.now)
@@ -252,11 +252,13 @@ def test_partition_choice_cost_is_independent_of_queue_length():
     measured = []
 
     class Builder(object):
+        magic = 2
         count = property(lambda self: 1)
         size = property(lambda self: measured.append(self) or 100)
 
         def append(self, timestamp, key, value, headers):
             """Do nothing: this builder always reports one record, which fills the batch."""
+            return 100
 
     simulation = Simulation({0: 1, 1: 1})
     simulation.accumulator = Accumulator(

@@ -11,6 +11,8 @@ _BEFORE_CRC = struct.Struct(">qiibI")
 _AFTER_CRC = struct.Struct(">hiqqqhii")
 
 _NO_LEADER_EPOCH = -1
+_HEADER_BYTES = batch.HEADER.size
+_EMPTY_LENGTH = _HEADER_BYTES - batch.LENGTH_FROM
 
 # Of each magic before 2, a message's fields as ``message_set`` has them: all up to the CRC, from there to the key's
 # length, and the value's length. "0s" takes a timestamp and writes none.
@@ -30,9 +32,14 @@ def builder(magic, codec=compression.NONE, compression_level=None):
 class _Builder(object):
     """What both have beside ``append``: ``magic`` is the message format, ``codec`` the compression."""
 
+    __slots__ = ()
+
     def _begin(self, magic, codec, compression_level):
-        self.magic, self.codec, self._level = magic, codec, compression_level
-        self._payload, self._payload_count = None, 0
+        self.magic = magic
+        self.codec = codec
+        self._level = compression_level
+        self._payload = None
+        self._payload_count = 0
 
     def like(self, magic):
         """An empty builder for another message format, with the same compression."""
@@ -70,8 +77,10 @@ class BatchBuilder(chosen.Encoder, _Builder):
     far and ``size`` the bytes of the batch so far, uncompressed.
     """
 
+    __slots__ = ("magic", "codec", "_level", "_payload", "_payload_count", "_compress")
+
     def __init__(self, codec=compression.NONE, compression_level=None, compress=None):
-        chosen.Encoder.__init__(self, batch.HEADER.size)
+        chosen.Encoder.__init__(self, _HEADER_BYTES)
         self._compress = compress or compression.compressor(codec, compression_level)
         self._begin(2, codec, compression_level)
 
@@ -85,17 +94,17 @@ class BatchBuilder(chosen.Encoder, _Builder):
         May be called again, say with another producer id; only a small batch is compressed again. ProtocolError for
         a batch of no records, or of too many bytes.
         """
-        is_small = self.count and self.size <= compression.SMALL_BYTES
+        count = self.count
+        is_small = count and self.size <= compression.SMALL_BYTES
         payload = self._compress(self.encoded()) if is_small else self._prepared()
         attributes = self.codec | (batch.TRANSACTIONAL_BIT if transactional else 0)
         try:
             covered = _AFTER_CRC.pack(
-                attributes, self.count - 1, self.base_timestamp, self.max_timestamp, producer_id,
-                producer_epoch, base_sequence, self.count,
+                attributes, count - 1, self.base_timestamp, self.max_timestamp, producer_id,
+                producer_epoch, base_sequence, count,
             )  # fmt: skip
             crc = crc32c.crc32c(payload, crc32c.crc32c(covered))
-            length = batch.HEADER.size - batch.LENGTH_FROM + len(payload)
-            before = _BEFORE_CRC.pack(0, length, _NO_LEADER_EPOCH, 2, crc)
+            before = _BEFORE_CRC.pack(0, _EMPTY_LENGTH + len(payload), _NO_LEADER_EPOCH, 2, crc)
         except struct.error as error:
             raise exc.ProtocolError("cannot encode the record batch header: %s" % error)
         return b"".join((before, covered, payload))
@@ -132,6 +141,7 @@ class MessageSetBuilder(_Builder):
         self.size += len(record)
         if timestamp > self._max_timestamp:
             self._max_timestamp = timestamp
+        return self.size
 
     def encoded(self):
         """The bytes of all records."""

@@ -21,6 +21,7 @@ if os.environ.get("KIEL_PURE", "0") in ("", "0"):
             decode,
             decode_run,
             hardware_crc32c,
+            keyed,
             measure_run,
             murmur2,
             record_size,
@@ -38,7 +39,7 @@ else:
 if implementation == "pure":
     from kiel.protocol.records.contents import content_size, convert, with_content
     from kiel.protocol.records.conversion import to_headers
-    from kiel.protocol.records.pure import STEP, Blank, Encoder, Record, decode, murmur2, record_size
+    from kiel.protocol.records.pure import STEP, Blank, Encoder, Record, decode, keyed, murmur2, record_size
 
     # These fast paths have no Python version.
     decode_run = measure_run = hardware_crc32c = None
@@ -54,7 +55,7 @@ if implementation == "pure" and sys.version_info >= (3,):
 __all__ = (
     "STEP", "Blank", "Encoder", "Record", "decode", "decode_run", "hardware_crc32c", "hint", "implementation",
     "measure_run", "murmur2", "record", "record_size", "content_size", "convert", "with_content", "to_headers",
-    "is_fallback",
+    "is_fallback", "keyed",
 )  # fmt: skip
 
 

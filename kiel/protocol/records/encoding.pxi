@@ -1,6 +1,7 @@
 # Encodes records and hashes keys. Part of compiled.pyx.
 #
 # Input of an unusual type goes to the Python implementation, which converts it or raises the error.
+# Without binding, a function is a built-in, which the interpreter calls faster.
 
 from cpython.unicode cimport PyUnicode_AsUTF8AndSize
 
@@ -15,7 +16,7 @@ cdef class Encoder:
     cdef Py_ssize_t _header_size, _room
     cdef uint8_t *_buffer
 
-    def __cinit__(self, *arguments, **options):
+    def __cinit__(self):
         self.base_timestamp = self.max_timestamp = NO_TIMESTAMP
 
     def __init__(self, Py_ssize_t header_size):
@@ -24,6 +25,7 @@ cdef class Encoder:
     def __dealloc__(self):
         PyMem_Free(self._buffer)
 
+    @cython.binding(False)
     def append(self, timestamp, key, value, headers=None):
         cdef int overflow = 0
         cdef int64_t time, delta
@@ -67,6 +69,7 @@ cdef class Encoder:
             self.max_timestamp = time
         self.size = self._header_size + (at - self._buffer)
         self.count += 1
+        return self.size
 
     def encoded(self):
         return PyBytes_FromStringAndSize(<char *>self._buffer, self.size - self._header_size)
@@ -167,6 +170,7 @@ cdef list _plain_headers(headers):
     return plain
 
 
+@cython.binding(False)
 def to_headers(headers):
     cdef list converted
     cdef Py_ssize_t index
@@ -188,6 +192,7 @@ def to_headers(headers):
     return converted
 
 
+@cython.binding(False)
 def record_size(key, value, headers):
     cdef Py_ssize_t key_size = _plain_size(key), value_size = _plain_size(value)
     cdef Py_ssize_t headers_size = _headers_size(headers) if headers else 0
@@ -196,7 +201,18 @@ def record_size(key, value, headers):
     return MOST_OVERHEAD_BYTES + key_size + value_size + headers_size
 
 
+@cython.binding(False)
+def keyed(key, partitions):
+    if type(key) is not bytes or type(partitions) is not list or not partitions:
+        return pure.keyed(key, partitions)
+    return (<list>partitions)[(_murmur2(key) & 0x7FFFFFFF) % len(<list>partitions)]
+
+
 def murmur2(bytes data not None):
+    return _murmur2(data)
+
+
+cdef uint32_t _murmur2(bytes data) noexcept:
     cdef const uint8_t *at = <const uint8_t *>PyBytes_AS_STRING(data)
     cdef Py_ssize_t left = PyBytes_GET_SIZE(data)
     cdef uint32_t result = <uint32_t>SEED ^ <uint32_t>left, word

@@ -15,6 +15,7 @@ from six.moves import map
 
 from kiel import exc, generic_classes
 from kiel.protocol.records import varints
+from kiel.protocol.records.conversion import to_bytes
 
 # A record of no key, no value and no headers; and of a header with an empty name and no value.
 LEAST_RECORD_BYTES = 7
@@ -285,7 +286,7 @@ class Encoder(object):
         self._records = []
 
     def append(self, timestamp, key, value, headers=None):
-        """Adds a record.
+        """Adds a record, and returns the new ``size``.
 
         ``timestamp`` is milliseconds since 1970 (-1: none), ``key`` and ``value`` are bytes or None, and
         ``headers`` is a list of (text, bytes or None), or None. ProtocolError for anything else, and nothing is
@@ -304,6 +305,7 @@ class Encoder(object):
         self.size += len(record)
         if timestamp > self.max_timestamp:
             self.max_timestamp = timestamp
+        return self.size
 
     def encoded(self):
         """The bytes of all records."""
@@ -401,6 +403,11 @@ def record_size(key, value, headers):
 _MULTIPLIER = 0x5BD1E995
 _SEED = 0x9747B28C
 _MASK = 0xFFFFFFFF
+
+
+def keyed(key, partitions):
+    """Return the partition that the Java client's default partitioner chooses for a key, from a sorted list."""
+    return partitions[(murmur2(key if type(key) is bytes else to_bytes(key)) & 0x7FFFFFFF) % len(partitions)]
 
 
 def murmur2(data):

@@ -26,6 +26,7 @@ cdef enum:
 cdef bint _has_crc32c = kiel_crc32c_init()
 
 
+@cython.binding(False)
 def _hardware_crc32c(data, uint32_t value=0):
     cdef Py_buffer view
     PyObject_GetBuffer(data, &view, PyBUF_SIMPLE)
