@@ -1,9 +1,11 @@
 """Identifies this process and the event loop running in this thread. Every client call checks both, so it is fast."""
 
+import functools
 import os
 import threading
 
 import six
+from six.moves._thread import get_ident
 from tornado import ioloop
 from tornado.concurrent import Future
 
@@ -79,7 +81,7 @@ def call_soon(loop, callback):
 class LoopAffinity(object):
     """Records the event loop and thread that created it. ``loop`` is the IOLoop.
 
-    ``new_future()`` skips the lookup of the running loop, which makes a system call before Python 3.12.
+    ``new_future()`` and ``is_here()`` skip the lookup of the running loop, which makes a system call before Python 3.12.
     """
 
     def __init__(self):
@@ -88,11 +90,15 @@ class LoopAffinity(object):
         # The loop may not be running yet.
         self._running = getattr(self.loop, "asyncio_loop", self.loop)  # type: Any
         self._thread = threading.current_thread()
-        self.new_future = getattr(self._running, "create_future", Future)  # type: Callable[[], Future[Any]]
+        new_future = functools.partial(Future, loop=self._running) if six.PY3 else Future  # type: Any
+        self.new_future = new_future  # type: Callable[[], Future[Any]]
 
     def is_here(self):
         # type: () -> bool
         """Whether the caller runs on the owning loop, or in its thread while no loop is running."""
+        # asyncio's own loops name their thread, which spares the system call in running().
+        if getattr(self._running, "_thread_id", None) == get_ident():
+            return True
         now = running()
         return now is self._running or (now is None and threading.current_thread() is self._thread)
 

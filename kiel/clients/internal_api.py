@@ -128,7 +128,7 @@ def take(producer, future, record, put, refuse):
     # type: (Producer, object, Tuple[Any, ...], Callable[..., None], Callable[..., None]) -> None
     """Do the part of ``produce(*record)`` that any thread can do: serialize, validate and trace the record.
 
-    Then call ``put(future, its PendingRecord)``, or `refuse` like ``Outcomes.refuse``.
+    Then call `put` like ``Intake.add``, or `refuse` like ``Outcomes.refuse``.
     The record's cost excludes `future`.
     """
     topic, message, key, partition, timestamp, headers = record

@@ -27,7 +27,6 @@ from kiel.cluster import coordinator
 from kiel.exc import BufferFullError, ConfigurationError, DeadlineError, KielError, UsageError
 from kiel.metrics.producer_counts import ProducerCounts
 from kiel.producing import batching, sender, transaction_requests
-from kiel.producing.batch import pending_record
 from kiel.producing.intake import Intake
 from kiel.producing.outcomes import Outcomes, Tally
 from kiel.producing.partitioner import BUILT_IN, BrokerAvailability, StickyPartitioner, keyed
@@ -212,6 +211,7 @@ class Producer(Client):
         self._sent_counts = ProducerCounts()
         self._outcomes = Outcomes(self, RecordMetadata, self._sent_counts)
         self._intake = Intake(self, self._tasks, self._accumulator, self._turns, self._outcomes, by_key)
+        self._add = self._intake.add
         self._intake.sender = self._sender = sender.Sender(
             self, self._tasks, self._accumulator, self._outcomes.settle, self._intake.tend, self.required_acks,
             int(min(self.ack_timeout, self.request_timeout_ms)), self._accumulator.numbering.is_needed, self._turns,
@@ -302,7 +302,7 @@ class Producer(Client):
             self._slot.scope.check()
         # The first check is the only cost for applications without OpenTelemetry.
         future = SpanFuture() if tracing.API in sys.modules and is_traced() else self._home.new_future()
-        self._take(future, topic, message, key, partition, timestamp, headers, self.key_maker, FUTURE_BYTES)
+        self._take(future, topic, message, key, partition, timestamp, headers, self.key_maker, FUTURE_BYTES, self._add)
         return future
 
     @six.wraps(Client.send, assigned=("__doc__",))
@@ -511,10 +511,10 @@ class Producer(Client):
             self._transactor.check_open()
             self._slot.scope.check()
 
-    def _take(self, waiter, topic, message, key, partition, timestamp, headers, key_maker, cost, put=None, refuse=None):
-        """Serialize and validate a record, and pass it to the intake. An invalid record fails alone.
+    def _take(self, waiter, topic, message, key, partition, timestamp, headers, key_maker, cost, put, refuse=None):
+        """Serialize and validate a record, and pass it to `put`, as to ``Intake.add``. An invalid record fails alone.
 
-        Any thread may call this if `put` and `refuse` replace the methods of the intake and the outcomes.
+        Any thread may call this with a thread-safe `put`, and a `refuse` that replaces ``Outcomes.refuse``.
         """
         try:
             if key is None and key_maker is not None:
@@ -531,7 +531,7 @@ class Producer(Client):
             timestamp = math.trunc(time.time() * 1000.0) if timestamp is None else record_timestamp(timestamp)
             if headers is not None:
                 headers = records.to_headers(headers)
-                if type(self.serializer) not in NOT_SERDES or type(self.key_serializer) not in NOT_SERDES:
+                if type(self.serializer) not in NOT_SERDES or self.key_serializer is not None:
                     headers = without_id_header(headers, self.serializer, False, topic)
                     headers = without_id_header(headers, self.key_serializer, True, topic)
             if partition is not None or type(topic) is not str:
@@ -546,13 +546,9 @@ class Producer(Client):
             number = partition if isinstance(partition, numbers.Integral) else None
             (refuse or self._outcomes.refuse)([waiter], topic, number, error, True)
             return
-        record = pending_record(
+        put(
             waiter, topic, partition, timestamp, key, value, headers, size, cost, partitioner_key, is_deferred
         )
-        if put is None:
-            self._intake.add(record)
-        else:
-            put(waiter, record)
 
     def _measure(self, waiter, topic, key, value, headers, cost):
         """Return a record's (headers, size, cost), after starting its span if it is traced.

@@ -6,6 +6,7 @@ import itertools
 from kiel.exc import UnsupportedVersionError
 from kiel.protocol import records
 from kiel.protocol.primitives import Span
+from kiel.serde_interface import Deferred
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Deque, Dict, Iterable, Iterator, List, Optional, Sequence, Tuple, Union  # noqa: F401
@@ -15,7 +16,6 @@ if False:  # Python 2.7 has no typing module.
     from kiel.exc import KielError  # noqa: F401
     from kiel.producing.batch_completion import Result  # noqa: F401
     from kiel.producing.producer_interface import Waiter  # noqa: F401
-    from kiel.serde_interface import Deferred  # noqa: F401
 
     Builder = Union[records.BatchBuilder, records.MessageSetBuilder]
     Headers = Optional[Sequence[Tuple[str, Optional[bytes]]]]
@@ -50,18 +50,15 @@ class UnsupportedRecords(Exception):
 
 
 class PendingRecord(object):
-    """A serialized record that is not in a batch yet.
+    """An accepted record that waits for its topic's metadata, a schema id or buffer space.
 
-    ``waiter`` receives its outcome. ``partition`` is None until one is chosen. While ``is_deferred``, ``key`` or
-    ``value`` is a Deferred that waits for a schema id. ``size`` is from ``records.record_size``, and ``cost`` is the
-    buffer space that the record needs. ``partitioner_key`` is the key that a custom partitioner receives.
-
-    The Intake sets the others when it accepts the record: its ``topic_state``, the ``deadline`` at which it fails,
-    and the accumulator's ``generation`` at that time.
+    ``Intake.add`` describes the fields. ``topic_state`` is the topic's TopicState, and ``generation`` was the
+    accumulator's when the record was accepted.
     """
 
     __slots__ = (
         "waiter",
+        "topic_state",
         "topic",
         "partition",
         "timestamp",
@@ -71,35 +68,45 @@ class PendingRecord(object):
         "size",
         "cost",
         "partitioner_key",
-        "is_deferred",
-        "topic_state",
-        "deadline",
         "generation",
+        "deadline",
     )
 
-    if False:  # Type checkers do not read __slots__.
+    def __init__(
+        self,
+        waiter,
+        topic,
+        partition,
+        timestamp,
+        key,
+        value,
+        headers,
+        size,
+        cost,
+        partitioner_key,
+        generation,
+        deadline,
+    ):
+        # type: (Waiter, Any, Optional[int], int, Data, Data, Headers, int, int, object, int, float) -> None
+        self.waiter = waiter
+        self.topic_state = topic
+        self.topic = topic.name  # type: str
+        self.partition = partition
+        self.timestamp = timestamp
+        self.key = key
+        self.value = value
+        self.headers = headers
+        self.size = size
+        self.cost = cost
+        self.partitioner_key = partitioner_key
+        self.generation = generation
+        self.deadline = deadline
 
-        def __getattr__(self, name):
-            # type: (str) -> Any
-            pass
-
-
-def pending_record(waiter, topic, partition, timestamp, key, value, headers, size, cost, partitioner_key, is_deferred):
-    # type: (Waiter, str, Optional[int], int, Data, Data, Headers, int, int, object, bool) -> PendingRecord
-    """Return a PendingRecord. Calling a class that has ``__init__`` would cost almost twice as much."""
-    record = PendingRecord()  # type: Any
-    record.waiter = waiter
-    record.topic = topic
-    record.partition = partition
-    record.timestamp = timestamp
-    record.key = key
-    record.value = value
-    record.headers = headers
-    record.size = size
-    record.cost = cost
-    record.partitioner_key = partitioner_key
-    record.is_deferred = is_deferred
-    return record
+    @property
+    def is_deferred(self):
+        # type: () -> bool
+        """Whether the key or value still waits for a schema id."""
+        return type(self.value) is Deferred or type(self.key) is Deferred
 
 
 class Batch(object):

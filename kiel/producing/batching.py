@@ -18,7 +18,7 @@ from kiel.exc import (
     UnsupportedVersionError,
 )
 from kiel.producing import batch_completion, pipelining, size_limits
-from kiel.producing.batch import Batch, Queue, needed, pending_record
+from kiel.producing.batch import Batch, Queue, needed
 from kiel.protocol import errors, records
 
 # When nothing is due.
@@ -67,11 +67,12 @@ class Accumulator(object):
         self.generation = 0
         self.waiting_for_space = list
         self.lacks_leader, self.unconnected, self.is_buffer_full = set(), set(), False
+        # {topic: {partition: Queue}}
         self._queues = {}
         # {topic: MaxMessageBytesEstimator}, where a batch was too large
         self._limits = {}
         # The queues whose next batch need not wait for a response; the longest waiting first.
-        self._sendable = collections.OrderedDict()
+        self._sendable = collections.OrderedDict() if six.PY2 else {}
         self._in_flight = collections.defaultdict(int)
         self._next_due = self._next_deadline = NEVER
         self._delivery_timeout = delivery_timeout
@@ -89,41 +90,37 @@ class Accumulator(object):
     def _most_bytes(self, topic):
         return self._limits[topic].most_bytes if topic in self._limits else self._batch_bytes
 
-    def append(self, record, now):
-        """Add a PendingRecord with a partition; return whether there is work for `ready`, or another time to wake up.
+    def append(self, waiter, topic, partition, timestamp, key, value, headers, size, cost, generation, deadline, now):
+        """Add a record (see ``Intake.add``); return whether there is work for `ready`, or another time to wake up.
 
         Raises ProtocolError, and changes nothing, if the record cannot be encoded.
         """
         try:
-            queue = self._queues[record.topic][record.partition]
+            queue = self._queues[topic][partition]
         except KeyError:
-            queue = Queue(record.topic, record.partition)
-            self._queues.setdefault(record.topic, {})[record.partition] = queue
-        batch = queue.waiting[-1] if queue.waiting else None
-        deadline = record.deadline
+            queue = self._queues.setdefault(topic, {})[partition] = Queue(topic, partition)
+        batch = last = queue.waiting[-1] if queue.waiting else None
         # This repeats Batch.takes, because it runs for every record.
-        is_new = (
-            batch is None or batch.is_full or batch.generation != record.generation or deadline > batch.max_deadline
-            or record.size > batch.free_bytes
-        )  # fmt: skip
-        if is_new:
-            topic, partition = queue.topic, queue.partition
+        if (
+            batch is None or batch.is_full or size > batch.free_bytes or batch.generation != generation
+            or deadline > batch.max_deadline
+        ):  # fmt: skip
             builder = self._new_builder(topic, partition)
-            batch = Batch(topic, partition, builder, record.generation, now, deadline, self._most_bytes(topic))
-        headers = record.headers if batch.builder.magic == 2 else needed(record.headers, record.waiter)
-        size = batch.builder.append(record.timestamp, record.key, record.value, headers)
-        batch.free_bytes = batch.most_bytes - size
-        batch.waiters.append(record.waiter)
-        batch.timestamps.append(record.timestamp)
-        batch.cost += record.cost
-        self.used_bytes += record.cost
-        if is_new:
-            self._enqueue(queue, batch, size)
+            batch = Batch(topic, partition, builder, generation, now, deadline, self._most_bytes(topic))
+        builder = batch.builder
+        total = builder.append(timestamp, key, value, headers if builder.magic == 2 else needed(headers, waiter))
+        batch.free_bytes = free_bytes = batch.most_bytes - total
+        batch.waiters.append(waiter)
+        batch.timestamps.append(timestamp)
+        batch.cost += cost
+        self.used_bytes += cost
+        if batch is not last:
+            self._enqueue(queue, batch, total)
         elif deadline > batch.deadline:
             batch.deadline = deadline
-        if len(batch.waiters) >= self._batch_size or size >= batch.most_bytes:
+        if free_bytes <= 0 or len(batch.waiters) >= self._batch_size:
             batch.is_full = True
-        elif not is_new:
+        elif batch is last:
             return False
         self._update(queue)
         return True
@@ -137,9 +134,9 @@ class Accumulator(object):
 
         No more than `room` has said: else the batch is larger than it should be.
         """
-        first = pending_record(waiter, topic, partition, timestamp, None, values[0], None, cost, cost, None, False)
-        first.deadline, first.generation = deadline, generation
-        needs_wakeup = self.append(first, now)
+        needs_wakeup = self.append(
+            waiter, topic, partition, timestamp, None, values[0], None, cost, cost, generation, deadline, now
+        )
         queue = self._queues[topic][partition]
         batch = queue.waiting[-1]
         add = batch.builder.append

@@ -9,7 +9,6 @@ from tornado import gen
 from kiel import clock, constants, escaping
 from kiel.exc import ConfigurationError
 from kiel.log_once import warn_of_mistake
-from kiel.producing.batch import pending_record
 from kiel.protocol import records
 from kiel.serde_interface import Deferred, placeholder
 
@@ -91,9 +90,10 @@ class ProduceMany(object):
     def _read_each(self, tally, topic, messages, partition, key_maker, end):
         """Take messages one at a time, until `end` or until one must wait. Return whether there may be more."""
         take, intake, buffer, now = self._take, self._intake, self._intake.buffer, clock.now
+        add = intake.add
         for message in messages:
             tally.taken += 1
-            take(tally, topic, message, None, partition, None, None, key_maker, 0)
+            take(tally, topic, message, None, partition, None, None, key_maker, 0, add)
             if (buffer.waiting_bytes and intake.has_backlog(topic)) or tally.is_over or now() > end:
                 return True
         return False
@@ -139,6 +139,6 @@ class ProduceMany(object):
             if last is not None:
                 value, size = last
                 fields = None, value, None, size, size, None, type(value) is Deferred
-                self._intake.add(pending_record(tally, topic.name, partition, timestamp, *fields))
+                self._intake.add(tally, topic.name, partition, timestamp, *fields)
         return tally.taken > before
 

@@ -8,7 +8,7 @@ from kiel.exc import (
     UncertainError,
     UnsupportedVersionError,
 )
-from kiel.producing.batch import Identity, pending_record
+from kiel.producing.batch import Identity
 from kiel.producing.batching import Accumulator
 from kiel.producing.sequence_numbers import SequenceNumbers
 from kiel.protocol import errors, records
@@ -36,9 +36,8 @@ def put(box, *values, **where):
     key, headers, added = where.get("key"), where.get("headers"), []
     for value in values:
         size = records.record_size(key, value, headers)
-        record = pending_record(value, topic, partition, 1000 + int(now), key, value, headers, size, 100, None, False)
-        record.deadline, record.generation = deadline, where.get("generation", box.generation)
-        added.append(box.append(record, now))
+        fields = value, topic, partition, 1000 + int(now), key, value, headers, size, 100
+        added.append(box.append(*fields, generation=where.get("generation", box.generation), deadline=deadline, now=now))
     return added
 
 

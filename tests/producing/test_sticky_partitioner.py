@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from kiel.producing.batch import Identity, pending_record
+from kiel.producing.batch import Identity
 from kiel.producing.batching import Accumulator
 from kiel.producing.partitioner import TURN_SECONDS, BrokerAvailability, StickyPartitioner, StickyState, draw
 from kiel.producing.sequence_numbers import SequenceNumbers
@@ -56,10 +56,7 @@ class Simulation(object):
     def put(self, size, partition=None):
         """Produce a record and return its partition."""
         chosen = self.partitioner.choose(self.topic, size, 0, self.now) if partition is None else partition
-        record = pending_record(self.now, "t", chosen, 0, None, b"x" * size, None, size + 30, size, None, False)
-        record.deadline = 1000
-        record.generation = 0
-        self.accumulator.append(record, self.now)
+        self.accumulator.append(self.now, "t", chosen, 0, None, b"x" * size, None, size + 30, size, 0, 1000, self.now)
         if partition is None:
             self.partitioner.joined(self.topic, chosen)
             self.assigned_bytes[chosen] += size

@@ -45,9 +45,9 @@ cdef class Encoder:
             if _headers_size(headers) < 0:
                 headers = _plain_headers(headers)
             count = len(<list>headers)
-            for name, content in <list>headers:
-                PyUnicode_AsUTF8AndSize(name, &name_size)
-                size += _varint_size(<uint64_t>name_size << 1) + name_size + _bytes_size(content)
+            for header in <list>headers:
+                PyUnicode_AsUTF8AndSize((<tuple>header)[0], &name_size)
+                size += _varint_size(<uint64_t>name_size << 1) + name_size + _bytes_size((<tuple>header)[1])
         size += _varint_size(<uint64_t>count << 1)
         at = self._make_room(_varint_size(<uint64_t>size << 1) + size)
         at = _write(at, <uint64_t>size << 1)
@@ -58,11 +58,11 @@ cdef class Encoder:
         at = _write_bytes(at, value)
         at = _write(at, <uint64_t>count << 1)
         if count:
-            for name, content in <list>headers:
-                text = PyUnicode_AsUTF8AndSize(name, &name_size)
+            for header in <list>headers:
+                text = PyUnicode_AsUTF8AndSize((<tuple>header)[0], &name_size)
                 at = _write(at, <uint64_t>name_size << 1)
                 memcpy(at, text, name_size)
-                at = _write_bytes(at + name_size, content)
+                at = _write_bytes(at + name_size, (<tuple>header)[1])
         if not self.count:
             self.base_timestamp = time
         if time > self.max_timestamp:
