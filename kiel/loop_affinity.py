@@ -81,7 +81,7 @@ def call_soon(loop, callback):
 class LoopAffinity(object):
     """Records the event loop and thread that created it. ``loop`` is the IOLoop.
 
-    ``new_future()`` and ``is_here()`` skip the lookup of the running loop, which makes a system call before Python 3.12.
+    ``new_future()`` and ``is_here()`` avoid looking up the running loop, which is a system call before Python 3.12.
     """
 
     def __init__(self):

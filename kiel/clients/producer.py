@@ -52,6 +52,7 @@ LAST_MS = 5000
 
 _ACKS = {"all": -1, -1: -1, 0: 0, 1: 1}
 
+_TOPIC_TYPES = six.text_type, bytes
 _PLAIN_KEYS = frozenset([bytes, six.text_type, int, type(None)])
 
 SETTINGS = (
@@ -306,14 +307,14 @@ class Producer(Client):
         return future
 
     @six.wraps(Client.send, assigned=("__doc__",))
-    def send(self, requests=None, *args, **kwargs):
+    def send(self, requests=None, timeout_ms=None, lane=None, *args, **kwargs):
         # Other clients have send(topic, value). Their users may never await it, so this raises instead of rejecting.
-        if type(requests) is not dict and ("topic" in kwargs or isinstance(requests, (six.text_type, bytes))):
+        if args or kwargs or requests is None or isinstance(requests, _TOPIC_TYPES):
             raise UsageError(
                 "to send a record, call produce(topic, value, key=...); "
                 "Producer.send() takes {broker_id: request} and sends protocol requests"
             )
-        return super(Producer, self).send(requests, *args, **kwargs)
+        return super(Producer, self).send(requests, timeout_ms, lane)
 
     def try_produce(self, topic, message, key=None, partition=None, timestamp=None, headers=None):
         """Like ``produce``, but raise BufferFullError instead of waiting for buffer space.

@@ -402,7 +402,7 @@ class Connection(object):
         try:
             for answer in answers:
                 if answer is not None:
-                    self._answer(*answer)
+                    self._answer(answer[0], answer[1])
                     if self.state == "broken":
                         # Nobody waits any more for what came in with it.
                         return

@@ -101,6 +101,8 @@ class BrokerStream(iostream.IOStream):
         # type: (socket.socket, **Any) -> None
         # IOStream allocates a chunk for every read, but ReadBuffer supplies the buffers here.
         super(BrokerStream, self).__init__(sock, read_chunk_size=1, **options)
+        self._read_socket = super(BrokerStream, self).read_from_fd
+        self._write_socket = super(BrokerStream, self).write_to_fd
         self.active_at = 0.0
         self._is_paused = True
         self._is_write_blocked = False
@@ -154,7 +156,7 @@ class BrokerStream(iostream.IOStream):
         if self._write_error is None:
             try:
                 limit = self._max_write_bytes
-                sent = super(BrokerStream, self).write_to_fd(data[:limit] if len(data) > limit else data)
+                sent = self._write_socket(data[:limit] if len(data) > limit else data)
             except EnvironmentError as error:
                 if not _would_block(error):
                     # The original's traceback references `data`, which would lock IOStream's write buffer.
@@ -188,7 +190,7 @@ class BrokerStream(iostream.IOStream):
 
     def _read_into(self, buffer):
         # type: (memoryview) -> Optional[int]
-        return super(BrokerStream, self).read_from_fd(buffer)
+        return self._read_socket(buffer)
 
     def _schedule_receive(self):
         # type: () -> None

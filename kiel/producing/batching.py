@@ -216,7 +216,9 @@ class Accumulator(object):
         To be called until it gives nothing: what doesn't fit into a request goes into the next.
         """
         requests, sizes = {}, {}
-        self.lacks_leader, self.unconnected, self._next_due = set(), set(), NEVER
+        if self.lacks_leader or self.unconnected:
+            self.lacks_leader, self.unconnected = set(), set()
+        self._next_due = NEVER
         self.numbering.begin_round()
         for queue in list(self._sendable):
             batch = queue.waiting[0]

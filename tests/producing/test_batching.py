@@ -37,7 +37,7 @@ def put(box, *values, **where):
     for value in values:
         size = records.record_size(key, value, headers)
         fields = value, topic, partition, 1000 + int(now), key, value, headers, size, 100
-        added.append(box.append(*fields, generation=where.get("generation", box.generation), deadline=deadline, now=now))
+        added.append(box.append(*fields + (where.get("generation", box.generation), deadline, now)))
     return added
 
 
@@ -84,7 +84,8 @@ def test_records_of_one_partition_share_a_batch_and_one_acknowledgement():
     batch = only_batch(box, now=5)
     assert content(batch) == ((7, 0, 0), [b"a", b"b", b"c"])
     (outcome,) = answered(box, batch, "NONE", offset=40, append_time=77)
-    assert outcome == ("t", 0, 0, [b"a", b"b", b"c"], [1005] * 3, 40, 77, None, False)
+    fields = [getattr(outcome, name) for name in outcome.__slots__]
+    assert fields == ["t", 0, 0, [b"a", b"b", b"c"], [1005] * 3, 40, 77, None, False]
     assert box.used_bytes == 0 and box.ready(0, leader_is(1)) == {}
 
 
