@@ -1,6 +1,7 @@
 """What operators, callbacks and unusual input do to a service that runs process(): docs/processing_reference.rst."""
 
 import asyncio
+import contextlib
 import functools
 
 import kiel
@@ -8,7 +9,8 @@ from kiel.processing.dead_letters import for_replay
 from kiel.protocol import records
 from kiel.testing.state import batch_format
 from kiel.testing.state.errors import InjectedError, codes
-from tests.simulation.faults.scope import overridden
+from tests.simulation.faults import moments
+from tests.simulation.faults.scope import overridden, registered
 from tests.simulation.history import COMMITTED, record_id
 from tests.simulation.workloads.groups import GROUP, INPUT, OUTPUT
 from tests.simulation.workloads.operated_service import RETRY_DELAY_MS, OperatedService
@@ -63,6 +65,10 @@ class ProcessingOperation(OperatedService):
         super().__init__(world)
         pick = self.random.choice
         options = self.options
+        # Every service depends on what these steps test.
+        favoured = pick(["stop_in_writes", None if self.is_transactional else "refuse_requests"])
+        if favoured not in (None, *self.steps):
+            self.steps[-1] = favoured
         if {"add_partition", "add_topics", "recreate_topic"}.intersection(self.steps):
             world.settings.client["metadata_max_age_ms"] = 3000
         if {"hang_handler", "ask_for_backoff"}.intersection(self.steps):
@@ -222,6 +228,42 @@ class ProcessingOperation(OperatedService):
             for options in self.random.sample(WRONG_OPTIONS, 6) if not self.has_pattern else ():
                 call = functools.partial(consumer.process, **{"handler": print, **options})
                 await self.expect_error(kiel.ConfigurationError, call)
+
+    @step("process() stopped while it waited for a broker to store its results")
+    async def stop_in_writes(self):
+        """Only transactions make a cancellation lossless and free of duplicates. A graceful close() always is."""
+        pick = self.random.choice
+        for _ in range(3 if self.is_transactional else 1):
+            partition = self._some_partition()
+            with self._aborting() if self.is_transactional and pick([False, True]) else contextlib.nullcontext():
+                self.write(partition, [self.new_key()] * 4 + [self.new_key()])
+                if not self.is_transactional or pick([False, True]):
+                    self._write_dead_letter(partition)
+                await self._delay_some(
+                    pick(["produce", "txn_offset_commit", "end_txn"]) if self.is_transactional else "produce"
+                )
+                if self.is_transactional and pick([False, True, True]):
+                    async with self.interrupted():
+                        pass
+                else:
+                    await self.restart()
+            await self.settle()
+
+    def _aborting(self):
+        """Return a context manager in which the group coordinator aborts most transactions."""
+        error = InjectedError(codes.TRANSACTION_ABORTABLE)
+
+        def inject(call):
+            return error if call.api == "txn_offset_commit" and self.random.random() < 0.7 else None
+
+        return registered(self.world.cluster.error_sources, inject)
+
+    async def _delay_some(self, api):
+        """Return while one of the next requests of this API is slow, but not slow enough to time out."""
+        for _ in range(self.random.randint(1, 2) if self.is_transactional else 1):
+            moment = await moments.aim(self.world, self.random, [api], phase=moments.UNANSWERED, seconds=1)
+            if moment is not None:
+                moment.connection.responses.held_until = self.world.now() + self.random.uniform(0, 0.3)
 
     @step("a handler closed its consumer")
     async def close_in_handler(self):
@@ -452,10 +494,11 @@ class ProcessingOperation(OperatedService):
 
     @step("the brokers refused a dead letter until process() raised")
     async def refuse_dead_letter(self):
-        name = self.random.choice(["TOPIC_AUTHORIZATION_FAILED", "INVALID_RECORD", "MESSAGE_TOO_LARGE"])
-        with self.failing(["produce"], name, {self.dead_letter_topic()}):
-            self._write_dead_letter(self._some_partition())
-            await self._until_raised()
+        for name in "MESSAGE_TOO_LARGE", self.random.choice(["TOPIC_AUTHORIZATION_FAILED", "INVALID_RECORD"]):
+            with self.failing(["produce"], name, {self.dead_letter_topic()}):
+                self._write_dead_letter(self._some_partition())
+                await self._until_raised()
+            await self.settle()
 
     @step("the input of process() got another partition")
     async def add_partition(self):
