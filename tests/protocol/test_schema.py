@@ -3,6 +3,7 @@ import pytest
 from kiel.exc import ProtocolError
 from kiel.protocol.primitives import Array, Boolean, Bytes, Int8, Int16, Int32, Int64, Nullable, String, Uuid
 from kiel.protocol.schema import Field, Message, Struct
+from kiel.protocol.structs import constructor
 
 
 class Inner(Struct):
@@ -46,6 +47,13 @@ def test_defaults_are_not_shared():
     data = Outer().encode(0)
     Outer.decode(data, 0).more.append(u"changed")
     assert Outer.decode(data, 0).more == []
+
+
+def test_constructor_requires_every_field_and_equals_the_class():
+    create = constructor(Inner)
+    assert create(id=1, name=u"x") == create(1, u"x") == Inner(id=1, name=u"x")
+    with pytest.raises(TypeError):
+        create(id=1)
 
 
 def test_an_unknown_name_is_refused():
