@@ -16,7 +16,7 @@ from typing import Any, Dict, FrozenSet, Iterable, Iterator, List, Mapping, Opti
 # with its source: the object that it was made from, or None if that is unknown. OWN marks a value that needs no source.
 OWN = object()
 
-_CONTAINERS = frozenset([dict, list, tuple])
+_CONTAINERS = frozenset([dict, collections.OrderedDict, list, tuple])
 # isinstance() is slow for an abstract class, so list comes first.
 _SEQUENCES = list, collections.abc.Sequence
 _PRINTED_TYPES = datetime.date, datetime.time, decimal.Decimal

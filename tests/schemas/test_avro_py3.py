@@ -1,5 +1,6 @@
 """Avro validation, unions, references and schema resolution."""
 
+import collections
 import datetime
 import decimal
 import io
@@ -131,6 +132,8 @@ def test_union_of_identical_records_keeps_branch(reader):
         (EVENTS, lambda each: each),
         (["null", array(EVENTS)], lambda each: [each]),
         ({"type": "map", "values": array(EVENTS)}, lambda each: {"key": (each,)}),
+        (["null", {"type": "map", "values": EVENTS}], lambda each: collections.OrderedDict(key=each)),
+        (record("A", y=EVENTS), lambda each: collections.OrderedDict(y=each)),
         ([record("A", y=EVENTS), record("B", y=EVENTS)], lambda each: ("B", {"y": each})),
     ],
 )

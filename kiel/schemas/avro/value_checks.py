@@ -244,7 +244,7 @@ class ValueChecks:
         def check(value: Any, source: Any = OWN) -> Dict[str, Any]:
             if not isinstance(value, Mapping):
                 raise unexpected(node, value)
-            is_serialized = source is not OWN and type(value) is dict
+            is_serialized = source is not OWN and isinstance(value, dict)
             items = {}
             for key, item in value.items():
                 item, item_source = field_with_source(item, key, source) if is_serialized else (item, OWN)
@@ -273,7 +273,7 @@ class ValueChecks:
         def check(value: Any, source: Any = OWN) -> Dict[str, Any]:
             given = value
             if type(value) is not dict:
-                given, source = serialized(value)
+                given, source = serialized(value, source)
                 if not isinstance(given, Mapping):
                     raise unexpected(node, value)
             result = dict(given)
