@@ -33,11 +33,12 @@ REACHED = "has read until"  # A bounded loop that began at `since` has completed
 # Kinds that the brokers note
 RESET = "may start at"  # The process has no valid offset, and has looked this one up.
 GRANTED = "is assigned"
+WITHDRAWN = "is no longer assigned"
 STORED = "commits"
 STORED_LATE = "commits late"  # The client had already closed the request's connection.
 REBALANCING = "cannot commit during a rebalance:"
 
-_ROUTINE = (CLAIMED, GRANTED, STORED, REBALANCING)
+_ROUTINE = (CLAIMED, GRANTED, WITHDRAWN, STORED, REBALANCING)
 
 # `epoch` is the leader epoch of a commit, if its version has one.
 ConsumerEvent = collections.namedtuple(
@@ -100,9 +101,15 @@ def observe_coordinator(channel, call, response):
                 elif result.error_code in _REBALANCE_CODES:
                     note(process, REBALANCING, tp, each.committed_offset)
     elif call.api == "sync_group" and response.assignment:
-        for tp in _assigned(response.assignment):
-            note(process, GRANTED, tp)
+        _note_assignment(process, _assigned(response.assignment))
     elif call.api == "consumer_group_heartbeat" and response.assignment is not None:
-        for topic in response.assignment.topic_partitions:
-            for partition in topic.partitions if topic.topic_id in names else ():
-                note(process, GRANTED, (names[topic.topic_id], partition))
+        topics = [each for each in response.assignment.topic_partitions if each.topic_id in names]
+        _note_assignment(process, [(names[topic.topic_id], each) for topic in topics for each in topic.partitions])
+
+
+def _note_assignment(process, tps):
+    for tp in sorted(process.granted.difference(tps)):
+        note(process, WITHDRAWN, tp)
+    process.granted = set(tps)
+    for tp in tps:
+        note(process, GRANTED, tp)

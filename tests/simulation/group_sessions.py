@@ -44,7 +44,7 @@ class _Sessions:
         name = channel.connection.socket.process.name
         if call.api == "leave_group" or (call.api == "consumer_group_heartbeat" and call.body.member_epoch < 0):
             self._history.mark(LEFT, name)
-        elif call.api in HEARTBEAT_APIS and code in _EXPELLING_CODES:
+        elif call.api in HEARTBEAT_APIS and code in _EXPELLING_CODES and call.body.member_id:
             self._history.mark(EXPELLED, name)
         elif call.api in ("sync_group", "consumer_group_heartbeat") and not code and channel.connection.is_open:
             if call.api == "sync_group" or not call.body.member_epoch:

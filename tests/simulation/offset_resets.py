@@ -29,13 +29,21 @@ class OffsetResets:
         self._starts = {}
         # {process: the tps at which it was out of range}
         self._out_of_range = collections.defaultdict(set)
+        # The tps whose offsets are in the application's own store, and the (process, tp) that have started since
+        self._saved = set()
+        self._loading = set()
 
     def expect_start(self, process, tp, timestamp):
         self._starts[process, tp] = timestamp
 
     def _observe_event(self, process, event):
-        """A seek ends the reasons for a lookup."""
-        if event.kind == events.SOUGHT:
+        """A seek or a saved offset ends the reasons for a lookup."""
+        if event.kind == events.SAVED:
+            self._saved.add(event.tp)
+        elif event.kind == events.STARTED and event.tp in self._saved:
+            self._loading.add((process, event.tp))
+            self._starts.pop((process, event.tp), None)
+        elif event.kind == events.SOUGHT:
             self._starts.pop((process, event.tp), None)
             self._out_of_range[process].discard(event.tp)
 
@@ -62,10 +70,11 @@ class OffsetResets:
     def _read_committed_offsets(self, process, group):
         for topic in group.topics:
             for each in topic.partitions:
-                if each.committed_offset >= 0:
-                    self._starts.pop((process, (topic.name, each.partition_index)), None)
+                tp = topic.name, each.partition_index
+                if each.committed_offset >= 0 or (process, tp) in self._loading:
+                    self._starts.pop((process, tp), None)
                 elif not (each.error_code or group.error_code):
-                    self.expect_start(process, (topic.name, each.partition_index), self._policy)
+                    self.expect_start(process, tp, self._policy)
 
     def _read_fetch(self, process, response):
         state = self._world.cluster.state

@@ -28,7 +28,8 @@ class InjectedFailure(kiel.KielError):
 class Process:
     """``calls`` are the pending Futures that a fault may cancel. ``timers`` are all that the process has set.
 
-    A fault may ask the application to stay in its current step until the time ``lingers_until``.
+    A fault may ask the application to stay in its current step until the time ``lingers_until``. ``granted`` are
+    the partitions in the last assignment that a coordinator has sent it.
     """
 
     def __init__(self, world, name):
@@ -38,6 +39,7 @@ class Process:
         self.has_crashed = False
         self.is_frozen = False
         self.lingers_until = 0.0
+        self.granted = set()
         self.postponed = []
         self.calls = []
         self.timers = []

@@ -8,19 +8,24 @@ import random
 from typing import Optional
 
 from tests.simulation import setting_ranges
+from tests.simulation.checks.commits import HARMLESS_FAULTS
 from tests.simulation.faults import FAULTS, OPTIONAL_FAULTS
 from tests.simulation.workloads import WORKLOADS
 from tests.simulation.workloads.groups import GROUP
 
 # How many more chances a favoured fault gets than the others
 FAVOUR = 3
+MILD_SHARE = 0.4
 # These divide all seeds by weight. Append a new workload after them.
 FIRST_WORKLOADS = 10
 
 
 @dataclasses.dataclass
 class Settings:
-    """``topics`` is {name: partition count}. ``client``, ``producer`` and ``consumer`` are keyword arguments."""
+    """``topics`` is {name: partition count}. ``client``, ``producer`` and ``consumer`` are keyword arguments.
+
+    In a run that ``is_mild``, no fault keeps a whole group from its coordinator. The checks then exempt few commits.
+    """
 
     workload: str
     faults: list
@@ -38,6 +43,7 @@ class Settings:
     client: dict
     producer: dict
     consumer: dict
+    is_mild: bool = False
 
     @property
     def has_record_batches(self):
@@ -58,6 +64,9 @@ def choose(seed):
     kafka = pick(workload.releases)
     possible_faults = [each for each in FAULTS if each not in (*workload.excluded_faults, *OPTIONAL_FAULTS)]
     possible_faults += workload.extra_faults + workload.favoured_faults * FAVOUR
+    is_mild = workload.has_mild_runs and random.Random(f"{seed} mild").random() < MILD_SHARE
+    if is_mild:
+        possible_faults = [each for each in possible_faults if each in HARMLESS_FAULTS]
     count = min(len(possible_faults), pick([0, 1, 2, 2, 3, 3, 3, 4, 4, 5, 6, 8]))
     faults = sorted(set(source.sample(possible_faults, count)))
     # Only a run without faults shows that an oversized record fails alone.
@@ -68,6 +77,7 @@ def choose(seed):
     settings = Settings(
         workload=name,
         faults=faults,
+        is_mild=is_mild,
         fault_seconds=pick(workload.fault_seconds),
         kafka=kafka,
         brokers=pick([1, 1, 2, 3]),

@@ -15,6 +15,12 @@ HARMLESS_FAULTS |= {"retention", "added_partition", "read_errors", "damaged_fetc
 # One commit is slow or needs a retry.
 COMMIT_GLITCH = "commit glitch"
 HARMLESS_FAULTS.add(COMMIT_GLITCH)
+# A request on a connection that the group does not use, or its response, is late.
+DELAYED_READ = "delayed read"
+HARMLESS_FAULTS.add(DELAYED_READ)
+# These leave no connection silently broken, so a member has recovered after one backoff and a few requests.
+BRIEF_FAULTS = {"delay", "rejected commits", "transient_errors"}
+BRIEF_EFFECT_SECONDS = 3
 # A connection may stay broken, or a session in doubt, for this long after its fault.
 FAULT_EFFECT_SECONDS = 10
 # A member notices that it has lost its partitions within this time, if its connections work.
@@ -143,7 +149,8 @@ def _start_commit_deadline(history, partition, positioned):
 
 def is_undisturbed(history, process, start, end):
     """Whether a member had a connection to its coordinator, and its partitions, throughout a period."""
-    faults = history.subjects(FAULT, start - FAULT_EFFECT_SECONDS, end)
+    faults = set(history.subjects(FAULT, start - FAULT_EFFECT_SECONDS, end)) - BRIEF_FAULTS
+    faults.update(history.subjects(FAULT, start - BRIEF_EFFECT_SECONDS, end))
     return HARMLESS_FAULTS.issuperset(faults) and process not in history.subjects(
         DISTURBED, start - NOTICE_SECONDS, end
     )

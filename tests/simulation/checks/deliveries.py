@@ -4,6 +4,7 @@ import collections
 import math
 
 from tests.simulation import consumer_events as events
+from tests.simulation.checks.commits import IMMEDIATE_SECONDS, is_undisturbed
 from tests.simulation.checks.partition_history import BEGINNING, partitions
 from tests.simulation.history import ABORTED, APPLIED, REMOVED, Violation
 
@@ -207,7 +208,26 @@ def only_the_owner_delivers(history):
                 yield Violation("former owner delivered", text)
 
 
+def withdrawn_partitions_deliver_nothing(history):
+    """A member stops at once, although nobody else gets the partition until it has revoked that."""
+    for partition in partitions(history):
+        withdrawn_at = {}
+        for event in partition.events:
+            if event.kind == events.WITHDRAWN:
+                withdrawn_at[event.process] = event.time
+                yield APPLIED
+            elif event.kind == events.GRANTED:
+                withdrawn_at.pop(event.process, None)
+            elif event.kind == events.DELIVERED and event.process in withdrawn_at:
+                since = withdrawn_at[event.process]
+                if event.since > since + IMMEDIATE_SECONDS and is_undisturbed(
+                    history, event.process, since, event.time
+                ):
+                    yield Violation("withdrawn partition delivered", _describe(partition, event))
+
+
 CHECKS = (
+    withdrawn_partitions_deliver_nothing,
     deliveries_follow_the_position,
     every_record_is_acknowledged,
     invalid_records_are_reported,

@@ -8,6 +8,7 @@ import itertools
 import math
 
 from tests.simulation import request_trace, situations
+from tests.simulation.checks.commits import DELAYED_READ
 from tests.simulation.checks.exemptions import faults_during
 from tests.simulation.history import ACKNOWLEDGED, APPLIED, FAILED, STATE_LOST, UNCERTAIN, Violation, format_ids
 from tests.simulation.request_trace import TRANSACTION_APIS
@@ -19,6 +20,7 @@ BATCH_OVERHEAD_BYTES = 150
 # A producer that bumps its epoch right after EndTxn needs at most this long.
 BUMP_SECONDS = 0.1
 DELAYING_FAULTS = {"delay", "slow_link", "congested_link", "network_partition", "throttling", "freeze"}
+DELAYING_FAULTS.add(DELAYED_READ)
 
 
 def _pipelined(history):

@@ -41,7 +41,7 @@ async def _next_moment(world, random):
         return await moments.step_of_an_application(world, random)
     is_read = has_consumers and random.random() < 0.3
     if is_read or random.random() < 0.55:
-        moment = await moments.aim(world, random, consuming.READ_APIS if is_read else None)
+        moment = await moments.aim(world, random, moments.READ_APIS if is_read else None)
         if moment:
             return moment.process, moments.partition_of(world, random, moment) if has_consumers else None
     elif random.random() < 0.6:

@@ -7,7 +7,6 @@ from tests.simulation.faults.scope import duration, fault_period, registered
 from tests.simulation.history import DISTURBED
 
 MAX_PARTITIONS = 5
-READ_APIS = ("fetch", "offset", "offset_for_leader_epoch")
 _READ_ERRORS = ("KAFKA_STORAGE_ERROR", "NOT_LEADER_OR_FOLLOWER", "UNKNOWN_LEADER_EPOCH", "UNKNOWN_TOPIC_OR_PARTITION")
 _HEARTBEAT_APIS = ("heartbeat", "consumer_group_heartbeat")
 _MEMBER_APIS = ("join_group", "sync_group", *_HEARTBEAT_APIS)
@@ -59,7 +58,7 @@ async def read_errors(world, random):
     probability = random.choice([0.3, 1.0])
 
     def inject(call):
-        if call.api in READ_APIS and random.random() < probability:
+        if call.api in moments.READ_APIS and random.random() < probability:
             names = _READ_ERRORS + ("CORRUPT_MESSAGE",) * (call.api == "fetch")
             return InjectedError(getattr(codes, random.choice(names)), tps)
         return None
@@ -87,7 +86,7 @@ async def describe_denied(world, random):
     """Metadata then reports an error for the topic, instead of its partitions."""
     topic = random.choice(list(world.settings.topics))
     error = InjectedError(codes.TOPIC_AUTHORIZATION_FAILED, {topic})
-    apis = ("metadata", "offset_fetch", "offset_commit", *READ_APIS)
+    apis = ("metadata", "offset_fetch", "offset_commit", *moments.READ_APIS)
     with registered(world.cluster.error_sources, lambda call: error if call.api in apis else None):
         await fault_period(world, random, f"Describe denied on {topic}")
 

@@ -5,6 +5,7 @@ import collections
 
 from tests.simulation import consumer_events as events
 from tests.simulation import request_log, situations
+from tests.simulation.checks.commits import DELAYED_READ
 from tests.simulation.faults.scope import registered
 from tests.simulation.history import FAULT
 from tests.simulation.process import MAX_ITERATIONS
@@ -16,6 +17,7 @@ MAX_DELAY_SECONDS = 3
 MAX_LINGER_SECONDS = 1.2
 # How often a request that any client sends all the time counts as a moment
 ROUTINE_SHARE = 0.1
+READ_APIS = ("fetch", "offset", "offset_for_leader_epoch")
 
 # Phases of a request
 IN_FLIGHT = "in flight"
@@ -73,7 +75,8 @@ async def aim(world, random, apis=None, process=None, phase=None, seconds=None):
         if not (api in apis if apis else is_chosen[api] and (not is_routine or random.random() < ROUTINE_SHARE)):
             return None
         ends_at = world.now() + world.network.latency
-        if phase != ANSWERED and world.settings.faults and not world.have_faults_ended and random.random() < 0.8:
+        may_delay = world.settings.faults and (api in READ_APIS or not world.settings.is_mild)
+        if phase != ANSWERED and may_delay and not world.have_faults_ended and random.random() < 0.8:
             ends_at = _delay(world, random, connection, api, phase)
         return Moment(sender, api, phase, connection, call, response, ends_at)
 
@@ -99,7 +102,8 @@ def _delay(world, random, connection, api, phase):
     pipe = connection.requests if phase == IN_FLIGHT else connection.responses
     pipe.hold(world.now() + (seconds or random.uniform(0, longest)))
     world.history.log("fault", f"{connection.name} {api}: {phase} until {pipe.held_until:.3f}")
-    world.history.begin(FAULT, "delay").end = pipe.held_until
+    is_read = api in READ_APIS and bool(world.history.consumer_events)
+    world.history.begin(FAULT, DELAYED_READ if is_read else "delay").end = pipe.held_until
     world.history.reach(_DELAYED[phase])
     return pipe.held_until
 

@@ -44,6 +44,7 @@ class Workload:
     is_varied: bool = False
     fixed_settings: tuple = ()
     spares: tuple = ()
+    has_mild_runs: bool = False
 
 
 # Consumers have no guarantee for a log that is replaced under their offsets.
@@ -86,6 +87,7 @@ WORKLOADS = {
         is_varied=True,
         excluded_faults=_LOG_REPLACEMENTS + _PRODUCER_FAULTS,
         favoured_faults=("unclean_election", "freeze", "silent_coordinator"),
+        has_mild_runs=True,
         # A group needs a few seconds to form, and again after each fault.
         fault_seconds=(10, 10, 14),
     ),
@@ -97,6 +99,7 @@ WORKLOADS = {
         is_varied=True,
         excluded_faults=_LOG_REPLACEMENTS + _PRODUCER_FAULTS,
         favoured_faults=("unclean_election", "freeze"),
+        has_mild_runs=True,
         fault_seconds=(10, 10, 14),
     ),
     "single": Workload(

@@ -10,9 +10,10 @@ from tests.simulation import consumer_events as events
 from tests.simulation import group_sessions, situations
 from tests.simulation.checks.commits import AUTOCOMMITS, COMMIT_GLITCH, RECOMMITS
 from tests.simulation.checks.sessions import STATIC
+from tests.simulation.faults import moments
 from tests.simulation.faults.broker import member_removal
 from tests.simulation.faults.consuming import silent_coordinator
-from tests.simulation.faults.scope import registered
+from tests.simulation.faults.scope import overridden, registered
 from tests.simulation.history import DISCOVERED, DISTURBED, FAULT
 from tests.simulation.offset_resets import OffsetResets
 from tests.simulation.workloads import groups
@@ -51,6 +52,7 @@ CALLBACK_STORE = "post_rebalance_callback with its own store"
 
 
 situations.logged("a commit raced with a rebalance", "CommitFailedError")
+MIXED_CALLS = situations.declare("a call for any topic ran while a named topic had an unacknowledged batch")
 STATIC_RESTART = situations.declare("a static member restarted")
 
 
@@ -77,9 +79,9 @@ async def run(world):
 async def run_group(world, member_class, observe_response, disturb_members):
     """The arguments depend on who coordinates the group. ``disturb_members(world)`` returns when the faults end."""
     random = world.random("group")
-    ways = [AUTOMATIC] * 5 + [ALSO_EXPLICIT, MANUAL] * 2 + [INHERITED_STEPS]
+    ways = [AUTOMATIC] * 5 + [ALSO_EXPLICIT, MANUAL] * 2 + [MANUAL, INHERITED_STEPS]
     # An application's own store has no leader epochs, so it cannot detect log truncation.
-    ways += [] if replaces_records(world) else [OVERRIDE_STORE, CALLBACK_STORE]
+    ways += [] if replaces_records(world) else [OVERRIDE_STORE, CALLBACK_STORE] * 2
     way = random.choice(ways)
     choose_consumer_settings(world, ["latest"] * 4 + ["earliest"] * 3 + ["none"])
     world.history.starts_at_beginning = world.settings.consumer["auto_offset_reset"] == "earliest"
@@ -121,14 +123,26 @@ async def _deploy(world, random):
         # Otherwise few members would live to the end of a session timeout.
         if process.name not in world.history.subjects(DISTURBED, world.now(), world.now()) or random.random() < 0.2:
             process.close(10000)
+            if random.random() < 0.4:
+                await _close_during_rebalance(world, random)
         await world.sleep(random.expovariate(1 / mean_seconds))
+
+
+async def _close_during_rebalance(world, random):
+    apis = random.choice([["join_group", "offset_commit"], ["join_group"], ["sync_group", "offset_fetch"]])
+    process = await moments.first(
+        world, world.network.on_request, lambda connection, api: connection.socket.process if api in apis else None
+    )
+    await world.sleep(random.uniform(0, 2 * world.network.latency))
+    if process is not None and not world.have_faults_ended:
+        process.close(10000)
 
 
 async def _remove_members(world):
     """Other faults take a session timeout to cost a member its partitions, and so do that too rarely."""
     random = world.random("removals")
-    is_enabled = random.random() < 0.6
-    if not is_enabled and world.settings.faults:
+    is_enabled = random.random() < (0.25 if world.settings.is_mild else 0.5)
+    if not (is_enabled or world.settings.is_mild) and world.settings.faults:
         await world.sleep(random.uniform(0.5, 3))
         with world.history.during(FAULT, "silent_coordinator"):
             await silent_coordinator(world, random)
@@ -138,7 +152,7 @@ async def _remove_members(world):
 
 
 async def _disturb_commits(world):
-    """Reject some commits, or delay or lose their responses. The next attempt succeeds, so every guarantee holds."""
+    """Reject some commits and lookups, or delay or lose responses. The next one succeeds, so every guarantee holds."""
     random = world.random("rejections")
     # {connection number: process}, and {process: what happens to its latest commit}
     senders = {}
@@ -156,8 +170,16 @@ async def _disturb_commits(world):
                     connection.responses.hold(world.now() + random.uniform(0, GLITCH_SECONDS))
 
     def inject(call):
-        is_hit = call.api == "offset_commit" and glitches.get(senders.get(call.connection)) == "rejected"
-        return InjectedError(codes.COORDINATOR_LOAD_IN_PROGRESS) if is_hit else None
+        if call.api == "offset_fetch" and random.random() < 0.15:
+            world.history.mark(FAULT, COMMIT_GLITCH)
+            partial_code = codes.UNSTABLE_OFFSET_COMMIT
+        elif call.api == "offset_commit" and glitches.get(senders.get(call.connection)) == "rejected":
+            partial_code = codes.UNKNOWN_TOPIC_OR_PARTITION
+        else:
+            return None
+        if random.random() < 0.5:
+            return InjectedError(codes.COORDINATOR_LOAD_IN_PROGRESS)
+        return InjectedError(partial_code, [tp for tp in world.cluster.partitions() if random.random() < 0.7])
 
     def on_response(channel, call, response):
         if call.api == "offset_commit" and glitches.get(senders.get(call.connection)) == "lost":
@@ -179,12 +201,15 @@ class Member(PollLoops):
         self._way = way
         self._store = store
         self._commits = []
+        self._topics = []
+        self._has_one_loop = self.random.random() < 0.5
+        self._is_mixing_calls = False
         self._announcements = Announcements(process)
         self.may_seek_starting = way == INHERITED_STEPS
 
     async def main(self, finished):
         random = self.random
-        topics = self.choose_topics()
+        topics = self._topics = self.choose_topics()
         commit_interval_ms = random.choice([100, 100, 1000, 3000, 5000])
         refresh_ms = random.choice([1000, 3600000])
         if self._way == AUTOMATIC:
@@ -205,7 +230,7 @@ class Member(PollLoops):
         )
         for topic in topics:
             self.world.history.mark(DISCOVERED, (self.process.name, topic))
-        await self.run(random.choice([[None], topics]), finished)
+        await self.run([None] if self._has_one_loop else topics, finished)
         await asyncio.gather(*self._commits)
 
     def choose_topics(self):
@@ -216,6 +241,26 @@ class Member(PollLoops):
 
     def loses_idle_offsets(self):
         return self.world.settings.kafka == "2.0"
+
+    async def poll(self, topic):
+        """A loop over all topics sometimes names one, and holds that batch through a call for any other."""
+        if topic is not None or len(self._topics) < 2 or not self.is_unlucky(0.03):
+            return await super().poll(topic)
+        named = self.random.choice(self._topics)
+        self.acknowledge(None)
+        try:
+            with overridden(self, "_is_mixing_calls", True):
+                await self.take_batch(named)
+        finally:
+            if not self.consumer.closing:
+                self.acknowledge(named)
+
+    async def begin_batch(self, topic, batch):
+        if self._is_mixing_calls and topic is not None and batch:
+            self.world.history.reach(MIXED_CALLS)
+            self.world.cluster.feed(topic, batch[0].partition, 1, has_keys=True)
+            with self.world.history.during(DISTURBED, self.process.name):
+                await self.take_batch(None)
 
     def watch(self, topic, call):
         self._announcements.call_started(topic, call)
@@ -311,14 +356,29 @@ class Member(PollLoops):
         elif self._way == MANUAL:
             self.note_acknowledged(topic)
             self.consumer.acknowledge(handled[0].topic)
-            await self._commit(last, None)
+            if topic is None and self.is_unlucky(0.2):
+                await self._delay_commit(last)
+            if not self.consumer.closing:
+                await self._commit(last, None)
+            else:
+                self._abandon(last)
         elif self._way == ALSO_EXPLICIT and self.random.random() < 0.3:
             last = [record for record in last if self._is_current(record)]
             self.note_acknowledged(topic)
             await self._commit(last, {handled[0].topic: {record.partition: record.offset + 1 for record in last}})
-        elif topic is None and self.is_unlucky(0.01):
+        elif topic is None and not self._is_mixing_calls and self.is_unlucky(0.01):
             self.note_acknowledged(topic)
             await self.consumer.close(acknowledge=True)
+
+    async def _delay_commit(self, records):
+        """A rebalance waits for the commit too, because no call is pending."""
+        try:
+            await self.world.sleep(self.random.uniform(0, 2))
+        except asyncio.CancelledError:
+            self._abandon(records)
+            raise
+        if self.world.now() - self.busy_since > self.world.settings.consumer["rebalance_drain_ms"] / 1000 - 0.2:
+            self.world.history.mark(DISTURBED, self.process.name)
 
     def _is_current(self, record):
         """Whether the partition's position is still after this record, so that the member may commit it."""
@@ -342,14 +402,17 @@ class Member(PollLoops):
         else:
             await result
 
+    def _abandon(self, records):
+        for record in records:
+            self.note_record(events.ABANDONED, record)
+
     async def _await_commit(self, committing, records, requested, since):
         try:
             await committing
         except kiel.CommitFailedError as error:
             self.process.log(f"continues after {error!r}")
         except (asyncio.CancelledError, kiel.KielError) as error:
-            for record in records:
-                self.note_record(events.ABANDONED, record)
+            self._abandon(records)
             if not isinstance(error, kiel.KielError):
                 raise
             self.process.check_error(error)

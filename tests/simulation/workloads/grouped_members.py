@@ -270,6 +270,8 @@ class ZooKeeperFaults:
 
     async def run(self):
         chances = {self._reset: 0.5, self._isolate: 0.7, self._restart: 0.3, self._slow_down: 0.5}
+        if self._world.settings.is_mild:
+            chances.update({self._isolate: 0, self._restart: 0})
         chosen = [fault for fault, chance in chances.items() if self._random.random() < chance]
         await asyncio.gather(*map(self._repeat, chosen))
 

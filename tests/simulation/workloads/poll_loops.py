@@ -134,7 +134,7 @@ class PollLoops:
         """The application's own steps are sometimes slow, and fail until the faults end."""
         if self.is_unlucky(0.2):
             await self.stall(self.random.expovariate(1))
-        if self.process.has_crashed or self.is_unlucky(0.15):
+        if self.process.has_crashed or self.is_unlucky(0.25):
             self.world.history.mark(DISTURBED, self.process.name)
             raise InjectedFailure(f"{step} failed")
 
@@ -247,7 +247,7 @@ class PollLoops:
         if self.random.random() < self.habits.iterates:
             await self.iterate(topic, self.records(topic))
         else:
-            await self._take_batch(topic)
+            await self.take_batch(topic)
 
     def records(self, topic):
         return self.consumer.records(topic)
@@ -255,7 +255,7 @@ class PollLoops:
     def consume(self, topic, max_records):
         return self.consumer.consume_records(topic, max_records=max_records)
 
-    async def _take_batch(self, topic):
+    async def take_batch(self, topic):
         since = self._acknowledge_with_call(topic)
         max_records = self.random.choice([None, None, 1, 4])
         call = self.watch(topic, self.consume(topic, max_records))
@@ -337,10 +337,11 @@ class PollLoops:
                 self.world.history.violate("wrong key", f"r{record.value} has the key {record.key!r}")
         handled = []
         try:
+            await self.begin_batch(topic, batch)
             for record in batch:
                 await self._work(len(batch))
                 handled.append(record)
-        except (HandlerError, asyncio.CancelledError) as error:
+        except (HandlerError, asyncio.CancelledError, kiel.KielError) as error:
             self._give_back(batch, handled)
             if not isinstance(error, HandlerError):
                 raise
@@ -374,6 +375,9 @@ class PollLoops:
         if None in self._callers and self.world.now() > absent_from:
             self.world.history.conditions.append(Condition(ABSENT, self.process.name, absent_from, self.world.now()))
 
+    async def begin_batch(self, topic, batch):
+        """Subclasses may make other calls here, while the batch is unacknowledged."""
+
     async def finish_batch(self, topic, handled):
         """Subclasses may commit here. Otherwise the next call acknowledges the records."""
 
@@ -382,6 +386,10 @@ class PollLoops:
     def note_acknowledged(self, topic):
         for record in self._handled.pop(topic, ()):
             self.note_record(events.ACKNOWLEDGED, record, since=self.busy_since)
+
+    def acknowledge(self, topic):
+        self._acknowledge_with_call(topic)
+        self.consumer.acknowledge(topic)
 
     def _acknowledge_with_call(self, topic):
         self.note_acknowledged(topic)
