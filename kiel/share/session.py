@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Dict, FrozenSet, Iterable, List
+from typing import Callable, Dict, FrozenSet, Iterable, List
 
 from kiel.protocol.share_acknowledge import (
     AcknowledgementBatch,
@@ -11,6 +11,7 @@ from kiel.protocol.share_acknowledge import (
     ShareAcknowledgeRequest,
 )
 from kiel.protocol.share_fetch import ShareFetchRequest, ShareForgottenTopic
+from kiel.protocol.structs import constructor
 from kiel.share.lock_tracker import RENEW, Acks, SharePartition
 
 OPEN_EPOCH = 0
@@ -19,6 +20,11 @@ MAX_EPOCH = 2**31 - 1
 
 # The acquire mode that honours max_records. The default mode locks whole record batches.
 RECORD_LIMIT = 1
+
+_new_fetch: Callable[..., ShareFetchRequest] = constructor(ShareFetchRequest)
+_new_topic = constructor(AcknowledgeTopic)
+_new_partition = constructor(AcknowledgePartition)
+_new_batch = constructor(AcknowledgementBatch)
 
 
 class ShareSession:
@@ -57,7 +63,7 @@ class ShareSession:
                 ShareForgottenTopic(topic_id=topic_id, partitions=[tp.partition for tp in tps])
                 for topic_id, tps in _by_topic_id(before - assigned).items()
             ]
-        return ShareFetchRequest(
+        return _new_fetch(
             group_id=self._group,
             member_id=self._member_id,
             share_session_epoch=self._advance(),
@@ -117,11 +123,11 @@ def _topics(acks: Acks) -> List[AcknowledgeTopic]:
     topics: Dict[bytes, AcknowledgeTopic] = {}
     for tp, ranges in acks.items():
         batches = [
-            AcknowledgementBatch(first_offset=first, last_offset=last, acknowledge_types=[kind])
+            _new_batch(first_offset=first, last_offset=last, acknowledge_types=[kind])
             for first, last, kind, _ in ranges
         ]
         if tp.topic_id not in topics:
-            topics[tp.topic_id] = AcknowledgeTopic(topic_id=tp.topic_id, partitions=[])
-        partition = AcknowledgePartition(partition_index=tp.partition, acknowledgement_batches=batches)
+            topics[tp.topic_id] = _new_topic(topic_id=tp.topic_id, partitions=[])
+        partition = _new_partition(partition_index=tp.partition, acknowledgement_batches=batches)
         topics[tp.topic_id].partitions.append(partition)
     return list(topics.values())
