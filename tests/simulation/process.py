@@ -29,7 +29,7 @@ class Process:
     """``calls`` are the pending Futures that a fault may cancel. ``timers`` are all that the process has set.
 
     A fault may ask the application to stay in its current step until the time ``lingers_until``. ``granted`` are
-    the partitions in the last assignment that a coordinator has sent it.
+    the partitions that its consumer group has assigned to it.
     """
 
     def __init__(self, world, name):

@@ -2,11 +2,15 @@
 
 
 class Announcements:
-    """``partitions`` are those that the callbacks have assigned, and not revoked or reported as lost."""
+    """``partitions`` are those that the callbacks have assigned, and not revoked or reported as lost.
+
+    They may be delivered once a post_rebalance_callback has succeeded for them.
+    """
 
     def __init__(self, process):
         self.partitions = set()
         self._process = process
+        self._accepted = set()
         # {loop's topic: (its call, the partitions that the call may deliver)}
         self._calls = {}
 
@@ -14,21 +18,25 @@ class Announcements:
         self._process.world.history.violate(kind, f"{self._process.name} {text}")
 
     def assigned(self, new):
-        self._replace(set(new))
+        self.partitions = set(new)
+        self._accept(self._accepted)
+
+    def succeeded(self, new):
+        self._accept(new)
 
     def revoked(self, tps):
         if not tps <= self.partitions:
             self._violate("unassigned partition revoked", f"revokes {sorted(tps)}, but has {sorted(self.partitions)}")
-        self._replace(self.partitions - tps)
+        self.assigned(self.partitions - tps)
 
-    def _replace(self, partitions):
-        self.partitions = partitions
+    def _accept(self, tps):
+        self._accepted = self.partitions.intersection(tps)
         for topic, (call, _) in self._calls.items():
             if not call.done():
-                self._calls[topic] = call, partitions
+                self._calls[topic] = call, self._accepted
 
     def call_started(self, topic, call):
-        self._calls[topic] = call, self.partitions
+        self._calls[topic] = call, self._accepted
 
     def call_returned(self, topic, batch):
         _, allowed = self._calls.pop(topic)

@@ -2,6 +2,7 @@
 
 import asyncio
 import functools
+import itertools
 import re
 
 import kiel
@@ -88,10 +89,21 @@ async def run_group(world, member_class, observe_response, disturb_members):
     habits = Habits.choose(world)
     world.history.log("workload", f"commits: {way}; {habits}")
     store = {}
+    members = []
+    idle_checks = itertools.count()
 
     async def main(name, finished, process):
         if not finished.is_set():
-            await member_class(process, habits, way, store).main(finished)
+            members.append(member_class(process, habits, way, store))
+            await members[-1].main(finished)
+
+    def has_settled():
+        if not (has_caught_up(world) and all(each.has_its_assignment() for each in members)):
+            return False
+        if way == AUTOMATIC and not _has_committed_everything(world):
+            return False
+        # The group then idles for a while, so that its offsets need a recommit.
+        return not (world.settings.is_mild and members[-1].loses_idle_offsets()) or next(idle_checks) >= 2
 
     async def write():
         rejections = [_disturb_commits(world)] if random.random() < 0.6 else []
@@ -99,7 +111,7 @@ async def run_group(world, member_class, observe_response, disturb_members):
         await asyncio.gather(feeding, _deploy(world, random), disturb_members(world), *rejections)
 
     with registered(world.cluster.on_response, observe_response), OffsetResets(world).observing():
-        await groups.run_members(world, write(), main, functools.partial(has_caught_up, world), counts=[2, 2, 3, 3])
+        await groups.run_members(world, write(), main, has_settled, counts=[2, 2, 3, 3])
         await asyncio.gather(*(process.task for process in world.processes))
 
 
@@ -114,9 +126,21 @@ def has_caught_up(world):
     )
 
 
+def _has_committed_everything(world):
+    """Whether each partition's last record is committed, if it is acknowledged. close() must not be needed for that."""
+    noted = world.history.consumer_events
+    acknowledged = {each.record_id for each in noted if each.kind == events.ACKNOWLEDGED}
+    stored = {each.tp: each.offset for each in noted if each.kind in (events.STORED, events.STORED_LATE)}
+    return all(
+        stored.get((log.topic, log.partition), 0) > log.entries[-1].offset
+        for log in world.cluster.read_logs()
+        if log.entries[-1].record_id in acknowledged
+    )
+
+
 async def _deploy(world, random):
     """Restart members gracefully. This is no fault: every guarantee holds through it."""
-    mean_seconds = random.choice([1, 3, 3, 100])
+    mean_seconds = random.choice([1, 2, 4, 100])
     await world.sleep(random.expovariate(1 / mean_seconds))
     while not world.have_faults_ended:
         process = random.choice(world.processes[-3:])
@@ -239,6 +263,10 @@ class Member(PollLoops):
     def connect(self, topics, kind, **settings):
         return groups.connect_consumer(self.process, topics, kind, **settings)
 
+    def has_its_assignment(self):
+        """Whether it has taken and revoked what its group has decided, unless it has stopped."""
+        return self.process.stopping.done() or self._announcements.partitions == self.process.granted
+
     def loses_idle_offsets(self):
         return self.world.settings.kafka == "2.0"
 
@@ -301,10 +329,18 @@ class Member(PollLoops):
             if consumer.position(*tp) is None:
                 self.note(events.STARTED, tp)
         if self._way == CALLBACK_STORE:
-            return self._load(consumer.starting_partitions)
+            return self._load(consumer.starting_partitions, new)
         if self._way in (AUTOMATIC, ALSO_EXPLICIT):
             self.world.network.call_at(self.world.now() + LOOKUP_SECONDS, self._note_positions)
-        return self._linger_in_callback() if self.random.random() < 0.5 else None
+        if self.random.random() < 0.5:
+            return self._prepare(new)
+        return self._announcements.succeeded(new)
+
+    async def _prepare(self, new):
+        await self._linger_in_callback()
+        if self.habits.fails and self.is_unlucky(0.3):
+            await self.inject_fault("post_rebalance_callback")
+        self._announcements.succeeded(new)
 
     def _note_positions(self):
         if self.consumer is not None and not (self.process.stopping.done() or self.consumer.closing):
@@ -312,9 +348,10 @@ class Member(PollLoops):
                 if self.consumer.position(*tp) is not None:
                     self.note(events.POSITIONED, tp, self.consumer.position(*tp))
 
-    async def _load(self, tps):
+    async def _load(self, tps, new):
         loaded = {tp: self._store[tp] for tp in sorted(tps) if tp in self._store}
         await self.inject_fault("post_rebalance_callback")
+        self._announcements.succeeded(new)
         return loaded
 
     def _consumer_class(self):

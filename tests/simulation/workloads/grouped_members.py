@@ -194,9 +194,11 @@ class Ownership:
             tenures = self._tenures[process, tp]
             if event_type == EventType.CREATED:
                 tenures.append(Tenure(self._world.now(), math.inf, False))
+                process.granted.add(tp)
                 events.note(process, events.GRANTED, tp)
             else:
                 tenures[-1] = Tenure(tenures[-1].start, self._world.now(), znode.session.has_expired)
+                process.granted.discard(tp)
                 events.note(self._nobody, events.GRANTED, tp)
 
     def _observe_expiry(self, session):
