@@ -284,10 +284,10 @@ class PollLoops:
                 if self._claimed.get((topic, partition)) != offset:
                     self._claimed[topic, partition] = offset
                     self.note(events.CLAIMED, (topic, partition), offset)
-            for partition, position in self.consumer.offsets.get(topic, {}).items():
-                if 0 <= position < offsets.get(partition, 0):
-                    text = f"{self.process.name} has {topic}[{partition}] at {position}, and {offsets[partition]}"
-                    self.world.history.violate("acknowledged beyond the position", f"{text} acknowledged")
+                position = self.consumer.position(topic, partition)
+                if position is not None and position < offset:
+                    text = f"{self.process.name} has {topic}[{partition}] at {position}, and {offset} acknowledged"
+                    self.world.history.violate("acknowledged beyond the position", text)
 
     async def iterate(self, topic, iterator):
         """Return whether the iterator has ended. The loop may also break, as after a failure."""
