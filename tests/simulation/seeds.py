@@ -12,12 +12,13 @@ ONCE_FAILED = """
     43021 43261 43388 43493 45002 46123 47269 47326 48526 49212 49849 49863 52775
     42225 42779 43881 44755 44942 47966 48128 48239 51373 52448 87756 93646
     100174 101369 101826 102302 102516 103720 103828 103986 104191 104476 104996 105572 107872 109244
+    201647
 """
-# A seed of these workloads takes little time, so they get more: {workload: the end of its range of seeds}.
-_LONGER_RANGES = {"table": 1000, "transactions": 560, "produce": 560}
+# Cheap workloads get more seeds, and expensive ones fewer: {workload: the end of its range of seeds}.
+_ENDS = {"table": 850, "transactions": 500, "share": 380, "process": 400}
+_DEFAULT_END = 421
 QUICK_SEEDS = (
-    *range(1, 421),
-    *(seed for seed in range(421, 1000) if seed < _LONGER_RANGES.get(choose(seed).workload, 0)),
+    *(seed for seed in range(1, max(_ENDS.values())) if seed < _ENDS.get(choose(seed).workload, _DEFAULT_END)),
     *map(int, ONCE_FAILED.split()),
 )
 SOAK_SEED_COUNT = 10000

@@ -27,7 +27,7 @@ def _precedes_bump(history, late, earlier):
 
 def _coordinator_aborts(history, process, requests):
     """Yield the times from which faults had left the coordinator a transaction to abort, which fences its producer."""
-    timeout = max(each.transaction_timeout or 0 for each in requests)
+    timeout = max(each.transaction_timeout or 0 for each in requests if each.process == process)
     for index, request in enumerate(requests):
         if request.process != process or not request.leaves_open:
             continue

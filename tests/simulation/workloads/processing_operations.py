@@ -421,6 +421,18 @@ class ProcessingOperation(OperatedService):
                     found[record_id(value)] = kiel.Record(**{**dict.fromkeys(kiel.Record._fields), **fields})
         return [found[each] for each in ids]
 
+    @step("process() started at the end after its offsets had expired")
+    async def expire_offsets(self):
+        """It must commit that position at once, because "latest" would later skip new records."""
+        # After a scan of its retry topics, a member commits the position only with its first fetch.
+        apis = [] if self.options.get("retry_later_ms") else ["fetch"]
+        with overridden(self, "offset_reset", lambda: "latest"), self.failing(apis, UNAVAILABLE["fetch"], {INPUT}):
+            async with self.stopped():
+                for partition in self.partitions():
+                    self.state.group(GROUP).delete_offset((INPUT, partition))
+            await self.until(self.is_source_committed, "the starting offsets")
+        self.write_to_each_partition()
+
     @step("the input of process() was recreated")
     async def recreate_topic(self):
         self.ledger.allow(await self._write_blocked(self._some_partition()))

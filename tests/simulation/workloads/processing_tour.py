@@ -50,7 +50,7 @@ class Tour(Service):
             dead_letter_topic=random.choice([None] + ["dlq.{topic}"] * 3),
         )
         self._consumer_settings.update(
-            max_wait_time=random.choice([500, 1000, 1000]), auto_commit_interval_ms=random.choice([10, 100, 100, 300])
+            max_wait_time=random.choice([500, 1000, 1000]), auto_commit_interval_ms=random.choice([30, 100, 300, 300])
         )
         if world.settings.topics[INPUT] == 1 and random.random() < 0.6:
             # With one partition and ordering="partition", every outage is a full one.

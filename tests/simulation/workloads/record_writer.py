@@ -195,11 +195,12 @@ class RecordWriter:
     def _produced_invalid(self, record, future):
         self._finish([record], UNOBSERVED if future.cancelled() or future.exception() is None else FAILED)
 
-    def produce_many(self, topic, count, is_small=False):
+    def produce_many(self, topic, count, is_small=False, may_break=True):
         partition = self._some_partition(topic)
         create = functools.partial(self._create, topic, partition, is_small=is_small)
         seconds = self._random.choice([0, 0.002]) * (count <= 12)
-        messages = Messages(topic, count, create, self._random.random() < 0.15, self._random.random() < 0.5, seconds)
+        is_broken = may_break and self._random.random() < 0.15
+        messages = Messages(topic, count, create, is_broken, self._random.random() < 0.5, seconds)
         self._process.log(f"calls produce_many() with {count} records for {topic}")
         iterable = messages if messages.is_sized else iter(messages)
         self._watch(self._target.produce_many(topic, iterable, partition=partition), messages, self._produced_many)

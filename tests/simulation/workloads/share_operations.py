@@ -1,6 +1,7 @@
 """What unusual logs, deserializers and broker configs do to a share group: docs/share_group_reference.rst."""
 
 import asyncio
+import contextlib
 
 import kiel
 from kiel.testing.apis.share_groups import share_group
@@ -34,10 +35,13 @@ class ShareOperation(Operation):
         self._key_deserializer = pick([None, bytes])
         self._limit_source = pick(["group", "group", "broker", "nobody", "denied"])
         self._max_records = pick([2, 500])
+        self._concurrency = pick([2, 100])
         self._blocked = {}
+        self._started = set()
+        self._drops_batch = False
         self._starts_at_end = pick([False, True])
         self._was_ready = False
-        self.choose_steps(["write_unusable_schema" if self._runs_process else "fill_window"])
+        self.choose_steps(["write_unusable_schema"] if self._runs_process else ["fill_window", "lose_lock"])
         self.state.features["share.version"] = 1
         self.state.group_configs[GROUP] = {
             "share.auto.offset.reset": "latest" if self._starts_at_end else "earliest",
@@ -83,10 +87,10 @@ class ShareOperation(Operation):
         if self._runs_process:
             if self.has_started and self.random.random() < 0.7:
                 await self._take_batch(consumer)
-            await consumer.process(self._handle, on_failure=self._note_undecodable_later)
+            await consumer.process(self._handle, concurrency=self._concurrency, on_failure=self._note_undecodable_later)
         while not process.stopping.done():
             try:
-                batch = await consumer.consume_records(*self._topics[: len(self._topics) == 1])
+                batch = await consumer.consume_records(*consumer.subscribed[: len(consumer.subscribed) == 1])
             except kiel.KielError as error:
                 process.log_or_raise(error)
                 continue
@@ -94,7 +98,10 @@ class ShareOperation(Operation):
                 # A callback has passed on an outage.
                 await asyncio.sleep(0.1)
                 continue
-            if not consumer.closing:
+            if batch and self._drops_batch and not consumer.closing:
+                self._drops_batch = False
+                consumer.subscribe([SECOND_INPUT])
+            elif not consumer.closing:
                 for record in batch:
                     self.ledger.done(record.value)
                 consumer.acknowledge()
@@ -105,6 +112,7 @@ class ShareOperation(Operation):
             self.history.reach(SWITCHED)
 
     async def _handle(self, record):
+        self._started.add(record.value)
         if record.value in self._blocked:
             await self._blocked[record.value].wait()
         self.ledger.done(record.value)
@@ -182,6 +190,43 @@ class ShareOperation(Operation):
             self.write(partition, [None] * (WINDOW // 2))
         await asyncio.sleep(16)
         self._blocked[first].set()
+
+    @step("a share consumer unsubscribed from a topic while it held records")
+    async def unsubscribe(self):
+        """Running handlers finish, and all other records are redelivered."""
+        ids = self.write(self.random.choice(self.partitions()), [None] * 6)
+        if self._runs_process:
+            async with self._blocking(ids[:2]):
+                self.process.run(self.consumer.subscribe, [SECOND_INPUT])
+                await asyncio.sleep(self.random.choice([0, 0.3, 2]))
+        else:
+            self._drops_batch = True
+            await self.until(lambda: not self._drops_batch, "a batch")
+        await asyncio.sleep(self.random.choice([0, 0.3, 2]))
+        self.process.run(self.consumer.subscribe, self._topics)
+
+    @step("a running share handler got its record again after a lost lock")
+    async def lose_lock(self):
+        """It continues under the new lock."""
+        partition = self.random.choice(self.partitions())
+        async with self._blocking(self.write(partition, [None])):
+            if self.random.random() < 0.5:
+                self.history.log("operator", f"elects a leader of {INPUT}[{partition}]")
+                self.world.cluster.set_leader(INPUT, partition, self.random.choice(self.state.brokers).node_id)
+            else:
+                self.history.log("operator", "resets all connections")
+                for connection in list(self.world.network.connections):
+                    connection.reset()
+            await asyncio.sleep(5)
+
+    @contextlib.asynccontextmanager
+    async def _blocking(self, ids):
+        """Enter the block once a handler runs for each of these records, and keep them running until it ends."""
+        may_finish = asyncio.Event()
+        self._blocked.update(dict.fromkeys(ids, may_finish))
+        await self.until(lambda: self._started.issuperset(ids), f"calls with {ids}")
+        yield
+        may_finish.set()
 
     @step("an application misused its share consumer")
     async def misuse_consumer(self):

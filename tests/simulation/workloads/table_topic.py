@@ -20,6 +20,8 @@ MAX_PARTITIONS = 5
 # Some runs keep tombstones only for this long. A table honours that if its max_wait_time is short enough.
 TOMBSTONE_SECONDS = 6
 SHORT_WAIT_MS = 1000
+# An idle table has freed its old tombstones by then.
+FORGET_SECONDS = 9
 
 
 class TableTopic:
@@ -80,7 +82,7 @@ class TableTopic:
         await self.end_transaction()
         if self._has_retention:
             # The tables read the records first, and no later write hides that their keys have expired.
-            await asyncio.sleep(0.5)
+            await asyncio.sleep(FORGET_SECONDS if self.forgets_tombstones else 0.5)
             for _ in range(2):
                 await self._random.choice([self.delete_records, self.expire_backlog])()
 
@@ -200,6 +202,8 @@ class TableTopic:
         start = max(log.start, log.last_stable_offset - self._random.choice([0, 0, 1, 3]))
         self._world.history.log("topic", f"partition {partition} starts at offset {start}")
         self._state.delete_records(TOPIC, partition, start)
+        # A table that has not read those records reloads, and its offset lookup waits behind its fetch.
+        self._world.history.mark(FAULT, "retention")
         self._run.may_reload_at = min(self._run.may_reload_at, now)
         for write in self._current_writes():
             if write.partition == partition and write.offset < start:

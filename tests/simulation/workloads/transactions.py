@@ -59,8 +59,8 @@ class Transactor:
         self._producer = producer
         self._history = process.world.history
         random = process.world.random("transaction habits")
-        self._manual_share = random.choice([0, 0, 0.5, 1])
-        self._cancel_share = random.choice([0, 0, 0.1, 0.3])
+        self._manual_share = random.choice([0, 0.5, 1])
+        self._cancel_share = random.choice([0, 0, 0.15, 0.4])
         self._mistake_share = random.choice([0, 0, 0.3])
         # (Transaction, a function that produces a record as code that it has left behind)
         self._leftovers = []
@@ -174,6 +174,7 @@ async def write(transactional_id, process):
     producer = await producers.connect_producer(process, transactional_id=transactional_id)
     transactor = Transactor(process, producer)
     topics = producers.choose_topics(process)
+    has_bulk_writes = random.random() < 0.4
 
     async def write_some(transaction, writer):
         for _ in range(random.randint(1, 2)):
@@ -194,6 +195,8 @@ async def write(transactional_id, process):
 
     async def write_fresh(transaction, writer):
         producers.produce_fresh(process, writer, topics)
+        if has_bulk_writes:
+            writer.produce_many(topics[0], 4, is_small=True, may_break=False)
 
     async def write_slowly(transaction, writer):
         await write_fresh(transaction, writer)
