@@ -8,6 +8,7 @@ from tests.simulation import consumer_events as events
 from tests.simulation.checks import assignments, check, commits, deliveries
 from tests.simulation.history import (
     ABORTED,
+    CLOSING,
     COMMITTED,
     DISTURBED,
     FAULT,
@@ -69,6 +70,55 @@ def kinds(function, history):
 )
 def test_deliveries_must_follow_the_position(script, expected):
     assert kinds(deliveries.deliveries_follow_the_position, history_of(script)) == expected
+
+
+@pytest.mark.parametrize(
+    "script, expected",
+    [("a acknowledged 0, a claimed 1", []), ("a acknowledged 0, a claimed 2", ["commit passed an unhandled record"])],
+)
+def test_acknowledged_offset_must_be_safe_to_commit(script, expected):
+    assert kinds(commits.commits_cover_only_acknowledged_records, history_of(script)) == expected
+
+
+@pytest.mark.parametrize(
+    "script, fault, is_valid",
+    [
+        ("a delivered 0, a acknowledged 0, a stored 1", None, True),
+        ("a delivered 0, a acknowledged 0", None, False),
+        ("a delivered 0, a acknowledged 0", commits.DELAYED_READ, False),
+        ("a delivered 0, a acknowledged 0", "restart", True),
+        ("a delivered 0, b granted, a acknowledged 0", None, True),
+    ],
+)
+def test_acknowledgement_must_be_committed_in_time(script, fault, is_valid):
+    conditions = [Condition(commits.AUTOCOMMITS, ("a", 0.1), 0, 0)] + [Condition(FAULT, fault, 0, 0)] * bool(fault)
+    found = kinds(commits.acknowledgements_are_committed_in_time, history_of(script, conditions=conditions))
+    assert found == ["acknowledgement not committed"] * (not is_valid)
+
+
+@pytest.mark.parametrize("closes_at, expected", [(1, []), (2, ["offset not recommitted"])])
+def test_idle_offset_must_be_recommitted_until_its_member_closes(closes_at, expected):
+    conditions = [Condition(commits.RECOMMITS, ("a", 1), 0, 0), Condition(CLOSING, "a", closes_at, 9)]
+    assert kinds(commits.idle_offsets_are_recommitted, history_of("a stored 1", conditions=conditions)) == expected
+
+
+@pytest.mark.parametrize(
+    "script, expected",
+    [
+        ("a handed_over 2, a stored 2, b started", []),
+        ("a stored 1, a handed_over 2, b started", ["revoked without its commit"]),
+    ],
+)
+def test_revocation_must_commit_the_acknowledged_offset(script, expected):
+    assert kinds(commits.revocation_commits_the_acknowledged_offset, history_of(script)) == expected
+
+
+@pytest.mark.parametrize(
+    "steps, expected", [(["b granted"], []), (["b granted"] * 6, ["withdrawn partition delivered"])]
+)
+def test_member_must_stop_delivering_a_withdrawn_partition(steps, expected):
+    history = history_of(", ".join(["a withdrawn", *steps, "a delivered 0"]))
+    assert kinds(deliveries.withdrawn_partitions_deliver_nothing, history) == expected
 
 
 def test_aborted_record_must_be_skipped():
