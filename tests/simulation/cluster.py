@@ -208,6 +208,8 @@ class Cluster:
         producer = self.state.log(topic, partition).producers.get(producer_id)
         transaction = (producer_id, 0, producer.next_sequence if producer else 0, True) if producer_id >= 0 else ()
         offset = self.state.write(topic, partition, builder.build(*transaction))
+        for index, record in enumerate(added):
+            record.offset = offset + index
         history.log("feed", f"{format_ids(each.id for each in added)} at {topic}[{partition}] offset {offset}")
         return added
 

@@ -15,7 +15,6 @@ from tests.simulation.workloads.groups import GROUP
 
 # How many more chances a favoured fault gets than the others
 FAVOUR = 3
-MILD_SHARE = 0.4
 # These divide all seeds by weight. Append a new workload after them.
 FIRST_WORKLOADS = 10
 
@@ -64,11 +63,11 @@ def choose(seed):
     kafka = pick(workload.releases)
     possible_faults = [each for each in FAULTS if each not in (*workload.excluded_faults, *OPTIONAL_FAULTS)]
     possible_faults += workload.extra_faults + workload.favoured_faults * FAVOUR
-    is_mild = workload.has_mild_runs and random.Random(f"{seed} mild").random() < MILD_SHARE
-    if is_mild:
-        possible_faults = [each for each in possible_faults if each in HARMLESS_FAULTS]
     count = min(len(possible_faults), pick([0, 1, 2, 2, 3, 3, 3, 4, 4, 5, 6, 8]))
     faults = sorted(set(source.sample(possible_faults, count)))
+    is_mild = random.Random(f"{seed} mild").random() < workload.mild_share
+    if is_mild:
+        faults = [each for each in faults if each in HARMLESS_FAULTS]
     # Only a run without faults shows that an oversized record fails alone.
     has_request_limit = source.random() < (0.08 if faults else 0.7)
     request_timeout_ms = pick([500, 1000, 2000])

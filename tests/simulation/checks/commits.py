@@ -34,6 +34,8 @@ MAX_BACKOFF_SECONDS = 1.0
 # Kinds of Condition, whose subject is (process, seconds)
 AUTOCOMMITS = "auto commit interval"
 RECOMMITS = "offset refresh interval"
+# A kind of Condition, whose subject is a process that closes its consumer before the process stops
+FINISHING = "finishing"
 _COMMITS = (events.STORED, events.STORED_LATE, events.SAVED)
 
 
@@ -330,7 +332,9 @@ def idle_offsets_are_recommitted(history):
                 deadline = _commit_deadline(history, event.time, intervals[event.process])
                 if next_time <= deadline:
                     yield APPLIED
-                elif event.process not in history.subjects(CLOSING, 0, deadline):
+                elif event.process not in history.subjects(CLOSING, 0, deadline) + history.subjects(
+                    FINISHING, 0, deadline
+                ):
                     if _is_settled(history, partition, event.process, event.time - NOTICE_SECONDS, deadline):
                         yield Violation("offset not recommitted", _describe(partition, event))
 

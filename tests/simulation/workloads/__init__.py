@@ -31,6 +31,7 @@ class Workload:
     A seed picks one of ``releases`` and of ``fault_seconds``. It picks ``favoured_faults`` more often than others, and
     ``extra_faults`` as often. If the workload ``is_varied``, its settings come from ``setting_ranges``. Its
     ``fixed_settings`` keep their short values. It takes no seeds from the workloads that it ``spares``.
+    ``mild_share`` is the probability of ``Settings.is_mild``.
     """
 
     run: Callable
@@ -44,7 +45,7 @@ class Workload:
     is_varied: bool = False
     fixed_settings: tuple = ()
     spares: tuple = ()
-    has_mild_runs: bool = False
+    mild_share: float = 0
 
 
 # Consumers have no guarantee for a log that is replaced under their offsets.
@@ -87,7 +88,7 @@ WORKLOADS = {
         is_varied=True,
         excluded_faults=_LOG_REPLACEMENTS + _PRODUCER_FAULTS,
         favoured_faults=("unclean_election", "freeze", "silent_coordinator"),
-        has_mild_runs=True,
+        mild_share=0.4,
         # A group needs a few seconds to form, and again after each fault.
         fault_seconds=(10, 10, 14),
     ),
@@ -99,7 +100,7 @@ WORKLOADS = {
         is_varied=True,
         excluded_faults=_LOG_REPLACEMENTS + _PRODUCER_FAULTS,
         favoured_faults=("unclean_election", "freeze"),
-        has_mild_runs=True,
+        mild_share=0.3,
         fault_seconds=(10, 10, 14),
     ),
     "single": Workload(

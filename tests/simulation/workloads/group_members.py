@@ -3,6 +3,7 @@
 import asyncio
 import functools
 import itertools
+import math
 import re
 
 import kiel
@@ -10,13 +11,14 @@ from kiel.testing.state.errors import InjectedError, codes
 from tests.simulation import consumer_events as events
 from tests.simulation import group_sessions, situations
 from tests.simulation.checks.commits import AUTOCOMMITS, COMMIT_GLITCH, RECOMMITS
-from tests.simulation.checks.sessions import STATIC
+from tests.simulation.checks.sessions import DELIVERY_SECONDS, STATIC
 from tests.simulation.faults import moments
 from tests.simulation.faults.broker import member_removal
 from tests.simulation.faults.consuming import silent_coordinator
 from tests.simulation.faults.scope import overridden, registered
-from tests.simulation.history import DISCOVERED, DISTURBED, FAULT
+from tests.simulation.history import DISCOVERED, DISTURBED, FAULT, FROZEN
 from tests.simulation.offset_resets import OffsetResets
+from tests.simulation.process import CallCancelled
 from tests.simulation.workloads import groups
 from tests.simulation.workloads.announcements import Announcements
 from tests.simulation.workloads.log_feed import LogFeed
@@ -42,6 +44,7 @@ EXTRA_FAULTS = (
 LOOKUP_SECONDS = 0.25
 # Less than the shortest request timeout
 GLITCH_SECONDS = 0.25
+READY_SECONDS = 2
 
 # Ways to commit
 AUTOMATIC = "automatic"
@@ -54,6 +57,7 @@ CALLBACK_STORE = "post_rebalance_callback with its own store"
 
 situations.logged("a commit raced with a rebalance", "CommitFailedError")
 MIXED_CALLS = situations.declare("a call for any topic ran while a named topic had an unacknowledged batch")
+READY = situations.declare("a group member waited until it was ready")
 STATIC_RESTART = situations.declare("a static member restarted")
 
 
@@ -84,7 +88,7 @@ async def run_group(world, member_class, observe_response, disturb_members):
     # An application's own store has no leader epochs, so it cannot detect log truncation.
     ways += [] if replaces_records(world) else [OVERRIDE_STORE, CALLBACK_STORE] * 2
     way = random.choice(ways)
-    choose_consumer_settings(world, ["latest"] * 4 + ["earliest"] * 3 + ["none"])
+    choose_consumer_settings(world, ["latest"] * 6 + ["earliest"] * 3 + ["none"])
     world.history.starts_at_beginning = world.settings.consumer["auto_offset_reset"] == "earliest"
     habits = Habits.choose(world)
     world.history.log("workload", f"commits: {way}; {habits}")
@@ -210,6 +214,8 @@ async def _disturb_commits(world):
             channel.connection.loses_responses = True
             world.network.call_at(world.now() + random.uniform(0, GLITCH_SECONDS), channel.connection.reset)
 
+    # Without a glitch, the commit of a start position has a short deadline.
+    await world.sleep(random.choice([0, 1, 1]))
     with registered(world.network.on_request, on_request), registered(world.cluster.error_sources, inject):
         with registered(world.cluster.on_response, on_response):
             await world.sleep(world.faults_end_at)
@@ -226,6 +232,7 @@ class Member(PollLoops):
         self._store = store
         self._commits = []
         self._topics = []
+        self._assigned_at = -math.inf
         self._has_one_loop = self.random.random() < 0.5
         self._is_mixing_calls = False
         self._announcements = Announcements(process)
@@ -254,8 +261,29 @@ class Member(PollLoops):
         )
         for topic in topics:
             self.world.history.mark(DISCOVERED, (self.process.name, topic))
+        if random.random() < 0.25:
+            await self._wait_until_ready()
         await self.run([None] if self._has_one_loop else topics, finished)
         await asyncio.gather(*self._commits)
+
+    async def _wait_until_ready(self):
+        """With "latest", a record that is produced afterwards is skipped unless its partition has a position."""
+        try:
+            await self.process.call(asyncio.wait_for(self.consumer.wait_until_ready(), READY_SECONDS))
+        except (asyncio.TimeoutError, CallCancelled):
+            return
+        except kiel.KielError as error:
+            self.process.log_or_raise(error)
+            return
+        history = self.world.history
+        history.reach(READY)
+        # A later rebalance may have added partitions since the call completed.
+        since = self.world.now() - DELIVERY_SECONDS
+        if not (self.consumer.closing or self._assigned_at > since or history.subjects(FROZEN, since, math.inf)):
+            announced = self._announcements.partitions.intersection(self._seekable(True))
+            missing = sorted(tp for tp in announced if self.consumer.position(*tp) is None)
+            if missing or (self.CLIENT is kiel.ManagedConsumer and self._assigned_at < 0):
+                history.violate("ready too early", f"{self.process.name} has not joined, or not positioned {missing}")
 
     def choose_topics(self):
         return list(self.world.settings.topics)
@@ -324,6 +352,7 @@ class Member(PollLoops):
 
     def _after_assignment(self, consumer, old, new):
         self._announcements.assigned(new)
+        self._assigned_at = self.world.now()
         for tp in sorted(consumer.starting_partitions):
             # One that is still starting after a seek keeps that position.
             if consumer.position(*tp) is None:
@@ -405,7 +434,7 @@ class Member(PollLoops):
             await self._commit(last, {handled[0].topic: {record.partition: record.offset + 1 for record in last}})
         elif topic is None and not self._is_mixing_calls and self.is_unlucky(0.01):
             self.note_acknowledged(topic)
-            await self.consumer.close(acknowledge=True)
+            await self.finish(acknowledge=True)
 
     async def _delay_commit(self, records):
         """A rebalance waits for the commit too, because no call is pending."""

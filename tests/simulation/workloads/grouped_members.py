@@ -16,6 +16,7 @@ from kiel.testing.state.errors import InjectedError, codes
 from tests.simulation import consumer_events as events
 from tests.simulation import situations
 from tests.simulation.checks.sessions import UNCONFIRMED
+from tests.simulation.faults import moments
 from tests.simulation.faults.scope import overridden, registered
 from tests.simulation.history import CLOSE_EXPIRED, CLOSING, DISTURBED, FAULT, Condition
 from tests.simulation.virtual_loop import current_process
@@ -54,6 +55,10 @@ def _has_uncommitted_offsets_at_timeout(history):
 
 
 async def run(world):
+    settings = world.settings
+    if settings.consumer["session_timeout_ms"] > 500 * settings.fault_seconds and not settings.is_mild:
+        # Otherwise few outages would outlast a session.
+        settings.consumer["session_timeout_ms"] = world.random("session").randint(3500, 5000)
     server = ZooKeeperServer(world.network)
     faults = ZooKeeperFaults(world, server)
     ownership = Ownership(world, server)
@@ -271,7 +276,7 @@ class ZooKeeperFaults:
         client.cut_count += client.process.has_crashed
 
     async def run(self):
-        chances = {self._reset: 0.5, self._isolate: 0.7, self._restart: 0.3, self._slow_down: 0.5}
+        chances = {self._reset: 0.5, self._isolate: 0.9, self._restart: 0.3, self._slow_down: 0.5}
         if self._world.settings.is_mild:
             chances.update({self._isolate: 0, self._restart: 0})
         chosen = [fault for fault, chance in chances.items() if self._random.random() < chance]
@@ -279,10 +284,13 @@ class ZooKeeperFaults:
 
     async def _repeat(self, fault):
         world = self._world
+        noted = world.history.consumer_events
         while not world.have_faults_ended:
             await world.sleep(self._random.expovariate(1 / 2))
             if self._random.random() < 0.5:
                 await self._ownership_change()
+            if self._random.random() < 0.8 and not any(each.kind == events.DELIVERED for each in noted):
+                await moments.first(world, world.on_consumer_event, lambda _, each: each.record_id)
             running = [each for each in self.clients if not each.process.stopping.done()]
             running = [each for each in running if self._server.owns_below(each.process, OWNERS)] or running
             if running and not world.have_faults_ended:
@@ -300,7 +308,7 @@ class ZooKeeperFaults:
         """It ends within the session timeout, near it or long after it."""
         self._world.history.log("fault", text)
         seconds = _session_seconds(self._world)
-        if self._random.random() < 0.5:
+        if self._random.random() < 0.7:
             await self._reject_commits(seconds * self._random.uniform(0.9, 1.2))
             await self._world.sleep(self._random.uniform(0, 2))
         else:
@@ -313,6 +321,8 @@ class ZooKeeperFaults:
         error = InjectedError(codes.COORDINATOR_LOAD_IN_PROGRESS)
         with registered(world.cluster.error_sources, lambda call: error if call.api == "offset_commit" else None):
             with world.history.during(FAULT, "rejected commits"):
+                for tp in world.cluster.partitions():
+                    world.cluster.feed(*tp, 1, has_keys=True)
                 await world.sleep(seconds)
 
     async def _reset(self, client):

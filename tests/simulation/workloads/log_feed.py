@@ -1,9 +1,12 @@
 """Appends input for consumers without a client: plain, compressed and transactional batches, in bursts."""
 
 import asyncio
+import functools
 
 from kiel import compression
 from kiel.testing.state import batch_format
+from tests.simulation import situations
+from tests.simulation.faults.scope import registered
 from tests.simulation.workloads.poll_loops import replaces_records
 
 BURSTS = 25
@@ -11,6 +14,10 @@ BURSTS = 25
 LARGE_BATCH = 90
 # Clients get lower producer ids.
 PRODUCER_IDS = (9000, 9001)
+# A batch begins with its offset and its length.
+BATCH_PREFIX_BYTES = 12
+
+CUT_FETCH = situations.declare("a fetch response ended inside a batch")
 
 
 class LogFeed:
@@ -29,18 +36,29 @@ class LogFeed:
         """The last records follow the faults, in every partition."""
         world = self._world
         random = self._random
-        while not world.have_faults_ended:
-            tps = world.cluster.partitions()
-            tps = random.choice([tps, [random.choice(tps)]])
-            for _ in range(random.choice([1, 1, 2, 5])):
-                self._write(random.choice(tps))
-            await world.sleep(random.expovariate(BURSTS / world.faults_end_at))
+        cut_share = random.choice([0, 0.3])
+        with registered(world.cluster.on_response, functools.partial(self._cut_fetch, cut_share)):
+            while not world.have_faults_ended:
+                tps = world.cluster.partitions()
+                tps = random.choice([tps, [random.choice(tps)]])
+                for _ in range(random.choice([1, 1, 2, 5])):
+                    self._write(random.choice(tps))
+                await world.sleep(random.expovariate(BURSTS / world.faults_end_at))
         for tp, producer_id in sorted(self._open):
             self._end_transaction(tp, producer_id)
         # Each fault has then undone itself.
         await asyncio.sleep(0.001)
         for tp in world.cluster.partitions():
             self._append(tp)
+
+    def _cut_fetch(self, share, channel, call, response):
+        """A broker ends a partition's records at any byte, but keeps the first batch of a response whole (KIP-74)."""
+        found = [each for topic in response.responses for each in topic.partitions] if call.api == "fetch" else ()
+        for index, each in enumerate(each for each in found if each.records):
+            least = 1 if index else BATCH_PREFIX_BYTES + int.from_bytes(each.records[8:BATCH_PREFIX_BYTES], "big")
+            if least < len(each.records) and self._random.random() < share:
+                each.records = each.records[: self._random.randrange(least, len(each.records))]
+                self._world.history.reach(CUT_FETCH)
 
     def _write(self, tp):
         producer_id = self._random.choice((-1, *PRODUCER_IDS)) if self._has_transactions else -1

@@ -9,6 +9,7 @@ import kiel
 from kiel.clients.consumer import BaseConsumer
 from tests.simulation import consumer_events as events
 from tests.simulation import situations
+from tests.simulation.checks.commits import FINISHING
 from tests.simulation.checks.sessions import ABSENT
 from tests.simulation.faults import moments
 from tests.simulation.history import DISTURBED, Condition, record_id
@@ -21,6 +22,9 @@ STALL_SECONDS = 5
 RACK = "zone-a"
 FAILURE_RATE = 0.05
 _LOOKUP_APIS = ("offset", "offset_fetch", "offset_for_leader_epoch")
+
+# What the application can tell of a value from consume()
+Located = collections.namedtuple("Located", "topic partition offset key value")
 
 LATE_CANCELLATION = situations.declare("a consumer's caller was cancelled after its call had completed")
 SEEK_CANCELLED = situations.declare("a call that had taken records was cancelled after a seek")
@@ -166,7 +170,7 @@ class PollLoops:
 
         if self.habits.has_slow_deserializer and self.is_unlucky(0.3):
             if self.random.random() < 0.2:
-                raise ConnectionError("the schema registry is unavailable")
+                raise self.random.choice([ConnectionError, ConnectionError, kiel.SchemaError])("no schema is available")
             return later()
         return self._read_id(data)
 
@@ -196,7 +200,7 @@ class PollLoops:
         tasks += [asyncio.ensure_future(each) for each in (self._operate(), finished.wait())]
         await asyncio.wait([*tasks, self.process.stopping], return_when=asyncio.FIRST_COMPLETED)
         if finished.is_set():
-            await self.consumer.close()
+            await self.finish()
         elif not self.process.stopping.done():
             self.process.close(10000)
         for task in tasks[len(topics) :]:
@@ -205,6 +209,10 @@ class PollLoops:
         for task in tasks:
             if not task.cancelled():
                 task.result()
+
+    def finish(self, **options):
+        self.world.history.mark(FINISHING, self.process.name)
+        return self.consumer.close(**options)
 
     # Consuming
 
@@ -252,13 +260,15 @@ class PollLoops:
     def records(self, topic):
         return self.consumer.records(topic)
 
-    def consume(self, topic, max_records):
-        return self.consumer.consume_records(topic, max_records=max_records)
+    def consume(self, method, topic, max_records):
+        return method(topic, max_records=max_records)
 
     async def take_batch(self, topic):
         since = self._acknowledge_with_call(topic)
         max_records = self.random.choice([None, None, 1, 4])
-        call = self.watch(topic, self.consume(topic, max_records))
+        returns_values = topic is not None and self.random.random() < 0.5
+        method = self.consumer.consume if returns_values else self.consumer.consume_records
+        call = self.watch(topic, self.consume(method, topic, max_records))
         self._inspect()
         try:
             if self.habits.cancels and self.is_unlucky(0.2):
@@ -273,7 +283,11 @@ class PollLoops:
             del self._calls[topic]
         if len(batch) > (max_records or len(batch)):
             self.world.history.violate("batch too large", f"{self.process.name} has {len(batch)} of {max_records}")
-        await self.handle(topic, batch, since)
+        await self.handle(topic, [self._locate(each) for each in batch] if returns_values else batch, since)
+
+    def _locate(self, value):
+        record = self.world.history.records[value]
+        return Located(record.topic, record.partition, record.offset, None, value)
 
     def _inspect(self):
         """The acknowledged offsets must be safe to commit at any time, although few of them are committed."""
@@ -453,7 +467,7 @@ class PollLoops:
 
     async def _seek(self, topic, partition):
         completed = [each for each, call in self._calls.items() if call.done()]
-        cancels = self.habits.cancels and self.random.random() < 0.5
+        cancels = self.habits.cancels and self.random.random() < 0.7
         # The records of a completed call precede the seek, but the loop would note them after it.
         if completed and not cancels:
             return
