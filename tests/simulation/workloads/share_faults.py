@@ -130,8 +130,15 @@ class Interruptions:
     async def _close_without_dead_letters(self, connection, member_id, partition):
         world = self._world
         error = InjectedError(codes.TOPIC_AUTHORIZATION_FAILED)
-        world.history.log("fault", "dead letters are refused")
-        with registered(world.cluster.error_sources, lambda call: error if call.api == "produce" else None):
+        process = connection.socket.process
+
+        def refuse(call):
+            """A refusal would end the process() of any other worker."""
+            own = [each.socket.number for each in world.network.connections if each.socket.process is process]
+            return error if call.api == "produce" and call.connection in own else None
+
+        world.history.log("fault", f"the dead letters of {process.name} are refused")
+        with registered(world.cluster.error_sources, refuse):
             with world.history.during(FAULT, "write_denied"):
                 await self._close(connection, member_id, partition)
                 await world.sleep(SHORT_CLOSE_MS / 1000)
