@@ -424,9 +424,7 @@ class ProcessingOperation(OperatedService):
     @step("process() started at the end after its offsets had expired")
     async def expire_offsets(self):
         """It must commit that position at once, because "latest" would later skip new records."""
-        # After a scan of its retry topics, a member commits the position only with its first fetch.
-        apis = [] if self.options.get("retry_later_ms") else ["fetch"]
-        with overridden(self, "offset_reset", lambda: "latest"), self.failing(apis, UNAVAILABLE["fetch"], {INPUT}):
+        with overridden(self, "offset_reset", lambda: "latest"), self.failing(["fetch"], UNAVAILABLE["fetch"], {INPUT}):
             async with self.stopped():
                 for partition in self.partitions():
                     self.state.group(GROUP).delete_offset((INPUT, partition))
