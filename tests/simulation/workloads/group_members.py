@@ -340,8 +340,9 @@ class Member(PollLoops):
         await asyncio.sleep(self.random.choice([0, 0.05]))
         await self._linger_in_callback()
         if self._way == AUTOMATIC and not consumer.closing:
+            may_seek = self.habits.seeks or (self.world.settings.is_mild and not replaces_records(self.world))
             for tp in sorted(revoked.intersection(self._seekable())):
-                if self.habits.seeks and self.is_unlucky(0.5):
+                if may_seek and self.is_unlucky(0.5):
                     await self._seek(*tp)
                 if tp[1] in consumer.acknowledged.get(tp[0], ()):
                     self.note(events.HANDED_OVER, tp, consumer.acknowledged[tp[0]][tp[1]])
@@ -422,7 +423,8 @@ class Member(PollLoops):
         elif self._way == MANUAL:
             self.note_acknowledged(topic)
             self.consumer.acknowledge(handled[0].topic)
-            if topic is None and self.is_unlucky(0.2):
+            # After a slow batch, a rebalance may be waiting.
+            if topic is None and self.is_unlucky(0.8 if self.world.now() - self.busy_since > 0.1 else 0.15):
                 await self._delay_commit(last)
             if not self.consumer.closing:
                 await self._commit(last, None)
@@ -438,8 +440,9 @@ class Member(PollLoops):
 
     async def _delay_commit(self, records):
         """A rebalance waits for the commit too, because no call is pending."""
+        seconds = min(self.random.uniform(0, self.random.choice([0.5, 2])), self.world.faults_end_at - self.world.now())
         try:
-            await self.world.sleep(self.random.uniform(0, 2))
+            await asyncio.wait([self.process.stopping], timeout=seconds)
         except asyncio.CancelledError:
             self._abandon(records)
             raise
