@@ -69,7 +69,7 @@ class Interruptions:
         self._limit = limit
         self._random = world.random("interruptions")
         kinds = [self._close, self._cancel, self._change_leader, self._recreate_topic, self._revoke]
-        kinds += [self._reset, self._fail_acknowledgement, self._close_without_dead_letters] * 2
+        kinds += [self._reset, self._fail_acknowledgement, self._expire_locks, self._close_without_dead_letters] * 2
         self._kinds = self._random.sample(kinds, self._random.choice([2, 3, 4]))
         self._tasks = []
         # {member id: the partition that the coordinator withholds}
@@ -155,6 +155,11 @@ class Interruptions:
 
     async def _fail_acknowledgement(self, connection, member_id, partition):
         self._failing.add(member_id)
+
+    async def _expire_locks(self, connection, member_id, partition):
+        """The broker then refuses the acknowledgements, but not the fetch that carries them."""
+        self._mark("session_errors", f"the locks of {connection.name} on {TOPIC}[{partition}] expire")
+        self._world.cluster.state.groups[GROUP].window((TOPIC, partition)).release(member_id)
 
     async def _change_leader(self, connection, member_id, partition):
         cluster = self._world.cluster
