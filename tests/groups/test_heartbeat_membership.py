@@ -108,6 +108,13 @@ def test_recreated_topic_is_revoked_before_new_topic_id_is_assigned(member):
     assert member.machine.owned == {("t", 0)} and member.request().owned == {NEW_ID: {0}}
 
 
+def test_assigned_partition_is_reported_before_it_starts(member):
+    member.respond([0, 1, 3])
+    member.fail(DISCONNECTED)
+    assert ("t", 3) not in member.machine.owned
+    assert member.request().owned == {ID: {0, 1, 2, 3}}
+
+
 @pytest.mark.parametrize("age, interval, expected", [(1, 5, 0.2), (70, 5, 3), (70, 1, 1)])
 def test_shortest_of_client_and_broker_heartbeat_intervals_is_used(member, age, interval, expected):
     while member.now < age:

@@ -163,6 +163,13 @@ def test_invalid_retry_options_raise_configuration_error(brokers, options, text)
     asyncio.run(scenario())
 
 
+def test_scan_finds_the_last_waiting_record_of_each_key():
+    sources = [kiel.Record("orders", 0, n, 1000, "create", key, b"v", []) for n, key in enumerate([b"a", b"b", b"a"])]
+    scan = retry_topics.PendingRetryScan("orders", "g", 13, 3, range(0), lambda record: record.key)
+    scan.add(each._replace(offset=10 + each.offset, headers=retry_topics.headers_of(each, 1, "g")) for each in sources)
+    assert scan.keys == {b"a": 12, b"b": 11}
+
+
 def test_retry_topic_names_are_valid_and_headers_restore_the_original():
     name = FailureTopicNames("web shop").retry("orders", 90000)
     assert name == "retry.web-20shop.orders.90s"
