@@ -262,6 +262,27 @@ def test_what_is_cancelled_takes_nothing(cluster, writer):
     run(main())
 
 
+@pytest.mark.parametrize("target", [0, 5])
+def test_give_back_keeps_seek_made_during_call(cluster, target):
+    async def main():
+        async def on_error(record, error):
+            consumer.seek("events", 0, target)
+            while not consumer._fetcher.has_buffered("events"):
+                await asyncio.sleep(0.01)
+
+        cluster.produce_many("events", [0, 1, 2, 3, "invalid", 5, 6])
+        consumer = await consumer_of(cluster, deserializer=int, on_error=on_error)
+        consumer.seek("events", 0, 2)
+        batch = await consumer.consume("events", max_records=3)
+        consumer.give_back("events")
+        assert consumer.position("events", 0) == consumer.acknowledged["events"][0] == target
+        assert batch == [2, 3]
+        assert await first(consumer.records("events"), 1) == [target]
+        await consumer.close()
+
+    run(main())
+
+
 def test_a_seek_after_cancelling_holds(cluster, writer):
     async def main():
         writer.write("events", list(range(300)))
