@@ -31,6 +31,7 @@ RECORD_LIMIT = "max_request_bytes or buffer_bytes"  # the limit
 KEY_REQUIRED = "compacted"  # the topic
 STATE_LOST = "producer state lost"  # the topic, which was recreated alone or with its cluster
 LATE_END_TXN = "late EndTxn"  # the transactional id; the client had already closed the request's connection
+LATE_JOIN = "late JoinGroup"  # the group instance id; the request had no member id, and its connection was closed
 DISCOVERED = "has the metadata"  # the process and the topic
 UNLISTED = "unlisted"  # a stale metadata response omitted the partition with this index
 FROZEN = "frozen"  # the process

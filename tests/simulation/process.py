@@ -6,7 +6,7 @@ import itertools
 
 import kiel
 from tests.simulation.cluster import BOOTSTRAP
-from tests.simulation.history import CLOSE_EXPIRED, CLOSING, DISTURBED, FROZEN, STARTED
+from tests.simulation.history import CLOSE_EXPIRED, CLOSING, DISTURBED, FROZEN, LATE_JOIN, STARTED
 from tests.simulation.virtual_loop import current_process
 
 # A close() may exceed its timeout by this much.
@@ -45,6 +45,7 @@ class Process:
         self.timers = []
         self.stopping = asyncio.get_running_loop().create_future()
         self.task = None
+        self._created_at = world.now()
         self._clients = []
         self._context = contextvars.Context()
         self._context.run(current_process.set, self)
@@ -194,6 +195,13 @@ class Process:
             raise error
         self.check_error(error)
         self.log(f"continues after {error!r}")
+        if self._is_fenced_by_late_join(error):
+            self.close(10000)
+
+    def _is_fenced_by_late_join(self, error):
+        """Manual: it "fences the member as a duplicate would. Close the consumer and create a new one"."""
+        late = self.world.history.subjects(LATE_JOIN, self._created_at, self.world.now())
+        return getattr(error, "name", None) == "FENCED_INSTANCE_ID" and self.name.partition(".")[0] in late
 
 
 async def supervise(world, name, main):
