@@ -81,7 +81,7 @@ def call_soon(loop, callback):
 class LoopAffinity(object):
     """Records the event loop and thread that created it. ``loop`` is the IOLoop.
 
-    ``new_future()`` and ``is_here()`` avoid looking up the running loop, which is a system call before Python 3.12.
+    ``new_future()`` and ``is_mine()`` avoid looking up the running loop, which is a system call before Python 3.12.
     """
 
     def __init__(self):
@@ -89,18 +89,25 @@ class LoopAffinity(object):
         self.loop = ioloop.IOLoop.current()
         # The loop may not be running yet.
         self._running = getattr(self.loop, "asyncio_loop", self.loop)  # type: Any
+        self._names_thread = hasattr(self._running, "_thread_id")
         self._thread = threading.current_thread()
+        self._process = process_id()
         new_future = functools.partial(Future, loop=self._running) if six.PY3 else Future  # type: Any
         self.new_future = new_future  # type: Callable[[], Future[Any]]
 
     def is_here(self):
         # type: () -> bool
         """Whether the caller runs on the owning loop, or in its thread while no loop is running."""
-        # asyncio's own loops name their thread, which spares the system call in running().
-        if getattr(self._running, "_thread_id", None) == get_ident():
-            return True
         now = running()
         return now is self._running or (now is None and threading.current_thread() is self._thread)
+
+    def is_mine(self):
+        # type: () -> bool
+        """Whether `is_here`, in the process that created this object."""
+        # asyncio's own loops name their thread. Every Python that has asyncio also has register_at_fork, or no fork.
+        if self._names_thread and self._running._thread_id == get_ident():
+            return self._process == _process_ids[0]
+        return self._process == process_id() and self.is_here()
 
     def is_running_here(self):
         # type: () -> bool

@@ -390,8 +390,7 @@ class Client(object):
 
     def check_usable(self):
         """Raise UsageError unless the client is open and was connected in this process, on this event loop."""
-        is_open = self._is_connected and not self.closing and not self.cluster.stopped
-        if is_open and self._process == loop_affinity.process_id() and self._home.is_here():
+        if self._is_connected and not self.closing and not self.cluster.stopped and self._home.is_mine():
             return
         if self.closing:
             self._check_process()
@@ -399,15 +398,16 @@ class Client(object):
         self._check_connected()
 
     def _check_process(self):
-        if self._process is not None and self._process != loop_affinity.process_id():
+        if self._home is None or self._home.is_mine():
+            return
+        if self._process != loop_affinity.process_id():
             raise UsageError(
                 "this %s was connected before a fork; create a separate client in each process" % type(self).__name__
             )
-        if self._home is not None and not self._home.is_here():
-            raise UsageError(
-                "this %s was connected on another event loop; create a separate client in "
-                "each thread and each asyncio.run()" % type(self).__name__
-            )
+        raise UsageError(
+            "this %s was connected on another event loop; create a separate client in "
+            "each thread and each asyncio.run()" % type(self).__name__
+        )
 
     def _check_connected(self):
         self._check_process()

@@ -532,12 +532,14 @@ class Producer(Client):
             timestamp = math.trunc(time.time() * 1000.0) if timestamp is None else record_timestamp(timestamp)
             if headers is not None:
                 headers = records.to_headers(headers)
-                if type(self.serializer) not in NOT_SERDES or self.key_serializer is not None:
+            is_deferred = False
+            if type(self.serializer) not in NOT_SERDES or type(self.key_serializer) not in NOT_SERDES:
+                is_deferred = type(value) is Deferred or type(key) is Deferred
+                if headers:
                     headers = without_id_header(headers, self.serializer, False, topic)
                     headers = without_id_header(headers, self.key_serializer, True, topic)
             if partition is not None or type(topic) is not str:
                 _check_partition(topic, partition)
-            is_deferred = type(value) is Deferred or type(key) is Deferred
             if is_deferred or type(waiter) is not Future and isinstance(waiter, Traced):
                 headers, size, cost = self._measure(waiter, topic, placeholder(key), placeholder(value), headers, cost)
             else:
