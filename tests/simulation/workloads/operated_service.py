@@ -103,9 +103,15 @@ class OperatedService(Operation):
         if not (self.consumers and self.is_source_committed()):
             return False
         # The metrics must agree.
+        return not any(each["unfinished"] or each.get("committed_lag") for each in self._statuses().values())
+
+    def _statuses(self):
         topics = self.process.run(self.consumer.metrics).get("processing", {}).get("partitions", {})
-        statuses = topics.get(INPUT, {}).values()
-        return not any(each["unfinished"] or each.get("committed_lag") for each in statuses)
+        return topics.get(INPUT, {})
+
+    async def until_started(self):
+        """With "latest", a new partition "starts at the first record whose timestamp is after the member connected"."""
+        await self.until(lambda: self.consumers and self._statuses(), "the member to start")
 
     # The member
 

@@ -512,6 +512,7 @@ class ProcessingOperation(OperatedService):
 
     @step("the input of process() got another partition")
     async def add_partition(self):
+        await self.until_started()
         partition = self.world.cluster.add_partition(INPUT)
         key = self.new_key()
         if self.options.get("retry_later_ms"):
@@ -521,6 +522,7 @@ class ProcessingOperation(OperatedService):
     @step("the pattern of process() matched new topics")
     async def add_topics(self):
         """It must ignore the retry and dead-letter topics of other groups, and outlast a topic that it may not read."""
+        await self.until_started()
         for name in f"dlq.other.{INPUT}", f"retry.other.{INPUT}.5s":
             self.state.ensure_topic(name, 1)
             self.append(0, [None], name)
