@@ -89,7 +89,6 @@ class LoopAffinity(object):
         self.loop = ioloop.IOLoop.current()
         # The loop may not be running yet.
         self._running = getattr(self.loop, "asyncio_loop", self.loop)  # type: Any
-        self._names_thread = hasattr(self._running, "_thread_id")
         self._thread = threading.current_thread()
         self._process = process_id()
         new_future = functools.partial(Future, loop=self._running) if six.PY3 else Future  # type: Any
@@ -104,8 +103,8 @@ class LoopAffinity(object):
     def is_mine(self):
         # type: () -> bool
         """Whether `is_here`, in the process that created this object."""
-        # asyncio's own loops name their thread. Every Python that has asyncio also has register_at_fork, or no fork.
-        if self._names_thread and self._running._thread_id == get_ident():
+        # asyncio's own loops name their thread. On Python 3, the cached process id is current.
+        if getattr(self._running, "_thread_id", None) == get_ident():
             return self._process == _process_ids[0]
         return self._process == process_id() and self.is_here()
 

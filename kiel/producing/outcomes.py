@@ -85,18 +85,17 @@ class Outcomes(object):
     def _acknowledge(self, outcome):
         topic, partition, offset = outcome.topic, outcome.partition, outcome.offset
         append_time = outcome.append_time
+        waiters = outcome.waiters
+        if waiters[0].__class__ is Tally and waiters.count(waiters[0]) == len(waiters):
+            waiters[0].acknowledged += len(waiters)
+            return
         # What calling the class does, without the call.
         step, new, metadata = 1 if offset >= 0 else 0, tuple.__new__, self._metadata
-        first, count = outcome.waiters[0], len(outcome.waiters)
-        if first.__class__ is Tally and outcome.waiters.count(first) == count:
-            first.acknowledged += count
-            return
-        for waiter, timestamp in zip(outcome.waiters, outcome.timestamps):
+        for waiter, timestamp in zip(waiters, outcome.timestamps if append_time < 0 else [append_time] * len(waiters)):
             if waiter.__class__ is Tally:
                 waiter.acknowledged += 1
             elif not waiter.done():
-                stored_at = timestamp if append_time < 0 else append_time
-                waiter.set_result(new(metadata, (topic, partition, offset, stored_at)))
+                waiter.set_result(new(metadata, (topic, partition, offset, timestamp)))
             offset += step
 
     # -- records that end elsewhere

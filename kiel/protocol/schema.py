@@ -76,7 +76,7 @@ class Message(Struct):
         ProtocolError tells the position in `data`. Bytes after the last field are an error only if `is_strict`.
         """
         try:
-            return cls._whole(_plan(cls, version).read(data, start, len(data)), data, version, is_strict)
+            return _whole(_plan(cls, version).read(data, start, len(data)), data, version, is_strict)
         except ProtocolError as error:
             six.raise_from(ProtocolError(error.reason, cls.api, version, error.position), None)
 
@@ -87,18 +87,10 @@ class Message(Struct):
             for read in _plan(cls, version, _plans_in_steps, compile_steps)(data, start, len(data)):
                 if read is None:
                     yield None
-            made = cls._whole(read, data, version, is_strict)
+            made = _whole(read, data, version, is_strict)
         except ProtocolError as error:
             six.raise_from(ProtocolError(error.reason, cls.api, version, error.position), None)
         yield made
-
-    @staticmethod
-    def _whole(read, data, version, is_strict):
-        made, after = read
-        if is_strict and after != len(data):
-            raise ProtocolError("%d bytes are left over" % (len(data) - after), position=after)
-        made.decoded_version = version
-        return made
 
 
 class Request(Message):
@@ -141,6 +133,14 @@ class Response(Message):
         # type: (Request) -> None
         """Set ``request``. A subclass also fills in the fields that the response's version omits."""
         self.request = request
+
+
+def _whole(read, data, version, is_strict):
+    made, after = read
+    if is_strict and after != len(data):
+        raise ProtocolError("%d bytes are left over" % (len(data) - after), position=after)
+    made.decoded_version = version
+    return made
 
 
 def _plan(cls, version, plans=_plans, compile_one=compile_plan):
