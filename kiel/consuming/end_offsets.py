@@ -98,13 +98,17 @@ class EndOffsets(object):
     def _look_up(self, readers):
         # type: (Dict[TP, PartitionReader]) -> Any
         requested_at = clock.now()
+        before = {tp: reader.high_watermark for tp, reader in readers.items()}
         try:
             found, _ = yield offsets.ask(self._client, dict.fromkeys(readers, LATEST))
         except KielError:
             # The client is closing.
             return
         for tp, result in found.items():
-            if not isinstance(result, KielError) and readers[tp].loop is not None:
-                readers[tp].high_watermark = result.offset
-                readers[tp].last_stable_offset = result.offset
-                readers[tp].end_known_at = requested_at
+            reader = readers[tp]
+            if not isinstance(result, KielError) and reader.loop is not None:
+                # The lookup waits for its slowest broker, so a fetch may have reported a newer offset meanwhile.
+                if reader.high_watermark == before[tp]:
+                    reader.high_watermark = result.offset
+                    reader.last_stable_offset = result.offset
+                reader.end_known_at = requested_at

@@ -8,7 +8,7 @@ from kiel.consuming import end_offsets
 from tests.support.batches import batch
 from tests.support.clients import consumer_of, member_of
 from tests.support.loop import on_loop
-from tests.support.scripted import ScriptedCluster
+from tests.support.scripted import Late, ScriptedCluster
 from tests.support.waiting import until
 
 BEGINNING = SingleConsumer.BEGINNING
@@ -67,6 +67,33 @@ def test_lag_stays_current_while_the_prefetch_buffer_is_full():
         yield until(lambda: consumer.lag("t")[0] == 2000, 4)
         append(cluster, 500)
         yield until(lambda: consumer.lag("t")[0] == 2500, 4)
+        yield consumer.close()
+
+
+@on_loop()
+def test_slow_lookup_does_not_replace_a_newer_end_offset():
+    with ScriptedCluster(brokers=2) as cluster:
+        cluster.topics = {"t": {0: 1, 1: 2}}
+        append(cluster, 3)
+        consumer = yield consumer_of(cluster, deserializer=int)
+        while not (yield consumer.consume("t", start=BEGINNING)):
+            pass
+        consumer.pause("t")
+        fast, slow = cluster.brokers
+        yield until(lambda: consumer.lag("t") == {0: 0, 1: 0} and len(fast.seen("offset")) > 2, 10)
+        slow.on("offset", Late(1.5), times=1)
+        yield until(lambda: not slow.scripted_left("offset"), 4)
+        yield until(lambda: len(fast.seen("offset")) == len(slow.seen("offset")))
+        lookups = len(fast.seen("offset"))
+        append(cluster, 5)
+        consumer.resume("t", [0])
+        while not (yield consumer.consume("t")):
+            pass
+        consumer.pause("t")
+        consumer.seek("t", 0, 3)
+        lags = set()
+        yield until(lambda: lags.add(consumer.lag("t")[0]) or len(fast.seen("offset")) > lookups, 10)
+        assert lags - {None} == {5}
         yield consumer.close()
 
 
