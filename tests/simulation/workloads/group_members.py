@@ -432,7 +432,7 @@ class Member(PollLoops):
                 self._abandon(last)
         elif self._way == ALSO_EXPLICIT and self.random.random() < 0.3:
             last = [record for record in last if self._is_current(record)]
-            self.note_acknowledged(topic)
+            self.note_acknowledged(topic, {record.partition for record in last})
             await self._commit(last, {handled[0].topic: {record.partition: record.offset + 1 for record in last}})
         elif topic is None and not self._is_mixing_calls and self.is_unlucky(0.01):
             self.note_acknowledged(topic)

@@ -397,9 +397,13 @@ class PollLoops:
 
     # Acknowledging
 
-    def note_acknowledged(self, topic):
+    def note_acknowledged(self, topic, partitions=None):
+        """An explicit commit covers only its `partitions`. The next call acknowledges the rest of the batch."""
         for record in self._handled.pop(topic, ()):
-            self.note_record(events.ACKNOWLEDGED, record, since=self.busy_since)
+            if partitions is None or record.partition in partitions:
+                self.note_record(events.ACKNOWLEDGED, record, since=self.busy_since)
+            else:
+                self._handled[topic].append(record)
 
     def acknowledge(self, topic):
         self._acknowledge_with_call(topic)
