@@ -71,8 +71,11 @@ def _causes(history, own, transactional_id):
         # A record's outcome is unknown, or an abort failed because the coordinator never saw the transaction.
         unknown = [each for each in own if not each.is_answered and each.api != "init_producer_id"]
         yield from (each.sent_at for each in unknown)
-        yield from (each.sent_at for each in own if each.api == "produce" and faults_during(history, each.sent_at))
-        yield from (each.sent_at for each in own if each.api == "produce" and each.error)
+        for each in own:
+            # A fault that starts after the request was sent can still delay its response.
+            answered_by = each.handled_at + history.settings.latency if each.is_answered else each.sent_at
+            if each.api == "produce" and (each.error or faults_during(history, each.sent_at, answered_by)):
+                yield each.sent_at
 
 
 def fenced_error_has_a_cause(history):
