@@ -29,7 +29,8 @@ class Request:
     its client had disconnected before the broker read it. Unless it `is_answered`, the client got no response.
     `leaves_open` is whether the coordinator had an open transaction for the transactional id afterwards. It
     `is_verified` if its connection had carried a metadata response. `has_issued_id` is whether the broker's cluster had
-    issued its batches' producer ids to the process.
+    issued its batches' producer ids to the process. `has_received_error` includes an error that a fault put in the
+    response after the request took effect.
     """
 
     process: str
@@ -50,6 +51,7 @@ class Request:
     leaves_open: bool = False
     is_verified: bool = True
     has_issued_id: bool = True
+    has_received_error: bool = False
 
 
 class RequestTrace:
@@ -105,11 +107,13 @@ class RequestTrace:
             request.leaves_open = coordinator is not None and coordinator.state == ONGOING
             if not connection.loses_responses:
                 # A fault may still reset the connection instead.
-                world.network.call_at(world.now() + world.network.latency / 2, self._responded, request, connection)
+                arrival = world.now() + world.network.latency / 2
+                world.network.call_at(arrival, self._responded, request, connection, response)
 
-    def _responded(self, request, connection):
+    def _responded(self, request, connection, response):
         if connection.is_open:
             request.is_answered = True
+            request.has_received_error = bool(getattr(response, "error_code", 0))
             del self._awaited[request]
 
     def _record_commits(self, connection, is_late):

@@ -239,7 +239,7 @@ def lost_request_ends_its_epoch(history):
                 break
             elif request.api in TRANSACTION_APIS and not request.is_answered:
                 has_lost_request = True
-            elif request.api == "end_txn" and request.error is None and has_lost_request:
+            elif request.api == "end_txn" and has_lost_request and not (request.error or request.has_received_error):
                 yield APPLIED
                 has_lost_request = False
                 ended = request
