@@ -11,7 +11,9 @@ from tests.simulation.history import Condition, History
 from tests.simulation.request_trace import Commit
 
 TP = "a", 0
-SETTINGS = types.SimpleNamespace(client={"request_timeout_ms": 1000, "connect_timeout_ms": 1000})
+SETTINGS = types.SimpleNamespace(
+    client={"request_timeout_ms": 1000, "connect_timeout_ms": 1000}, consumer={"rebalance_drain_ms": 1500}
+)
 
 
 def step(kind, offset=None, is_subscribed=True):
@@ -29,6 +31,7 @@ FIRST = [step(DELIVERED, 0), step(HANDLED, 0)]
         ([*FIRST, step(DELIVERED, 1, False)], 1, ["removed topic delivered"]),
         ([*FIRST, step(DELIVERED, 2)], 1, ["record skipped"]),
         ([*FIRST, step(DELIVERED, 0)], 1, ["record repeated"]),
+        ([step(DELIVERED, 0), Step(DELIVERED, "member", ("b", 0), 0), step(HANDLED, 0), FIRST[0]], 1, []),
         ([*FIRST, step(DELIVERED, 1)], 2, ["unacknowledged record committed"]),
     ],
 )

@@ -32,7 +32,12 @@ def removed_topics_are_not_delivered(history):
 
 
 def subscription_changes_skip_and_repeat_nothing(history):
-    """A partition continues after its last acknowledged record, unless a fault kept that from being committed."""
+    """A partition continues after its last acknowledged record, unless a fault kept that from being committed.
+
+    Manual: "a rebalance waits up to ``rebalance_drain_ms`` for all their batches".
+    """
+    drain_seconds = history.settings.consumer["rebalance_drain_ms"] / 1000
+    delivered_at = {}
     handled = {}
     highest = collections.defaultdict(lambda: -1)
     last = {}
@@ -42,10 +47,12 @@ def subscription_changes_skip_and_repeat_nothing(history):
             highest.pop(step.tp, None)
             last.pop(step.tp, None)
         elif step.kind == HANDLED:
-            handled.setdefault((step.tp, step.offset), (time, step.process))
+            if time - delivered_at.get((step.tp, step.offset, step.process), time) < drain_seconds:
+                handled.setdefault((step.tp, step.offset), (time, step.process))
             highest[step.tp] = max(highest[step.tp], step.offset)
         elif step.kind == DELIVERED:
             yield APPLIED
+            delivered_at[step.tp, step.offset, step.process] = time
             is_next_in_batch = last.get(step.tp) == (time, step.process, step.offset - 1)
             last[step.tp] = time, step.process, step.offset
             if step.offset > highest[step.tp] + 1 and not is_next_in_batch:
