@@ -86,6 +86,17 @@ def test_exhausted_record_blocks_its_key_until_done():
     assert offsets(tracker.take(100)) == [1] and confirm_commits(tracker).offset == 1
 
 
+def test_finished_records_of_a_previous_owner_are_recommitted_before_they_are_fetched():
+    tracker = new_tracker()
+    for offset in range(3):
+        tracker.add(TP, offset, None, b"")
+    for task in tracker.take(0)[1:]:
+        tracker.done(task)
+    commit = confirm_commits(tracker)
+    successor = new_tracker(commit.offset, commit.text)
+    assert successor.partition(TP).metadata().done == [(1, 3)]
+
+
 def test_attempts_of_a_previous_owner_count_towards_max_attempts():
     tracker = new_tracker(max_attempts=2)
     tracker.add(TP, 0, None, b"")
