@@ -7,6 +7,7 @@ import asyncio
 import concurrent.futures
 import contextlib
 import sys
+import threading
 
 import pytest
 from opentelemetry import context
@@ -64,6 +65,20 @@ def test_running_loop_is_found_with_and_without_asyncios_private_function(runnin
 
     asyncio.run(main())
     assert find() is None
+
+
+@pytest.mark.parametrize("is_hidden", [False, True])
+def test_loop_affinity_holds_with_and_without_the_loops_thread_id(monkeypatch, is_hidden):
+    async def main():
+        loop = asyncio.get_running_loop()
+        assert loop._thread_id == threading.get_ident()
+        home = loop_affinity.LoopAffinity()
+        with monkeypatch.context() as patch, concurrent.futures.ThreadPoolExecutor() as pool:
+            if is_hidden:
+                patch.delattr(loop, "_thread_id")
+            assert home.is_mine() and not pool.submit(home.is_mine).result()
+
+    asyncio.run(main())
 
 
 def test_asyncio_run_awaits_aclose_of_an_object_that_is_not_a_generator():
