@@ -50,6 +50,33 @@ def test_fork_waits_until_the_producer_thread_holds_no_lock(cluster):
     assert sorted(cluster.values("orders")) == ["child", "parent"]
 
 
+def test_fork_waits_for_a_dns_lookup(cluster):
+    """The test's lock represents that of the C library's resolver, which would block all of the child's lookups."""
+    source = """
+        import socket, threading, time
+        lock, entered, look_up = threading.Lock(), threading.Event(), socket.getaddrinfo
+
+        def getaddrinfo(*arguments):
+            with lock:
+                entered.set()
+                time.sleep(0.2)
+                return look_up(*arguments)
+
+        socket.getaddrinfo = getaddrinfo
+        producer.produce("orders", "parent")
+        entered.wait()
+        if os.fork() == 0:
+            assert not lock.locked()
+            producer.produce("orders", "child")
+            sys.exit()
+        os.wait()
+        producer.close()
+        assert threading.enumerate() == [threading.main_thread()]
+    """
+    assert run_script(cluster.bootstrap.replace("127.0.0.1", "localhost"), source) == ("", "")
+    assert sorted(cluster.values("orders")) == ["child", "parent"]
+
+
 def test_flush_at_exit_can_still_resolve_host_names(cluster):
     """The connection attempt starts only after Python has shut its executors down."""
     source = """

@@ -61,9 +61,10 @@ def _before_fork() -> None:
     _forks[threading.get_ident()] = [], []
     paused, late = _forks[threading.get_ident()]
     for owner in sorted(_own_threads(), key=id):
-        # The first two may be waiting for the last.
-        for thread in owner.callbacks.thread, owner.logs.worker.thread, owner.thread:
-            (paused if thread.busy.acquire(timeout=FORK_TIMEOUT_SECONDS) else late).append(thread)
+        for thread in owner.threads():
+            # During a DNS outage, there is a blocked thread for each broker.
+            seconds = FORK_TIMEOUT_SECONDS / 2 ** len(late)
+            (paused if thread.busy.acquire(timeout=seconds) else late).append(thread)
 
 
 def _after_fork_in_parent() -> None:
@@ -71,7 +72,7 @@ def _after_fork_in_parent() -> None:
     for thread in paused:
         thread.busy.release()
     if late:
-        log.warning("forked while a callback blocked a producer's thread; the child may be unable to produce")
+        log.warning("forked while a callback or DNS lookup blocked a producer's thread; the child may fail to produce")
 
 
 if hasattr(os, "register_at_fork"):

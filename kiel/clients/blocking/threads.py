@@ -9,7 +9,7 @@ import contextvars
 import os
 import threading
 import traceback
-from typing import Any, Callable, Deque, Optional
+from typing import Any, Callable, Deque, List, Optional
 
 from kiel.clients.blocking import green_threads
 
@@ -141,15 +141,19 @@ class Worker:
 
 
 class Executor(concurrent.futures.ThreadPoolExecutor):
-    """Runs each of an event loop's rare blocking calls, such as a DNS lookup, in a new daemon thread.
+    """Runs each of an event loop's rare blocking calls, such as a DNS lookup, in an idle or new Worker.
 
     asyncio requires the base class, but its threads do not suit. Python stops them before ``atexit``, when the last
     flush may need one, and a uWSGI worker would wait forever for those of its parent.
+
+    Workers stay until shutdown: an exiting thread takes glibc's resolver lock, and a fork cannot wait for that.
     """
 
     def __init__(self, owner: DaemonThread) -> None:
         super().__init__()
         self._owner = owner
+        self.workers: List[Worker] = []
+        self.idle: List[Worker] = []
 
     def submit(self, function: Callable[..., Any], *arguments: Any) -> concurrent.futures.Future[Any]:  # type: ignore[override]
         future: concurrent.futures.Future[Any] = concurrent.futures.Future()
@@ -162,11 +166,28 @@ class Executor(concurrent.futures.ThreadPoolExecutor):
                 except BaseException as error:  # the caller raises it
                     future.set_exception(error)
 
-        if self._owner.predates_patching:  # Its event loop would never yield to a green thread.
+        worker = self._take_worker()
+        if worker is None:
             run()
-            return future
-        try:
-            threading.Thread(target=run, name="kiel-producer-executor", daemon=True).start()
-        except RuntimeError:  # Some Python versions start no thread at exit.
-            run()
+        else:
+            future.add_done_callback(lambda _: self.idle.append(worker))
+            worker.submit(run)
         return future
+
+    def _take_worker(self) -> Optional[Worker]:
+        if self._owner.predates_patching:  # Its event loop would never yield to a green thread.
+            return None
+        if self.idle:
+            return self.idle.pop()
+        worker = Worker("kiel-producer-executor")
+        try:
+            worker.start()
+        except RuntimeError:  # Some Python versions start no thread at exit.
+            return None
+        self.workers.append(worker)
+        return worker
+
+    def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
+        """End each worker after its call. The event loop calls this when it closes, and does not wait."""
+        for worker in self.workers:
+            worker.submit(None)
