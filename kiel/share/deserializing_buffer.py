@@ -118,11 +118,11 @@ class DeserializingBuffer:
 
     def held(self) -> Set[TP]:
         """Return the partitions whose records are held for a deserializer outage."""
-        return {each.records.acquisition.tp[:2] for each in self._raw if each.is_held}
+        return {each.records.acquisition.tp[:2] for each in self._raw if each.is_held} if self._raw else set()
 
     def count_unheld(self) -> int:
         """Return the number of raw records that are not held."""
-        return sum([len(each.records) for each in self._raw if not each.is_held])
+        return sum([len(each.records) for each in self._raw if not each.is_held]) if self._raw else 0
 
     def prepare(self) -> float:
         """Deserialize for one time slice, and return when to continue. Raises what `on_error` calls for."""

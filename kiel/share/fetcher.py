@@ -80,9 +80,8 @@ class ShareFetcher:
         self.last_report: Any = ()  # a new 1-tuple for each reported error
         self._start_until = -math.inf
         self.limit = DeliveryLimit(client, tasks, self.wake)
-        # {topic: bytes} in the current sample
-        self._fetched_bytes: Counter[str] = collections.Counter()
-        self._acquired_bytes: Counter[str] = collections.Counter()
+        # {topic: (fetched bytes, acquired bytes)}
+        self._samples: Dict[str, Tuple[int, int]] = {}
         self._log_once = LogOnce(log)
         # {partition: reason} for the failed acknowledgements: those not yet reported, and those of each pending flush
         self._unreported: Dict[TP, str] = {}
@@ -98,6 +97,8 @@ class ShareFetcher:
         self._alarm = clock.Alarm(lambda: client.loop, self.dispatch)
         self._route_at = math.inf
         self._scheduled: Optional[asyncio.Handle] = None
+        # The caller that sets this calls dispatch() next, so wake() has nothing to schedule.
+        self.is_dispatch_next = False
         self._is_closing = False
 
     # -- routing
@@ -149,7 +150,7 @@ class ShareFetcher:
 
     def wake(self) -> None:
         """Dispatch in the next event-loop iteration, so that this one's acknowledgements share a request."""
-        if self._scheduled is None and not self.client.cluster.stopped:
+        if self._scheduled is None and not (self.is_dispatch_next or self.client.cluster.stopped):
             self._scheduled = self.client.loop.asyncio_loop.call_soon(self.dispatch)
 
     def dispatch(self) -> None:
@@ -157,6 +158,7 @@ class ShareFetcher:
         if self._scheduled is not None:
             self._scheduled.cancel()
         self._scheduled = None
+        self.is_dispatch_next = False
         now = clock.now()
         if self.client.cluster.stopped:
             return
@@ -198,16 +200,21 @@ class ShareFetcher:
             if link.fetched_at > recent:
                 left -= link.requested
         quota = math.ceil((demand - leaders + active) / active if active else demand / leaders)
-        for link, acks in sorted(idle, key=lambda each: each[0].fetched_at):
-            count = min(left, max(1, quota) if link.had_records or not active else 1)
-            if count > 0:
+        if len(idle) > 1:
+            idle.sort(key=lambda each: each[0].fetched_at)
+        brief = BRIEF_WAIT_SECONDS if BRIEF_WAIT_SECONDS < longest else longest
+        for link, acks in idle:
+            if left > 0:
+                count = quota if quota > 1 and (link.had_records or not active) else 1
+                if count > left:
+                    count = left
                 left -= count
-                wait = LONG_WAIT_SECONDS
+                wait = LONG_WAIT_SECONDS if LONG_WAIT_SECONDS < longest else longest
                 if active > link.had_records and (link.had_records or demand < leaders):
                     wait = 0.0
                 elif demand < leaders or link.locks.has_unacknowledged or (active and leaders > 1):
-                    wait = BRIEF_WAIT_SECONDS
-                link.fetch(acks, count, min(wait, longest), min(BRIEF_WAIT_SECONDS, longest))
+                    wait = brief
+                link.fetch(acks, count, wait, brief)
                 self.has_fetched = True
             elif acks:
                 link.acknowledge(acks)
@@ -237,8 +244,8 @@ class ShareFetcher:
             if not link.is_busy:
                 due = min(due, link.not_before if link.not_before > now else link.locks.renew_at())
                 due = min(due, link.next_fetch if link.next_fetch > now else math.inf)
-            elif link.requested and link.fetched_at + STALLED_SECONDS > now:
-                due = min(due, link.fetched_at + STALLED_SECONDS)
+            elif link.requested and now < link.fetched_at + STALLED_SECONDS < due:
+                due = link.fetched_at + STALLED_SECONDS
         self._alarm.set_by(due)
 
     # -- results
@@ -270,7 +277,6 @@ class ShareFetcher:
                 for each in decoder.slices:
                     each.acknowledge(RELEASE)
         self.receiver.receive(slices)
-        self.wake()
 
     def _unreadable(self, error: CorruptRecordError) -> None:
         if isinstance(error.cause, DecompressionLimitError) or not isinstance(error.cause, ProtocolError):
@@ -285,16 +291,17 @@ class ShareFetcher:
         for counts in self.consumed, self._failures:
             for tp in [tp for tp in counts if tp[0] == topic]:
                 del counts[tp]
-        self._fetched_bytes.pop(topic, None)
-        self._acquired_bytes.pop(topic, None)
+        self._samples.pop(topic, None)
 
     def _check_overfetch(self, decoder: ShareRecordDecoder) -> None:
         topic = decoder.tp.topic
-        self._fetched_bytes[topic] += decoder.size
-        self._acquired_bytes[topic] += decoder.acquired_size
-        if self._fetched_bytes[topic] < OVERFETCH_SAMPLE_BYTES:
+        fetched, acquired = self._samples.pop(topic, (0, 0))
+        fetched += decoder.size
+        acquired += decoder.acquired_size
+        if fetched < OVERFETCH_SAMPLE_BYTES:
+            self._samples[topic] = fetched, acquired
             return
-        ratio = self._fetched_bytes.pop(topic) // max(1, self._acquired_bytes.pop(topic))
+        ratio = fetched // max(1, acquired)
         if ratio > MAX_OVERFETCH:
             self._log_once.warning(
                 "share group %s: fetches from topic %s are %d times the size of the records that they acquire, because "

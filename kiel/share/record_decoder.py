@@ -58,7 +58,8 @@ class RecordSlice:
         return len(self.values)
 
     def offset(self, index: int) -> int:
-        return int(self.columns.offset(self.start + index))
+        offset: int = self.columns.offset(self.start + index)
+        return offset
 
     def take(self, count: int) -> RecordSlice:
         """Remove and return the first `count` records."""
@@ -107,7 +108,7 @@ class ShareRecordDecoder:
         self._limit = max_decompressed_bytes
         self._remaining = collections.deque(acquisitions)
         self.tp = acquisitions[0].tp
-        self.size = len(span)
+        self.size: int = span.end - span.start
         self.acquired_size = self.size
         self._offset = acquisitions[0].first
         self._end = acquisitions[-1].last + 1
@@ -122,13 +123,16 @@ class ShareRecordDecoder:
         try:
             for size, next_offset, _ in records.ends(span):
                 self._estimate_acquired_size(size, next_offset)
-                yield None
+                if size < self.size:
+                    yield None
             cursor = span.start
             while self._remaining and cursor < span.start + size:
                 batch, is_hidden = records.next_run(span, cursor, self._offset, aborted, self._limit, RUN_BYTES)
                 cursor += batch.size
                 if not is_hidden:
                     yield from self._read(batch)
+                if not self._remaining:
+                    return
                 self._advance(batch.next_offset, GAP)
                 yield None
             # A truncated batch may still have records at the remaining offsets.
@@ -141,7 +145,8 @@ class ShareRecordDecoder:
         acquired = 0
         for each in self._remaining:
             acquired += len(each.states)
-        self.acquired_size = size * acquired // max(acquired, next_offset - base_offset)
+        fetched = next_offset - base_offset
+        self.acquired_size = size * acquired // fetched if acquired < fetched else size
 
     def _read(self, batch: Union[records.Batch, records.MessageSet]) -> Iterator[None]:
         try:
@@ -170,7 +175,7 @@ class ShareRecordDecoder:
                 for before, after in zip(offsets, offsets[1:]):
                     acquisition.acknowledge(GAP, before + 1, after - 1)
             self.slices.append(RecordSlice(acquisition, columns, timestamp_type, start, columns.values[start:stop]))
-            self._advance(max(last, self._offset) + 1, None)
+            self._advance((last if last > self._offset else self._offset) + 1, None)
 
     def _advance(self, end: int, kind: Optional[int]) -> None:
         """Move to the first acquired offset from `end` on, and acknowledge those on the way as `kind`."""

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import itertools
+import contextvars
+import functools
 import math
 import operator
-from typing import TYPE_CHECKING, Any, Dict, FrozenSet, Iterator, List, Optional, Union
+from typing import TYPE_CHECKING, Any, Callable, Dict, FrozenSet, Iterator, List, Optional, Tuple, Union
 
 from tornado import gen
 
@@ -38,6 +39,7 @@ MAX_ACQUIRED_OFFSETS = 2**26
 # measured against the same traffic, and is likely to be throttled too.
 QUOTA_WINDOW_SECONDS = 11.0
 
+_new_partition: Callable[[Tuple[Any, ...]], SharePartition] = functools.partial(tuple.__new__, SharePartition)
 _RANGE_OF = operator.attrgetter("first_offset", "last_offset", "delivery_count")
 
 
@@ -65,6 +67,7 @@ class ShareSessionHandler:
         self.fetched_at = self.not_before
         self.sent_at = self.not_before
         self.connection: Optional[Connection] = None
+        self._unanswered: Optional[Request] = None
         self._acks: Acks = {}
         self._decoders: List[ShareRecordDecoder] = []
 
@@ -81,6 +84,7 @@ class ShareSessionHandler:
             self._fail(error)
             self._fetcher.refresh_metadata()
         self._finish()
+        self._fetcher.wake()
 
     def _disconnected(self, connection: Connection) -> None:
         """The session ends with its connection, and the broker releases its records."""
@@ -115,13 +119,30 @@ class ShareSessionHandler:
         self._acks = acks
         self.sent_at = clock.now()
         timeout_ms = self._client.request_timeout_ms + 1000 * wait
-        self._fetcher.tasks.when_ended(self._client.send({self._broker_id: request}, timeout_ms, LANE), self._answered)
+        self._unanswered = request
+        # Deserializers and handlers see the sender's context variables, not those of the connection.
+        self._context = contextvars.copy_context()
+        sending = self._client.send({self._broker_id: request}, timeout_ms, LANE)
+        self._fetcher.tasks.when_ended(sending, functools.partial(self._sent, request))
 
-    def _answered(self, sending: Future[Dict[int, Optional[KielError]]]) -> None:
+    def _sent(self, request: Request, sending: Future[Dict[int, Optional[KielError]]]) -> None:
+        """If `read` has delivered the response, the application may already have caused the next request."""
         error = sending.exception() or sending.result()[self._broker_id]
         if error is not None:
             self._fail(error)
-        steps = itertools.chain.from_iterable(map(ShareRecordDecoder.steps, self._decoders))
+        if self._unanswered is request:
+            self._decode()
+        if not self.is_busy:
+            self._fetcher.wake()
+
+    def _decoding_steps(self) -> Iterator[None]:
+        for decoder in self._decoders:
+            yield from decoder.steps()
+            yield None
+
+    def _decode(self) -> None:
+        self._unanswered = None
+        steps = self._decoding_steps()
         if futures.are_taken(steps):
             self._finish()
         else:
@@ -134,6 +155,7 @@ class ShareSessionHandler:
             yield futures.in_slices(steps)
         finally:
             self._finish()
+            self._fetcher.wake()
 
     def _finish(self) -> None:
         decoders = self._decoders
@@ -156,12 +178,15 @@ class ShareSessionHandler:
             return self._error(response.error_code, response.error_message)
         if response.acquisition_lock_timeout_ms > 0:
             self.locks.lock_seconds = response.acquisition_lock_timeout_ms / 1000.0
-        names = {tp.topic_id: tp.topic for tp in self._acks}
+        # These may belong to a deleted topic, which the metadata no longer names.
+        acknowledged = {}
+        for tp in self._acks:
+            acknowledged[tp.topic_id] = tp.topic
         results: Dict[SharePartition, PartitionData] = {}
         for topic in response.responses:
-            name = names.get(topic.topic_id) or self._client.cluster.topic_names.get(topic.topic_id)
+            name = acknowledged.get(topic.topic_id) or self._client.cluster.topic_names.get(topic.topic_id)
             for each in topic.partitions if name else ():
-                results[SharePartition(name, each.partition_index, topic.topic_id)] = each
+                results[_new_partition((name, each.partition_index, topic.topic_id))] = each
         is_fetch = response.api == "share_fetch"
         failures = self._failures
         # Confirmations go first, because a failure also expires the old locks of other partitions.
@@ -189,6 +214,8 @@ class ShareSessionHandler:
             self._fetcher.throttled(self._broker_id, pause)
         if self._failures == failures and (self._acks or self.requested):
             self._failures = 0
+        # Waiting for the result of send() would cost each batch an event-loop iteration.
+        self._context.run(self._decode)
         return None
 
     def _acknowledgement_failed(

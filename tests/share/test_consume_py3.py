@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import contextvars
 import re
 import time
 
@@ -360,3 +361,39 @@ async def test_admin_describes_resets_and_deletes_a_share_group(queue):
     await admin.delete_offsets(group, {topic: [0]})
     assert await admin.committed(group) == {}
     await admin.delete_groups(group)
+
+
+@scenario()
+async def test_deserializer_sees_the_context_variables_of_each_call(queue):
+    tenant = contextvars.ContextVar("tenant", default=None)
+    consumer = await queue.consumer(deserializer=lambda value: tenant.get())
+    await queue.put([0])
+    await next_batch(consumer)
+    for name in "first", "second":
+        await queue.put([0])
+        tenant.set(name)
+        assert [each.value for each in await next_batch(consumer)] == [name]
+
+
+@scenario()
+async def test_error_of_a_response_handler_is_raised_and_loses_no_record(queue, logbook):
+    class Failing(kiel.ShareConsumer):
+        failures = 1
+
+        def handle_share_fetch_response(self, response):
+            result = super().handle_share_fetch_response(response)
+            if self.failures and any(each.acquired_records for t in response.responses for each in t.partitions):
+                self.failures -= 1
+                raise LookupError("mine")
+            return result
+
+    await queue.put(range(3))
+    seen = set()
+    async with Failing(queue.brokers, queue.group, [queue.topic], max_records=1) as consumer:
+        with pytest.raises(LookupError, match="mine"):
+            while True:
+                seen.update(await consumer.consume())
+        while len(seen) < 3:
+            seen.update(await consumer.consume())
+    assert seen == {0, 1, 2}
+    logbook.expect("could not acknowledge 1 records")

@@ -60,12 +60,12 @@ def ends(span):
     the valid prefix, but for what a batch's header says of other things than offsets.
     """
     size = highest = 0
-    while size < len(span):
+    while span.start + size < span.end:
         arguments = span.data, span.start + size, span.end
         measured = (chosen.measure_run and chosen.measure_run(*arguments)) or _measure(*arguments)
         if measured is None:
             return
-        size, highest = size + measured[0], max(highest, measured[1])
+        size, highest = size + measured[0], measured[1] if measured[1] > highest else highest
         yield size, highest, measured[2]
 
 
@@ -84,7 +84,7 @@ class AbortedTransactions(object):
     """
 
     def __init__(self, aborted):
-        self.pending = sorted(aborted, key=lambda transaction: -transaction[1])
+        self.pending = sorted(aborted, key=lambda transaction: -transaction[1]) if aborted else []
         self.producers = set()
 
     def hide(self, batch):
