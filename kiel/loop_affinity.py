@@ -78,6 +78,10 @@ def call_soon(loop, callback):
         loop.add_callback(callback)
 
 
+class _UnknownThread(object):
+    _thread_id = None
+
+
 class LoopAffinity(object):
     """Records the event loop and thread that created it. ``loop`` is the IOLoop.
 
@@ -89,6 +93,8 @@ class LoopAffinity(object):
         self.loop = ioloop.IOLoop.current()
         # The loop may not be running yet.
         self._running = getattr(self.loop, "asyncio_loop", self.loop)  # type: Any
+        # asyncio's own loops name the thread that runs them.
+        self._threaded = self._running if hasattr(self._running, "_thread_id") else _UnknownThread  # type: Any
         self._thread = threading.current_thread()
         self._process = process_id()
         new_future = functools.partial(Future, loop=self._running) if six.PY3 else Future  # type: Any
@@ -103,8 +109,8 @@ class LoopAffinity(object):
     def is_mine(self):
         # type: () -> bool
         """Whether `is_here`, in the process that created this object."""
-        # asyncio's own loops name their thread. On Python 3, the cached process id is current.
-        if getattr(self._running, "_thread_id", None) == get_ident():
+        if self._threaded._thread_id == get_ident():  # noqa: SLF001
+            # On Python 3, the cached process id is current.
             return self._process == _process_ids[0]
         return self._process == process_id() and self.is_here()
 

@@ -72,10 +72,10 @@ def test_loop_affinity_holds_with_and_without_the_loops_thread_id(monkeypatch, i
     async def main():
         loop = asyncio.get_running_loop()
         assert loop._thread_id == threading.get_ident()
-        home = loop_affinity.LoopAffinity()
         with monkeypatch.context() as patch, concurrent.futures.ThreadPoolExecutor() as pool:
             if is_hidden:
                 patch.delattr(loop, "_thread_id")
+            home = loop_affinity.LoopAffinity()
             assert home.is_mine() and not pool.submit(home.is_mine).result()
 
     asyncio.run(main())

@@ -410,6 +410,8 @@ class Client(object):
         )
 
     def _check_connected(self):
+        if self._is_connected and not self.cluster.stopped and self._home.is_mine():
+            return
         self._check_process()
         if not self._is_started:
             raise UsageError("this %s is not connected; await (or yield) its connect() first" % type(self).__name__)

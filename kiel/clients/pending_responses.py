@@ -171,8 +171,7 @@ class PendingResponse(object):
 
     def _record_latency(self, error):
         # type: (Optional[BaseException]) -> None
-        client = self._dispatch.client
-        if client.closing and getattr(error, "stage", None) == "closed":
+        if self._dispatch.client.closing and getattr(error, "stage", None) == "closed":
             # The client abandoned the request, so this is not a broker failure.
             return
         which = self.broker_id, self.request.api

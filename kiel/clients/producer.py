@@ -14,11 +14,18 @@ import six
 from tornado import gen
 from tornado.concurrent import Future
 
-from kiel import awaitable_results, clock, escaping, futures, settings, tracing
+from kiel import awaitable_results, callback_errors, clock, escaping, futures, settings, tracing
 from kiel import compression as codecs
 from kiel.clients.client import Client
 from kiel.clients.record import RecordMetadata
-from kiel.clients.record_serialization import NOT_SERDES, serialized, serialized_key, to_json
+from kiel.clients.record_serialization import (
+    NOT_SERDES,
+    is_plain_function,
+    result_bytes,
+    serialized,
+    serialized_key,
+    to_json,
+)
 from kiel.clients.serde_arguments import SERIALIZER
 from kiel.clients.times import record_timestamp
 from kiel.clients.transaction import Transaction
@@ -184,6 +191,7 @@ class Producer(Client):
         batch_size = 1 if batch_size is None else batch_size
         settings.apply(self, SETTINGS, locals())
         self.serializer = self.serializer or to_json
+        self._plain_serializer = self.serializer if is_plain_function(self.serializer) else None
         by_key = keyed
         if isinstance(partitioner, six.string_types):
             by_key = BUILT_IN[settings.one_of("partitioner", partitioner, sorted(BUILT_IN))]
@@ -260,7 +268,7 @@ class Producer(Client):
     @property
     def unsent_count(self):
         """The number of records that are waiting for acknowledgement."""
-        return sum(six.itervalues(self._outcomes.unsent))
+        return self._outcomes.unflushed + sum(six.itervalues(self._outcomes.flushed))
 
     def _before_first_metadata(self):
         self.cluster.auto_create, self.cluster.needed = True, self._accumulator.topics
@@ -302,14 +310,14 @@ class Producer(Client):
             self._transactor.check_open()
             self._slot.scope.check()
         # The first check is the only cost for applications without OpenTelemetry.
-        future = SpanFuture() if tracing.API in sys.modules and is_traced() else self._home.new_future()
+        future = (SpanFuture if tracing.API in sys.modules and is_traced() else self._home.new_future)()
         self._take(future, topic, message, key, partition, timestamp, headers, self.key_maker, FUTURE_BYTES, self._add)
         return future
 
     @six.wraps(Client.send, assigned=("__doc__",))
     def send(self, requests=None, timeout_ms=None, lane=None, *args, **kwargs):
         # Other clients have send(topic, value). Their users may never await it, so this raises instead of rejecting.
-        if args or kwargs or requests is None or isinstance(requests, _TOPIC_TYPES):
+        if args or kwargs or type(requests) is not dict and (requests is None or isinstance(requests, _TOPIC_TYPES)):
             raise UsageError(
                 "to send a record, call produce(topic, value, key=...); "
                 "Producer.send() takes {broker_id: request} and sends protocol requests"
@@ -413,7 +421,7 @@ class Producer(Client):
         started, readings = clock.now(), self._pending_collections()
         if readings:
             # Records that are already buffered must not linger meanwhile.
-            self._accumulator.flush()
+            self._end_generation()
             self._sender.schedule()
             read = futures.ended(readings)
             try:
@@ -426,12 +434,18 @@ class Producer(Client):
     def _pending_collections(self):
         return [reading for tally, reading in self._collections.items() if not (tally.is_over or reading.done())]
 
+    def _end_generation(self):
+        """Stop the records so far from lingering, and return their last generation."""
+        last = self._accumulator.flush()
+        self._outcomes.end_generation(last)
+        return last
+
     def _flush_records(self, timeout_ms, elapsed=0.0):
         """Wait for the records accepted so far; `elapsed` seconds of the timeout have already passed."""
-        last = self._accumulator.flush()
+        last = self._end_generation()
         self._sender.schedule()
         deadline = None if timeout_ms is None else clock.now() + timeout_ms / 1000.0 - elapsed
-        unsent = self._outcomes.unsent
+        unsent = self._outcomes.flushed
         while any(generation <= last for generation in unsent):
             left = None if deadline is None else deadline - clock.now()
             if left is not None and left <= 0:
@@ -522,7 +536,16 @@ class Producer(Client):
                 key = key_maker(message)
                 if type(key) not in _PLAIN_KEYS:
                     awaitable_results.refuse_awaitable("key_maker" if key_maker is self.key_maker else "key", key)
-            value = None if message is None else serialized(message, self.serializer, topic)
+            serializer = self.serializer
+            if serializer is self._plain_serializer and message is not None:
+                try:
+                    value = serializer(message)
+                except callback_errors.CANCELLED as error:
+                    raise callback_errors.as_failure("the serializer", error)
+                if type(value) is not bytes:
+                    value = result_bytes(value)
+            else:
+                value = None if message is None else serialized(message, serializer, topic)
             if key is None or type(key) is bytes and self.key_serializer is None:
                 partitioner_key = key
             elif type(key) is six.text_type and self.key_serializer is None:
@@ -533,7 +556,7 @@ class Producer(Client):
             if headers is not None:
                 headers = records.to_headers(headers)
             is_deferred = False
-            if type(self.serializer) not in NOT_SERDES or type(self.key_serializer) not in NOT_SERDES:
+            if type(serializer) not in NOT_SERDES or self.key_serializer is not None:
                 is_deferred = type(value) is Deferred or type(key) is Deferred
                 if headers:
                     headers = without_id_header(headers, self.serializer, False, topic)

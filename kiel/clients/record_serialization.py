@@ -91,8 +91,18 @@ def serialized(message, serializer, topic="", is_key=False):
         value = serializer(message)
     except callback_errors.CANCELLED as error:
         raise callback_errors.as_failure("the serializer", error)
-    if type(value) is bytes:
-        return value
+    return value if type(value) is bytes else result_bytes(value, is_key)
+
+
+def is_plain_function(serializer):
+    # type: (object) -> bool
+    """Whether `serialized` has no rules for it, except those of `result_bytes`."""
+    return not (serializer is to_json or serializer is bytes or serializer is _TEXT or isinstance(serializer, Serde))
+
+
+def result_bytes(value, is_key=False):
+    # type: (Any, bool) -> bytes
+    """Convert a serializer's result, or raise an error with a remedy."""
     name = "key_serializer" if is_key else "serializer"
     try:
         return to_bytes(value, "the %s's result" % name)

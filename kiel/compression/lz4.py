@@ -50,8 +50,9 @@ def compress_pieces(data, level=None, magic=2):
     """Yields one frame, a block at a time."""
     encode = lz4_blocks.library().encoder(level)
     yield _HEADER if magic else _HEADER[:-1] + _checksum(_HEADER[:-1])
+    view = data if six.PY2 else memoryview(data)
     for start in range(0, len(data), _BLOCK_BYTES):
-        yield _block(encode, data[start:start + _BLOCK_BYTES])
+        yield _block(encode, view[start:start + _BLOCK_BYTES])
     yield _END_MARK
 
 

@@ -353,29 +353,29 @@ class Connection(object):
         return PendingRequest(Future(), deadline or self._deadline(), self.settings.request_timeout, request, version)
 
     def _transmit(self, waiting):
-        request = waiting.request
+        is_answered = waiting.request.answered
         try:
-            correlation_id, data = self._conversation.send(request, waiting.version, answered=request.answered)
+            correlation_id, data = self._conversation.send(waiting.request, waiting.version, is_answered)
         except ProtocolError as error:
             futures.reject(waiting.future, error)
             return waiting.future
-        return self._write(correlation_id, data, waiting)
+        return self._write(correlation_id, data, waiting, is_answered)
 
     def transmit_token(self, token):
         """Write a token of SASL alone, as Kafka before 1.0 wants it; a Future of the broker's, bytes as well."""
         request = SaslAuthenticateRequest(auth_bytes=token)
         request.answered = not isinstance(token, LastToken)
         correlation_id, data = self._conversation.send_token(token, request.answered)
-        return self._write(correlation_id, data, self._pending_request(request, 0))
+        return self._write(correlation_id, data, self._pending_request(request, 0), request.answered)
 
-    def _write(self, correlation_id, data, waiting):
+    def _write(self, correlation_id, data, waiting, is_answered):
         if self.state == "broken":
             # A handshake coroutine can resume after the failure. Nothing would end its request or stop the timer.
             futures.reject(waiting.future, self.cause)
             return waiting.future
         self._requests.add(correlation_id, waiting)
         try:
-            if waiting.request.answered:
+            if is_answered:
                 self._stream.send(data)
             else:
                 future_add_done_callback(self._stream.write(data), functools.partial(self._written, correlation_id))
@@ -389,16 +389,16 @@ class Connection(object):
             futures.resolve(self._requests.sent.pop(correlation_id).future, None)
 
     def _came(self, data):
-        self._take_in(self._conversation.receive_in_steps(data))
+        self._take_in(self._conversation.receive_in_steps(data), self._stream.active_at)
 
-    def _take_in(self, answers):
+    def _take_in(self, answers, began=None):
         """Hand on the answers that the conversation reads.
 
         If that takes longer than a slice, the loop goes on in between, and nothing more is read from the socket.
         """
         if self.state == "broken":
             return
-        slice_end = clock.now() + constants.SLICE_SECONDS
+        slice_end = (began or clock.now()) + constants.SLICE_SECONDS
         try:
             for answer in answers:
                 if answer is not None:
@@ -432,16 +432,16 @@ class Connection(object):
             self._fail(refusal)
             return
         waiting = self._requests.sent.pop(correlation_id)
-        self.use()
         self._is_served = self.state == "ready"
         if self.state == "handshaking":
             for left_out in self._conversation.left_out:
                 futures.resolve(self._requests.sent.pop(left_out).future, None)
             del self._conversation.left_out[:]
         throttle = getattr(response, "throttle_time_ms", 0)
-        since = waiting.request.throttle_from
-        if throttle > 0 and since is not None and waiting.version >= since:
-            self._requests.throttle(throttle / 1000.0)
+        if throttle > 0:
+            since = waiting.request.throttle_from
+            if since is not None and waiting.version >= since:
+                self._requests.throttle(throttle / 1000.0)
         futures.resolve(waiting.future, response)
 
     def _hung_up(self, error):
@@ -498,8 +498,9 @@ class Connection(object):
         """Close an idle connection before a firewall or the broker drops it."""
         if self.state != "ready" or self._requests:
             self.use()
-        if clock.now() < self._used_at + self.settings.max_idle:
-            self._idle_alarm.set(self._used_at + self.settings.max_idle)
+        idle_at = max(self._used_at, self._stream.active_at) + self.settings.max_idle
+        if clock.now() < idle_at:
+            self._idle_alarm.set(idle_at)
             return
         reason = "the client closed the connection after it was idle for %d s" % self.settings.max_idle
         self._fail(BrokerConnectionError(self.address, "closed", reason))

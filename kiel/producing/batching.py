@@ -73,7 +73,7 @@ class Accumulator(object):
         self._limits = {}
         # The queues whose next batch need not wait for a response; the longest waiting first.
         self._sendable = collections.OrderedDict() if six.PY2 else {}
-        self._in_flight = collections.defaultdict(int)
+        self._in_flight = {}
         self._next_due = self._next_deadline = NEVER
         self._delivery_timeout = delivery_timeout
 
@@ -204,7 +204,6 @@ class Accumulator(object):
 
     # -- batches go out
 
-    @property
     def are_waiting(self):
         """Whether any partition is sendable."""
         return bool(self._sendable)
@@ -233,7 +232,7 @@ class Accumulator(object):
             if due > now and broker_id == batch.broker_id:
                 self._next_due = min(self._next_due, due)
                 continue
-            earlier = self._in_flight[broker_id] - (broker_id in requests)
+            earlier = self._in_flight.get(broker_id, 0) - (broker_id in requests)
             if earlier >= self._max_in_flight:
                 continue
             if queue.in_flight and not (
@@ -253,7 +252,7 @@ class Accumulator(object):
                 continue
             if broker_id not in requests:
                 requests[broker_id] = []
-                self._in_flight[broker_id] += 1
+                self._in_flight[broker_id] = earlier + 1
             sizes[broker_id] = size, limit
             requests[broker_id].append(self._start_attempt(queue, broker_id, now))
         return requests

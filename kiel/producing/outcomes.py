@@ -1,14 +1,21 @@
 """Delivery reports: resolves the Futures of finished records, and logs failures."""
 import collections
+import sys
 
 from kiel import escaping, futures
 from kiel.exc import ProduceError, TransactionAbortedError, error_name, partition_name, text_of
 from kiel.log_once import INTERVAL_SECONDS, LogOnce
+from kiel.protocol.records.chosen import record_metadata
 
 log = escaping.logger(__name__)
 
 # So many Futures take half a millisecond, with what waits for them.
 _FUTURES_PER_STEP = 500
+
+# Futures cannot be cancelled on Python 2.7.
+_ALREADY_DONE = ()
+if sys.version_info >= (3,):
+    from asyncio import InvalidStateError as _ALREADY_DONE
 
 
 class Tally(object):
@@ -26,7 +33,7 @@ class Tally(object):
 
 
 class Outcomes(object):
-    """``unsent`` is {generation of the accumulator: number of its records of which nothing has become yet}.
+    """Counts unfinished records: ``unflushed`` since the last flush, and ``flushed`` by the accumulator's generation.
 
     ``progress`` rings when records finish or the Intake's backlog advances. The functions in ``on_reported`` are
     called after each report, since buffer space may be free; ``on_failure`` is None, or a function that is called with
@@ -38,7 +45,9 @@ class Outcomes(object):
     """
 
     def __init__(self, client, metadata, counts):
-        self.unsent = collections.defaultdict(int)
+        self.unflushed = 0
+        self.flushed = {}
+        self._last_flushed = -1
         self.progress, self.on_reported, self.on_failure = futures.Bell(), [], None
         self._client, self._metadata, self._counts = client, metadata, counts
         # {(partition's name, failure): (when it may be logged again, records since)}, the oldest first
@@ -83,20 +92,20 @@ class Outcomes(object):
         self.progress.ring()
 
     def _acknowledge(self, outcome):
-        topic, partition, offset = outcome.topic, outcome.partition, outcome.offset
-        append_time = outcome.append_time
         waiters = outcome.waiters
         if waiters[0].__class__ is Tally and waiters.count(waiters[0]) == len(waiters):
             waiters[0].acknowledged += len(waiters)
             return
-        # What calling the class does, without the call.
-        step, new, metadata = 1 if offset >= 0 else 0, tuple.__new__, self._metadata
-        for waiter, timestamp in zip(waiters, outcome.timestamps if append_time < 0 else [append_time] * len(waiters)):
+        timestamps = outcome.timestamps if outcome.append_time < 0 else [outcome.append_time] * len(waiters)
+        results = record_metadata(self._metadata, outcome.topic, outcome.partition, outcome.offset, timestamps)
+        for waiter, result in zip(waiters, results):
             if waiter.__class__ is Tally:
                 waiter.acknowledged += 1
-            elif not waiter.done():
-                waiter.set_result(new(metadata, (topic, partition, offset, timestamp)))
-            offset += step
+            else:
+                try:
+                    waiter.set_result(result)
+                except _ALREADY_DONE:  # The application has cancelled it.
+                    pass
 
     # -- records that end elsewhere
 
@@ -144,9 +153,18 @@ class Outcomes(object):
                 waiter.exception()
 
     def reduce_unsent(self, generation, count):
-        self.unsent[generation] -= count
-        if not self.unsent[generation]:
-            del self.unsent[generation]
+        if generation > self._last_flushed:
+            self.unflushed -= count
+            return
+        left = self.flushed.pop(generation, 0) - count
+        if left:
+            self.flushed[generation] = left
+
+    def end_generation(self, generation):
+        if self.unflushed:
+            self.flushed[generation] = self.unflushed
+        self.unflushed = 0
+        self._last_flushed = generation
 
     def report_all(self):
         """Report all remaining Outcomes immediately."""

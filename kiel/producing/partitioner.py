@@ -142,7 +142,6 @@ class BrokerAvailability(object):
         since = self._since.get(broker_id)
         return since is not None and 0 < self.timeout < now - since
 
-    @property
     def has_unresponsive(self):
         # type: () -> bool
         """Whether `silent` would return any broker."""

@@ -70,6 +70,8 @@ class Sender(object):
         self._measured = {}
         self._checks = AcksZeroLeaderChecks()
         self._loading, self._slice_started = locks.Lock(), 0
+        # Whether this pump has built a batch. The first one needs no check of the slice.
+        self._has_loaded = False
         self._is_scheduled = self._is_refreshing = self._is_asking = False
         self._timer, self._timer_at = None, None
         self._refresh_attempt = self._identity_attempt = self._ask_identity_at = 0
@@ -108,6 +110,7 @@ class Sender(object):
         if self.is_over:
             return
         now = self._slice_started = clock.now()
+        self._has_loaded = False
         expired = self._accumulator.expire(now)
         if expired:
             self._settle(expired)
@@ -122,7 +125,7 @@ class Sender(object):
             for broker_id in ready:
                 self._availability.sent(broker_id, now)
                 self._send(broker_id, ready[broker_id])
-            if not (ready and self._accumulator.are_waiting):
+            if not (ready and self._accumulator.are_waiting()):
                 break
         if self._accumulator.lacks_leader and not self._is_refreshing:
             self._tasks.spawn(self._find_leaders())
@@ -133,7 +136,7 @@ class Sender(object):
                 self._tasks.spawn(self._ask_identity())
             else:
                 wake_at = min(wake_at, self._ask_identity_at)
-        if self._accumulator.unconnected or self._availability.has_unresponsive:
+        if self._accumulator.unconnected or self._availability.has_unresponsive():
             self._connections.open_needed()
         for due in self._turns.end_expired_turns(now), self._accumulator.wake_at(), self._stalled.check_at:
             if due < wake_at:
@@ -170,7 +173,8 @@ class Sender(object):
         if self.transactions is not None:
             self.transactions.mark(request)
         self._requests[id(request)] = broker_id, batches, None, None
-        connection = self._connections.get(broker_id)
+        # `ready` has just checked that this connection is verified.
+        connection = self._client.cluster.connected(broker_id)
         try:
             steps = self._load(request, batches, self._magic_of(connection))
             for _ in steps:
@@ -193,7 +197,7 @@ class Sender(object):
                 self._end_without_response(id(request), connection.cause or _NO_ANSWER)
         except Exception as error:
             self._send_failed(request, error)
-        if self._accumulator.are_waiting:
+        if self._accumulator.are_waiting():
             self.schedule()
 
     def _transmit(self, request, connection):
@@ -291,7 +295,9 @@ class Sender(object):
         topics = {}
         request.magic, request.codec = magic, batches[0].builder.codec
         for batch in batches[:]:
-            yield
+            if self._has_loaded:
+                yield
+            self._has_loaded = True
             if batch.search_range:
                 batches.remove(batch)
                 self._tasks.spawn(self._search_log(batch))

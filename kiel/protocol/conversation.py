@@ -67,7 +67,8 @@ class Conversation(object):
     @property
     def wanted(self):
         """How many bytes it needs next: those of a length, or of the frame after it."""
-        self._check()
+        if self._broken is not None:
+            raise self._broken
         return (4 if self._frame_bytes is None else self._frame_bytes) - self._held_bytes
 
     def send(self, request, version, answered=True):
@@ -75,7 +76,8 @@ class Conversation(object):
 
         A request that can't be encoded raises ProtocolError and leaves the conversation as it was.
         """
-        self._check()
+        if self._broken is not None:
+            raise self._broken
         pieces = request.pieces(version)
         header_end = self._header_ends[request.is_flexible(version)]
         size = 8 + len(header_end)
@@ -90,7 +92,8 @@ class Conversation(object):
 
     def send_token(self, token, answered=True):
         """(correlation id, bytes) for a token of SASL; its response is bytes, too, and the id is known here alone."""
-        self._check()
+        if self._broken is not None:
+            raise self._broken
         return self._number(None, 0, answered), _length.pack(len(token)) + token
 
     def _number(self, request, version, answered):
@@ -119,7 +122,8 @@ class Conversation(object):
         It has to be gone through before more is received. Requests may be sent meanwhile. A ProtocolError comes after
         the responses that were complete before it.
         """
-        self._check()
+        if self._broken is not None:
+            raise self._broken
         if self._is_receiving:
             raise RuntimeError("the previous data has not been fully processed")
         self._is_receiving = True
@@ -146,10 +150,6 @@ class Conversation(object):
         """What it holds of a frame that isn't complete: it wants that again, with the rest."""
         held, self._held, self._held_bytes = b"".join(self._held), [], 0
         return held
-
-    def _check(self):
-        if self._broken is not None:
-            raise self._broken
 
     def _frames(self, data):
         """Take lengths and frames off `data`; what is left over is held until more comes."""

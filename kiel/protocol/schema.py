@@ -47,7 +47,8 @@ class Message(Struct):
 
     @classmethod
     def is_flexible(cls, version):
-        return cls.flexible_from is not None and version >= cls.flexible_from
+        first = cls.flexible_from
+        return first is not None and version >= first
 
     def for_version(self, version):
         """What is written at a version: the message, or the same in the form that this version has for it.

@@ -46,3 +46,17 @@ def content_size(raw):
         length = max(_unzigzag(number), 0)
         size, position = size + length, position + length
     return size
+
+
+@cython.binding(False)
+def record_metadata(type kind not None, topic, partition, offset, timestamps):
+    cdef list made = []
+    cdef bint has_offsets = offset >= 0
+    if not issubclass(kind, tuple):
+        raise TypeError("%r is not a subclass of tuple" % kind)
+    for timestamp in timestamps:
+        arguments = ((topic, partition, offset, timestamp),)
+        made.append((<PyTypeObject *>tuple).tp_new(kind, <PyObject *>arguments, NULL))
+        if has_offsets:
+            offset += 1
+    return made

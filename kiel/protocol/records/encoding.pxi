@@ -29,7 +29,7 @@ cdef class Encoder:
     def append(self, timestamp, key, value, headers=None):
         cdef int overflow = 0
         cdef int64_t time, delta
-        cdef Py_ssize_t size, name_size, count = 0
+        cdef Py_ssize_t size, name_size, headers_size, count = 0
         cdef const char *text
         cdef uint8_t *at
         time = PyLong_AsLongLongAndOverflow(timestamp, &overflow) if type(timestamp) is int else NO_TIMESTAMP - 1
@@ -42,12 +42,12 @@ cdef class Encoder:
         size = 1 + _varint_size(_zigzag(delta)) + _varint_size(<uint64_t>self.count << 1)
         size += _bytes_size(key) + _bytes_size(value)
         if headers:
-            if _headers_size(headers) < 0:
+            headers_size = _headers_size(headers, True)
+            if headers_size < 0:
                 headers = _plain_headers(headers)
+                headers_size = _headers_size(headers, True)
             count = len(<list>headers)
-            for header in <list>headers:
-                PyUnicode_AsUTF8AndSize((<tuple>header)[0], &name_size)
-                size += _varint_size(<uint64_t>name_size << 1) + name_size + _bytes_size((<tuple>header)[1])
+            size += headers_size
         size += _varint_size(<uint64_t>count << 1)
         at = self._make_room(_varint_size(<uint64_t>size << 1) + size)
         at = _write(at, <uint64_t>size << 1)
@@ -141,8 +141,8 @@ cdef inline Py_ssize_t _plain_size(content) noexcept:
     return PyBytes_GET_SIZE(content) if isinstance(content, bytes) else -1
 
 
-cdef Py_ssize_t _headers_size(headers) except -2:
-    """An upper bound of the encoded size of a list of valid (str, bytes or None) tuples, and -1 for anything else."""
+cdef Py_ssize_t _headers_size(headers, bint is_exact) except -2:
+    """The encoded size of a list of valid (str, bytes or None) tuples, or an upper bound; -1 for anything else."""
     cdef Py_ssize_t name_size, content_size, size = 0
     if type(headers) is not list:
         return -1
@@ -156,7 +156,11 @@ cdef Py_ssize_t _headers_size(headers) except -2:
             PyUnicode_AsUTF8AndSize((<tuple>header)[0], &name_size)
         except UnicodeError:
             return -1
-        size += 2 * INT32_BYTES + name_size + content_size
+        size += name_size + content_size
+        if is_exact:
+            size += _varint_size(<uint64_t>name_size << 1) + _varint_size(<uint64_t>content_size << 1)
+        else:
+            size += 2 * INT32_BYTES
     return size
 
 
@@ -195,7 +199,7 @@ def to_headers(headers):
 @cython.binding(False)
 def record_size(key, value, headers):
     cdef Py_ssize_t key_size = _plain_size(key), value_size = _plain_size(value)
-    cdef Py_ssize_t headers_size = _headers_size(headers) if headers else 0
+    cdef Py_ssize_t headers_size = _headers_size(headers, False) if headers else 0
     if key_size < 0 or value_size < 0 or headers_size < 0:
         return pure.record_size(key, value, headers)
     return MOST_OVERHEAD_BYTES + key_size + value_size + headers_size
