@@ -20,6 +20,7 @@ MAX_PARTITIONS = 5
 # Some runs keep tombstones only for this long. A table honours that if its max_wait_time is short enough.
 TOMBSTONE_SECONDS = 6
 SHORT_WAIT_MS = 1000
+LOAD_SECONDS = 4
 # An idle table has freed its old tombstones by then.
 FORGET_SECONDS = 9
 
@@ -228,9 +229,14 @@ class TableTopic:
             return
         self._has_hidden_tombstone = True
         await self.end_transaction()
+        # A table can miss a tombstone only if it has loaded the key.
+        self._append([(key, next(self._values)) for key in KEYS[::2]])
+        await asyncio.sleep(LOAD_SECONDS)
         world = self._world
         error = InjectedError(codes.KAFKA_STORAGE_ERROR)
-        with registered(world.cluster.error_sources, lambda call: error if call.api == "fetch" else None):
+        # Without offset lookups, a table does not know that it is behind.
+        apis = self._random.choice([("fetch",), ("fetch", "offset"), ("fetch", "offset")])
+        with registered(world.cluster.error_sources, lambda call: error if call.api in apis else None):
             with world.history.during(FAULT, "failing_fetches"):
                 world.history.log("fault", "fetches fail")
                 # A fetch that is already waiting would still return the tombstone.
