@@ -88,9 +88,9 @@ def records_get_their_attempts(history):
         options = earlier[0].options
         if len(earlier) < options["max_attempts"]:
             yield Violation("attempts skipped", f"r{job_id} was {routing.kind} after {len(earlier)} calls")
-        if max(each.attempt for each in earlier) > options["max_attempts"] and not _is_follower(
-            history, job_id, routing
-        ):
+        # A batch's attempt number may be that of another record.
+        attempts = [each.attempt for each in earlier if len(each.record_ids) == 1]
+        if max(attempts, default=0) > options["max_attempts"] and not _is_follower(history, job_id, routing):
             yield Violation("attempts exceeded", f"r{job_id} was {routing.kind} after {len(earlier)} calls")
         for call in calls[len(earlier) : len(earlier) + 1] if routing.kind == "put_off" else ():
             waited_ms = 1000 * (call.began_at - earlier[-1].stopped_at + CLOCK_SECONDS)

@@ -1,6 +1,7 @@
 """The members of a consumer group poll through deploys, and commit in each of the ways that the manual describes."""
 
 import asyncio
+import contextlib
 import functools
 import itertools
 import math
@@ -77,7 +78,7 @@ async def run(world):
         settings.assignor = "auto"
     with registered(world.cluster.on_response, events.AssignmentObserver(world.history).observe):
         member_class = functools.partial(ManagedMember, subscription=subscription)
-        with group_sessions.observed(world):
+        with group_sessions.observed(world), _slow_revocations(world):
             await run_group(world, member_class, events.observe_coordinator, _remove_members)
 
 
@@ -177,6 +178,31 @@ async def _remove_members(world):
     while is_enabled and not world.have_faults_ended:
         await member_removal(world, random)
         await world.sleep(random.uniform(0.5, 3))
+
+
+@contextlib.contextmanager
+def _slow_revocations(world):
+    """Let some KIP-848 revocations outlast a rejected heartbeat, whose retry reports the member's partitions."""
+    random = world.random("slow revocations")
+    rejected = set()
+
+    def on_response(channel, call, response):
+        process = channel.connection.socket.process
+        if call.api == "consumer_group_heartbeat" and response.assignment is not None:
+            count = sum(len(topic.partitions) for topic in response.assignment.topic_partitions)
+            if count < len(process.granted) and not world.have_faults_ended and random.random() < 0.5:
+                process.lingers_until = world.now() + 1.5
+                rejected.add(call.body.member_id)
+
+    def inject(call):
+        if call.api != "consumer_group_heartbeat" or call.body.member_id not in rejected or call.body.member_epoch < 0:
+            return None
+        rejected.remove(call.body.member_id)
+        world.history.mark(FAULT, COMMIT_GLITCH)
+        return InjectedError(codes.COORDINATOR_LOAD_IN_PROGRESS)
+
+    with registered(world.cluster.on_response, on_response), registered(world.cluster.error_sources, inject):
+        yield
 
 
 async def _disturb_commits(world):
@@ -317,6 +343,10 @@ class Member(PollLoops):
             self.world.cluster.feed(topic, batch[0].partition, 1, has_keys=True)
             with self.world.history.during(DISTURBED, self.process.name):
                 await self.take_batch(None)
+            # A seek can end the named batch. give_back() would then apply to the one that has replaced it.
+            if any(each.topic == topic for each in self._handled[None]) and not self.consumer.closing:
+                self.note_acknowledged(None)
+                self.consumer.acknowledge(topic)
 
     def watch(self, topic, call):
         self._announcements.call_started(topic, call)

@@ -64,9 +64,10 @@ async def throttled_fetches(world, random):
 class Interruptions:
     """Disturbs workers soon after they acquire jobs, and most often when those are close to the delivery limit."""
 
-    def __init__(self, world, limit):
+    def __init__(self, world, observer):
         self._world = world
-        self._limit = limit
+        self._observer = observer
+        self._limit = observer.run.limit
         self._random = world.random("interruptions")
         kinds = [self._close, self._cancel, self._change_leader, self._recreate_topic, self._revoke]
         kinds += [self._reset, self._fail_acknowledgement, self._expire_locks, self._close_without_dead_letters] * 2
@@ -84,9 +85,13 @@ class Interruptions:
             await asyncio.gather(*self._tasks)
 
     def _inject(self, call):
-        if call.api not in ("share_fetch", "share_acknowledge") or call.body.member_id not in self._failing:
+        if call.api not in ("share_fetch", "share_acknowledge"):
             return None
-        if not any(each.acknowledgement_batches for topic in call.body.topics for each in topic.partitions):
+        partitions = [each for topic in call.body.topics for each in topic.partitions if each.acknowledgement_batches]
+        if partitions and call.api == "share_fetch" and not self._world.have_faults_ended:
+            if self._random.random() < 0.15 and TOPIC in self._world.cluster.state.topics:
+                self._release(call.body.member_id, partitions[0].partition_index)
+        if not partitions or call.body.member_id not in self._failing:
             return None
         self._failing.remove(call.body.member_id)
         name, topics = self._random.choice(_ACKNOWLEDGEMENT_ERRORS)
@@ -157,9 +162,13 @@ class Interruptions:
         self._failing.add(member_id)
 
     async def _expire_locks(self, connection, member_id, partition):
+        self._release(member_id, partition)
+
+    def _release(self, member_id, partition):
         """The broker then refuses the acknowledgements, but not the fetch that carries them."""
-        self._mark("session_errors", f"the locks of {connection.name} on {TOPIC}[{partition}] expire")
+        self._mark("session_errors", f"the locks of {member_id} on {TOPIC}[{partition}] expire")
         self._world.cluster.state.groups[GROUP].window((TOPIC, partition)).release(member_id)
+        self._observer.note_expired(member_id, partition)
 
     async def _change_leader(self, connection, member_id, partition):
         cluster = self._world.cluster

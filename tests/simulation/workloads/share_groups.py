@@ -87,7 +87,7 @@ class JobQueue:
             "share.renew.acknowledge.enable": str(run.renews).lower(),
         }
         work = [share_faults.repeat(world, each) for each in self._faults]
-        work += [share_faults.Interruptions(world, run.limit).run()] if self._is_interrupted else []
+        work += [share_faults.Interruptions(world, self.observer).run()] if self._is_interrupted else []
         work += [self._outages()] if self.has_outages else []
         delays = [0] + [random.uniform(0, world.faults_end_at - world.now()) for _ in range(random.choice([0, 0, 1]))]
         for number, delay in enumerate(delays):

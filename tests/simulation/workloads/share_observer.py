@@ -53,6 +53,8 @@ class Observer(logging.Handler):
         self.workers = {}
         # {Delivery: (connection, partition index, leader epoch)}
         self._locks = {}
+        # {member id: Worker}
+        self._members = {}
 
     def emit(self, record):
         """Note the last deliveries that an error log names. It does not say in which incarnation of the topic."""
@@ -72,6 +74,7 @@ class Observer(logging.Handler):
         if call.api in ("share_fetch", "share_acknowledge") and not channel.connection.is_open:
             self._note_late_request(channel)
         if call.api == "share_fetch":
+            self._members[call.body.member_id] = self.workers[channel.connection.socket.process]
             self._note_acquired(channel, response)
         elif call.api == "produce":
             self._note_dead_letters(call.body, response)
@@ -80,6 +83,11 @@ class Observer(logging.Handler):
         """A request from a closed connection can take over the session of a newer one, and end it."""
         for each in self.workers[channel.connection.socket.process].deliveries:
             if each.broker_id == channel.broker.node_id and each.confirmed_at == NEVER:
+                each.broken_at = min(each.broken_at, self.world.now())
+
+    def note_expired(self, member_id, partition):
+        for each in self._members[member_id].deliveries:
+            if self._locks[each][1] == partition and each.confirmed_at == NEVER:
                 each.broken_at = min(each.broken_at, self.world.now())
 
     def _note_acquired(self, channel, response):
