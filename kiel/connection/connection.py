@@ -6,7 +6,9 @@ everyone who waits; a response can thus never reach a request that it wasn't mea
 """
 import functools
 import ssl
+import sys
 
+import six
 from tornado import gen, ioloop, iostream
 from tornado.concurrent import Future, future_add_done_callback
 
@@ -442,7 +444,13 @@ class Connection(object):
             since = waiting.request.throttle_from
             if since is not None and waiting.version >= since:
                 self._requests.throttle(throttle / 1000.0)
-        futures.resolve(waiting.future, response)
+        try:
+            futures.resolve(waiting.future, response)
+        except (KeyboardInterrupt, SystemExit):
+            # Handlers run deserializers. close() needs this request to end, and the connection to stay usable.
+            self._loop.add_callback(six.reraise, *sys.exc_info())
+            reason = "handling the %s response was interrupted" % waiting.request.api
+            futures.reject(waiting.future, BrokerConnectionError(self.address, "read", reason))
 
     def _hung_up(self, error):
         """The socket has ended with a StreamClosedError."""
