@@ -207,13 +207,14 @@ async def test_commit_waiting_for_connection_is_not_sent_after_zookeeper_revocat
             logbook.expect("before a manual offset commit has completed")
 
 
+@pytest.mark.parametrize("autocommit", [False, True])
 @async_test
-async def test_revocation_waits_for_the_retry_of_a_manual_commit(cluster):
+async def test_revocation_waits_for_the_retry_of_a_manual_commit(cluster, autocommit):
     cluster.produce_many("events", [1, 2])
     cluster.push_errors("offset_commit", ["COORDINATOR_LOAD_IN_PROGRESS"] * 2)
-    options = dict(autocommit=False, auto_offset_reset="earliest", retry_backoff_ms=20)
+    options = dict(autocommit=autocommit, auto_offset_reset="earliest", retry_backoff_ms=20)
     async with kiel.ManagedConsumer(cluster.brokers, "readers", ["events"], **options) as consumer:
-        await take(consumer.records("events"), 2)
+        await consumer.wait_until_ready()
         committing = consumer.commit_offsets({"events": {0: 2}})
     await committing
     await cluster.caught_up("readers", ["events"])
