@@ -13,6 +13,8 @@ from tests.simulation.faults.scope import registered
 from tests.simulation.history import DISCOVERED
 
 _TIMESTAMPS = {"earliest": EARLIEST, "latest": LATEST, "none": None}
+# A kind of Condition, whose subject is (process, tp): a fetch was out of range.
+INVALID_POSITION = "invalid position"
 
 AT_THE_END = situations.declare("a consumer started at the end of a partition with records")
 NEW_PARTITION = situations.declare('a consumer with "latest" found a new partition with records')
@@ -81,6 +83,7 @@ class OffsetResets:
         for topic in response.responses:
             for each in (each for each in topic.partitions if each.error_code == codes.OFFSET_OUT_OF_RANGE):
                 tp = topic.topic or state.names_by_id()[topic.topic_id], each.partition_index
+                self._world.history.mark(INVALID_POSITION, (process.name, tp))
                 if state.log(*tp).start:
                     self._out_of_range[process].add(tp)
                     self._world.history.reach(OUT_OF_RANGE)

@@ -100,7 +100,9 @@ class RequestTrace:
             request.is_late = not connection.is_open
             _read_contents(request, call.body, response)
             issued = self._issued[channel.broker.cluster, request.process]
-            if call.api == "init_producer_id":
+            # With KIP-890, an abort returns an id and a new epoch too.
+            is_abort = call.api == "end_txn" and not (call.body.committed or response.error_code)
+            if call.api == "init_producer_id" or (is_abort and call.version >= 5):
                 issued.add(response.producer_id)
             request.has_issued_id = issued.issuperset(batch.producer[0] for batch in request.batches)
             coordinator = world.cluster.state.transactional_ids.get(request.transactional_id)

@@ -55,7 +55,10 @@ class Write:
 
 @dataclasses.dataclass(eq=False)
 class Reader:
-    """One Table. `final` is its Snapshot after the writes and faults had ended, and it had had time to follow."""
+    """One Table. `final` is its Snapshot after the writes and faults had ended, and it had had time to follow.
+
+    `warned_at` is when it last warned that a reload was too slow to see every tombstone.
+    """
 
     name: str
     reads_committed: bool = True
@@ -64,6 +67,7 @@ class Reader:
     changes: list = dataclasses.field(default_factory=list)
     waits: list = dataclasses.field(default_factory=list)
     final: Optional[Snapshot] = None
+    warned_at: float = -1.0
 
     def can_read(self, write, time):
         if self.reads_committed:

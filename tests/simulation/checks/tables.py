@@ -64,6 +64,7 @@ def _expected(run, reader, time):
     They may if compaction has removed a partition's last readable record of the key, unless that is a tombstone
     without an older value in the log. An invalid or aborted record can cause that, and so can a moved key.
     Manual: "Compaction can remove a key's last valid value in favour of an invalid record".
+    Manual: "nor because a reload was slow; it logs a warning for that".
     """
     expected = {}
     for (incarnation, key), writes in run.by_key.items():
@@ -73,7 +74,7 @@ def _expected(run, reader, time):
             has_value = any(each.value is not None for each in remaining)
             last = {each.partition: each for each in writes}.values()
             compacted = [each for each in last if each.removed_at <= time < each.expired_at]
-            if not any(has_value or each.value is not None for each in compacted):
+            if not any(has_value or each.value is not None or each.written_at < reader.warned_at for each in compacted):
                 expected[key] = remaining[-1].value if remaining else None
     return expected
 
@@ -199,7 +200,8 @@ def caught_up_tables_are_equal(history):
         for one, other in itertools.combinations([each for each in run.readers if each.final is not None], 2):
             if one.reads_committed == other.reads_committed:
                 yield APPLIED
-                keys = _expected(run, one, max(one.final.time, other.final.time))
+                time = max(one.final.time, other.final.time)
+                keys = _expected(run, one, time).keys() & _expected(run, other, time).keys()
                 if any(one.final.contents.get(key) != other.final.contents.get(key) for key in keys):
                     text = f"{one.name} has {one.final.contents}, but {other.name} has {other.final.contents}"
                     yield Violation("tables differ", text)

@@ -18,7 +18,7 @@ from tests.simulation.faults.broker import member_removal
 from tests.simulation.faults.consuming import silent_coordinator
 from tests.simulation.faults.scope import overridden, registered
 from tests.simulation.history import DISCOVERED, DISTURBED, FAULT, FROZEN
-from tests.simulation.offset_resets import OffsetResets
+from tests.simulation.offset_resets import INVALID_POSITION, OffsetResets
 from tests.simulation.process import CallCancelled
 from tests.simulation.workloads import groups
 from tests.simulation.workloads.announcements import Announcements
@@ -307,6 +307,9 @@ class Member(PollLoops):
         since = self.world.now() - DELIVERY_SECONDS
         if not (self.consumer.closing or self._assigned_at > since or history.subjects(FROZEN, since, math.inf)):
             announced = self._announcements.partitions.intersection(self._seekable(True))
+            # A partition that was fetched had a position, which a reset may have just removed.
+            invalid = history.subjects(INVALID_POSITION, self._assigned_at, math.inf)
+            announced -= {tp for name, tp in invalid if name == self.process.name}
             missing = sorted(tp for tp in announced if self.consumer.position(*tp) is None)
             if missing or (self.CLIENT is kiel.ManagedConsumer and self._assigned_at < 0):
                 history.violate("ready too early", f"{self.process.name} has not joined, or not positioned {missing}")

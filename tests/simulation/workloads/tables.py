@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import functools
 import json
+import logging
 
 import kiel
 from kiel.clients import table as table_module
@@ -25,6 +26,7 @@ from tests.simulation.table_history import (
     TableRun,
     Wait,
 )
+from tests.simulation.virtual_loop import current_process
 from tests.simulation.workloads.table_topic import SHORT_WAIT_MS, TOPIC, TableTopic
 
 TOPICS = (TOPIC,)
@@ -78,6 +80,12 @@ async def run(world):
     async def serve_late(process):
         await Application(process, table_run, topic).load(table_run.readers[-2].reads_committed)
 
+    def note_slow_reload(record):
+        for reader in table_run.readers if "loads too slowly" in record.getMessage() else ():
+            if reader.name == current_process.get().name:
+                reader.warned_at = world.now()
+        return True
+
     aiming = asyncio.ensure_future(change_topic_in_lookups() if random.random() < 0.6 else asyncio.sleep(0))
     changing = asyncio.ensure_future(change_topic())
     names = [f"table{number}" for number in range(random.choice([1, 1, 1, 2]))]
@@ -87,6 +95,7 @@ async def run(world):
         stack.enter_context(
             registered(world.cluster.error_sources, lambda call: denial if call.api == "describe_configs" else None)
         )
+        stack.enter_context(registered(logging.getLogger(table_module.__name__).filters, note_slow_reload))
         stack.enter_context(knobs.lowered(world.history, world.random("knobs")))
         if topic.forgets_tombstones:
             stack.enter_context(overridden(table_module, "TOMBSTONE_SECONDS", SHORT_TOMBSTONE_SECONDS))
