@@ -13,6 +13,8 @@ import confluent_kafka
 
 import kiel
 from benchmarks.ticker import Ticker
+from kiel.clients.client import Client
+from kiel.protocol import records
 from kiel.protocol.conversation import Conversation
 from kiel.share.lock_tracker import ACCEPT, RENEW, AckRange, Acks, SharePartition
 from kiel.share.session import ShareSession
@@ -99,22 +101,48 @@ class BareShareClient:
         timed = 0
         ranges: List[Any] = []
         while count > 0:
-            request = self._session.fetch(partitions, self._acks(ranges, ACCEPT), limit, 0.5, 2**20)
+            request = self._session.fetch(partitions, _acks(self._partition, ranges, ACCEPT), limit, 0.5, 2**20)
             ranges = [each for result in self._exchange("fetch", request) for each in result.acquired_records]
             count -= sum(each.last_offset - each.first_offset + 1 for each in ranges)
             if ranges and not timed:  # As for the other clients, timing starts after the first batch.
                 timed = count
                 self.waits.clear()
             if ranges and not piggyback:
-                self._exchange("renew", self._session.acknowledge(self._acks(ranges, RENEW)))
+                self._exchange("renew", self._session.acknowledge(_acks(self._partition, ranges, RENEW)))
             if ranges and not (piggyback and count):
-                self._exchange("accept", self._session.acknowledge(self._acks(ranges, ACCEPT)))
+                self._exchange("accept", self._session.acknowledge(_acks(self._partition, ranges, ACCEPT)))
                 ranges = []
         return timed / sum(sum(each) for each in self.waits.values())
 
-    def _acks(self, ranges: List[Any], kind: int) -> Acks:
-        acks = [AckRange(each.first_offset, each.last_offset, kind, cast(Any, None)) for each in ranges]
-        return {self._partition: acks} if acks else {}
+
+def _acks(partition: SharePartition, ranges: List[Any], kind: int) -> Acks:
+    acks = [AckRange(each.first_offset, each.last_offset, kind, cast(Any, None)) for each in ranges]
+    return {partition: acks} if acks else {}
+
+
+class DispatchOnlyClient(Client):
+    """Fetches, decodes and accepts records through ``send()``, without membership, lock tracking or delivery."""
+
+    def handle_share_fetch_response(self, response: Any) -> List[Any]:
+        results = [each for topic in response.responses for each in topic.partitions]
+        if response.error_code or any(each.error_code or each.acknowledge_error_code for each in results):
+            raise RuntimeError("the broker refused a request: %r" % response)
+        return [each for each in results if each.acquired_records]
+
+    async def read(self, group: str, partition: SharePartition, limit: int, watch: ShareStopwatch) -> None:
+        session = ShareSession(group, random_id())
+        partitions = frozenset([partition])
+        aborted = records.AbortedTransactions([])
+        (broker_id,) = cast(Any, self.cluster).brokers
+        acks: Acks = {}
+        while watch.remaining > 0:
+            results = await self.send({broker_id: session.fetch(partitions, acks, limit, 0.5, 2**20)})
+            acks = {}
+            for each in results[broker_id]:
+                acks = _acks(partition, each.acquired_records, ACCEPT)
+                batch, _ = records.next_run(each.records, each.records.start, 0, aborted, 2**20, 2**20)
+                for columns in filter(None, batch.columns()):
+                    watch.add(len(columns.values))
 
 
 class ShareBenchmark:
@@ -169,6 +197,12 @@ class ShareBenchmark:
         finally:
             consumer.close()
 
+    async def floor(self, limit: int) -> ShareRun:
+        watch = ShareStopwatch(self._count)
+        async with cast(Any, DispatchOnlyClient(self._address)) as client:
+            await client.read(await self._new_group(), self._partition, limit, watch)
+            return watch.result()
+
     async def ceiling(self, limit: int) -> ShareRun:
         with socket.create_connection(("127.0.0.1", self._port), 60) as connection:
             client = BareShareClient(connection, await self._new_group(), self._partition)
@@ -199,10 +233,11 @@ class ShareBenchmark:
 
 async def _compare(bench: ShareBenchmark, limit: int, rounds: int) -> List[Row]:
     clients: List[Any] = [bench.with_kiel, bench.with_confluent, bench.ceiling]
+    clients += [bench.floor] if limit in SMALL_LIMITS else []
     runs = []
     for _ in range(rounds):
         runs.append([await client(limit) for client in clients])
-    ours, theirs, ceiling = (ShareRun(*map(statistics.median, zip(*each))) for each in zip(*runs))
+    ours, theirs, ceiling, *floors = (ShareRun(*map(statistics.median, zip(*each))) for each in zip(*runs))
     published = {"runs": rounds, "is_published": True}
     goal = {"at_least": 1.5 * theirs.rate} if limit >= DEFAULT_LIMIT else {}
     rows: List[Row] = [
@@ -210,6 +245,8 @@ async def _compare(bench: ShareBenchmark, limit: int, rounds: int) -> List[Row]:
         dict(published, label="CPU time per record", value=ours.cpu_us, baseline=theirs.cpu_us, unit="µs"),
         {"label": "broker's ceiling", "value": ceiling.rate, "baseline": theirs.rate, "unit": "records/s"},
     ]
+    for floor in floors:
+        rows.append(dict(published, label="CPU time floor", value=floor.cpu_us, baseline=theirs.cpu_us, unit="µs"))
     return [dict(row, label=f"limit {limit:,}: {row['label']}") for row in rows]
 
 
