@@ -34,6 +34,7 @@ LATE_END_TXN = "late EndTxn"  # the transactional id; the client had already clo
 LATE_JOIN = "late JoinGroup"  # the group instance id; the request had no member id, and its connection was closed
 DISCOVERED = "has the metadata"  # the process and the topic
 UNLISTED = "unlisted"  # a stale metadata response omitted the partition with this index
+OLD_TOPIC_ID = "old topic id"  # the process that received it in a stale metadata response
 FROZEN = "frozen"  # the process
 REMOVED = "removed from its group"  # the process
 DISTURBED = "disturbed"  # the process: it crashed, froze, stalled, was removed or had too little time to close

@@ -3,7 +3,7 @@
 import itertools
 
 from tests.simulation.checks.share_locks import APPLICATION_FAULTS
-from tests.simulation.history import ABORTED, APPLIED, FAULT, UNLISTED, Violation
+from tests.simulation.history import ABORTED, APPLIED, FAULT, OLD_TOPIC_ID, UNLISTED, Violation
 from tests.simulation.table_history import (
     CATCH_UP,
     CONNECT,
@@ -88,6 +88,12 @@ def is_caught_up(run, reader, snapshot):
     return not _missing(run, reader, snapshot, _writes(run, incarnation, snapshot.time))
 
 
+def _was_misled(history, run, reader, wait):
+    """Manual: "and a recreated topic if that broker still reports the old topic id"."""
+    is_outdated = wait.contents.get(INCARNATION, NEVER) < run.incarnation_at(wait.start)
+    return wait.call == CATCH_UP and is_outdated and reader.name in history.subjects(OLD_TOPIC_ID, wait.start, wait.end)
+
+
 def _loaded(reader):
     return [each for each in reader.snapshots if INCARNATION in each.contents]
 
@@ -132,6 +138,8 @@ def waits_return_with_their_writes(history, run, reader):
     Manual: "catch_up() misses a new partition if the broker that it asks does not list it yet".
     """
     for wait in (each for each in reader.waits if INCARNATION in (each.contents or ())):
+        if _was_misled(history, run, reader, wait):
+            continue
         incarnation = run.incarnation_at(wait.start)
         unlisted = history.subjects(UNLISTED, wait.start, wait.end)
         writes = [each for each in _writes(run, incarnation, wait.start) if each.partition not in unlisted]
@@ -158,6 +166,8 @@ def catch_up_returns_with_deletions(history, run, reader):
     for wait in (each for each in reader.waits if each.call == CATCH_UP and each.contents is not None):
         incarnation = run.incarnation_at(wait.start)
         if incarnation != run.incarnation_at(wait.end) or history.subjects(UNLISTED, wait.start, wait.end):
+            continue
+        if _was_misled(history, run, reader, wait):
             continue
         for key, value in _expected(run, reader, wait.start).items():
             writes = [each for each in run.by_key[incarnation, key] if each.written_at <= wait.end]

@@ -8,7 +8,16 @@ from kiel.protocol.metadata import MetadataRequest
 from kiel.testing import apis
 from kiel.testing.state.errors import NO_ERROR, InjectedError, codes
 from tests.simulation.faults.scope import duration, fault_period, overridden, registered
-from tests.simulation.history import BATCH_LIMIT, DISTURBED, READ_DENIED, REMOVED, REQUEST_LIMIT, UNLISTED, WRITE_DENIED
+from tests.simulation.history import (
+    BATCH_LIMIT,
+    DISTURBED,
+    OLD_TOPIC_ID,
+    READ_DENIED,
+    REMOVED,
+    REQUEST_LIMIT,
+    UNLISTED,
+    WRITE_DENIED,
+)
 from tests.simulation.world import log_uniform
 
 _LOADING = ("COORDINATOR_LOAD_IN_PROGRESS", "COORDINATOR_NOT_AVAILABLE")
@@ -99,6 +108,8 @@ async def stale_metadata(world, random):
             for topic in response.topics:
                 for index in range(len(known.get(topic.name, topic).partitions), len(topic.partitions)):
                     world.history.mark(UNLISTED, index)
+                if known.get(topic.name, topic).topic_id != topic.topic_id:
+                    world.history.mark(OLD_TOPIC_ID, channel.connection.socket.process.name)
             response.topics = [known.get(topic.name, topic) for topic in response.topics]
 
     with registered(world.cluster.on_response, on_response):
