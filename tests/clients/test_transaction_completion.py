@@ -4,6 +4,7 @@ import pytest
 from tornado import gen
 
 from kiel import exc, futures
+from kiel.testing.state.errors import codes
 from tests.clients.test_transactions import input_consumer
 from tests.support.loop import on_loop
 from tests.support.scripted import KAFKA_0_10, Error, HangUp, Late, Never
@@ -437,3 +438,24 @@ def test_delayed_epoch_bump_does_not_hide_a_commit():
         yield commit_values(producer, b"second")
         assert completed_transactions(cluster) == [("committed", [b"first"]), ("committed", [b"second"])]
         yield close_and_check(producer, cluster)
+
+
+@pytest.mark.parametrize("protocol", TRANSACTION_VERSIONS)
+@on_loop(timeout=10)
+def test_replacement_cluster_cannot_prove_that_a_commit_failed(protocol, logbook):
+    with scripted_cluster(protocol) as cluster:
+        producer = yield connected_producer(cluster)
+        transaction = yield begin_transaction(producer)
+        yield producer.produce("t", b"x")
+
+        def refuse(call):
+            is_noticed = producer.cluster.cluster_id == "replacement"
+            return Error(codes.INVALID_TXN_STATE if is_noticed else codes.COORDINATOR_LOAD_IN_PROGRESS)
+
+        cluster.brokers[0].on("end_txn", [apply_and_disconnect(cluster.brokers[0])] + [refuse] * 100)
+        cluster.cluster_id = "replacement"
+        error = yield failure(transaction.commit())
+        assert "may have been committed" in str(error)
+        assert completed_transactions(cluster) == [("committed", [b"x"])]
+        logbook.expect("the Kafka cluster was replaced")
+        yield producer.close()
