@@ -118,14 +118,16 @@ Consume pydantic models    11 µs   35.6 µs   0.31
 ================================  ===================  =================  =====
 \                                                kiel           baseline  ratio
 ================================  ===================  =================  =====
-limit 10: throughput                  8,120 records/s   10,457 records/s   0.78
-limit 10: CPU time per record                 33.1 µs            13.7 µs   2.41
-limit 100: throughput               102,275 records/s   87,942 records/s   1.16
-limit 100: CPU time per record                3.56 µs            2.52 µs   1.41
-limit 500: throughput               654,709 records/s  338,769 records/s   1.93
-limit 500: CPU time per record                0.67 µs           0.929 µs   0.72
-limit 2,000: throughput           1,997,115 records/s  731,066 records/s   2.73
-limit 2,000: CPU time per record             0.239 µs           0.738 µs   0.32
+limit 10: throughput                  4,709 records/s    6,951 records/s   0.68
+limit 10: CPU time per record                 61.8 µs            23.1 µs   2.67
+limit 10: CPU time floor                      27.5 µs            23.1 µs   1.19
+limit 100: throughput                78,615 records/s   70,679 records/s   1.11
+limit 100: CPU time per record                5.35 µs             3.5 µs   1.53
+limit 100: CPU time floor                     2.63 µs             3.5 µs   0.75
+limit 500: throughput               504,888 records/s  208,282 records/s   2.42
+limit 500: CPU time per record               0.965 µs            1.64 µs   0.59
+limit 2,000: throughput           1,314,183 records/s  388,853 records/s   3.38
+limit 2,000: CPU time per record              0.37 µs            1.41 µs   0.26
 ================================  ===================  =================  =====
 
 .. end share_group
