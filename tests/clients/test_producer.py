@@ -239,7 +239,8 @@ def test_what_comes_while_a_batch_is_in_flight_is_the_next():
 @on_loop(timeout=10)
 def test_partitions_share_a_request_and_batches_have_their_limits():
     with one_topic(partitions=3) as cluster:
-        producer = yield connected(cluster, batch_size=2)
+        # After a slow round trip, the first record's partition would pipeline its second batch alone.
+        producer = yield connected(cluster, batch_size=2, max_in_flight_requests=1)
         yield producer.produce("t", b"x")
         futures = [producer.produce("t", b"%d" % number, partition=number % 3) for number in range(9)]
         yield futures
