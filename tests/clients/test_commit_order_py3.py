@@ -1,6 +1,7 @@
 """The application's latest request decides the committed offset, and a revocation waits for a manual commit."""
 
 import asyncio
+from unittest import mock
 
 import pytest
 
@@ -118,9 +119,11 @@ async def test_zookeeper_revocation_waits_for_commit_that_follows_the_awaited_on
             await until(lambda: list(first.lag("t").values()) == [3, 2])
             answer = asyncio.Future()
             held = Once(cluster.brokers[0], "offset_commit", answer)
+            offsets = first._group.offsets
+            offsets.await_manual_commits = mock.Mock(wraps=offsets.await_manual_commits)
             committing = first.commit_offsets({"t": {0: 1, 1: 1}})
             second = Bearing(await grouped_member_of(cluster, zookeeper, group, autocommit=False))
-            await until(lambda: held.call and first._group.ownership.withheld)
+            await until(lambda: held.call and offsets.await_manual_commits.called)
             Once(cluster.brokers[0], "offset_commit", Late(0.2))
             answer.set_result(cluster.brokers[0].usual(held.call))
             await committing
