@@ -237,9 +237,10 @@ class Bell(object):
         self._waiting = []
 
     def ring(self):
-        waiting, self._waiting = self._waiting, []
-        for future in waiting:
-            resolve(future, True)
+        if self._waiting:
+            waiting, self._waiting = self._waiting, []
+            for future in waiting:
+                resolve(future, True)
 
     def wait(self, seconds):
         """A Future of True at the next ring, or of False after `seconds` unless that is None."""

@@ -96,6 +96,7 @@ class BrokerStream(iostream.IOStream):
     """
 
     _max_write_bytes = _WINDOWS_WRITE_BYTES if sys.platform == "win32" else sys.maxsize
+    _has_unpolled_input = False  # type: Any  # a property with TLS
 
     def __init__(self, sock, **options):
         # type: (socket.socket, **Any) -> None
@@ -144,11 +145,6 @@ class BrokerStream(iostream.IOStream):
             unsent = unsent[sent:]
         self.write(unsent)
 
-    def read_from_fd(self, buf):
-        # type: (Union[bytearray, memoryview]) -> None
-        """Deliver the available bytes, and return None so that IOStream buffers nothing."""
-        self._receive()
-
     def write_to_fd(self, data):
         # type: (memoryview) -> int
         """Defer a write error until the remaining input is read: a response or TLS alert may explain it."""
@@ -167,9 +163,12 @@ class BrokerStream(iostream.IOStream):
         self._is_write_blocked = not sent
         return sent
 
-    def _receive(self):
-        # type: () -> None
-        """Read once, so that a fast broker cannot block the event loop."""
+    def read_from_fd(self, buf=None):
+        # type: (Union[bytearray, memoryview, None]) -> None
+        """Deliver the available bytes, and return None so that IOStream buffers nothing.
+
+        It reads once, so that a fast broker cannot block the event loop.
+        """
         if self._is_paused or self.closed():
             return
         try:
@@ -195,12 +194,8 @@ class BrokerStream(iostream.IOStream):
     def _schedule_receive(self):
         # type: () -> None
         """Read again in the cases that polling does not report."""
-        if self._write_error is not None or self._has_unpolled_input():
-            ioloop.IOLoop.current().add_callback(self._receive)
-
-    def _has_unpolled_input(self):
-        # type: () -> bool
-        return False
+        if self._write_error is not None or self._has_unpolled_input:
+            ioloop.IOLoop.current().add_callback(self.read_from_fd)
 
     def _close_with(self, error):
         # type: (Optional[Exception]) -> None
@@ -283,6 +278,7 @@ class TLSBrokerStream(BrokerStream, iostream.SSLIOStream):
                 self._read_error = error
         return total
 
+    @property
     def _has_unpolled_input(self):
         # type: () -> bool
         return not self.closed() and (self._is_at_end or self.socket.pending() > 0)

@@ -154,9 +154,13 @@ class Conversation(object):
     def _frames(self, data):
         """Take lengths and frames off `data`; what is left over is held until more comes."""
         at = 0
-        while len(data) - at >= self.wanted:
+        while at < len(data) or self._frame_bytes == 0:
             after = at + self.wanted
-            piece = data if at == 0 and after == len(data) else data[at:after]
+            piece = data[at:after]
+            if after > len(data):
+                self._held.append(piece)
+                self._held_bytes += len(piece)
+                return
             if self._held:
                 piece = b"".join(self._held + [piece])
                 self._held, self._held_bytes = [], 0
@@ -166,9 +170,6 @@ class Conversation(object):
             else:
                 self._frame_bytes = None
                 yield piece
-        if at < len(data):
-            self._held.append(data[at:])
-            self._held_bytes += len(data) - at
 
     def _frame_length(self, prefix):
         length = _length.unpack(prefix)[0]

@@ -35,6 +35,8 @@ class RawSlice:
     ``running`` is the deserializer's awaitable or, once there is an ``error``, that of `on_error`.
     """
 
+    __slots__ = "records", "retry_at", "running", "error", "hold"
+
     def __init__(self, records: RecordSlice) -> None:
         self.records = records
         self.retry_at = -math.inf
@@ -83,7 +85,8 @@ class DeserializingBuffer:
         return not (self.ready or self._raw) and self._schema_error is None
 
     def add(self, slices: List[RecordSlice]) -> None:
-        self._raw += map(RawSlice, slices)
+        for each in slices:
+            self._raw.append(RawSlice(each))
 
     def take(self, count: int) -> List[RecordSlice]:
         """Remove and return up to `count` deserialized records."""
@@ -120,9 +123,13 @@ class DeserializingBuffer:
         """Return the partitions whose records are held for a deserializer outage."""
         return {each.records.acquisition.tp[:2] for each in self._raw if each.is_held} if self._raw else set()
 
-    def count_unheld(self) -> int:
-        """Return the number of raw records that are not held."""
-        return sum([len(each.records) for each in self._raw if not each.is_held]) if self._raw else 0
+    def demand(self, limit: int) -> int:
+        """Return how many records to acquire for a batch of `limit`: none if some are ready, or are about to be."""
+        for each in self._raw:
+            if each.hold is None:
+                return 0
+            limit -= 0 if each.is_held else len(each.records)
+        return 0 if self.ready else limit
 
     def prepare(self) -> float:
         """Deserialize for one time slice, and return when to continue. Raises what `on_error` calls for."""

@@ -73,7 +73,7 @@ class ShareFetcher:
         self.tasks = tasks
         self.member_id = ""
         self.links: Dict[int, ShareSessionHandler] = {}
-        self.outcomes: Counter[str] = collections.Counter(dict.fromkeys([*OUTCOMES.values(), FAILED], 0))
+        self.outcomes = dict.fromkeys([*OUTCOMES.values(), FAILED], 0)
         self.consumed: Dict[TP, Dict[str, int]] = collections.defaultdict(lambda: dict(records=0, bytes=0, fetches=0))
         self.has_fetched = False
         self.started: Set[SharePartition] = set()  # the assigned partitions for which a fetch has succeeded
@@ -257,12 +257,6 @@ class ShareFetcher:
         for tp in partitions - failed if self._failures else ():
             self._failures.pop(tp[:2], None)
 
-    def fetched(self, tp: SharePartition, size: int) -> None:
-        if self._is_subscribed(tp.topic):
-            counts = self.consumed[tp[:2]]
-            counts["bytes"] += size
-            counts["fetches"] += 1
-
     def receive(self, decoders: List[ShareRecordDecoder]) -> None:
         """A link has finished its request."""
         slices: List[RecordSlice] = []
@@ -272,6 +266,9 @@ class ShareFetcher:
                 self._unreadable(decoder.error)
         for decoder in decoders:
             if self._is_subscribed(decoder.tp.topic):
+                counts = self.consumed[decoder.tp[:2]]
+                counts["bytes"] += decoder.size
+                counts["fetches"] += 1
                 slices += decoder.slices
             else:
                 for each in decoder.slices:

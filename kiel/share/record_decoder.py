@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import collections
 import functools
 import struct
 from itertools import repeat
@@ -19,6 +18,9 @@ if TYPE_CHECKING:
 
 # Small batches are decoded together, up to this decompressed size.
 RUN_BYTES = 256 * 1024
+
+# The broker does not acquire aborted records. An empty instance never changes.
+_NONE_ABORTED = records.AbortedTransactions([])
 
 # The first field of a record batch
 _BASE_OFFSET = struct.Struct(">q")
@@ -76,7 +78,8 @@ class RecordSlice:
 
     def acknowledge(self, kind: int) -> None:
         if self.values:
-            self.acquisition.acknowledge(kind, self.offset(0), self.offset(len(self.values) - 1))
+            offset = self.columns.offset
+            self.acquisition.acknowledge(kind, offset(self.start), offset(self.start + len(self.values) - 1))
 
     def records(self) -> Iterator[ShareRecord]:
         columns = self.columns
@@ -106,7 +109,7 @@ class ShareRecordDecoder:
     def __init__(self, span: Span, acquisitions: List[Acquisition], max_decompressed_bytes: int) -> None:
         self._span = span
         self._limit = max_decompressed_bytes
-        self._remaining = collections.deque(acquisitions)
+        self._remaining = acquisitions[::-1]  # the next one is last
         self.tp = acquisitions[0].tp
         self.size: int = span.end - span.start
         self.acquired_size = self.size
@@ -116,18 +119,19 @@ class ShareRecordDecoder:
         self.error: Optional[CorruptRecordError] = None
 
     def steps(self) -> Iterator[None]:
-        # The broker does not acquire aborted records.
         span = self._span
-        aborted = records.AbortedTransactions([])
-        size = 0
+        size = acquired = 0
+        for each in self._remaining:
+            acquired += len(each.states)
         try:
             for size, next_offset, _ in records.ends(span):
-                self._estimate_acquired_size(size, next_offset)
+                fetched = next_offset - _BASE_OFFSET.unpack_from(span.data, span.start)[0]
+                self.acquired_size = size * acquired // fetched if acquired < fetched else size
                 if size < self.size:
                     yield None
             cursor = span.start
             while self._remaining and cursor < span.start + size:
-                batch, is_hidden = records.next_run(span, cursor, self._offset, aborted, self._limit, RUN_BYTES)
+                batch, is_hidden = records.next_run(span, cursor, self._offset, _NONE_ABORTED, self._limit, RUN_BYTES)
                 cursor += batch.size
                 if not is_hidden:
                     yield from self._read(batch)
@@ -139,14 +143,6 @@ class ShareRecordDecoder:
             self._advance(self._end, GAP if size == self.size else RELEASE)
         except UNREADABLE as cause:
             self._fail(cause, self._end)
-
-    def _estimate_acquired_size(self, size: int, next_offset: int) -> None:
-        (base_offset,) = _BASE_OFFSET.unpack_from(self._span.data, self._span.start)
-        acquired = 0
-        for each in self._remaining:
-            acquired += len(each.states)
-        fetched = next_offset - base_offset
-        self.acquired_size = size * acquired // fetched if acquired < fetched else size
 
     def _read(self, batch: Union[records.Batch, records.MessageSet]) -> Iterator[None]:
         try:
@@ -161,7 +157,7 @@ class ShareRecordDecoder:
 
     def _select(self, columns: Columns, timestamp_type: str) -> None:
         while self._remaining:
-            acquisition = self._remaining[0]
+            acquisition = self._remaining[-1]
             start = columns.find(self._offset)
             if start == columns.count:
                 return
@@ -180,14 +176,14 @@ class ShareRecordDecoder:
     def _advance(self, end: int, kind: Optional[int]) -> None:
         """Move to the first acquired offset from `end` on, and acknowledge those on the way as `kind`."""
         while self._remaining and self._offset < end:
-            acquisition = self._remaining[0]
+            acquisition = self._remaining[-1]
             if kind is not None:
                 acquisition.acknowledge(kind, self._offset, min(acquisition.last, end - 1))
             if acquisition.last >= end:
                 self._offset = end
             else:
-                self._remaining.popleft()
-                self._offset = self._remaining[0].first if self._remaining else end
+                self._remaining.pop()
+                self._offset = self._remaining[-1].first if self._remaining else end
 
     def _fail(self, cause: Exception, end: int) -> None:
         self.error = CorruptRecordError(self.tp.topic, self.tp.partition, self._offset, cause)

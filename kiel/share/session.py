@@ -121,13 +121,11 @@ def _by_topic_id(tps: Iterable[SharePartition]) -> Dict[bytes, List[SharePartiti
 
 def _topics(acks: Acks) -> List[AcknowledgeTopic]:
     topics: Dict[bytes, AcknowledgeTopic] = {}
-    for tp, ranges in acks.items():
-        batches = [
-            _new_batch(first_offset=first, last_offset=last, acknowledge_types=[kind])
-            for first, last, kind, _ in ranges
-        ]
-        if tp.topic_id not in topics:
-            topics[tp.topic_id] = _new_topic(topic_id=tp.topic_id, partitions=[])
-        partition = _new_partition(partition_index=tp.partition, acknowledgement_batches=batches)
-        topics[tp.topic_id].partitions.append(partition)
+    for (_topic, partition, topic_id), ranges in acks.items():
+        batches = []
+        for first, last, kind, _ in ranges:
+            batches.append(_new_batch(first_offset=first, last_offset=last, acknowledge_types=[kind]))
+        if topic_id not in topics:
+            topics[topic_id] = _new_topic(topic_id=topic_id, partitions=[])
+        topics[topic_id].partitions.append(_new_partition(partition_index=partition, acknowledgement_batches=batches))
     return list(topics.values())

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextvars
 import functools
 import math
-import operator
 from typing import TYPE_CHECKING, Any, Callable, Dict, FrozenSet, Iterator, List, Optional, Tuple, Union
 
 from tornado import gen
@@ -40,7 +39,6 @@ MAX_ACQUIRED_OFFSETS = 2**26
 QUOTA_WINDOW_SECONDS = 11.0
 
 _new_partition: Callable[[Tuple[Any, ...]], SharePartition] = functools.partial(tuple.__new__, SharePartition)
-_RANGE_OF = operator.attrgetter("first_offset", "last_offset", "delivery_count")
 
 
 class ShareSessionHandler:
@@ -241,7 +239,10 @@ class ShareSessionHandler:
             self.locks.lose({each.acquisition for each in ranges}, str(error))
 
     def _acquired(self, tp: SharePartition, result: PartitionData, wait: float) -> None:
-        ranges = sorted(map(_RANGE_OF, result.acquired_records))
+        ranges = []
+        for each in result.acquired_records:
+            ranges.append((each.first_offset, each.last_offset, each.delivery_count))
+        ranges.sort()
         end = ranges[0][0]
         count = 0
         for first, last, _ in ranges:
@@ -251,9 +252,7 @@ class ShareSessionHandler:
             end = last + 1
         # After a blocked event loop, the locks are older than the response seems.
         acquisitions = self.locks.acquire(tp, ranges, min(clock.now(), self.sent_at + wait))
-        decoder = ShareRecordDecoder(result.records, acquisitions, self._client.max_decompressed_bytes)
-        self._decoders.append(decoder)
-        self._fetcher.fetched(tp, decoder.size)
+        self._decoders.append(ShareRecordDecoder(result.records, acquisitions, self._client.max_decompressed_bytes))
 
     def _partition_failed(
         self, tp: SharePartition, error: BrokerError, result: PartitionData, response: ShareResponse
