@@ -71,11 +71,11 @@ def deserialize(deserializer, raw_values, clock, slice_end):
     """
     if deserializer is bytes:
         return raw_values, None
-    result = convert(deserializer, raw_values, _is_awaitable, clock, slice_end)  # type: Tuple[List[Any], Any]
+    result = convert(deserializer, raw_values, is_awaitable_result, clock, slice_end)  # type: Tuple[List[Any], Any]
     return result
 
 
-def _is_awaitable(value):
+def is_awaitable_result(value):
     # type: (object) -> bool
     return type(value) not in _PLAIN_TYPES and awaitable_results.is_awaitable(value)
 

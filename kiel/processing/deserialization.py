@@ -1,7 +1,7 @@
 """Deserializes records just before their handler runs, and holds a partition while the deserializer is unavailable.
 
 Records stay raw until then, so every attempt gets a fresh value and dead letters keep the original bytes. The
-deserializer call, the classification of its errors and the status of a hold are those of consume().
+classification of the deserializer's results and errors, and the status of a hold, are those of consume().
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Callable, Dict, List, Optional, Tuple
 
 from kiel import clock, futures
 from kiel.consuming.deserializer_holds import OUTAGE, UNUSABLE_SCHEMA, HoldStatus, classify, report
-from kiel.consuming.record_deserializer import RecordDeserializer, RunningCallback, deserialize, is_shared
+from kiel.consuming.record_deserializer import RecordDeserializer, RunningCallback, is_awaitable_result, is_shared
 from kiel.exc import DeserializationError
 from kiel.processing.context import ProcessingContext
 from kiel.processing.partition_state import PartitionHold, Task
@@ -37,6 +37,7 @@ class Deserialization:
         """
         index = len(records)
         is_plain = self._deserializer.is_plain
+        function = self._function
         while index < len(tasks):
             task = tasks[index]
             raw = task.record
@@ -44,12 +45,16 @@ class Deserialization:
             if hold is not None and hold.is_blocking and hold.task not in tasks:
                 self._tracker.cancelled(self._remove_rest(tasks, index))
                 continue
-            values, obstacle = deserialize(self._function, (raw.value if is_plain else raw,), float, 0.0)  # no clock
-            if obstacle is not None:
-                return obstacle
+            data = raw.value if is_plain else raw
+            try:
+                value: Any = None if data is None else function(data)
+                if type(value) is not dict and is_awaitable_result(value):
+                    return value
+            except Exception as error:  # the deserializer may raise anything
+                return error
             if hold is not None:
                 self._release(task)
-            records.append(with_content(raw, raw.key, values[0]) if is_plain else values[0])
+            records.append(with_content(raw, raw.key, value) if is_plain else value)
             index += 1
         return None
 
