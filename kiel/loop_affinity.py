@@ -112,7 +112,12 @@ class LoopAffinity(object):
         if self._threaded._thread_id == get_ident():  # noqa: SLF001
             # On Python 3, the cached process id is current.
             return self._process == _process_ids[0]
-        return self._process == process_id() and self.is_here()
+        return not self.is_inherited() and self.is_here()
+
+    def is_inherited(self):
+        # type: () -> bool
+        """Whether this object was created before a fork, by a parent process."""
+        return self._process != process_id()
 
     def is_running_here(self):
         # type: () -> bool

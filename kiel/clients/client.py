@@ -111,7 +111,7 @@ class Client(object):
         self.loop = None
         self.closing = False
         self.heal_cluster = False
-        self._process = self._home = None
+        self._home = None
         self._exit_hooks = exit_hooks.ExitHooks(self._loop_is_closing, self._end_unclosed)
         # The Future of the last attempt to connect, and those that the application waits for
         self._connecting, self._await_connection, self._has_given_up = None, set(), False
@@ -237,7 +237,7 @@ class Client(object):
 
     def _create_cluster(self):
         """Bind this client to the current event loop and process, and return its new ``cluster``."""
-        self._home, self._process = loop_affinity.LoopAffinity(), loop_affinity.process_id()
+        self._home = loop_affinity.LoopAffinity()
         self.loop = self._home.loop
         cluster = Cluster(
             self.brokers,
@@ -285,7 +285,7 @@ class Client(object):
     if six.PY3:
         # (On Python 2 nothing could be collected that has such a method, and refers to itself.)
         def __del__(self):
-            if self.__dict__.get("_is_connected") and not self.closing and self._process == loop_affinity.process_id():
+            if self.__dict__.get("_is_connected") and not self.closing and not self._home.is_inherited():
                 exit_hooks.warn(self)
 
     def _before_first_metadata(self):
@@ -330,7 +330,7 @@ class Client(object):
     def _at_home(self, call):
         """A Future of what `call` gives on the loop of this client."""
         loop_affinity.ensure_current()
-        if self._process is not None and self._process != loop_affinity.process_id():
+        if self._home is not None and self._home.is_inherited():
             # The sockets are copies; all else belongs to the parent.
             Client._abandon(self)
             return futures.resolved(None)
@@ -400,7 +400,7 @@ class Client(object):
     def _check_process(self):
         if self._home is None or self._home.is_mine():
             return
-        if self._process != loop_affinity.process_id():
+        if self._home.is_inherited():
             raise UsageError(
                 "this %s was connected before a fork; create a separate client in each process" % type(self).__name__
             )

@@ -544,8 +544,10 @@ class Producer(Client):
                     raise callback_errors.as_failure("the serializer", error)
                 if type(value) is not bytes:
                     value = result_bytes(value)
+                may_be_serde = False
             else:
                 value = None if message is None else serialized(message, serializer, topic)
+                may_be_serde = type(serializer) not in NOT_SERDES
             if key is None or type(key) is bytes and self.key_serializer is None:
                 partitioner_key = key
             elif type(key) is six.text_type and self.key_serializer is None:
@@ -556,7 +558,7 @@ class Producer(Client):
             if headers is not None:
                 headers = records.to_headers(headers)
             is_deferred = False
-            if type(serializer) not in NOT_SERDES or self.key_serializer is not None:
+            if may_be_serde or self.key_serializer is not None:
                 is_deferred = type(value) is Deferred or type(key) is Deferred
                 if headers:
                     headers = without_id_header(headers, self.serializer, False, topic)

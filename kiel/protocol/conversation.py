@@ -76,8 +76,6 @@ class Conversation(object):
 
         A request that can't be encoded raises ProtocolError and leaves the conversation as it was.
         """
-        if self._broken is not None:
-            raise self._broken
         pieces = request.pieces(version)
         header_end = self._header_ends[request.is_flexible(version)]
         size = 8 + len(header_end)
@@ -92,11 +90,11 @@ class Conversation(object):
 
     def send_token(self, token, answered=True):
         """(correlation id, bytes) for a token of SASL; its response is bytes, too, and the id is known here alone."""
-        if self._broken is not None:
-            raise self._broken
         return self._number(None, 0, answered), _length.pack(len(token)) + token
 
     def _number(self, request, version, answered):
+        if self._broken is not None:
+            raise self._broken
         correlation_id = self._next_id
         self._next_id = 0 if correlation_id == LAST_CORRELATION_ID else correlation_id + 1
         if answered:
