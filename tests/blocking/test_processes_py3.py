@@ -77,6 +77,31 @@ def test_fork_waits_for_a_dns_lookup(cluster):
     assert sorted(cluster.values("orders")) == ["child", "parent"]
 
 
+def test_fork_proceeds_with_a_warning_if_a_dns_lookup_hangs(cluster):
+    source = """
+        import logging, socket, threading
+        from kiel.clients.blocking import process_hooks
+        logging.basicConfig()
+        process_hooks.FORK_TIMEOUT_SECONDS = 0.1
+        entered, forked, look_up = threading.Event(), threading.Event(), socket.getaddrinfo
+
+        def getaddrinfo(*arguments):
+            entered.set()
+            forked.wait()
+            return look_up(*arguments)
+
+        socket.getaddrinfo = getaddrinfo
+        producer.produce("orders", "parent")
+        entered.wait()
+        if os.fork() == 0:
+            os._exit(0)
+        forked.set()
+        os.wait()
+    """
+    _, logged = run_script(cluster.bootstrap.replace("127.0.0.1", "localhost"), source)
+    assert "forked while a callback or DNS lookup blocked" in logged and cluster.values("orders") == ["parent"]
+
+
 def test_flush_at_exit_can_still_resolve_host_names(cluster):
     """The connection attempt starts only after Python has shut its executors down."""
     source = """
