@@ -148,7 +148,10 @@ def field_with_source(value: Any, key: Any, parent: Any) -> Tuple[Any, Any]:
     if layout.is_root:
         return field_with_source(value, key, parent.root)
     if key not in layout.custom:
-        return value, child_of(parent, key) if type(value) in _CONTAINERS else OWN
+        if type(value) not in _CONTAINERS:
+            return value, OWN
+        attribute = layout.attributes.get(key)
+        return value, getattr(parent, attribute) if attribute else child_of(parent, key)
     is_printed = type(value) is str and isinstance(child_of(parent, key), _PRINTED_TYPES)
     # The application's own serializer may have reordered or replaced the contents.
     return SerializedText(value) if is_printed else value, None
@@ -158,7 +161,8 @@ def item_sources(items: Any, source: Any) -> Iterable[Any]:
     """Return the source of each item of an array."""
     if source is OWN or type(items) not in _CONTAINERS:
         return itertools.repeat(OWN)
-    source = _without_root(source)
+    if type(source) is not list:
+        source = _without_root(source)
     return source if isinstance(source, _SEQUENCES) and len(source) == len(items) else itertools.repeat(None)
 
 

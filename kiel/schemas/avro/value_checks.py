@@ -44,7 +44,8 @@ def compile_writer(schema: AvroSchema, model: Optional[ModelAdapter] = None, leg
     def write_instance(value: Any) -> bytes:
         if type(value) in others:
             raise FieldError(f"expected {schema.root.name}, not {type(value).__name__}")
-        return write(*serialized(own.instance(value) if type(value) is dict else value))
+        fields, source = serialized(own.instance(value) if type(value) is dict else value)
+        return write(fields, source)
 
     return write_instance
 
@@ -276,14 +277,14 @@ class ValueChecks:
                 given, source = serialized(value, source)
                 if not isinstance(given, Mapping):
                     raise unexpected(node, value)
-            result = dict(given)
+            result = {**given}
             try:
                 for name, exact, check_field in fields:
                     each = result.get(name, _MISSING)
                     if type(each) is not exact or (exact is int and each.bit_length() > 31):
                         if each is _MISSING:
                             result[name] = default(name)
-                        elif source is OWN:
+                        elif source is OWN or each is None:
                             result[name] = check_field(each, OWN)
                         else:
                             each, field_source = field_with_source(each, name, source)
