@@ -565,8 +565,10 @@ class Producer(Client):
                     headers = without_id_header(headers, self.key_serializer, True, topic)
             if partition is not None or type(topic) is not str:
                 _check_partition(topic, partition)
-            if is_deferred or type(waiter) is not Future and isinstance(waiter, Traced):
+            if is_deferred:
                 headers, size, cost = self._measure(waiter, topic, placeholder(key), placeholder(value), headers, cost)
+            elif type(waiter) is not Future and isinstance(waiter, Traced):
+                headers, size, cost = self._measure(waiter, topic, key, value, headers, cost)
             else:
                 size = records.record_size(key, value, headers)
                 cost += size

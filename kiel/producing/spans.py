@@ -42,9 +42,8 @@ class Traced(object):
         trace = otel.trace
         context = otel.context.get_current()
         # The application may have set trace headers itself.
-        own = trace.INVALID_SPAN_CONTEXT
-        if given:
-            own = trace.get_current_span(tracing.context_in(given)).get_span_context()
+        extracted = given and tracing.context_in(given)
+        own = trace.get_current_span(extracted).get_span_context() if extracted else trace.INVALID_SPAN_CONTEXT
         tracer = tracing.tracer_for(context)
         if tracer is not None:
             attributes = tracing.operation("send", client_id)
