@@ -15,32 +15,32 @@ Rows marked [2] were measured on 2026-12-28 with kiel 0.10.0 (compiled record co
 =====================================  ======  =========  ========  =========================  ========================  ==========================
 \                                        kiel  kiel-pure  aiokafka  confluent-kafka (asyncio)  confluent-kafka (thread)  confluent-kafka (blocking)
 =====================================  ======  =========  ========  =========================  ========================  ==========================
-Consume batches                          3.81      23.82      6.55                       6.08                                                  5.20
-Consume single records                   6.49      32.34      8.59                     131.15                                                  5.28
-Run a handler per record                17.36      33.83     13.09                      13.22                                                  5.75
-Run 100 handlers that each await 1 ms   26.88      44.28     20.26                      19.29
-Produce bursts of 1,000                  9.35      18.64     20.90                      13.47                     26.54                        6.05
-Produce from 50 tasks that each await   13.37      26.10     24.72                                                37.88
-Produce and await one at a time        193.56     226.66    308.25                     412.05                    141.76                       95.84
-Produce transactions of ten            111.73     150.30    212.71                     167.09                                                 77.90
+Consume batches                         13.79      67.10     22.38                      13.93                                                 14.30
+Consume single records                  22.63      84.08     23.75                     409.82                                                 12.74
+Run a handler per record                48.43      81.44     29.43                      36.69                                                 17.48
+Run 100 handlers that each await 1 ms   64.25     110.10     46.89                      55.08
+Produce bursts of 1,000                 18.34      48.61     34.28                      19.52                     53.37                        9.52
+Produce from 50 tasks that each await   25.68      45.46     44.80                                                85.51
+Produce and await one at a time        354.81     376.53    514.42                     600.23                    261.73                      159.64
+Produce transactions of ten            250.13     288.92    350.85                     359.52                                                166.02
 =====================================  ======  =========  ========  =========================  ========================  ==========================
 
 .. end service-cpu
 
 .. begin service-rate
 
-=====================================  =======  =========  ========  =========================  ========================  ==========================
-\                                         kiel  kiel-pure  aiokafka  confluent-kafka (asyncio)  confluent-kafka (thread)  confluent-kafka (blocking)
-=====================================  =======  =========  ========  =========================  ========================  ==========================
-Consume batches                        262,025     42,017   151,892                    199,966                                               239,855
-Consume single records                 152,992     31,000   115,682                      8,915                                               221,088
-Run a handler per record                57,538     29,545    76,246                     81,728                                               196,775
-Run 100 handlers that each await 1 ms   37,196     22,584    32,913                     37,466
-Produce bursts of 1,000                 93,903     50,637    44,610                     72,269                    44,402                     153,288
-Produce from 50 tasks that each await   46,282     30,871    29,908                                               24,777
-Produce and await one at a time          3,071      2,842     1,996                      2,383                     3,519                       4,887
-Produce transactions of ten              3,062      1,914       567                      1,756                                                 2,064
-=====================================  =======  =========  ========  =========================  ========================  ==========================
+=====================================  ======  =========  ========  =========================  ========================  ==========================
+\                                        kiel  kiel-pure  aiokafka  confluent-kafka (asyncio)  confluent-kafka (thread)  confluent-kafka (blocking)
+=====================================  ======  =========  ========  =========================  ========================  ==========================
+Consume batches                        70,955     14,882    44,621                     90,246                                                89,168
+Consume single records                 44,153     11,916    41,934                      2,868                                                99,507
+Run a handler per record               20,634     12,277    33,967                     30,198                                                68,276
+Run 100 handlers that each await 1 ms  15,536      9,083    21,312                     20,038
+Produce bursts of 1,000                46,897     19,882    24,317                     46,858                    23,227                      80,177
+Produce from 50 tasks that each await  29,137     14,315    16,235                                                8,552
+Produce and await one at a time         1,579      1,753     1,378                      1,154                     1,963                       2,160
+Produce transactions of ten             1,417      1,412       642                        736                                                   934
+=====================================  ======  =========  ========  =========================  ========================  ==========================
 
 .. end service-rate
 
@@ -73,7 +73,7 @@ Produce transactions of 10,000            994,705              90,094†        
 =================================================  =====  =========  ========  ===================  =========================  ========================  ==========================
 \                                                   kiel  kiel-pure  aiokafka  aiokafka (yielding)  confluent-kafka (asyncio)  confluent-kafka (thread)  confluent-kafka (blocking)
 =================================================  =====  =========  ========  ===================  =========================  ========================  ==========================
-Produce and await one at a time (p50)               0.31       0.34      0.45                                            0.40                      0.27                        0.19
+Produce and await one at a time (p50)               0.51       0.55      0.74                                            0.77                      0.49                        0.41
 Produce and consume 200 records/s (p50) [1]         3.05                 3.34                                           2.32†
 Produce 500 records/s over a 20 ms link (p50)      24.62               32.77†                                                                                                 31.70
 Consume in a web server (event-loop lag, p99) [1]    5.1        8.1     194.7                 22.4                        9.6
@@ -105,30 +105,30 @@ Produce bursts, sampled trace (CPU µs/record)        66.39
 =======================  =======  ========  =====
 \                           kiel  baseline  ratio
 =======================  =======  ========  =====
-Produce dicts            18.7 µs   20.4 µs   0.92
-Consume dicts            6.72 µs   23.3 µs   0.29
-Produce pydantic models  25.9 µs   25.5 µs   1.02
-Consume pydantic models    11 µs   35.6 µs   0.31
+Produce dicts            52.2 µs   59.6 µs   0.88
+Consume dicts            17.8 µs   61.7 µs   0.29
+Produce pydantic models  66.8 µs   65.8 µs   1.02
+Consume pydantic models  29.1 µs   71.5 µs   0.41
 =======================  =======  ========  =====
 
 .. end avro
 
 .. begin share_group
 
-================================  ===================  =================  =====
-\                                                kiel           baseline  ratio
-================================  ===================  =================  =====
-limit 10: throughput                  4,709 records/s    6,951 records/s   0.68
-limit 10: CPU time per record                 61.8 µs            23.1 µs   2.67
-limit 10: CPU time floor                      27.5 µs            23.1 µs   1.19
-limit 100: throughput                78,615 records/s   70,679 records/s   1.11
-limit 100: CPU time per record                5.35 µs             3.5 µs   1.53
-limit 100: CPU time floor                     2.63 µs             3.5 µs   0.75
-limit 500: throughput               504,888 records/s  208,282 records/s   2.42
-limit 500: CPU time per record               0.965 µs            1.64 µs   0.59
-limit 2,000: throughput           1,314,183 records/s  388,853 records/s   3.38
-limit 2,000: CPU time per record              0.37 µs            1.41 µs   0.26
-================================  ===================  =================  =====
+================================  =================  =================  =====
+\                                              kiel           baseline  ratio
+================================  =================  =================  =====
+limit 10: throughput                5,451 records/s    6,084 records/s   0.90
+limit 10: CPU time per record               51.3 µs            26.6 µs   1.93
+limit 10: CPU time floor                    31.8 µs            26.6 µs   1.20
+limit 100: throughput              77,751 records/s   62,510 records/s   1.24
+limit 100: CPU time per record              4.68 µs            4.14 µs   1.13
+limit 100: CPU time floor                   2.97 µs            4.14 µs   0.72
+limit 500: throughput             343,755 records/s  145,486 records/s   2.36
+limit 500: CPU time per record              1.25 µs            2.53 µs   0.49
+limit 2,000: throughput           909,887 records/s  295,255 records/s   3.08
+limit 2,000: CPU time per record           0.516 µs            2.07 µs   0.25
+================================  =================  =================  =====
 
 .. end share_group
 
