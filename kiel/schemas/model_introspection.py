@@ -73,15 +73,20 @@ def layout_of(kind: Any) -> Optional[Layout]:
     return None
 
 
+def _applies_to_model_dump(serializer: object) -> bool:
+    return getattr(serializer, "when_used", None) in ("always", "unless-none")
+
+
 def _pydantic_layout(kind: Any) -> Layout:
     decorators = kind.__pydantic_decorators__
     fields = {each.serialization_alias or name: (name, each) for name, each in (_pydantic_fields(kind) or {}).items()}
     computed = {each.info.alias or name: name for name, each in decorators.computed_fields.items()}
-    targets = {name for each in decorators.field_serializers.values() for name in each.info.fields}
+    serializers = [each.info for each in decorators.field_serializers.values()]
+    targets = {name for each in serializers if _applies_to_model_dump(each) for name in each.fields}
     custom = [
         key
         for key, (name, field) in fields.items()
-        if targets & {name, "*"} or any(hasattr(each, "when_used") for each in field.metadata)
+        if targets & {name, "*"} or any(map(_applies_to_model_dump, field.metadata))
     ]
     optional = [key for key, (_, field) in fields.items() if field.default is None]
     attributes = {**{key: name for key, (name, _) in fields.items()}, **computed}

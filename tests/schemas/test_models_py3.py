@@ -9,6 +9,7 @@ from typing import Dict, List, Optional, Union
 import msgspec
 import pydantic
 import pytest
+from typing_extensions import Annotated
 
 import kiel
 from kiel.schemas import Avro, Json, JsonSchema
@@ -78,6 +79,24 @@ async def test_union_items_reordered_by_field_serializer_raise_mismatch_error(re
 
     with pytest.raises(kiel.SchemaMismatchError, match="fits shop.Sale and shop.Refund"):
         await encode(Avro(registry, record("Batch", events=array(EVENTS))), Batch(events=[sale(id=1), refund(id=2)]))
+
+
+@async_test
+async def test_json_only_serializers_do_not_affect_the_avro_union_branch(registry):
+    sale = base_model("Sale", id=int)
+    refund = base_model("Refund", id=int)
+
+    class Batch(pydantic.BaseModel):
+        first: Annotated[Union[sale, refund], pydantic.PlainSerializer(str, when_used="json")]
+        events: List[Union[sale, refund]]
+
+        @pydantic.field_serializer("events", when_used="json-unless-none")
+        def newest_first(self, events):
+            return events[::-1]
+
+    serde = Avro(registry, record("Batch", first=EVENTS, events=array(["shop.Sale", "shop.Refund"])), Batch)
+    value = Batch(first=refund(id=0), events=[sale(id=1), refund(id=2)])
+    assert await decode(serde, await encode(serde, value)) == value
 
 
 @async_test
