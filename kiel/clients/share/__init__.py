@@ -62,7 +62,8 @@ class ShareConsumer(Subscriber, Client):
     :param on_error: how ``consume`` handles a record that cannot be deserialized. "skip" rejects it. "raise" releases
         it and raises DeserializationError. A callback (record, error) rejects it by returning, or releases it by
         raising. After a transient error, the record stays locked and is retried instead
-    :param max_wait_time: milliseconds that ``consume`` waits for records
+    :param max_wait_time: milliseconds that ``consume`` waits for records. The first call also waits for an
+        assignment, and then for at least one second
     :param max_bytes: the fetch size per broker. A larger record batch is still delivered
     :param max_poll_interval_ms: after this long without a ``consume`` call, the consumer releases its records and
         leaves the group until the next call
