@@ -1,11 +1,13 @@
 """SingleConsumer under asyncio.run: native coroutines, `async for`, and tasks that are cancelled."""
 import asyncio
+import itertools
 import random
 import time
 
 import pytest
 
 from kiel import SingleConsumer
+from kiel.consuming.iterator import MAX_READ_AHEAD
 from kiel.exc import ClosedError, DeserializationError, UsageError
 from tests.support.clients import consumer_of
 from tests.support.consuming import gathered
@@ -127,15 +129,16 @@ def test_records_of_all_partitions_come_in_turn(cluster, writer):
         for partition in (0, 1):
             writer.write("parts", [partition] * 2000, partition=partition)
         consumer = await consumer_of(cluster)
-        seen = [0, 0]
+        seen = []
         async for record in consumer.records("parts", start=BEGINNING):
-            seen[record.partition] += 1
-            if sum(seen) == 1:
+            seen.append(record.partition)
+            if len(seen) == 1:
                 while not all(consumer.lag("parts").values()):
                     await asyncio.sleep(0.01)
-            if sum(seen) == 1000:
+            if len(seen) == 1000:
                 break
-        assert min(seen) > 300
+        # The end of a time slice can shorten any turn, so only the maximum is independent of the machine's speed.
+        assert max(len(list(turn)) for _, turn in itertools.groupby(seen[1:])) <= 1 + MAX_READ_AHEAD
         await consumer.close()
 
     run(main())
