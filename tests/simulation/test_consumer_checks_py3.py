@@ -185,6 +185,12 @@ def test_delivery_must_resume_where_the_log_was_truncated(record_id, expected):
             "commit moved the group back",
         ),
         (
+            commits.commits_move_back_only_on_request,
+            "a reset 3, a stored 3, a requested 2, a stored 2",
+            "a requested 2, a reset 3, a stored 3, a stored 2",
+            "commit moved the group back",
+        ),
+        (
             commits.only_the_owner_commits,
             "a granted, a stored 1, b granted, b stored 2",
             "a granted, b granted, a stored 1",

@@ -61,13 +61,15 @@ def commits_cover_only_acknowledged_records(history):
 
 
 def commits_move_back_only_on_request(history):
-    """A member may commit a lower offset after its own seek, or after log truncation.
+    """A member may commit a lower offset after its own seek or log truncation, or explicitly after an offset reset.
 
     Manual: "Kafka accepts a delayed commit request that arrives after its retry and a newer commit".
     """
     for partition in partitions(history):
         committed = 0
         sought = {}
+        resets = {}
+        undoing_resets = set()
         started_at = -math.inf
         for event in partition.events:
             if event.kind == events.STARTED:
@@ -75,6 +77,13 @@ def commits_move_back_only_on_request(history):
                 started_at = event.time
             elif event.kind == events.SOUGHT:
                 sought[event.process] = min(event.offset, sought.get(event.process, math.inf))
+            elif event.kind == events.RESET:
+                resets[event.process] = event.offset
+            elif event.kind == events.REQUESTED and event.offset < resets.get(event.process, 0):
+                undoing_resets.add((event.process, event.offset, resets[event.process]))
+            elif event.kind == events.STORED and (event.process, event.offset, committed) in undoing_resets:
+                # Manual: "Commits take effect in the order in which you request them".
+                committed = event.offset
             elif event.kind == events.STORED_LATE and event.since is not None and event.since < started_at:
                 # Manual: "the new owner's next commit can replace it with a lower offset".
                 committed = min(committed, event.offset)

@@ -220,7 +220,7 @@ def fresh_records_are_acknowledged(history):
     for record in history.records:
         if record.is_fresh and not record.is_transactional:
             yield APPLIED
-            if record.outcome != ACKNOWLEDGED:
+            if not (record.outcome == ACKNOWLEDGED or record.outcome == UNCERTAIN and _has_lost_state(history, record)):
                 yield Violation("no recovery", f"{record} followed the faults, but is {record.outcome}: {record.cause}")
 
 

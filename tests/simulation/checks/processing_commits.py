@@ -178,10 +178,26 @@ def finished_jobs_are_not_repeated(history):
                 yield APPLIED
 
 
+def _is_fenced_by_successor(history, process):
+    """Whether it still used its transactional id after another process had connected with it.
+
+    Manual: "Connecting fences the previous producer with the same ``transactional_id``".
+    """
+    own = [each for each in history.requests if each.process == process and each.transactional_id]
+    return bool(own) and any(
+        (each.api, each.transactional_id) == ("init_producer_id", own[0].transactional_id)
+        and own[0].handled_at < each.handled_at <= own[-1].handled_at
+        for each in history.requests
+        if each.process != process
+    )
+
+
 def _may_repeat(history, job_id, copies, first, success, repeat):
     """Manual: "After a crash or a session timeout, records since the last commit are redelivered".
     Manual: "A fault can leave two copies of a record in the retry topics".
     """
+    if _is_fenced_by_successor(history, success.process):
+        return True
     if len(copies) == 1:
         return is_disturbed(history, success.process, success.ended_at, repeat.began_at)
     writers = {request.process for each, request, _ in committed_writes(history) if each == job_id}

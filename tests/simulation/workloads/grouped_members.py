@@ -326,8 +326,15 @@ class ZooKeeperFaults:
                 await world.sleep(seconds)
 
     async def _reset(self, client):
-        """A short disconnection changes nothing, so no check exempts it."""
-        self._world.history.log("fault", f"{client.process.name} loses its ZooKeeper connection")
+        """A short disconnection changes nothing, so no check exempts it unless the link is slow too.
+
+        Manual: "A slow link delays the confirmations, so there even a brief disconnection can stall the member".
+        """
+        history = self._world.history
+        history.log("fault", f"{client.process.name} loses its ZooKeeper connection")
+        if client.extra_latency:
+            now = self._world.now()
+            history.conditions.append(Condition(DISTURBED, client.process.name, now, now + RECONNECT_SECONDS))
         client.reset()
 
     async def _slow_down(self, client):

@@ -311,7 +311,7 @@ class Service:
         """New records keep arriving, because only a successful call closes the circuit breaker."""
         history = self._history
         deadline = self._world.now() + seconds
-        awaited = set(history.jobs)
+        probes = set()
         for number in itertools.count():
             handled = {each for call in history.calls if call.outcome == SUCCEEDED for each in call.record_ids}
             finished = self._committed_ids(OUTPUT) if self._is_transactional else handled
@@ -321,8 +321,9 @@ class Service:
             if self._world.now() > deadline:
                 history.violate("no recovery", f"r{min(set(history.jobs) - finished)} is unfinished after {seconds} s")
                 return False
-            if not awaited <= finished and (number * interval) % 1 == 0:
+            if set(history.jobs) - probes - finished and (number * interval) % 1 == 0:
                 self._append(b"new %d" % number)
+                probes.add(max(history.jobs))
             await asyncio.sleep(interval)
 
     # Members
