@@ -83,7 +83,7 @@ class StandaloneAssignment(PartitionSource):
         # Partitions stay while their topic is briefly missing from the metadata.
         found = self.assignment.partitions()
         cluster = self._consumer.cluster
-        for topic in self._requested:
+        for topic in self._requested.union(self.since):
             if topic in cluster.topics:
                 found[topic] = self.choose(topic, set(cluster.topics[topic]).union(found.get(topic, ())))
         return found

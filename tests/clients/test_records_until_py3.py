@@ -104,6 +104,25 @@ def test_loop_at_its_end_does_not_spin_while_access_is_denied(cluster):
     run(main(), 10)
 
 
+def test_loop_reads_a_topic_whose_metadata_arrives_as_a_call_times_out(cluster, monkeypatch):
+    async def main():
+        async with kiel.SingleConsumer(cluster.brokers, max_wait_time=20) as consumer:
+            with pytest.raises(kiel.UnknownTopicError) as unknown:
+                await read(consumer, "later", {0: 2})
+            cluster.create_topic("later")
+            cluster.produce_many("later", [1, 2], partition=0)
+
+            async def time_out_as_it_arrives(topic, timeout_ms):
+                monkeypatch.undo()
+                await consumer.cluster.topic(topic, 10000)
+                raise unknown.value
+
+            monkeypatch.setattr(consumer.cluster, "topic", time_out_as_it_arrives)
+            assert await read(consumer, "later", {0: 2}) == [1, 2]
+
+    run(main())
+
+
 def test_loop_does_not_end_while_its_topic_has_no_metadata(cluster):
     async def main():
         async with kiel.SingleConsumer(cluster.brokers, max_wait_time=20) as consumer:
