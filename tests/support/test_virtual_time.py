@@ -1,5 +1,6 @@
 """The virtual clock hides real delays in the background event loop and the default executor."""
 
+import itertools
 import threading
 from time import sleep as real_sleep
 
@@ -43,3 +44,10 @@ def test_timers_fire_while_an_executor_job_blocks(background):
     release = threading.Event()
     IOLoop.current().call_later(0.01, release.set)
     assert (yield IOLoop.current().run_in_executor(None, release.wait, 60))
+
+
+@pytest.mark.parametrize("slowdown, charged", [(0, 0), (0.5, 0.5), (1, 1), (8, 1)])
+def test_slow_machine_is_charged_the_cpu_time_of_a_fast_one(monkeypatch, slowdown, charged):
+    readings = itertools.count(0, slowdown * virtual_time.REFERENCE_SECONDS)
+    monkeypatch.setattr(virtual_time, "_cpu_time", lambda: next(readings))
+    assert virtual_time.VirtualClock().read() == pytest.approx(charged * virtual_time.REFERENCE_SECONDS)

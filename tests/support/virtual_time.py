@@ -1,7 +1,8 @@
 """A virtual clock for tests against the scripted broker or the embedded cluster.
 
 Time passes while the test computes, and jumps ahead while the event loop is idle. Timeouts and backoff therefore take
-little real time, and a busy machine cannot make a timer fire before a response arrives.
+little real time, and a busy machine cannot make a timer fire before a response arrives. A slow machine or
+interpreter is charged only the CPU time that a fast one would need.
 
 The test's event loop waits for the embedded cluster's before each iteration, and the clock slows down while the default
 executor has a job. Other threads and processes run in real time, so the clock switches to it when a test starts one.
@@ -24,6 +25,8 @@ from kiel.clients.consumer import BaseConsumer
 
 # At most this much CPU time counts between two readings, which hides imports and garbage collections.
 MAX_STEP_SECONDS = 0.003
+# The CPU time of _time_sample() on a fast machine with Python 3.11
+REFERENCE_SECONDS = 0.00025
 # After skipping this much time, the loop really waits for a moment, because the kernel may still be moving data.
 SKIP_SECONDS = 0.02
 SETTLE_SECONDS = 0.001
@@ -46,6 +49,12 @@ _real_sleep = time.sleep
 _cpu_time = getattr(time, "process_time", None) or time.clock
 
 Poll = collections.namedtuple("Poll", "loop function deadline")
+
+
+def _time_sample():
+    start = _cpu_time()
+    sorted(range(1000), key=lambda number: {"text": str(number)}.get("text"))
+    return _cpu_time() - start
 
 
 class BackgroundLoops(object):
@@ -94,6 +103,7 @@ class VirtualClock(object):
         self._elapsed = 0.0
         self._ticks = 0.0
         self._skipped = 0.0
+        self._slowdown = max(1.0, min(_time_sample() for _ in range(3)) / REFERENCE_SECONDS)
         self._cpu_time = _cpu_time()
         self._real_origin = None
         self._background = BackgroundLoops()
@@ -107,7 +117,7 @@ class VirtualClock(object):
         if self._is_virtual():
             before = self._cpu_time
             self._cpu_time = _cpu_time()
-            self._elapsed += min(self._cpu_time - before, MAX_STEP_SECONDS)
+            self._elapsed += min((self._cpu_time - before) / self._slowdown, MAX_STEP_SECONDS)
         else:
             # Another thread may spin until a deadline that is less than a microsecond away.
             self._ticks += RESOLUTION_SECONDS
