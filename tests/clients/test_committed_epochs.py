@@ -111,7 +111,8 @@ def test_manual_commit_carries_leader_epoch_of_delivered_record():
         for offset, epoch in [(1, 0), (3, 0), (4, 1), (99, -1), (0, 0)]:
             yield consumer.commit_offsets({"t": {0: offset}})
             assert (committed(cluster)[0], epochs[T0]) == (offset, epoch)
-        # The same applies to a position that seek() has set.
+        # The same applies to a position that seek() has set. A fetch would reset the one that is out of range.
+        consumer.pause("t")
         for offset, epoch in [(2, 0), (99, -1), (4, 1)]:
             consumer.seek("t", 0, offset)
             yield consumer.commit_offsets()

@@ -164,6 +164,7 @@ def test_what_is_revoked_in_order_can_be_committed_by_the_callback(logbook):
         cluster.group("g").rebalance()
         yield until(lambda: consumer.health()["state"] == "rebalance announced")
         assert (yield consumer.consume("t")) == []
+        yield until(lambda: cluster.group("g").offsets)
         assert calls == [{("t", 0), ("t", 1)}]
         assert cluster.group("g").offsets == {("t", 0): (3, "by hand"), ("t", 1): (2, "by hand")}
         yield until(lambda: consumer.allocation == {"t": [0, 1]})

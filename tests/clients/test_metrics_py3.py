@@ -26,7 +26,8 @@ def test_producer_counts_records_batches_retries_and_errors(kiel_cluster, logboo
     async def main():
         async with kiel.Producer(kiel_cluster.brokers, retry_backoff_ms=20) as producer:
             assert producer.metrics()["produced"] == {}
-            await producer.produce_many("orders", range(1000))
+            # Batches of different partitions could share a request.
+            await producer.produce_many("orders", range(1000), partition=1)
             before = producer.metrics()["produced"]
             assert sums(before, "records") == {"orders": 1000}
             kiel_cluster.push_errors("produce", ["NOT_ENOUGH_REPLICAS", "NOT_ENOUGH_REPLICAS"])

@@ -61,7 +61,8 @@ def test_dead_connection_is_replaced_while_records_wait_for_a_producer_id():
 @on_loop()
 def test_younger_record_on_a_dead_connection_is_retried():
     with scripted_cluster(partitions=2) as cluster:
-        producer = yield impatient_producer(cluster)
+        # After a slow round trip, the younger record would be pipelined, which is the next test's case.
+        producer = yield impatient_producer(cluster, max_in_flight_requests=1)
         yield producer.produce("t", b"before", partition=0)
         drop_connections(cluster)
         lost = failure(producer.produce("t", b"lost", partition=0))
