@@ -6,6 +6,7 @@ import socket
 import uuid
 
 import pytest
+import six
 from tornado import gen
 from tornado.concurrent import Future
 
@@ -115,6 +116,21 @@ def test_pending_deserializer_future_holds_only_its_partition(connect):
         assert (yield take(consumer, 2)) == [2, 3]
         assert sorted(seen) == [1, 2, 3, 4, 5]
         yield consumer.close()
+
+
+@pytest.mark.skipif(six.PY2, reason="Tornado's own Future cannot be cancelled")
+@on_loop()
+def test_cancelled_deserializer_future_retries_its_record(logbook):
+    with scripted_group(1) as cluster:
+        schema = Future()
+        results = {b"2": schema}
+        consumer = yield single_consumer(cluster, deserializer=lambda data: results.pop(data, int(data)))
+        yield reach_hold(consumer)
+        schema.cancel()
+        assert (yield take(consumer, 2)) == [2, 3]
+        assert not consumer.skipped
+        yield consumer.close()
+    logbook.expect("its result was cancelled")
 
 
 @on_loop()
