@@ -105,7 +105,7 @@ def is_fenced(producer):
 
 def is_buffer_full(producer):
     # type: (Producer) -> bool
-    return producer._intake.is_full
+    return producer._intake.buffer.is_full
 
 
 def failed_records(producer):

@@ -331,7 +331,7 @@ class Producer(Client):
         """
         self.check_usable()
         reason = self._intake.refusal(topic)
-        if reason is not None or self._intake.is_full:
+        if reason is not None or self._intake.buffer.is_full:
             error = BufferFullError(self.buffer_bytes, self.unsent_count)
             if reason is not None:
                 error.args = ("%s; %s" % (error.args[0], reason),)

@@ -76,6 +76,12 @@ class ProducerBuffer(object):
         limit = self._client.buffer_bytes
         return limit - self._accumulator.used_bytes + min(self._accumulator.stranded_bytes, limit)
 
+    @property
+    def is_full(self):
+        # type: () -> bool
+        """Whether the records of healthy topics, in the accumulator or queued for it, leave no space."""
+        return self.waiting_bytes - self._line_bytes >= self.free_bytes
+
     def refusal(self, topic):
         # type: (Optional[TopicState]) -> Optional[str]
         """Explain why no further record may wait for `topic`, or return None. An unused topic is None."""

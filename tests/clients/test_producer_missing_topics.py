@@ -1,11 +1,13 @@
 """A missing topic affects no other topic, and its records wait for their whole delivery timeout."""
 
+import argparse
 import itertools
 
 import pytest
 from tornado import gen
 
 from kiel import clock, exc
+from kiel.producing import intake
 from kiel.producing.intake import CREATION_SECONDS
 from tests.clients.test_producer import connected
 from tests.support.logs import values_in
@@ -58,6 +60,24 @@ def close_empty(producer):
 
 
 @on_loop()
+def test_buffer_is_not_full_while_released_records_wait_for_their_time_slice(monkeypatch):
+    with cluster_with("t") as cluster:
+        producer = yield connected(cluster, buffer_bytes=BUFFER)
+        yield producer.produce("t", VALUE)
+        capacity = len(fill(producer, "t")[0])
+        yield producer.flush()
+        create(cluster, "new")
+        accepted = [producer.try_produce("new", VALUE) for _ in range(3)]
+        with monkeypatch.context() as patch:
+            # Every slice ends before its first record.
+            patch.setattr(intake, "constants", argparse.Namespace(SLICE_SECONDS=-1))
+            yield until(lambda: producer._intake._line)
+            accepted += fill(producer, "new")[0]
+        assert [each.offset for each in (yield accepted)] == list(range(capacity))
+        yield close_empty(producer)
+
+
+@on_loop()
 def test_missing_topic_leaves_the_buffer_to_known_and_new_topics():
     with cluster_with("known", "new") as cluster:
         producer = yield connected(cluster, buffer_bytes=BUFFER)
@@ -69,7 +89,7 @@ def test_missing_topic_leaves_the_buffer_to_known_and_new_topics():
         accepted, error = fill(producer, "missing")
         assert not accepted and "topic missing: UNKNOWN_TOPIC_OR_PARTITION" in str(error)
         assert (error.buffer_bytes, error.unsent_count) == (BUFFER, len(waiting))
-        assert not producer._intake.is_full
+        assert not producer._intake.buffer.is_full
         for topic in "known", "new":
             accepted, _ = fill(producer, topic)
             assert len(accepted) >= len(waiting) - 1
