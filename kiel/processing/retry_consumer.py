@@ -89,8 +89,9 @@ class RetryConsumer:
                 self._failed.result()
             self._discard([tp for tp in self._due_times if self._reader.vanished(tp[0])])
             try:
-                started = [tp for tp in self._tracker.sources() if self._tracker.has(tp) and self._context.is_owned(tp)]
-                await self._discover(dict.fromkeys(started))
+                # A retry topic can be recreated before its source partition has started.
+                sources = [*filter(self._tracker.has, self._tracker.sources()), *self._recreated.values()]
+                await self._discover(dict.fromkeys(filter(self._context.is_owned, sources)))
                 self._context.errors.succeeded(_LOOKUP)
             except KielError as error:
                 self._context.errors.retrying(_LOOKUP, error, pause=CHECK_SECONDS)
