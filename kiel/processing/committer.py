@@ -6,7 +6,7 @@ import asyncio
 from typing import Callable, Dict, Optional, Set
 
 from kiel import clock, escaping, futures
-from kiel.exc import CommitFailedError, FencedError, KielError, TransactionAbortedError
+from kiel.exc import ClosedError, CommitFailedError, FencedError, KielError, TransactionAbortedError
 from kiel.processing import commit_metadata
 from kiel.processing.context import GroupProcessingContext
 from kiel.processing.partition_state import Commit
@@ -76,7 +76,7 @@ class Committer:
             try:
                 return await self._commit()
             except KielError as error:
-                if isinstance(error, (CommitFailedError, FencedError)) or clock.now() > end:
+                if isinstance(error, (ClosedError, CommitFailedError, FencedError)) or clock.now() > end:
                     text = "group %s: the final offset commit failed; uncommitted records will be redelivered: %s"
                     log.warning(text, self._group.name, error)
                     return

@@ -155,6 +155,23 @@ def test_cancelled_commit_is_not_repeated():
     run(scenario)
 
 
+def test_commit_during_close_does_not_store_the_offsets_of_aborted_output():
+    async def scenario():
+        cluster = Cluster(1)
+        member = await new_member(cluster, TPS[:1])
+        member.start = lambda: None
+        await asyncio.ensure_future(member.handle(member.tracker.take(0.0)[:1]))
+        transaction = cluster.producer.current
+        closing = asyncio.ensure_future(member.outbox.close())
+        while transaction.state == "open":
+            await asyncio.sleep(0)
+        await member.commit()
+        await closing
+        assert (cluster.output, cluster.offsets) == ([], {})
+
+    run(scenario)
+
+
 def test_partly_revoked_batch_is_a_fatal_error_and_commits_nothing():
     async def scenario():
         cluster = Cluster(2)
