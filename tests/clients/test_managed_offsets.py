@@ -76,6 +76,25 @@ def test_a_batch_from_before_a_reset_does_not_lead_the_group_back(logbook):
         assert committed(cluster) == {0: 20, 1: 2}
 
 
+@pytest.mark.parametrize("count", [0, 1])
+@on_loop()
+def test_giving_back_an_expired_batch_does_not_reset_again(count, logbook):
+    with scripted_group(brokers=1) as cluster:
+        consumer = yield member_of(cluster, auto_offset_reset="latest")
+        yield consumer.wait_until_ready()
+        append(cluster, 0, 6, 7)
+        assert (yield handled(consumer, 2)) == [6, 7]
+        cluster.log("t", 0).truncate(20)
+        yield until(lambda: consumer.position("t", 0) == 20)
+        append(cluster, 0, 8)
+        consumer.give_back("t", count)
+        assert consumer.position("t", 0) == 20
+        assert (yield handled(consumer, 1)) == [8]
+        yield consumer.close()
+        assert committed(cluster)[0] == 20
+    assert len(logbook.expect("out of range")) == 1
+
+
 @on_loop()
 def test_a_commit_that_is_tried_again_does_not_undo_a_later_one():
     with scripted_group(brokers=1) as cluster:
