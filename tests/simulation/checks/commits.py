@@ -344,7 +344,9 @@ def idle_offsets_are_recommitted(history):
                 elif event.process not in history.subjects(CLOSING, 0, deadline) + history.subjects(
                     FINISHING, 0, deadline
                 ):
-                    if _is_settled(history, partition, event.process, event.time - NOTICE_SECONDS, deadline):
+                    # A rebalance that is in progress at the deadline appears in the history only when it ends.
+                    period = event.time - NOTICE_SECONDS, deadline + NOTICE_SECONDS
+                    if _is_settled(history, partition, event.process, *period):
                         yield Violation("offset not recommitted", _describe(partition, event))
 
 
