@@ -9,7 +9,6 @@ codec's functions, from the beginning of the struct: they can do it, or say what
 cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.long cimport PyLong_AsLongLongAndOverflow
-from cpython.object cimport PyObject, PyTypeObject
 from cpython.pyport cimport PY_SSIZE_T_MAX
 from cpython.unicode cimport PyUnicode_DecodeUTF8
 from libc.stdint cimport int8_t, int16_t, int32_t, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
@@ -17,10 +16,6 @@ from libc.string cimport memcpy
 
 from kiel.exc import ProtocolError
 from kiel.protocol.primitives import Span
-
-cdef extern from "Python.h":
-    object PyType_GenericNew(PyTypeObject *cls, PyObject *arguments, PyObject *options)
-    int PyObject_GenericSetDict(object made, object values, void *context) except -1
 
 cdef enum:
     LONGEST_STRING = 0x7FFF
@@ -216,8 +211,8 @@ cdef class Reader:
                         return None
                     items.append(item)
                 values[part.name] = items
-        made = PyType_GenericNew(<PyTypeObject *>self._cls, NULL, NULL)
-        PyObject_GenericSetDict(made, values, NULL)
+        made = self._cls.__new__(self._cls)
+        made.__dict__ = values
         return made
 
 

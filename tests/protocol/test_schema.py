@@ -39,6 +39,14 @@ def test_values_not_given_are_the_defaults():
     assert (outer.numbers, outer.inners, outer.extra, outer.inner, outer.maybe) == ([], [], 5, Inner(), None)
 
 
+def test_decoded_struct_attributes_match_its_dict():
+    """Python 3.13 stores attributes inside the instance, where they can diverge from a dict that C code installs."""
+    (inner,) = Outer.decode(Outer(inners=[Inner(id=4, name="four")]).encode(0), 0).inners
+    assert (inner.id, inner.name) == (4, "four")
+    inner.id = 5
+    assert vars(inner) == {"id": 5, "name": "four"}
+
+
 def test_defaults_are_not_shared():
     one, other = Outer(), Outer()
     one.numbers.append(1)
