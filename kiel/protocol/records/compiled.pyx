@@ -14,7 +14,7 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes
 from cpython.list cimport PyList_New, PyList_SET_ITEM
 from cpython.long cimport PyLong_AsLongLongAndOverflow
 from cpython.mem cimport PyMem_Free, PyMem_Realloc
-from cpython.object cimport PyObject, PyObject_RichCompare, PyTypeObject
+from cpython.object cimport PyObject_RichCompare
 from cpython.ref cimport Py_INCREF
 from cpython.unicode cimport PyUnicode_AsUTF8AndSize, PyUnicode_DecodeUTF8
 from libc.stdint cimport INT64_MAX, int32_t, int64_t, uint8_t, uint32_t, uint64_t
@@ -41,10 +41,6 @@ cdef enum:
     UNUSUAL = -2
 
 STEP = STEP_RECORDS
-
-
-cdef extern from "Python.h":
-    void PyObject_GC_UnTrack(void *)
 
 
 cdef struct Row:
@@ -246,8 +242,6 @@ cdef class Columns:
             if value is None or type(value) is bytes:
                 if row.headers_size:
                     record._headers = _nullable_bytes(_headers_of(row), row.headers_size)
-                # It can't be in a cycle. Looking at each would take the garbage collector as long as all the rest.
-                PyObject_GC_UnTrack(<void *>record)
             elif row.headers_size:
                 # Created later, they would trigger collections that scan the whole batch of deserialized values.
                 record._headers = previous = _headers(_headers_of(row), row.headers_size, previous)
@@ -429,11 +423,8 @@ cdef list _headers(const uint8_t *data, Py_ssize_t end, list previous):
             header = text, _nullable_bytes(data + position, size)
         elif not _is_bytes(header[1], data + position, size):
             header = header[0], _nullable_bytes(data + position, size)
-        PyObject_GC_UnTrack(<void *>header)
         headers[index] = header
         position += max(size, 0)
-    # Strings and bytes cannot form a cycle.
-    PyObject_GC_UnTrack(<void *>headers)
     return headers
 
 

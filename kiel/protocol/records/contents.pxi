@@ -52,11 +52,9 @@ def content_size(raw):
 def record_metadata(type kind not None, topic, partition, offset, timestamps):
     cdef list made = []
     cdef bint has_offsets = offset >= 0
-    if not issubclass(kind, tuple):
-        raise TypeError("%r is not a subclass of tuple" % kind)
+    new = tuple.__new__
     for timestamp in timestamps:
-        arguments = ((topic, partition, offset, timestamp),)
-        made.append((<PyTypeObject *>tuple).tp_new(kind, <PyObject *>arguments, NULL))
+        made.append(new(kind, (topic, partition, offset, timestamp)))
         if has_offsets:
             offset += 1
     return made

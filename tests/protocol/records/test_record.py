@@ -77,8 +77,6 @@ def test_headers_stay_the_list_that_they_are():
 
 
 def test_a_record_in_its_own_value_goes_away():
-    """Only its value can lead back to it: the garbage collector has to know of those that have one."""
-
     class Value(object):
         pass
 
@@ -88,6 +86,22 @@ def test_a_record_in_its_own_value_goes_away():
     del value
     gc.collect()
     assert left() is None
+
+
+@pytest.mark.parametrize("value", [b"raw", None, {"deserialized": True}])
+def test_reference_cycle_through_headers_is_collected(value):
+    class Context(object):
+        pass
+
+    builder = records.BatchBuilder()
+    builder.append(1, None, b"", [(u"a", b"b")])
+    context = Context()
+    (context.record,) = columns_of(builder).records("t", 0, "create", 0, [value])
+    context.record.headers.append((u"context", context))
+    reference = weakref.ref(context)
+    del context
+    gc.collect()
+    assert reference() is None
 
 
 @pytest.mark.parametrize("magic", [0, 1, 2])
