@@ -11,7 +11,7 @@ export KIEL_CACHE ?= $(CURDIR)/.cache
 # Tests start hundreds of processes, and without cached bytecode each would recompile every module.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: demo dashboard workers test test-all test-slow test-pythons test-release soak lint docs bench instructions dist dist-portable clean
+.PHONY: demo dashboard workers test test-all test-slow test-installed test-pythons test-release soak lint docs bench instructions dist dist-portable clean
 
 demo: $(VENV)/demo.stamp
 	$(VENV)/bin/python examples/flights.py
@@ -33,7 +33,7 @@ test: $(VENV)/test.stamp
 
 test-all:
 	$(MAKE) --jobs 2 lint docs
-	$(MAKE) test-slow test-pythons
+	$(MAKE) test-installed test-slow test-pythons
 
 test-slow: $(VENV)/test.stamp
 	KIEL_PURE=1 $(VENV)/bin/pytest -n 2 --durations 10 -m "not (slow or kafka or release or soak)" $(COMPILED)
@@ -43,6 +43,11 @@ TOX_OPTIONS := --parallel-no-spinner $(if $(CI),--skip-missing-interpreters=fals
 test-pythons: $(TOOLS)/stamp
 	$(TOOLS)/bin/tox run-parallel --parallel 3 --notest $(TOX_OPTIONS)
 	$(TOOLS)/bin/tox run-parallel --parallel 2 --skip-pkg-install $(TOX_OPTIONS)
+
+# The environments are new for each run, and outside the checkout.
+test-installed: $(TOOLS)/stamp
+	directory=$$(mktemp -d) && trap 'rm -rf "$$directory"' EXIT && \
+	$(TOOLS)/bin/tox run-parallel -m installed --parallel 3 --workdir "$$directory" $(TOX_OPTIONS)
 
 # What CI leaves out, except the soak tests. Run it after a change to the protocol or the packaging.
 test-release: $(VENV)/test.stamp $(TOOLS)/stamp

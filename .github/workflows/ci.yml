@@ -20,7 +20,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        targets: [lint docs, test, test-slow, test-pythons]
+        targets: [lint docs, test, test-installed, test-slow, test-pythons]
     steps:
       - uses: actions/checkout@v4
         with:
