@@ -3,6 +3,8 @@
 import contextlib
 import http.client
 import re
+import subprocess
+import sys
 
 import pytest
 from tornado import ioloop
@@ -139,3 +141,21 @@ def test_gunicorn_gevent_worker_produces_with_tls_and_oauth(tmp_path, logbook, o
             yield in_thread(serve, server)
         assert servers.stored == 3
     logbook.allow_tls_failures()
+
+
+@pytest.mark.parametrize("library", ["gevent", "eventlet"])
+def test_thread_that_is_busy_during_patching_keeps_working(library):
+    require(library)
+    source = """
+from kiel.clients.blocking.threads import Latch, Worker
+
+started, patched, continued = Latch(), Latch(), Latch()
+worker = Worker("worker")
+worker.start()
+worker.submit(lambda: (started.set(), patched.wait(None)))
+worker.submit(continued.set)
+started.wait(None)
+{}patched.set()
+assert continued.wait(30)
+"""
+    subprocess.run([sys.executable, "-c", source.format(PATCHES[library])], check=True)

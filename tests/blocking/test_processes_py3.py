@@ -50,6 +50,19 @@ def test_fork_waits_until_the_producer_thread_holds_no_lock(cluster):
     assert sorted(cluster.values("orders")) == ["child", "parent"]
 
 
+def test_fork_in_a_producer_thread_does_not_wait_for_that_thread(cluster):
+    source = """
+        def fork(future):
+            if os.fork() == 0:
+                os._exit(0)
+            print(os.wait()[1])
+
+        producer.produce("orders", "parent").add_done_callback(fork)
+        producer.close()
+    """
+    assert run_script(cluster.brokers, source) == ("0\n", "")
+
+
 def test_fork_waits_for_a_dns_lookup(cluster):
     """The test's lock represents that of the C library's resolver, which would block all of the child's lookups."""
     source = """

@@ -62,6 +62,8 @@ def _before_fork() -> None:
     paused, late = _forks[threading.get_ident()]
     for owner in sorted(_own_threads(), key=id):
         for thread in owner.threads():
+            if thread.is_current():  # A callback is forking.
+                continue
             # During a DNS outage, there is a blocked thread for each broker.
             seconds = FORK_TIMEOUT_SECONDS / 2 ** len(late)
             (paused if thread.busy.acquire(timeout=seconds) else late).append(thread)

@@ -48,7 +48,8 @@ class DaemonThread:
     """
 
     def __init__(self, name: str) -> None:
-        self.busy = threading.RLock()
+        # Not an RLock: eventlet's patching replaces those with unlocked ones, even while a thread holds them.
+        self.busy = threading.Lock()
         self._name = name
         self._claim = threading.Lock()
         self._ended = Latch()
@@ -66,7 +67,6 @@ class DaemonThread:
             return
         self._thread = threading.current_thread()
         self._ident = self._get_ident()
-        # eventlet's patching replaces existing RLocks, so a with statement could release the wrong one.
         self.busy.acquire()
         try:
             function()
