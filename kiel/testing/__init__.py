@@ -1,5 +1,6 @@
-"""An in-memory Kafka cluster and Schema Registry with pytest fixtures, for testing applications."""
+"""An in-memory Kafka cluster, ZooKeeper and Schema Registry with pytest fixtures, for testing applications."""
 from kiel.testing.embedded import EmbeddedCluster, SeenRequest
 from kiel.testing.registry import EmbeddedRegistry
+from kiel.testing.zookeeper.embedded import EmbeddedZooKeeper
 
-__all__ = ["EmbeddedCluster", "EmbeddedRegistry", "SeenRequest"]
+__all__ = ["EmbeddedCluster", "EmbeddedRegistry", "EmbeddedZooKeeper", "SeenRequest"]

@@ -7,6 +7,7 @@ from typing_extensions import Self
 
 from kiel import Record
 from kiel.testing.registry import EmbeddedRegistry as EmbeddedRegistry
+from kiel.testing.zookeeper.embedded import EmbeddedZooKeeper as EmbeddedZooKeeper
 
 # A request's class, the name of its API, or that one's key.
 _Api = type[Any] | str | int

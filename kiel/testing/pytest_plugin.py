@@ -1,4 +1,4 @@
-"""The fixtures ``kiel_cluster`` and ``kiel_registry``, which pytest finds by itself where kiel is installed."""
+"""The fixtures ``kiel_cluster``, ``kiel_registry`` and ``kiel_zookeeper``. Installing kiel registers them."""
 import pytest
 
 
@@ -64,3 +64,12 @@ def kiel_registry():
 
     with EmbeddedRegistry() as registry:
         yield registry
+
+
+@pytest.fixture
+def kiel_zookeeper():
+    """A new EmbeddedZooKeeper."""
+    from kiel.testing import EmbeddedZooKeeper
+
+    with EmbeddedZooKeeper() as zookeeper:
+        yield zookeeper

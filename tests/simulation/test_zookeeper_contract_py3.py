@@ -1,4 +1,4 @@
-"""The simulated ZooKeeper behaves like kazoo on a real server. Each test runs on both, through kiel's Bridge."""
+"""The simulated and the embedded ZooKeeper behave like a real one. Each test runs on all three, through a Bridge."""
 
 import asyncio
 import contextlib
@@ -88,16 +88,18 @@ class SimulatedRig(Rig):
         self._server.start()
 
 
-class RealRig(Rig):
-    def __init__(self, server):
+class SocketRig(Rig):
+    """Connects the real kazoo client to a loopback port."""
+
+    def __init__(self, port):
         super().__init__()
         self.loop = asyncio.new_event_loop()
         self.patches = contextlib.nullcontext()
-        self._server = server
+        self._port = port
         self._relays = []
 
     def _create(self, session_seconds):
-        relay = Relay(self._server.port)
+        relay = Relay(self._port)
         self._relays.append(relay)
 
         @contextlib.contextmanager
@@ -113,24 +115,52 @@ class RealRig(Rig):
         client.reset = relay.hang_up
         return client
 
-    async def stop_server(self):
-        await self.loop.run_in_executor(None, self._server.kill)
-
-    async def start_server(self):
-        await self.loop.run_in_executor(None, self._server.start)
-
     async def close(self):
         await super().close()
         for relay in self._relays:
             await relay.close()
 
 
-@pytest.fixture(params=["simulated", pytest.param("real", marks=pytest.mark.kafka)])
+class EmbeddedRig(SocketRig):
+    def __init__(self, server):
+        super().__init__(int(server.hosts[0].rpartition(":")[2]))
+        self._server = server
+
+    async def stop_server(self):
+        self._server._call(self._server._listener.state.stop)
+
+    async def start_server(self):
+        self._server._call(self._server._listener.state.start)
+
+
+class RealRig(SocketRig):
+    def __init__(self, server):
+        super().__init__(server.port)
+        self._server = server
+
+    async def stop_server(self):
+        await self.loop.run_in_executor(None, self._server.kill)
+
+    async def start_server(self):
+        await self.loop.run_in_executor(None, self._server.start)
+
+
+@pytest.fixture(
+    params=[
+        "simulated",
+        pytest.param("embedded", marks=pytest.mark.lengthy),
+        pytest.param("real", marks=pytest.mark.kafka),
+    ]
+)
 def rig(request):
-    return SimulatedRig() if request.param == "simulated" else RealRig(request.getfixturevalue("zookeeper"))
+    if request.param == "embedded":
+        return EmbeddedRig(request.getfixturevalue("kiel_zookeeper"))
+    if request.param == "real":
+        return RealRig(request.getfixturevalue("zookeeper"))
+    return SimulatedRig()
 
 
-def on_both(test):
+def on_each_server(test):
     async def run_and_close(rig):
         try:
             await asyncio.wait_for(test(rig), TIMEOUT_SECONDS)
@@ -173,7 +203,7 @@ class Watches:
         return fired
 
 
-@on_both
+@on_each_server
 async def test_znodes_have_data_versions_and_children(rig):
     client = await rig.connect()
     path = rig.root + "/a/b"
@@ -187,7 +217,33 @@ async def test_znodes_have_data_versions_and_children(rig):
     assert await client.call("get_children", rig.root + "/a") == []
 
 
-@on_both
+@on_each_server
+async def test_stats_order_changes_and_count_children(rig):
+    client = await rig.connect()
+    a, b = (f"{rig.root}/{name}" for name in "aé")
+    await client.call("create", b, None)
+    await client.call("create", a)
+    assert (await client.call("get", b))[0] is None
+    changed = await client.call("set", b, b"data")
+    created = await client.call("exists", a)
+    assert changed.czxid < created.czxid == created.mzxid < changed.mzxid
+    assert changed.dataLength == 4
+    await client.call("delete", a)
+    parent = await client.call("exists", rig.root)
+    assert (parent.numChildren, parent.cversion, parent.version) == (1, 3, 0)
+    assert parent.pzxid > changed.mzxid
+    assert await client.call("get_children", rig.root) == ["é"]
+
+
+@on_each_server
+async def test_ephemeral_znode_has_no_children_and_the_root_cannot_be_deleted(rig):
+    client = await rig.connect()
+    await client.call("create", rig.root + "/a", ephemeral=True)
+    assert await error_of(client.call("create", rig.root + "/a/b")) is exceptions.NoChildrenForEphemeralsError
+    assert await error_of(client.call("delete", "/")) is exceptions.BadArgumentsError
+
+
+@on_each_server
 async def test_invalid_requests_fail_and_change_nothing(rig):
     client = await rig.connect()
     path = rig.root + "/a"
@@ -201,7 +257,7 @@ async def test_invalid_requests_fail_and_change_nothing(rig):
     assert (data, stat.version) == (b"first", 0)
 
 
-@on_both
+@on_each_server
 async def test_transaction_is_atomic(rig):
     client = await rig.connect()
     a, b, c = (f"{rig.root}/{name}" for name in "abc")
@@ -214,7 +270,7 @@ async def test_transaction_is_atomic(rig):
     assert await client.call("get_children", rig.root) == ["a"]
 
 
-@on_both
+@on_each_server
 async def test_watches_fire_once_for_their_kind_of_change(rig):
     client = await rig.connect()
     watches = Watches(client, rig.root)
@@ -238,7 +294,7 @@ async def test_watches_fire_once_for_their_kind_of_change(rig):
     assert await watches.settled() == ["children", "get"]
 
 
-@on_both
+@on_each_server
 async def test_stop_removes_ephemeral_znodes_and_fails_later_requests(rig):
     owner = await rig.connect()
     other = await rig.connect()
@@ -253,7 +309,7 @@ async def test_stop_removes_ephemeral_znodes_and_fails_later_requests(rig):
     assert await error_of(owner.call("get", rig.root)) is exceptions.ConnectionClosedError
 
 
-@on_both
+@on_each_server
 async def test_disconnect_fails_pending_requests_and_fires_watches_but_keeps_the_session(rig):
     client = await rig.connect()
     watches = Watches(client, rig.root)
@@ -272,7 +328,7 @@ async def test_disconnect_fails_pending_requests_and_fires_watches_but_keeps_the
     assert await watches.settled() == []
 
 
-@on_both
+@on_each_server
 async def test_isolated_client_is_suspended_and_learns_of_expiry_only_when_it_reconnects(rig):
     other = await rig.connect()
     owner = await rig.connect(SHORT_SECONDS)
@@ -293,7 +349,7 @@ async def test_isolated_client_is_suspended_and_learns_of_expiry_only_when_it_re
     assert await owner.call("exists", path) is None
 
 
-@on_both
+@on_each_server
 async def test_session_survives_a_server_outage_that_exceeds_its_timeout(rig):
     client = await rig.connect(2 * SHORT_SECONDS)
     path = rig.root + "/a"

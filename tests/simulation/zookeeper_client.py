@@ -16,10 +16,10 @@ from kazoo.handlers.threading import SequentialThreadingHandler
 from kazoo.protocol import serialization as requests
 from kazoo.protocol.states import KeeperState, WatchedEvent
 
+from kiel.testing.zookeeper.state import CHILDREN, DATA, TRIGGERED, watch_kind
 from kiel.zookeeper import bridge
 from tests.simulation.faults.scope import overridden
 from tests.simulation.virtual_loop import current_process
-from tests.simulation.zookeeper_server import CHILDREN, DATA, TRIGGERED, watch_kind
 
 # kazoo drops a connection on which it has received nothing for the first part of the session timeout.
 READ_TIMEOUT = 2 / 3
@@ -54,6 +54,7 @@ class Connection:
     """A TCP connection between a client and the server. Each side ignores what arrives after it has closed its end."""
 
     def __init__(self, client, server):
+        self.process = client.process
         self._client = client
         self._server = server
         self._session = None
@@ -80,7 +81,7 @@ class Connection:
 
     def _accept(self, session_id, timeout):
         if self._server.is_up:
-            self._session = self._server.connect(self, session_id, timeout, self._client.process)
+            self._session = self._server.connect(self, session_id, timeout)
             self._reply(self._client.on_connected, self._session and self._session.id)
         else:
             self.hang_up()

@@ -1,0 +1,1 @@
+"""An in-memory ZooKeeper server for testing GroupedConsumer and PartitionAllocator."""

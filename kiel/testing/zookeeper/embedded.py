@@ -1,0 +1,90 @@
+"""EmbeddedZooKeeper: runs the in-memory ZooKeeper server in a thread of this process."""
+
+import os
+
+from kiel import settings
+from kiel.exc import ConfigurationError, UsageError
+from kiel.testing.cluster_loop import LoopThread
+from kiel.testing.zookeeper.server import ZooKeeperListener
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable  # noqa: F401
+
+
+class EmbeddedZooKeeper(object):
+    """An in-memory ZooKeeper server for tests, on a free port of 127.0.0.1.
+
+    ``hosts`` is a list with its "host:port" address. Pass it as ``zk_hosts``, in this process or in another.
+
+    Use it as a context manager or call ``close()``. Otherwise it runs until the interpreter exits.
+    """
+
+    def __init__(self):
+        # type: () -> None
+        self._pid = os.getpid()
+        self._is_closed = False
+        self._thread = LoopThread()
+        try:
+            self._listener = self._call(ZooKeeperListener)  # type: ZooKeeperListener
+        except BaseException:
+            self._thread.stop()
+            raise
+        self.hosts = [self._listener.address]
+
+    def __enter__(self):
+        # type: () -> EmbeddedZooKeeper
+        return self
+
+    def __exit__(self, *exception):
+        # type: (*object) -> None
+        self.close()
+
+    def __repr__(self):
+        # type: () -> str
+        return "<EmbeddedZooKeeper %s%s>" % (self._listener.address, " (closed)" if self._is_closed else "")
+
+    def close(self):
+        # type: () -> None
+        """Disconnect all clients, and stop the server and its thread. Safe to call twice."""
+        # A forked child has no thread that could run this.
+        if self._is_closed or self._pid != os.getpid():
+            return
+        try:
+            self._call(self._listener.close)
+        finally:
+            self._is_closed = True
+            self._thread.stop()
+
+    def expire_session(self, member):
+        # type: (str) -> None
+        """Expire a member's session immediately. The member loses its partitions, and rejoins with a new session.
+
+        :param member: the ``name`` of a GroupedConsumer, or the member name given to a PartitionAllocator. If several
+            groups have a member of that name, all of those sessions expire
+        :raises ConfigurationError: no group has such a member
+        :raises UsageError: called after ``close()`` or in a forked child
+        """
+        self._call(self._expire_session, settings.text("member", member))
+
+    def _expire_session(self, member):
+        # type: (str) -> None
+        state = self._listener.state
+        sessions = [
+            session
+            for session in state.sessions.values()
+            if any(path.endswith("/members/" + member) for path in state.ephemeral_paths(session))
+        ]
+        if not sessions:
+            raise ConfigurationError(
+                "No ZooKeeper group has a member named %r. Pass consumer.name, after connect() has finished." % member
+            )
+        for session in sessions:
+            state.expire(session)
+
+    def _call(self, function, *args):
+        # type: (Callable[..., Any], *Any) -> Any
+        if self._is_closed:
+            raise UsageError("this EmbeddedZooKeeper is closed")
+        if self._pid != os.getpid():
+            raise UsageError("a forked child can only connect to an EmbeddedZooKeeper; call its methods in the parent")
+        return self._thread.submit(function, *args).result()
