@@ -2,6 +2,8 @@
 import collections
 import itertools
 
+from six.moves import reprlib
+
 from kiel import awaitable_results, callback_errors
 from kiel.exc import AllocationError
 
@@ -46,7 +48,7 @@ def share_out(allocator_fn, members, tps):
         yield None
         wanted.sort()
         given = None
-        for given in _call(allocator_fn, list(interested), wanted):
+        for given in _call(allocator_fn, interested, wanted):
             yield None
         wanted = {tps[partition] for partition in wanted}
         yield None
@@ -74,19 +76,29 @@ def _by_members(members, tps):
 def _call(allocator_fn, members, partitions):
     """Steps to [(member, (topic, number))] as the function gives them."""
     try:
-        given = awaitable_results.refuse_awaitable("allocator_fn", allocator_fn(members, partitions))
-        yield None
-        yield [
+        # The function gets copies, which it may change or keep.
+        result = awaitable_results.refuse_awaitable("allocator_fn", allocator_fn(list(members), list(partitions)))
+    except callback_errors.ANY as error:
+        text = "allocator %s failed: %r (members %r, partitions %s)"
+        raise AllocationError(text % (_name(allocator_fn), error, list(members), ", ".join(partitions[:MOST_NAMED])))
+    yield None
+    try:
+        given = [
             (member, (topic, int(number)))
-            for member, topics in given.items()
+            for member, topics in result.items()
             for topic, numbers in topics.items()
             for number in numbers
         ]
     except callback_errors.ANY as error:
-        named = ", ".join(partitions[:MOST_NAMED])
-        raise AllocationError(
-            "allocator %s failed: %r (members %r, partitions %s)" % (_name(allocator_fn), error, members, named)
-        )
+        text = "allocator %s failed: it returned %s (%r); %s"
+        shape = _expected_shape(members[0], split(partitions[0]))
+        raise AllocationError(text % (_name(allocator_fn), reprlib.repr(result), error, shape))
+    yield given
+
+
+def _expected_shape(member, tp):
+    example = '{"%s": {"%s": [%d]}}' % ((member,) + tp)
+    return "it must return {member: {topic: [partition numbers]}} with each partition once, such as " + example
 
 
 def _check(allocator_fn, members, wanted, given):
@@ -104,7 +116,8 @@ def _check(allocator_fn, members, wanted, given):
         seen.add(tp)
     faults += [(tp, "unassigned") for tp in wanted - seen]
     named = ", ".join("%s[%d] (%s)" % (tp + (what,)) for tp, what in sorted(faults, key=repr)[:MOST_NAMED])
-    raise AllocationError("allocator %s returned an invalid assignment: %s" % (_name(allocator_fn), named))
+    shape = _expected_shape(min(members), min(wanted))
+    raise AllocationError("allocator %s returned an invalid assignment: %s; %s" % (_name(allocator_fn), named, shape))
 
 
 def _name(function):
