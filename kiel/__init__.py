@@ -27,8 +27,8 @@ if six.PY2:
         ShareRecord,
         Table,
         current_attempt,
-        run_until_stopped,
     )
+    from kiel.shutdown.python2 import run_until_stopped  # noqa: F401
     from kiel.zookeeper import PartitionAllocator, naive_allocator, steady_allocator  # noqa: F401
 
 __all__ = ["Acl", "Admin", "GroupedConsumer", "ManagedConsumer", "Message", "PartitionAllocator", "ProcessingEvent"]

@@ -26,8 +26,13 @@ def _note_fork():
 
 def original_parent_id():
     # type: () -> int
-    """Return the id of the process that forked this one, even if it has exited since (Python 3.7 and later)."""
-    return _process_ids[1]
+    """Return the id of the process that forked this one, even if it has exited since."""
+    if _process_ids[0] == os.getpid():
+        return _process_ids[1]
+    # Python 2.7 reports no forks. The process that imported kiel may be a grandparent, as in a daemon, so it stands in
+    # for the parent only once init has adopted this process.
+    parent_id = os.getppid()
+    return _process_ids[0] if parent_id == 1 else parent_id
 
 
 def _cached_process_id():

@@ -1,20 +1,24 @@
-"""Signal handlers that run on an asyncio event loop, also where the loop has no ``add_signal_handler``."""
+"""Signal handlers that run on an event loop: an asyncio loop, or on Python 2.7 an IOLoop."""
 
 from __future__ import absolute_import
 
 import signal
 
-if False:  # Python 2.7 has no typing module.
-    import asyncio  # noqa: F401
-    from typing import Callable  # noqa: F401
+import six
 
-# Windows delivers no SIGTERM from another process. Its service managers send Ctrl-C or Ctrl-Break (SIGBREAK).
-STOP_SIGNALS = tuple(getattr(signal, name) for name in ("SIGINT", "SIGTERM", "SIGBREAK") if hasattr(signal, name))
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable  # noqa: F401
+
+# {number: name}. Windows delivers no SIGTERM from another process; its service managers send Ctrl-C or Ctrl-Break.
+STOP_SIGNALS = {getattr(signal, name): name for name in ("SIGINT", "SIGTERM", "SIGBREAK") if hasattr(signal, name)}
 
 
 def add_handler(loop, number, callback):
-    # type: (asyncio.AbstractEventLoop, signal.Signals, Callable[[signal.Signals], None]) -> None
+    # type: (Any, signal.Signals, Callable[[signal.Signals], None]) -> None
     """Call ``callback(number)`` on the event loop when the signal arrives."""
+    if six.PY2:
+        signal.signal(number, lambda *_: loop.add_callback_from_signal(callback, number))
+        return
     try:
         loop.add_signal_handler(number, callback, number)
     except NotImplementedError:
@@ -22,9 +26,13 @@ def add_handler(loop, number, callback):
 
 
 def remove_handler(loop, number):
-    # type: (asyncio.AbstractEventLoop, signal.Signals) -> None
+    # type: (Any, signal.Signals) -> None
     """Restore Python's default reaction to the signal."""
+    default = signal.default_int_handler if number == signal.SIGINT else signal.SIG_DFL
+    if six.PY2:
+        signal.signal(number, default)
+        return
     try:
         loop.remove_signal_handler(number)
     except NotImplementedError:
-        signal.signal(number, signal.default_int_handler if number == signal.SIGINT else signal.SIG_DFL)
+        signal.signal(number, default)

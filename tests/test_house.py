@@ -22,7 +22,7 @@ if six.PY3:
     PURE += tuple(os.path.join("processing", name + ".py") for name in names)
     PURE += os.path.join("share", "lock_tracker.py"), os.path.join("share", "session.py")
 # From top to bottom: what is imported stands further down, or in the same room.
-FLOORS = ["cli", "web", "schemas", "properties", "clients", "processing", "share"]
+FLOORS = ["cli", "web", "shutdown", "schemas", "properties", "clients", "processing", "share"]
 FLOORS += ["coordination", "consuming", "producing", "cluster"]
 FLOORS += ["connection", "groups", "zookeeper", "protocol", "sasl", "certificates"]
 FLOORS += ["compression", "metrics", "the ground"]

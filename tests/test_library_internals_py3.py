@@ -18,8 +18,8 @@ from kiel import loop_affinity, tracing
 from kiel.clients import exit_hooks
 from kiel.clients.share import processing
 from kiel.log_once import LogOnce
+from kiel.shutdown.active_requests import ActiveRequests
 from kiel.web import TopicStream, TopicStreamHandler
-from kiel.web.active_requests import ActiveRequests
 from tests.support.schemas import async_test
 from tests.support.waiting import until
 

@@ -19,10 +19,6 @@ class Message(_Python3):
     """See kiel.processing.output_records."""
 
 
-class run_until_stopped(_Python3):  # noqa: N801
-    """See kiel.web.shutdown."""
-
-
 class ProcessingEvent(_Python3):
     """See kiel.processing.events."""
 

@@ -1,10 +1,11 @@
 """Kafka integration for Tornado web applications (Python 3.8 or later)."""
 
+from kiel.shutdown import RecordsLostError
 from kiel.web.backpressure import ProducingMixin
 from kiel.web.health import HealthHandler, check_health
 from kiel.web.otel_metrics import instrument
 from kiel.web.prometheus import MetricsHandler, prometheus_text
-from kiel.web.shutdown import RecordsLostError, run_until_stopped
+from kiel.web.shutdown import run_until_stopped
 from kiel.web.stream.handler import TopicStreamHandler
 from kiel.web.stream.topic_stream import TopicStream
 

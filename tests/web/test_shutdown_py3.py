@@ -17,8 +17,9 @@ from tornado.testing import bind_unused_port
 
 import kiel
 from kiel import clock
+from kiel.shutdown import graceful_shutdown
+from kiel.shutdown.active_requests import ActiveRequests
 from kiel.web import HealthHandler, RecordsLostError, shutdown
-from kiel.web.active_requests import ActiveRequests
 from tests.support import commands
 from tests.support.kafka import free_ports
 from tests.support.processing_helpers import member, total_committed, until
@@ -227,7 +228,7 @@ def test_task_cancelled_during_shutdown_is_not_an_error(brokers):
 
 def test_consuming_task_finishes_delivered_records(kiel_cluster, brokers, monkeypatch):
     for name in "ACKNOWLEDGE_WAIT_SECONDS", "TASK_GRACE_SECONDS":
-        monkeypatch.setattr(shutdown, name, 1000)
+        monkeypatch.setattr(graceful_shutdown, name, 1000)
     kiel_cluster.create_topic("bills")
     billed = []
 
@@ -256,9 +257,9 @@ def test_consuming_task_finishes_delivered_records(kiel_cluster, brokers, monkey
 
 @pytest.mark.parametrize("acknowledges", [False, True])
 def test_shutdown_waits_for_record_acknowledgement_or_timeout(brokers, caplog, monkeypatch, acknowledges):
-    monkeypatch.setattr(shutdown, "ACKNOWLEDGE_WAIT_SECONDS", 1000 if acknowledges else 0.1)
+    monkeypatch.setattr(graceful_shutdown, "ACKNOWLEDGE_WAIT_SECONDS", 1000 if acknowledges else 0.1)
     for name in "LOG_AFTER_SECONDS", "TASK_GRACE_SECONDS":
-        monkeypatch.setattr(shutdown, name, 0.01)
+        monkeypatch.setattr(graceful_shutdown, name, 0.01)
 
     async def scenario():
         await send(brokers, 1)
@@ -281,8 +282,8 @@ def test_shutdown_waits_for_record_acknowledgement_or_timeout(brokers, caplog, m
 
 
 def test_failed_task_does_not_delay_shutdown(brokers, monkeypatch):
-    monkeypatch.setattr(shutdown, "ACKNOWLEDGE_WAIT_SECONDS", 1000)
-    monkeypatch.setattr(shutdown, "TASK_GRACE_SECONDS", 0.05)
+    monkeypatch.setattr(graceful_shutdown, "ACKNOWLEDGE_WAIT_SECONDS", 1000)
+    monkeypatch.setattr(graceful_shutdown, "TASK_GRACE_SECONDS", 0.05)
 
     async def fail(consumer):
         async for _ in consumer.records("orders"):
@@ -445,7 +446,7 @@ def test_records_that_expire_before_close_count_as_lost(logbook):
 
 def test_stuck_consumer_leaves_time_for_producer_to_flush(monkeypatch):
     # The consumer gets only 60 ms. The rest of the timeout is long enough for the producer on any machine.
-    monkeypatch.setattr(shutdown, "PRODUCERS_FRACTION", 0.999)
+    monkeypatch.setattr(graceful_shutdown, "PRODUCERS_FRACTION", 0.999)
 
     async def scenario():
         class Stuck(kiel.SingleConsumer):
@@ -501,7 +502,7 @@ def test_without_tornado_internals_shutdown_waits_until_deadline(missing):
         deadline = clock.now() + 0.4
         await requests.done(deadline)
         assert clock.now() >= deadline - 0.01
-        await requests.close(deadline + 60)
+        await asyncio.gather(*requests.close())
         close.assert_awaited_once()
 
     asyncio.run(scenario())

@@ -1,0 +1,260 @@
+"""The steps of a graceful shutdown: finish accepted work, and leave unprocessed records to other group members."""
+
+import functools
+import sys
+
+from tornado import gen
+from tornado.concurrent import Future
+from tornado.httpserver import HTTPServer
+
+from kiel import clock, escaping, futures, settings
+from kiel.clients import internal_api
+from kiel.clients.client import Client
+from kiel.clients.consumer import BaseConsumer
+from kiel.clients.group import GroupConsumer
+from kiel.clients.producer import Producer
+from kiel.exc import ClosedError, ConfigurationError, KielError
+from kiel.shutdown.active_requests import ActiveRequests
+
+if sys.version_info >= (3,):
+    import asyncio
+
+    from kiel.clients.share import ShareConsumer
+    from kiel.clients.table import Table
+else:
+    from kiel.clients.python3 import ShareConsumer, Table
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Awaitable, Dict, Generator, List, Tuple, Type, Union  # noqa: F401
+
+# Applications configure this logger by the name of run_until_stopped()'s module.
+log = escaping.logger("kiel.web.shutdown")
+
+# Supervisors commonly kill a process 30 s after SIGTERM.
+TIMEOUT_MS = 25000
+
+# The fraction of the timeout available to HTTP requests; clients need the rest.
+REQUESTS_FRACTION = 0.4
+
+# The last part of the timeout is reserved for producers: consumed records can be redelivered, unsent ones cannot.
+PRODUCERS_FRACTION = 0.2
+
+# How long a client may take to report that its own timeout has expired.
+OVERRUN_SECONDS = 1.0
+
+# How long to wait for delivered records to be acknowledged. A task may still be processing them, or may have finished
+# and consume again much later. With a short timeout, the fraction leaves consumers time to commit.
+ACKNOWLEDGE_WAIT_SECONDS = 3.0
+ACKNOWLEDGE_FRACTION = 0.8
+POLL_SECONDS = 0.02
+# A longer wait for acknowledgements is logged.
+LOG_AFTER_SECONDS = 0.5
+
+# Grace period for application tasks after one fails, and after consumers close. Some never finish.
+TASK_GRACE_SECONDS = 1.0
+
+
+class RecordsLostError(KielError):
+    """Kafka did not acknowledge all accepted records during shutdown. ``count`` is the number that may be lost."""
+
+    def __init__(self, count):
+        # type: (int) -> None
+        text = "%d records were not acknowledged during shutdown and may be lost; see the log for the cause"
+        super(RecordsLostError, self).__init__(text % count)
+        self.count = count
+
+
+class GracefulShutdown(object):
+    """The steps of a shutdown. Each has a deadline, and neither its failure nor its overrun prevents the next.
+
+    It takes the arguments of ``run_until_stopped``. Parts of `stream_types` close together with the server.
+    ``tasks`` lists the application's Futures, and those of its coroutines, which start here.
+    """
+
+    def __init__(self, server, parts, stream_types, timeout_ms=TIMEOUT_MS, delay_ms=0):
+        # type: (Any, Tuple[Any, ...], Tuple[Type[Any], ...], float, float) -> None
+        if server is not None and not isinstance(server, HTTPServer):
+            parts = (server,) + parts
+            server = None
+        settings.number("timeout_ms", timeout_ms, 1)
+        if settings.number("delay_ms", delay_ms) >= timeout_ms:
+            raise ConfigurationError("delay_ms must be less than timeout_ms (%d), which includes it" % timeout_ms)
+        clients = [each for each in parts if isinstance(each, (Client, Table))]  # type: List[Union[Client, Table[Any, Any]]]
+        self._streams = [each for each in parts if isinstance(each, stream_types)]
+        self.tasks = [gen.convert_yielded(each) for each in parts if _is_task(each)]
+        if len(clients) + len(self._streams) + len(self.tasks) < len(parts):
+            text = "run_until_stopped() accepts a server, kiel clients, TopicStreams and Futures; got %s"
+            raise ConfigurationError(text % ", ".join(type(each).__name__ for each in parts))
+        self._server = server
+        self._requests = ActiveRequests(server) if server is not None else None
+        self._consumers = [each for each in clients if isinstance(each, (BaseConsumer, ShareConsumer))]
+        self._others = [each for each in clients if each not in self._consumers]
+        self._producers = [each for each in clients if isinstance(each, Producer)]
+        self._delay = delay_ms / 1000.0
+        self._timeout = timeout_ms / 1000.0
+        self._closing = {}  # type: Dict[Future[None], str]  # {task: the class name of what it closes}
+        self._errors = []  # type: List[BaseException]
+        self._finished_before = []  # type: List[Future[Any]]  # the tasks that had finished when the shutdown began
+
+    @gen.coroutine
+    def run(self, reason):
+        # type: (str) -> Generator[Any, Any, None]
+        """Shut down. Call `raise_error` afterwards."""
+        log.info("%s; shutting down with %d requests in flight", reason, len(self._requests or ()))
+        # An aborted transaction loses nothing: its commit was never confirmed to the application.
+        producers = [each for each in self._producers if each.transactional_id is None]
+        began = clock.now()
+        failed_before = sum(internal_api.failed_records(each) for each in producers)
+        self._finished_before = [each for each in self.tasks if each.done()]
+        yield self._run_steps(began + self._timeout, self._timeout - self._delay)
+        lost = sum(internal_api.failed_records(each) + each.unsent_count for each in producers) - failed_before
+        if lost:
+            self._errors.insert(0, RecordsLostError(lost))
+            log.error("%s", self._errors[0])
+        log.info("shutdown finished after %.1f s", clock.now() - began)
+
+    def raise_error(self):
+        # type: () -> None
+        """Raise the error that must fail the process: that of a failed task, or else one from the shutdown."""
+        first = self._finished_before
+        ended = first + [each for each in self.tasks if each.done() and each not in first]
+        failed = [each for each in ended if not each.cancelled() and each.exception() is not None]
+        # ClosedError and cancellation usually result from another failure, whose error is more useful.
+        own = [each for each in failed if not isinstance(each.exception(), ClosedError)]
+        for each in own[1:]:
+            exc_info = futures.exc_info(each.exception())
+            log.error("another task passed to run_until_stopped() also failed", exc_info=exc_info)
+        for each in own[:1] or first:
+            each.result()
+        if self._errors:
+            raise self._errors[0]
+
+    @gen.coroutine
+    def _run_steps(self, end, seconds):
+        # type: (float, float) -> Generator[Any, Any, None]
+        if self._server is not None:
+            # Close each keep-alive connection, such as a proxy's, after its next response.
+            self._server.conn_params.no_keep_alive = True
+        if self._delay:
+            log.info("failing readiness, and serving requests for %.1f s more", self._delay)
+            yield gen.sleep(self._delay)
+        yield self._stop_serving(end - seconds * (1 - REQUESTS_FRACTION))
+        yield self._close_consumers(end - seconds * PRODUCERS_FRACTION if self._producers else end)
+        for each in self._others:
+            self._start_closing(each, each.close(timeout_ms=_seconds_until(end) * 1000))
+        yield _wait(list(self._closing), end + OVERRUN_SECONDS)
+        for task, name in self._closing.items():
+            if not task.done():
+                log.warning("%s: did not close within timeout_ms", name)
+        if self._requests is not None:
+            yield _wait(self._requests.close(), end)
+
+    @gen.coroutine
+    def _stop_serving(self, end):
+        # type: (float) -> Generator[Any, Any, None]
+        if self._server is not None:
+            self._server.stop()
+        yield _wait([self._start_closing(each, each.close()) for each in self._streams], end)
+        if self._requests is not None:
+            yield self._requests.done(end)
+        if self._requests:
+            text = "shutdown timed out waiting for %d requests; raise timeout_ms to wait longer"
+            log.warning(text, len(self._requests))
+
+    @gen.coroutine
+    def _close_consumers(self, end):
+        # type: (float) -> Generator[Any, Any, None]
+        yield _wait([self._start_closing(each, self._close_consumer(each, end)) for each in self._consumers], end)
+        if self._consumers:
+            # A consuming task may still have something to produce, such as an aggregate.
+            yield _wait(self.tasks, min(end, clock.now() + TASK_GRACE_SECONDS))
+
+    @gen.coroutine
+    def _close_consumer(self, consumer, end):
+        # type: (Union[BaseConsumer, ShareConsumer], float) -> Generator[Any, Any, None]
+        # close() itself waits for process() handlers. Without a consumer group nothing is committed, and records may
+        # stay unacknowledged forever, for example after a one-off lookup.
+        if (
+            isinstance(consumer, (GroupConsumer, ShareConsumer))
+            and not internal_api.is_processing(consumer)
+            and internal_api.is_on_loop(consumer)
+        ):
+            # A task that has already finished will never acknowledge its records.
+            seconds = TASK_GRACE_SECONDS if self._finished_before else ACKNOWLEDGE_WAIT_SECONDS
+            ack_end = clock.now() + min(seconds, _seconds_until(end) * ACKNOWLEDGE_FRACTION)
+            yield _finish_records(consumer, self.tasks, ack_end)
+        yield consumer.close(timeout_ms=_seconds_until(end) * 1000)
+
+    def _start_closing(self, client, closing):
+        # type: (object, Awaitable[None]) -> Future[None]
+        task = gen.convert_yielded(closing)
+        task.add_done_callback(functools.partial(self._report, client))
+        self._closing[task] = type(client).__name__
+        return task
+
+    def _report(self, client, task):
+        # type: (object, Future[None]) -> None
+        if task.cancelled():  # asyncio.run() is ending
+            return
+        name = type(client).__name__
+        error = task.exception()
+        if error is None:
+            log.info("%s: closed", name)
+            return
+        log.warning("%s: closed with an error: %s", name, error)
+        # After a consumer's failed commit, records are only redelivered. A subclass's wind_down() may raise anything.
+        if isinstance(client, Producer) or not isinstance(error, KielError):
+            self._errors.append(error)
+
+
+def _is_task(part):
+    # type: (object) -> bool
+    if sys.version_info >= (3,):
+        return asyncio.isfuture(part) or asyncio.iscoroutine(part)
+    return isinstance(part, Future)
+
+
+def _seconds_until(end):
+    # type: (float) -> float
+    return max(0.0, end - clock.now())
+
+
+@gen.coroutine
+def _wait(tasks, end):
+    # type: (List[Future[Any]], float) -> Generator[Any, Any, None]
+    """Wait until all tasks have finished, or until `end`."""
+    finished = futures.Bell()
+    waiting = finished.wait(_seconds_until(end))
+    futures.ended(tasks).add_done_callback(lambda _: finished.ring())
+    yield waiting
+
+
+def _pause_delivery(consumer):
+    # type: (Union[BaseConsumer, ShareConsumer]) -> List[str]
+    """Return the topics that have unacknowledged records."""
+    if isinstance(consumer, ShareConsumer):
+        delivery = internal_api.share_delivery(consumer)
+        delivery.is_paused = True
+        return sorted({each.acquisition.tp.topic for each in delivery.batch})
+    assignment = internal_api.assignment(consumer)
+    for topic, partitions in assignment.partitions().items():
+        if not set(partitions).issubset(consumer.paused(topic)):
+            consumer.pause(topic)
+    return [each for each in assignment.unacked if assignment.has_unacked(each)]
+
+
+@gen.coroutine
+def _finish_records(consumer, parts, end):
+    # type: (Union[BaseConsumer, ShareConsumer], List[Future[Any]], float) -> Generator[Any, Any, None]
+    """Pause delivery and wait until delivered records are acknowledged, usually by the next consume()."""
+    polls = 0
+    log_at = clock.now() + LOG_AFTER_SECONDS
+    # Poll twice: a call that found records before the first poll has delivered them by the second.
+    while polls < 2 and clock.now() < end and not consumer.closing and not all(each.done() for each in parts):
+        topics = ", ".join(_pause_delivery(consumer))
+        polls = 0 if topics else polls + 1
+        if topics and clock.now() > log_at:
+            text = "%s: waiting %.1f s more for unacknowledged records of %s; call acknowledge() after handling them"
+            log.info(text, type(consumer).__name__, end - clock.now(), topics)
+            log_at = float("inf")
+        yield gen.sleep(POLL_SECONDS)
