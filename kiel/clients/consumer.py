@@ -16,13 +16,14 @@ from kiel.clients.record_serialization import from_json
 from kiel.clients.serde_arguments import DESERIALIZER, check_deserializer
 from kiel.consuming import subclass_overrides
 from kiel.consuming.assignment import Assignment
-from kiel.consuming.consume_call import ConsumeCall
+from kiel.consuming.consume_call import ConsumeCall, StartUp
 from kiel.consuming.delivery import Delivery, as_records, as_values
 from kiel.consuming.deserializer_holds import marks_default_on_error
-from kiel.consuming.handover import Handover
+from kiel.consuming.handover import BatchFuture
 from kiel.consuming.iterator import RecordCall, RecordIterator
 from kiel.consuming.record_deserializer import RecordDeserializer
 from kiel.consuming.standalone_assignment import MIN_METADATA_WAIT_MS, StandaloneAssignment
+from kiel.consuming.timed_call import TimedCall
 from kiel.coordination import arguments
 from kiel.exc import DeadlineError, UsageError
 from kiel.protocol.list_offsets import LATEST
@@ -43,6 +44,12 @@ def check_on_error(name, value):
     return value if callable(value) else settings.one_of(name, value, ("skip", "raise"))
 
 
+class _OptionalInteger(Integer):
+    @staticmethod
+    def _validate(name, value, least=0, most=None):
+        return None if value is None else settings.whole(name, value, least, most)
+
+
 SETTINGS = (
     Setting(
         "deserializer", DESERIALIZER, "A function, a :doc:`format <schemas>` or one per topic; None means JSON",
@@ -55,6 +62,7 @@ SETTINGS = (
         "max_bytes", Integer(1, 2 ** 31 - 1), "Fetch size per partition",
         ["max.partition.fetch.bytes", "fetch.message.max.bytes"],
     ),
+    Setting("max_poll_records", _OptionalInteger(1), "Default ``max_records`` of a call", ["max.poll.records"]),
     Setting("prefetch_bytes", None, "Prefetch buffer size", also=["queued.max.messages.kbytes"]),
     Setting("on_error", Kind(check_on_error), ":ref:`deserialization-errors`"),
     Setting(
@@ -109,6 +117,8 @@ class BaseConsumer(OffsetLookup):
         brokers set ``replica.selector.class`` (KIP-392, Kafka 2.4).
     :param key_deserializer: like `deserializer`, for keys, which are otherwise bytes. Both accept the formats of
         :doc:`kiel.schemas </schemas>`.
+    :param max_poll_records: the default `max_records` of ``consume`` and ``consume_records``. With None, only
+        `max_bytes` limits a batch.
     """
 
     __class_getitem__ = classmethod(generic_classes.subscript)
@@ -131,6 +141,7 @@ class BaseConsumer(OffsetLookup):
         max_decompressed_bytes=MAX_DECOMPRESSED_BYTES,
         rack=None,
         key_deserializer=None,
+        max_poll_records=None,
         **client_options
     ):
         super(BaseConsumer, self).__init__(brokers, **client_options)
@@ -269,7 +280,7 @@ class BaseConsumer(OffsetLookup):
 
     # -- delivering
 
-    def consume(self, topic, start=None, max_records=None):
+    def consume(self, topic, start=None, max_records=None, timeout_ms=None):
         """Return a Future of the topic's next batch: a list of deserialized values, ordered within each partition.
 
         The call acknowledges the topic's previous batch. The list is empty if no record arrives within
@@ -280,7 +291,10 @@ class BaseConsumer(OffsetLookup):
         delivers its records.
 
         :param start: where a SingleConsumer starts. It applies only to the first call for the topic.
-        :param max_records: the maximum number of records. A batch is also limited to about `max_bytes`.
+        :param max_records: the maximum number of records, by default `max_poll_records`. A batch is also limited to
+            about `max_bytes`.
+        :param timeout_ms: how long to wait for records, including start-up, instead of `max_wait_time`. With 0, the
+            call returns the records that are already fetched. A timeout loses no records.
         :raises UsageError: the consumer is not connected, or another call for the topic is in progress
         :raises ClosedError: the consumer is closed
         :raises UnknownTopicError: the topic does not exist or was deleted. It is raised once; later calls wait for
@@ -292,11 +306,11 @@ class BaseConsumer(OffsetLookup):
         :raises NoOffsetsError: there is no valid offset, with ``auto_offset_reset="none"``
         :raises BrokerError: the broker rejected a request, for example with AuthorizationError
         """
-        return self._start_call(topic, start, max_records, as_values, None, Handover())
+        return self._start_call(topic, start, max_records, as_values, None, BatchFuture(), None, timeout_ms)
 
-    def consume_records(self, topic, start=None, max_records=None):
+    def consume_records(self, topic, start=None, max_records=None, timeout_ms=None):
         """Like ``consume``, but return :class:`~kiel.Record` objects with keys, headers and offsets."""
-        return self._start_call(topic, start, max_records, as_records, None, Handover())
+        return self._start_call(topic, start, max_records, as_records, None, BatchFuture(), None, timeout_ms)
 
     def records(self, topic, start=None):
         """Return an asynchronous iterator over the topic's Records (Python 3). It ends when the consumer closes.
@@ -308,27 +322,30 @@ class BaseConsumer(OffsetLookup):
 
     def _consume_until(self, topic, until, max_records=None, form=as_records):
         """Like ``consume_records``, for a call that a StopCondition bounds or ends."""
-        return self._start_call(topic, None, max_records, form, None, Handover(), until)
+        return self._start_call(topic, None, max_records, form, None, BatchFuture(), until)
 
-    def _start_call(self, topic, start, max_records, form, iterator, future, until=None):
+    def _start_call(self, topic, start, max_records, form, iterator, future, until=None, timeout_ms=None):
         self.check_usable()
         self._source.check_call(topic, start)
+        if timeout_ms is not None:
+            settings.number("timeout_ms", timeout_ms)
+        if max_records is None:
+            max_records = self.max_poll_records
         if max_records is not None and iterator is None:
             settings.whole("max_records", max_records, 1)
-        return self._take(topic, start, max_records, form, iterator, future, until)
+        return self._take(topic, start, max_records, form, iterator, future, until, timeout_ms)
 
-    def _take(self, topic, start, max_records, form, iterator, future, until=None):
+    def _take(self, topic, start, max_records, form, iterator, future, until=None, timeout_ms=None):
         """Start the ConsumeCall that resolves `future`, and return that."""
         if topic in self._assignment.calls:
             call = "consume_records() without a topic" if topic is None else "consume() of %s" % topic
             raise UsageError("a %s is already in progress; await or cancel it first" % call)
         is_pending = self._first_connection.is_pending
+        start_up = self._assignment.timed_out.pop(topic, None) or StartUp()
         if is_pending and self._overrides.has("check_topic"):
             # The override needs a connected consumer, so the call runs it later.
-            lookup = futures.resolved(None)
-        else:
-            lookup = self._source.look_up_before_check(topic)
-        check = self._overrides.check_topic(topic) if topic is not None and lookup is None else None
+            start_up.lookup = futures.resolved(None)
+        start_up.begin_check(self._source, topic)
         current = self._deserializers
         if current.deserializer is not self.deserializer or current.key_deserializer is not self.key_deserializer:
             # The application may have assigned either attribute.
@@ -339,13 +356,16 @@ class BaseConsumer(OffsetLookup):
             self._deserializers if self._assignment.processor is None else _RAW, self.on_error, form, max_records,
             self.max_bytes, self.skipped, self._slice_clock, self._fetcher, iterator.read_ahead if iterator else 0,
         )  # fmt: skip
-        if iterator is None:
+        if timeout_ms is not None:
+            call = TimedCall(self, self._source, topic, delivery, timeout_ms)
+        elif iterator is None:
             call = ConsumeCall(self, self._source, topic, delivery)
         else:
             call = RecordCall(self, self._source, topic, delivery, iterator)
         if is_pending:
-            call.connection = self._first_connection.wait(self.max_wait_time / 1000.0)
-        call.start(future, start, lookup, check, until)
+            wait_ms = self.max_wait_time if timeout_ms is None else timeout_ms
+            call.connection = self._first_connection.wait(wait_ms / 1000.0)
+        call.start(future, start, start_up, until)
         return future
 
     # -- acknowledging

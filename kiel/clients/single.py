@@ -137,9 +137,9 @@ class SingleConsumer(Subscriber, BaseConsumer):
             raise UsageError("a consumer with partitions= cannot subscribe; pass the topic to each call instead")
         self._source.subscribe(lambda: self._subscribe(topics), start)
 
-    def consume_records(self, topic=None, start=None, max_records=None):
+    def consume_records(self, topic=None, start=None, max_records=None, timeout_ms=None):
         """Like ``consume``, but return :class:`~kiel.Record` objects. Without a topic, read any subscribed one."""
-        return super(SingleConsumer, self).consume_records(topic, start, max_records)
+        return super(SingleConsumer, self).consume_records(topic, start, max_records, timeout_ms)
 
     def records(self, topic=None, start=None, until=None):
         """Return an asynchronous iterator over the Records of a topic, by default of all subscribed ones (Python 3).

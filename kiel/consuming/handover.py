@@ -14,6 +14,7 @@ a batch that the application has received, but cannot lose one.
 """
 
 import sys
+from concurrent.futures import CancelledError
 
 from tornado.concurrent import Future
 
@@ -146,6 +147,31 @@ class Handover(Returnable):
 
     def __await__(self):
         return _Awaiting(self, Future.__await__(self))
+
+
+class _CancellableHandover(Handover):
+    """Adds ``cancel()`` on Python 2.7. A coroutine that waits for the Future gets CancelledError."""
+
+    _is_cancelled = False
+
+    def cancel(self, msg=None):
+        # type: (object) -> bool
+        if self.done():
+            return False
+        self._is_cancelled = True
+        self.set_exception(CancelledError())
+        self.exception()  # Tornado logs an exception that nobody retrieves.
+        if self.on_cancel is not None:
+            self.on_cancel()
+        return True
+
+    def cancelled(self):
+        # type: () -> bool
+        return self._is_cancelled
+
+
+# The Future of a consume call
+BatchFuture = Handover if sys.version_info >= (3,) else _CancellableHandover
 
 
 class _Awaiting(object):

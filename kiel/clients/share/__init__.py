@@ -71,6 +71,7 @@ class ShareConsumer(Subscriber, Client):
     :param max_decompressed_bytes: a record batch that decompresses to more than this is released. The consumer then
         stops fetching and raises ConfigurationError
     :param key_deserializer: converts keys from bytes
+    :param max_poll_records: replaces `max_records` for ``consume`` and ``consume_records``, but not for ``process()``
 
     The other arguments are those of :class:`~kiel.clients.client.Client`.
     """
@@ -91,6 +92,7 @@ class ShareConsumer(Subscriber, Client):
         rack: Optional[str] = None,
         max_decompressed_bytes: int = MAX_DECOMPRESSED_BYTES,
         key_deserializer: Optional[Callable[[bytes], Any]] = None,
+        max_poll_records: Optional[int] = None,
         **client_settings: Any,
     ) -> None:
         unsupported_settings.refuse_consumer_group_settings(client_settings)
@@ -100,6 +102,9 @@ class ShareConsumer(Subscriber, Client):
         self.deserializer = check_deserializer("deserializer", deserializer) or from_json
         self.key_deserializer = check_deserializer("key_deserializer", key_deserializer)
         self.max_records: int = settings.whole("max_records", max_records, 1, unsupported_settings.MAX_RECORDS)
+        if max_poll_records is not None:
+            settings.whole("max_poll_records", max_poll_records, 1, unsupported_settings.MAX_RECORDS)
+        self.max_poll_records = max_poll_records
         self.on_error = on_error if callable(on_error) else settings.one_of("on_error", on_error, ("skip", "raise"))
         self.max_wait_time = settings.number("max_wait_time", max_wait_time, 1)
         self.max_bytes = settings.whole("max_bytes", max_bytes, 1, constants.MAX_FRAME_BYTES // 2)
@@ -237,25 +242,31 @@ class ShareConsumer(Subscriber, Client):
 
     # -- consuming
 
-    def consume(self, topic: Optional[str] = None, max_records: Optional[int] = None) -> asyncio.Future[List[Any]]:
+    def consume(
+        self, topic: Optional[str] = None, max_records: Optional[int] = None, timeout_ms: Optional[float] = None
+    ) -> asyncio.Future[List[Any]]:
         """Accept the rest of the previous batch, and return a Future of the next values from any subscribed topic.
 
         The list is empty if no record arrives within `max_wait_time`. If the call is cancelled, the next one delivers
         its records.
 
         :param topic: optional, and allowed only if it is the only subscribed topic
-        :param max_records: overrides the consumer's `max_records`
+        :param max_records: overrides the consumer's `max_poll_records` and `max_records`
+        :param timeout_ms: how long to wait for records, including start-up, instead of `max_wait_time`. Records that
+            arrive later stay locked, and the next call delivers them
         :raises UsageError: another call is in progress, or ``process()`` is running
         """
-        return self._consume(topic, max_records, as_records=False)
+        return self._consume(topic, max_records, timeout_ms, as_records=False)
 
     def consume_records(
-        self, topic: Optional[str] = None, max_records: Optional[int] = None
+        self, topic: Optional[str] = None, max_records: Optional[int] = None, timeout_ms: Optional[float] = None
     ) -> asyncio.Future[List[ShareRecord]]:
         """Like ``consume``, but return :class:`~kiel.ShareRecord` objects, which can be released or rejected."""
-        return self._consume(topic, max_records, as_records=True)
+        return self._consume(topic, max_records, timeout_ms, as_records=True)
 
-    def _consume(self, topic: Optional[str], max_records: Optional[int], as_records: bool) -> asyncio.Future[Any]:
+    def _consume(
+        self, topic: Optional[str], max_records: Optional[int], timeout_ms: Optional[float], as_records: bool
+    ) -> asyncio.Future[Any]:
         self.check_usable()
         if not (self._has_started or self._first_connection.is_pending):
             raise UsageError("this ShareConsumer is not connected; await its connect() first")
@@ -266,7 +277,10 @@ class ShareConsumer(Subscriber, Client):
                 raise UsageError("a ShareConsumer returns the records of all its topics together; omit the topic")
         if max_records is not None:
             settings.whole("max_records", max_records, 1, unsupported_settings.MAX_RECORDS)
-        call: asyncio.Future[Any] = self._delivery.start(max_records or self.max_records, as_records)
+        if timeout_ms is not None:
+            settings.number("timeout_ms", timeout_ms)
+        limit = max_records or self.max_poll_records or self.max_records
+        call: asyncio.Future[Any] = self._delivery.start(limit, as_records, timeout_ms)
         return call
 
     def _check_idle(self) -> None:

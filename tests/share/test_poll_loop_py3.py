@@ -1,0 +1,36 @@
+"""The timeouts and batch sizes of a ShareConsumer's consume() loop."""
+
+import asyncio
+
+import pytest
+
+import kiel
+from kiel import clock
+from tests.share.job_queue_py3 import ALL_BACKENDS, scenario
+
+
+@scenario()
+async def test_timeout_replaces_max_wait_time(queue):
+    consumer = await queue.consumer(max_wait_time=1000)
+    for timeout_ms in 0, 200, 2000:
+        began = clock.now()
+        assert await consumer.consume(timeout_ms=timeout_ms) == []
+        assert timeout_ms <= (clock.now() - began) * 1000 < timeout_ms + 300
+    with pytest.raises(kiel.ConfigurationError, match="timeout_ms"):
+        consumer.consume(timeout_ms=-1)
+    call = consumer.consume(timeout_ms=3600000)
+    await queue.put([1])
+    assert await call == [1]
+
+
+@scenario(ALL_BACKENDS)
+async def test_zero_timeout_delivers_each_record_once_in_batches_of_max_poll_records(queue):
+    await queue.put(range(7))
+    consumer = await queue.consumer(max_poll_records=2)
+    seen = []
+    while len(seen) < 7:
+        records = await consumer.consume_records(timeout_ms=0)
+        assert len(records) <= 2
+        seen += [(record.value, record.delivery_count) for record in records]
+        await asyncio.sleep(0.05)
+    assert sorted(seen) == [(value, 1) for value in range(7)]
