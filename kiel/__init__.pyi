@@ -132,6 +132,7 @@ class _DeliverySettings(_ClientSettings, Generic[_K], total=False):
     isolation_level: Literal["read_uncommitted", "read_committed"]
     max_decompressed_bytes: int
     rack: str | None
+    max_poll_records: int | None
 
 class _ReaderSettings(_DeliverySettings[_K], total=False):
     max_wait_time: float
@@ -188,6 +189,7 @@ class _BaseConsumer(_Client, Generic[_V, _K]):
     max_decompressed_bytes: int
     read_committed: bool
     rack: str | None
+    max_poll_records: int | None
     name: str
     synced_offsets: set[str]
     acknowledged: dict[str, dict[int, int]]
@@ -202,9 +204,11 @@ class _BaseConsumer(_Client, Generic[_V, _K]):
     def determine_offsets(self, topic: str, start: _Start | None = None) -> Future[None]: ...
     def check_topic(self, topic: str) -> Awaitable[None] | None: ...
     def wait_until_ready(self) -> Future[None]: ...
-    def consume(self, topic: str, start: _Start | None = None, max_records: int | None = None) -> Future[list[_V]]: ...
+    def consume(
+        self, topic: str, start: _Start | None = None, max_records: int | None = None, timeout_ms: float | None = None
+    ) -> Future[list[_V]]: ...
     def consume_records(
-        self, topic: str, start: _Start | None = None, max_records: int | None = None
+        self, topic: str, start: _Start | None = None, max_records: int | None = None, timeout_ms: float | None = None
     ) -> Future[list[Record[_V, _K]]]: ...
     def records(self, topic: str, start: _Start | None = None) -> AsyncIterator[Record[_V, _K]]: ...
     def acknowledge(self, topic: str | None = None) -> None: ...
@@ -236,7 +240,11 @@ class SingleConsumer(_BaseConsumer[_V, _K]):
     def subscribe(self, topics: _Topics, start: _Start | None = None) -> Future[None]: ...
     def unsubscribe(self) -> Future[None]: ...
     def consume_records(
-        self, topic: str | None = None, start: _Start | None = None, max_records: int | None = None
+        self,
+        topic: str | None = None,
+        start: _Start | None = None,
+        max_records: int | None = None,
+        timeout_ms: float | None = None,
     ) -> Future[list[Record[_V, _K]]]: ...
     def records(
         self, topic: str | None = None, start: _Start | None = None, until: int | dict[int, int] | None = None
@@ -262,7 +270,11 @@ class _GroupConsumer(_BaseConsumer[_V, _K]):
     def determine_coordinator(self) -> Future[int]: ...
     def records(self, topic: str | None = None, start: None = None) -> AsyncIterator[Record[_V, _K]]: ...  # type: ignore[override]
     def consume_records(  # type: ignore[override]
-        self, topic: str | None = None, start: None = None, max_records: int | None = None
+        self,
+        topic: str | None = None,
+        start: None = None,
+        max_records: int | None = None,
+        timeout_ms: float | None = None,
     ) -> Future[list[Record[_V, _K]]]: ...
     def commit_offsets(
         self, offsets: Mapping[str, Mapping[int, int]] | str | None = None, metadata: str | None = None
@@ -582,6 +594,7 @@ class BlockingProducer:
 class ShareConsumer(_Client):
     group_name: str
     max_records: int
+    max_poll_records: int | None
     skipped: dict[str, int]
     def __init__(
         self,
@@ -597,6 +610,7 @@ class ShareConsumer(_Client):
         rack: str | None = None,
         max_decompressed_bytes: int = 134217728,
         key_deserializer: Callable[[bytes], Any] | _ByTopic | None = None,
+        max_poll_records: int | None = None,
         **client_settings: Unpack[_ClientSettings],
     ) -> None: ...
     @property
@@ -605,9 +619,11 @@ class ShareConsumer(_Client):
     def unsubscribe(self) -> Future[None]: ...
     @property
     def allocation(self) -> dict[str, list[int]]: ...
-    def consume(self, topic: str | None = None, max_records: int | None = None) -> Future[list[Any]]: ...
+    def consume(
+        self, topic: str | None = None, max_records: int | None = None, timeout_ms: float | None = None
+    ) -> Future[list[Any]]: ...
     def consume_records(
-        self, topic: str | None = None, max_records: int | None = None
+        self, topic: str | None = None, max_records: int | None = None, timeout_ms: float | None = None
     ) -> Future[list[ShareRecord]]: ...
     def acknowledge(self) -> None: ...
     def give_back(self, handled: int = 0) -> None: ...

@@ -40,7 +40,6 @@ _SYNONYMS = {
     "isolation": "isolation_level",
     "keep": "kept",
     "max_batch_size": "batch_bytes",
-    "max_poll_records": "max_records",
     "sasl_mechanism": "sasl",
     "sasl_mechanisms": "sasl",
     "ssl": "ssl_options",

@@ -50,7 +50,6 @@ def test_synonym_or_misspelling_suggests_the_setting(client_class, name, meant):
         (SingleConsumer, "key_serializer"),
         (SingleConsumer, "session_timeout_ms"),
         (SingleConsumer, "consumer_timeout_ms"),
-        (ManagedConsumer, "max_poll_records"),
         (ManagedConsumer, "rebalance_timeout_ms"),
         (ManagedConsumer, "statistics.interval.ms"),
         (ManagedConsumer, "enable.auto.offset.store"),
@@ -81,5 +80,5 @@ def test_setting_of_one_client_is_not_mistaken_for_a_setting_of_another():
 
 
 @pytest.mark.skipif(six.PY2, reason="ShareConsumer requires Python 3")
-def test_max_poll_records_suggests_max_records_of_a_share_consumer():
-    assert hint(kiel.ShareConsumer, "max.poll.records") == "did you mean max_records?"
+def test_max_poll_records_property_suggests_the_setting_of_a_share_consumer():
+    assert hint(kiel.ShareConsumer, "max.poll.records") == "did you mean max_poll_records?"

@@ -338,13 +338,13 @@ class GroupConsumer(Subscriber, BaseConsumer):
 
     # -- delivering
 
-    def consume_records(self, topic=None, start=None, max_records=None):
+    def consume_records(self, topic=None, start=None, max_records=None, timeout_ms=None):
         """Like ``consume``, but return a list of :class:`~kiel.Record`.
 
         Without a topic, it returns the next batch from any one subscribed topic, and acknowledges the batch of the
         previous such call. It skips topics with an unacknowledged batch from a call that named the topic.
         """
-        return super(GroupConsumer, self).consume_records(topic, start, max_records)
+        return super(GroupConsumer, self).consume_records(topic, start, max_records, timeout_ms)
 
     def records(self, topic=None, start=None):
         """Return an asynchronous iterator over the Records of one topic, or by default of all subscribed topics."""

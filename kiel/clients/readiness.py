@@ -115,7 +115,9 @@ class PositionReadiness(Readiness):
 
     def _topics(self):
         # type: () -> Iterable[str]
-        calls = internal_api.assignment(self._consumer).calls
+        assignment = internal_api.assignment(self._consumer)
+        calls = set(assignment.calls)
+        calls.update(topic for topic, start_up in assignment.timed_out.items() if start_up.is_preparing)
         return {topic for topic in calls if topic is not None}.union(getattr(self._consumer, "subscribed", ()))
 
     def _pending(self):
