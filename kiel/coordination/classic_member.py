@@ -1,5 +1,6 @@
 """A member of a consumer group that uses the classic protocol: JoinGroup, SyncGroup, Heartbeat and LeaveGroup."""
 import collections
+import functools
 
 from tornado import gen
 
@@ -30,6 +31,7 @@ PROTOCOL_TYPE = "consumer"
 _TOO_LATE = errors.named("INVALID_REQUEST").code
 _REBALANCE = errors.named("REBALANCE_IN_PROGRESS").code
 _OTHER_GENERATION = errors.named("ILLEGAL_GENERATION").code
+_MEMBER_ID_REQUIRED = errors.named("MEMBER_ID_REQUIRED").code
 _NO_COMMON_ASSIGNOR = errors.named("INCONSISTENT_GROUP_PROTOCOL").code
 
 
@@ -47,6 +49,7 @@ class ClassicMember(BrokerMember):
         self._rebalance_timeout_ms = rebalance_timeout_ms(group.client)
         self._previous = None, -1  # the last assignment, and its generation
         self._rebalance_response_at = None  # the coordinator's last sign of life during a rebalance
+        self._takeover = None  # the SendJoin that only fences a static predecessor
         self._performers.update({
             actions.SendJoin: self._join,
             actions.SendSync: self._sync,
@@ -92,7 +95,13 @@ class ClassicMember(BrokerMember):
 
     @gen.coroutine
     def _join_as_static_member(self, action, broker_id):
-        """A returning static member gets its old assignment without a rebalance. If it is outdated, leave first."""
+        """A returning static member gets its old assignment without a rebalance. If it is outdated, join twice.
+
+        The first JoinGroup, the takeover, fences the predecessor and obtains a member id. The second has different
+        topics, which starts a rebalance. A LeaveGroup would start one too, but a predecessor that finds the instance id
+        free rejoins, and fences this member.
+        """
+        build = self._build_join
         try:
             yield self._connection(broker_id)
             request = DescribeGroupsRequest(groups=[self._group.name])
@@ -100,23 +109,26 @@ class ClassicMember(BrokerMember):
             if isinstance(result, DescribeGroupsResponse):
                 (group,) = result.groups
                 result = self._error(group.error_code) if group.error_code else None
-                outdated = yield self._leader.find_outdated(group, self.instance_id)
-                if outdated is not None and action in self.machine.outstanding:
+                topics = yield self._leader.takeover_topics(group, self.instance_id)
+                if topics is not None and action in self.machine.outstanding:
                     log.info("group %s: the static assignment is for other topics or partitions", self._group.name)
-                    request = self._build_leave(actions.SendLeave(0, outdated))
-                    result = yield self._send(broker_id, request, self._response_timeout_ms, LANE)
+                    self._takeover = action
+                    build = functools.partial(self._build_join_for, topics)
         except KielError as error:
             result = error
         if isinstance(result, KielError) and verdict.word(result) == "retry":
             self.post(events.Failed(action.attempt, result))
         elif action in self.machine.outstanding and not self._client.cluster.stopped:
             # The join reports any other error that matters.
-            self._ask_and_probe(action, self._build_join)
+            self._ask_and_probe(action, build)
 
     def _build_join(self, action):
-        previous, generation = self._previous
         # Until a new pattern has its listing, ``subscribed`` may lack topics that would cause no further rebalance.
-        topics, owned = self._told_topics or [], sorted(action.owned)
+        return self._build_join_for(self._told_topics or [], action)
+
+    def _build_join_for(self, topics, action):
+        previous, generation = self._previous
+        owned = sorted(action.owned)
         protocols = [
             JoinGroupRequestProtocol(name=each.name, metadata=each.join_metadata(topics, owned, generation, previous))
             for each in self._protocols.values()
@@ -244,6 +256,9 @@ class ClassicMember(BrokerMember):
     def _read_join(self, action, response):
         if response.error_code:
             return events.Failed(action.attempt, self._join_error(response.error_code), response.member_id)
+        if action is self._takeover:
+            # As after a dynamic member's first JoinGroup, the state machine joins again with the new member id.
+            return events.Failed(action.attempt, self._error(_MEMBER_ID_REQUIRED), response.member_id)
         if response.protocol_name not in self._protocols:
             return events.Failed(
                 action.attempt,

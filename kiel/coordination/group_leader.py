@@ -74,21 +74,26 @@ class GroupLeader(object):
         self._snapshot(topics_of(finish(read_members(self._protocols[protocol_name], members))))
 
     @gen.coroutine
-    def find_outdated(self, group, instance_id):
+    def takeover_topics(self, group, instance_id):
         # type: (DescribedGroup, str) -> Any
-        """Return the instance's member id if the group's assignment was made for other topics or partitions."""
+        """Return None, unless the instance's assignment was made for other topics or partitions.
+
+        In that case, return topics that differ from this member's. If it joins with them and then crashes, its
+        successor still finds the assignment outdated.
+        """
         own = [each for each in group.members if each.group_instance_id == instance_id]
         protocol = self._protocols.get(group.protocol_data)
         if not own or protocol is None or group.group_state != "Stable":
             return
-        if set(protocol.read_metadata(own[0].member_metadata, instance_id).topics) != set(self._subscription.topics):
-            raise gen.Return(own[0].member_id)
+        previous_topics = protocol.read_metadata(own[0].member_metadata, instance_id).topics
+        if set(previous_topics) != set(self._subscription.topics):
+            raise gen.Return(previous_topics)
         assigned = yield futures.in_slices(read_assignments(protocol, group.members))
         yield self._load_metadata(assigned)
         existing = self._client.cluster.topics
         is_outdated = any(topic in existing and set(existing[topic]) != assigned[topic] for topic in assigned)
         self._untrack(assigned)
-        raise gen.Return(own[0].member_id if is_outdated else None)
+        raise gen.Return([] if is_outdated else None)
 
     def _untrack(self, topics):
         # type: (Iterable[str]) -> None
