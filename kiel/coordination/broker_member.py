@@ -12,7 +12,7 @@ from kiel.coordination.group_offsets import CommitGeneration
 from kiel.coordination.member_interface import Member
 from kiel.exc import BrokerConnectionError, KielError
 from kiel.groups import actions, events
-from kiel.groups.base_state_machine import Settings
+from kiel.groups.base_state_machine import LEAVING_SECONDS, Settings
 from kiel.protocol.coordinator import GROUP
 
 if False:  # Python 2.7 has no typing module.
@@ -111,6 +111,8 @@ class BrokerMember(Member):
         self._postponed = []  # type: List[Event]
         self._in_flight = {}  # type: Dict[int, Any]  # {attempt: broker id}
         self._asked = {}  # type: Dict[int, RequestAction]  # {id(request): action}
+        # The last request to leave that the state machine does not wait for, as after unsubscribe()
+        self._background_leave = None  # type: Optional[Future[None]]
         self._performers = {
             actions.FindCoordinator: lambda action: self._tasks.spawn(self._find_coordinator(action)),
             actions.Revoke: self._revoke,
@@ -218,6 +220,11 @@ class BrokerMember(Member):
         self.want(events.Leave())
         while self.machine.state != "left" and not self._client.cluster.stopped:
             yield self._changed.wait(self._session_timeout_ms / 1000.0)
+        if self._background_leave is not None and not self._background_leave.done():
+            try:
+                yield futures.within(LEAVING_SECONDS, self._background_leave)
+            except util.TimeoutError:
+                log.info("group %s: the coordinator did not confirm that this member left", self._group.name)
 
     def leave_now(self):
         # type: () -> None
@@ -346,7 +353,10 @@ class BrokerMember(Member):
         # type: (R, Callable[[R], Request], float) -> None
         """Send ``build(action)`` to the coordinator. The response arrives at the client's handler."""
         self._in_flight[action.attempt] = self.machine.coordinator
-        self._tasks.spawn(self._request(action, build, timeout_ms))
+        sending = self._request(action, build, timeout_ms)
+        self._tasks.spawn(sending)
+        if isinstance(action, actions.SendLeave) and action not in self.machine.outstanding:
+            self._background_leave = sending
 
     @gen.coroutine
     def _request(self, action, build, timeout_ms):

@@ -789,7 +789,7 @@ def test_a_subscription_that_changes_while_it_joins_is_joined_with_afterwards(st
 
 GOING = {
     "unjoined": ("left", []),
-    "joining": ("left", [Cancel]),
+    "joining": ("joining", []),
     "syncing": ("leaving", [Cancel, SendLeave]),
     "assigning": ("leaving", [SendLeave]),
     "stable": ("parting", [Revoke]),
@@ -804,6 +804,28 @@ def test_leaving_is_possible_in_every_state(state):
     machine, _ = in_state(state)
     done = machine.handle(machine.now, Leave())
     assert (machine.state, [type(action) for action in done]) == GOING[state]
+
+
+@pytest.mark.parametrize("departure, state", [(Leave(), "leaving"), (SubscriptionChanged(None), "away")])
+def test_departure_during_first_join_leaves_with_the_issued_member_id(departure, state):
+    play(
+        in_state("joining")[0],
+        (1, departure, "joining", []),
+        (2, Failed(2, error("MEMBER_ID_REQUIRED"), "a"), state, [SendLeave(3, "a")]),
+    )
+
+
+def test_departure_abandons_a_first_join_without_response():
+    play(
+        in_state("joining")[0],
+        (1, Leave(), "joining", []),
+        (4.9, Tick(), "joining", []),
+        (5, Tick(), "left", [Cancel(2)]),
+    )
+
+
+def test_static_member_closes_without_waiting_for_its_member_id():
+    play(in_state("joining", static=True)[0], (1, Leave(), "left", [Cancel(2)]))
 
 
 def test_leaving_before_anything_and_after_everything():
