@@ -10,9 +10,11 @@ import faulthandler
 import io
 import pathlib
 import re
+import signal
+import socket
 from typing import Any, Generator, List
 
-from tornado import gen
+from tornado import gen, httpclient
 
 import kiel
 from kiel.protocol import compiled_codec, records
@@ -20,6 +22,7 @@ from kiel.testing import EmbeddedCluster
 
 CHECKOUT = pathlib.Path(__file__).resolve().parent.parent
 PRODUCER = "kiel.Producer(brokers)"
+ITEM = "book" * 100
 NUMBERS = list(range(200))
 TIMEOUT_SECONDS = 300
 
@@ -30,15 +33,35 @@ def check_installation() -> None:
     assert compiled_codec.compiled is not None, "the struct extension is missing"
 
 
+async def order_and_stop(port: int, output: io.StringIO) -> None:
+    client = httpclient.AsyncHTTPClient()
+    try:
+        while True:
+            with contextlib.suppress(ConnectionRefusedError):  # until the application listens
+                await client.fetch(f"http://127.0.0.1:{port}/orders", method="POST", body=f"item={ITEM}")
+                break
+            await asyncio.sleep(0.02)
+        while not output.getvalue():
+            await asyncio.sleep(0.02)
+    finally:
+        signal.raise_signal(signal.SIGTERM)
+
+
 def check_readme_program(codec: str) -> None:
     readme = (CHECKOUT / "README.md").read_text(encoding="utf-8")
     program = re.findall(r"```python\n(.*?)```", readme, re.DOTALL)[0]
     assert PRODUCER in program, "the README's first program has changed"
     if codec != "none":
         program = program.replace(PRODUCER, f"kiel.Producer(brokers, compression={codec!r})")
-    with contextlib.redirect_stdout(io.StringIO()) as output:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        port = listener.getsockname()[1]
+    program = program.replace("listen(8888)", f"listen({port}, '127.0.0.1')")
+    with contextlib.closing(asyncio.new_event_loop()) as loop, contextlib.redirect_stdout(io.StringIO()) as output:
+        asyncio.set_event_loop(loop)
+        customer = loop.create_task(order_and_stop(port, output))
         exec(program, {})
-    assert sorted(output.getvalue().splitlines()) == [str({"number": number}) for number in range(3)], codec
+    customer.result()
+    assert output.getvalue() == f"billed: {ITEM}\n", codec
 
 
 @gen.coroutine
@@ -90,7 +113,6 @@ def main() -> None:
     if loop == "uvloop":
         import uvloop
 
-        # A policy also applies to the README's asyncio.run().
         asyncio.set_event_loop_policy(uvloop.EventLoopPolicy())
     assert asyncio.run(event_loop_package()) == loop
 

@@ -21,8 +21,6 @@ from benchmarks.scenarios import (
     CONFLUENT_THREAD,
     KAFKA_PYTHON,
     KIEL,
-    ORDERS,
-    OUTPUT,
     PURE,
     SCENARIOS,
     SERVICE,
@@ -165,11 +163,11 @@ def _lines(rows):
         yield "  ".join([row[0].ljust(widths[0])] + cells).rstrip()
 
 
-def _comparison(results, chosen, marks, clients=PUBLISHED_CLIENTS):
+def _comparison(results, chosen, marks):
     """Return the rows of an entry of TABLES, without the rows and columns that have no figure."""
-    rows = [["\\"] + [PUBLISHED_CLIENTS[client] for client in clients]]
+    rows = [["\\"] + list(PUBLISHED_CLIENTS.values())]
     for scenario, figure, unit in chosen:
-        cells = _cells(results, [(scenario, client, figure, FORMS[figure]) for client in clients])
+        cells = _cells(results, [(scenario, client, figure, FORMS[figure]) for client in PUBLISHED_CLIENTS])
         if any(cells):
             rows.append([SCENARIOS[scenario].title + (" (%s)" % unit if unit else "") + marks[scenario]] + cells)
     columns = [column for at, column in enumerate(zip(*rows)) if at < 2 or any(column[1:])]
@@ -218,7 +216,7 @@ def write(saved, folder=DOCS):
 
 
 def _lag(results):
-    """The README's sentence on event-loop lag. It has no line break, because it is part of a list item."""
+    """The README's sentence on event-loop lag."""
     clients = {
         KIEL: "kiel", AIOKAFKA: "aiokafka", YIELDING: "aiokafka plus a `sleep(0)` after each batch",
         CONFLUENT_AIO: "confluent-kafka's asyncio consumer",
@@ -231,55 +229,16 @@ def _lag(results):
     return "While a web server consumes a backlog at full speed, its p99 lag is %s." % listed
 
 
-def _span(values, form):
-    return " to ".join(dict.fromkeys(form.format(value) for value in (min(values), max(values))))
-
-
-def _fallback(results):
-    """Yield the README's sentence on the CPU time of the pure-Python fallback, if it was measured."""
-    costs = []
-    for verb, shape in (("consume", ORDERS), ("produce", OUTPUT)):
-        pairs = [
-            [goals.over_rounds(results, (each.name, client), "cpu_us") for client in (PURE, KIEL)]
-            for each in SERVICE
-            if each.data == shape
-        ]
-        ratios = [pure / compiled for pure, compiled in pairs if pure and compiled]
-        if ratios:
-            costs.append("%s times as much CPU time to %s" % (_span(ratios, "{:.1f}"), verb))
-    if costs:
-        yield "Without its compiled extension, kiel's pure-Python fallback takes %s." % ", and ".join(costs)
-
-
-def headlines(saved):
-    """The README's table and its notes, in Markdown."""
-    results, clients = saved["results"], [KIEL, AIOKAFKA, CONFLUENT_AIO, CONFLUENT_THREAD, CONFLUENT]
-    names = [name for name in [each.name for each in SERVICE] + ["loop"] if name in results]
-    marks, sentences = _provenance(saved, names)
-    if marks.get("loop"):
-        sentences.append("The event-loop lag above is from run%s." % marks["loop"])
-    (_, *headings), *rows = _comparison(results, TABLES["service-cpu"], marks, clients)
-    rows = [["CPU time per record (µs)"] + headings, ["---"] + ["---:"] * len(headings)] + rows
-    counts = [len(runs) for name in names for runs in results[name].values() if runs]
-    if counts:
-        sentences.insert(0, "Runs per figure: %s (the median is shown)." % _span(counts, "{}"))
-    if 1 in counts:
-        sentences.append(LEGEND)
-    table = "\n".join("| %s |" % " | ".join(row) for row in rows)
-    return "\n\n".join([table, *_fallback(results), " ".join(sentences)])
-
-
 def publish(path, folder=DOCS, readme=README):
     """Update the performance page and the README from a file of results."""
     saved = load(path)
     write(saved, folder)
     with open(readme, encoding="utf-8") as source:
         page = source.read()
-    for name, part in (("lag", _lag(saved["results"])), ("figures", "\n\n%s\n\n" % headlines(saved))):
-        marked = "(?<=<!-- benchmark {0} -->).*(?=<!-- end of benchmark {0} -->)".format(name)
-        page, count = re.subn(marked, part, page, flags=re.DOTALL)
-        if not count:
-            raise ValueError("%s lacks the comments that mark the benchmark %s" % (readme, name))
+    marked = "(?<=<!-- benchmark lag -->).*(?=<!-- end of benchmark lag -->)"
+    page, count = re.subn(marked, _lag(saved["results"]), page, flags=re.DOTALL)
+    if not count:
+        raise ValueError("%s lacks the comments that mark the benchmark lag" % readme)
     with open(readme, "w", encoding="utf-8") as target:
         target.write(page)
 

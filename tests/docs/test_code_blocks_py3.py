@@ -12,8 +12,6 @@ import sys
 import types
 
 import pytest
-from tornado import httpclient, httpserver
-from tornado.testing import bind_unused_port
 
 import kiel
 from kiel import sasl
@@ -21,7 +19,6 @@ from tests.docs import blocks
 from tests.docs.application import Application, StopConsuming
 from tests.docs.web_application import WebApplication
 from tests.support.admin import wait_for_partitions
-from tests.support.admin_waits import eventually
 from tests.support.certificates import STORE_PASSWORD, Authority
 from tests.support.secrets import PASSWORD
 from tests.support.token_issuer import TokenIssuer
@@ -30,7 +27,7 @@ PAGES = ["README.md"] + sorted(
     "docs/" + name for name in os.listdir(os.path.join(blocks.ROOT, "docs")) if name.endswith(".rst")
 )
 # (page, identifying string) for each code block that a test runs.
-COVERED = {("README.md", "EmbeddedCluster"), ("docs/quickstart.rst", "asyncio.run")}  # by test_quickstart_py3.py
+COVERED = {("docs/quickstart.rst", "asyncio.run")}  # by test_quickstart_py3.py
 COVERED.update(("docs/transactions.rst", text) for text in blocks.TRANSACTIONS)  # by test_transactions_py3.py
 COVERED.add(("docs/transaction_reference.rst", "async def add_up"))  # by test_transactions_py3.py
 COVERED.update(("docs/web.rst", text) for text in blocks.WEB)  # by test_web_py3.py
@@ -38,7 +35,8 @@ COVERED.update(("docs/streams.rst", text) for text in blocks.STREAMS)  # by test
 COVERED.update(("docs/metrics.rst", text) for text in blocks.METRICS)  # by test_metrics_py3.py
 COVERED.update(("docs/tracing.rst", text) for text in blocks.TRACING)  # by test_tracing_py3.py
 COVERED.update(("docs/integration.rst", text) for text in ("def store_next", "def poll"))  # by test_child_tasks_py3.py
-COVERED.add(("README.md", "run_until_stopped"))  # by test_readme_service_py3.py
+COVERED.update([("README.md", "EmbeddedCluster"), ("docs/tornado.rst", "")])  # by test_tornado_guide.py
+COVERED.add(("README.md", "consumer.process("))  # by test_readme_service_py3.py
 COVERED.add(("docs/share_groups.rst", ""))  # by test_share_groups_py3.py
 COVERED.add(("docs/blocking.rst", "Celery("))  # by tests/blocking/test_servers_py3.py
 COVERED.update(("docs/blocking.rst", text) for text in ("BaseCommand", "JsonResponse"))  # by test_django_py3.py
@@ -247,28 +245,6 @@ def test_give_back_example_redelivers_records_after_handler_error(application, c
     assert "retrying the rest of the batch" in caplog.text
 
 
-@with_blocks("README.md", "class Orders")
-def test_readme_handler_serves_concurrent_requests(application, code):
-    async def scenario():
-        site = await (await application.run_block(code[0]))["make_application"](application.brokers)
-        listener, port = bind_unused_port()
-        server = httpserver.HTTPServer(site)
-        server.add_socket(listener)
-        client = httpclient.AsyncHTTPClient()
-        url = "http://127.0.0.1:%d/orders" % port
-        numbers = []
-        async with application.producing("orders"):
-            while len(numbers) < 3:
-                for response in await asyncio.gather(client.fetch(url), client.fetch(url)):
-                    numbers += [order["number"] for order in json.loads(response.body)["orders"]]
-        server.stop()
-        await server.close_all_connections()
-        await site.settings["consumer"].close()
-        assert sorted(numbers) == list(range(min(numbers), max(numbers) + 1))
-
-    asyncio.run(scenario())
-
-
 @with_blocks("docs/web.rst", "connect_in_background")
 def test_producer_starts_while_kafka_is_down(application, kiel_cluster, code, logbook):
     async def scenario():
@@ -281,12 +257,6 @@ def test_producer_starts_while_kafka_is_down(application, kiel_cluster, code, lo
     asyncio.run(scenario())
     assert kiel_cluster.values("waiting") == ["early"]
     logbook.allow("no broker could be reached")
-
-
-@with_blocks("README.md", "def active_standby")
-def test_readme_active_standby_allocator_assigns_all_to_one_member(application, code):
-    allocator = asyncio.run(application.run_block(code[0]))["active_standby"]
-    assert allocator(["a", "b"], ["orders:0", "orders:1"]) == {"a": {"orders": [0, 1]}, "b": {}}
 
 
 @with_blocks("docs/offsets.rst", "commit_offsets()")
@@ -342,19 +312,6 @@ def test_blocking_producer_example_prints_partition_and_offset(application, code
     program = code[0].replace("localhost:9092", application.brokers[0])
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
     assert (done.stdout, done.stderr) == ("0 0\n", "")
-
-
-@with_blocks("docs/quickstart.rst", "gen.coroutine")
-def test_gen_coroutine_example_consumes_the_first_order(trimmed_application, code):
-    application = trimmed_application
-
-    async def scenario():
-        async with kiel.Producer(application.brokers) as producer:
-            await producer.produce("orders", {"number": 1})
-        names = await application.run_block(code[0])
-        assert await eventually(lambda: names["first_orders"](application.brokers), bool) == [{"number": 1}]
-
-    asyncio.run(scenario())
 
 
 @with_blocks("docs/producing.rst", "producer.produce(", "produce_many")

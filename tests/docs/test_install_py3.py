@@ -1,4 +1,4 @@
-"""Installs each kind of distribution in a fresh virtual environment and runs the README's first program."""
+"""Installs each kind of distribution in a fresh virtual environment and runs the manual's first program."""
 
 import os
 import re
@@ -83,12 +83,12 @@ def test_pure_wheel_is_offered_only_to_python_2(clone):
 
 # make dist has already compiled the clone once.
 @pytest.mark.parametrize("from_git", [False, pytest.param(True, marks=pytest.mark.soak)], ids=["wheel", "git"])
-def test_sdist_and_wheels_install_and_run_the_readme_program(clone, version, from_git, tmp_path):
+def test_sdist_and_wheels_install_and_run_the_first_program(clone, version, from_git, tmp_path):
     call(interpreter(version), "-m", "venv", tmp_path / "env")
     python = tmp_path / "env/bin/python"
     program = tmp_path / "program.py"
     packages = clone / "dist"
-    program.write_text(blocks.python("README.md")[0])
+    program.write_text(blocks.python("docs/index.rst")[0])
     (sdist,) = packages.glob("*.tar.gz")
     (wheel,) = packages.glob("*-cp%s-manylinux*.whl" % version.replace(".", ""))
 

@@ -1,4 +1,4 @@
-"""Checks the first programs of the README, the landing page and the quickstart, and the published benchmark figures."""
+"""Checks the first programs of the landing page and the quickstart, and the published benchmark figures."""
 
 import asyncio
 import contextlib
@@ -32,9 +32,8 @@ async def partitions_with_orders(brokers):
 
 
 @pytest.mark.embedded
-@pytest.mark.parametrize("page", ["README.md", "docs/index.rst"])
-def test_first_program_prints_all_orders(tmpdir, page):
-    assert run(tmpdir.join("program.py"), blocks.python(page)[0]) == ORDERS
+def test_first_program_prints_all_orders(tmpdir):
+    assert run(tmpdir.join("program.py"), blocks.python("docs/index.rst")[0]) == ORDERS
 
 
 @pytest.mark.embedded

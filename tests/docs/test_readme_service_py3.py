@@ -10,7 +10,7 @@ from tests.docs.web_application import WebApplication
 
 
 def test_service_bills_orders_and_shuts_down_gracefully(kiel_cluster):
-    (code,) = [block for block in blocks.python("README.md") if "run_until_stopped" in block]
+    (code,) = [block for block in blocks.python("README.md") if "consumer.process(" in block]
     for topic in "orders", "dlq.billing.orders":
         kiel_cluster.create_topic(topic)
     application = WebApplication(code, kiel_cluster.brokers[0])

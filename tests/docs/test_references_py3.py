@@ -18,8 +18,7 @@ def test_troubleshooting_quotes_real_messages():
     assert [quote for quote in quotes if quote not in source] == []
 
 
-def test_readme_links_to_every_page():
+def test_readme_links_exist_and_include_the_manual():
     links = {ROOT / link for link in re.findall(r"\]\((?!https:)([^)]+)\)", blocks.page("README.md"))}
     assert [link for link in links if not link.exists()] == []
-    api_pages = set(ROOT.glob("docs/api_*.rst"))  # docs/api.rst lists these
-    assert set(ROOT.glob("docs/*.rst")) - api_pages - links == {ROOT / "docs/index.rst"}
+    assert ROOT / "docs/index.rst" in links

@@ -22,10 +22,9 @@ def test_faults(kafka):
 
 
 @pytest.mark.embedded
-def test_example_tests_of_the_testing_page_pass(tmp_path, monkeypatch):
+def test_example_tests_of_the_testing_page_pass(tmp_path):
     *tests, faults = blocks.python("docs/testing.rst")
     faults = textwrap.indent(faults.replace("...", "asyncio.run(consume(cluster))"), "    ")
     (tmp_path / "test_application.py").write_text("\n\n".join(["import pytest", *tests, FAULT_TEST + faults]))
-    monkeypatch.setenv("ASYNC_TEST_TIMEOUT", "60")
     done = subprocess.run([sys.executable, "-m", "pytest", "-q"], cwd=tmp_path, capture_output=True, text=True)
-    assert "7 passed" in done.stdout and done.returncode == 0, done.stdout + done.stderr
+    assert "6 passed" in done.stdout and done.returncode == 0, done.stdout + done.stderr

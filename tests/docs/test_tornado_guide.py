@@ -1,0 +1,154 @@
+"""Runs the files of docs/tornado.rst and the README's first program. Python 2.7 runs these tests too."""
+
+import contextlib
+import json
+import os
+import signal
+import socket
+import sys
+
+import pytest
+from tornado import gen, httpclient, httpserver, testing, web
+
+import kiel
+from tests.docs import blocks
+from tests.support import process
+from tests.support.kafka import free_ports
+from tests.support.loop import on_loop
+from tests.support.waiting import until
+
+FILES = blocks.files("docs/tornado.rst")
+
+pytestmark = [pytest.mark.embedded, pytest.mark.real_time]
+
+
+def load(file_name):
+    names = {}
+    exec(FILES[file_name], names)
+    return names
+
+
+def is_listening(port):
+    with contextlib.closing(socket.socket()) as client:
+        return client.connect_ex(("127.0.0.1", port)) == 0
+
+
+def fetch(port, path, body=None):
+    url = "http://127.0.0.1:%d%s" % (port, path)
+    return httpclient.AsyncHTTPClient().fetch(url, method="POST" if body else "GET", body=body, request_timeout=60)
+
+
+@pytest.fixture
+def program():
+    """A process whose directory has the guide's files."""
+    with contextlib.closing(process.Server("guide-")) as server:
+        for name, code in FILES.items():
+            with open(os.path.join(server.directory, name), "w") as target:
+                target.write(code)
+        yield server
+        print(server.log())  # pytest shows it if the test failed
+
+
+@on_loop(90)
+def test_readme_application_bills_an_order_and_exits_on_ctrl_c(program):
+    (port,) = free_ports(1)
+    code = blocks.python("README.md")[0].replace("listen(8888)", 'listen(%d, "127.0.0.1")' % port)
+    program.start([sys.executable, "-u", "-c", code])
+    yield until(lambda: is_listening(port) or not program.running)
+    assert program.running, program.log()
+    yield fetch(port, "/orders", "item=book")
+    yield until(lambda: "billed" in program.log())
+    assert program.stop(signal.SIGINT) == 0
+    assert process.without_stall_warnings(program.log()) == "billed: book\n"
+
+
+@on_loop(90)
+def test_forked_workers_bill_each_order_once_and_commit_at_shutdown(program, kiel_cluster, kiel_zookeeper):
+    for topic in "orders", "invoices":
+        kiel_cluster.create_topic(topic, partitions=4)
+    (port,) = free_ports(1)
+    code = FILES["serve.py"].replace("8888", str(port))
+    code = code.replace("localhost:9092", kiel_cluster.brokers[0]).replace("localhost:2181", kiel_zookeeper.hosts[0])
+    program.start([sys.executable, "-c", code])
+    yield until(lambda: is_listening(port) or not program.running)
+    assert program.running, program.log()
+
+    items = ["item%02d" % number for number in range(20)]
+    for item in items:
+        response = yield fetch(port, "/orders", "item=" + item)
+        while response.code == 204:
+            response = yield httpclient.AsyncHTTPClient().fetch(response.effective_url)
+        assert json.loads(response.body)["item"] == item
+
+    program.stop(signal.SIGTERM)
+    yield until(lambda: program.log().count("shutdown finished") == 2)
+    yield kiel_cluster.caught_up("billing", "orders")
+    assert sorted(invoice["item"] for invoice in kiel_cluster.values("invoices")) == items
+    assert "Traceback" not in program.log()
+
+
+def test_example_test_passes(program, monkeypatch):
+    monkeypatch.setenv("ASYNC_TEST_TIMEOUT", "60")
+    process.run([sys.executable, "-m", "unittest", "test_shop.ShopTest.test_order_is_billed"], cwd=program.directory)
+
+
+@on_loop(90)
+def test_loop_survives_errors_of_the_handler_and_the_consumer(kiel_cluster, caplog):
+    kiel_cluster.create_topic("orders", partitions=1)
+    kiel_cluster.produce_many("orders", [0, 1, 2])
+    kiel_cluster.push_errors("fetch", ["TOPIC_AUTHORIZATION_FAILED"])
+    attempts = []
+
+    @gen.coroutine
+    def handle(order):
+        attempts.append(order)
+        if attempts == [0, 1]:
+            raise IOError("the database is unavailable")
+
+    consumer = kiel.SingleConsumer(kiel_cluster.brokers)
+    yield consumer.connect()
+    loop = load("background.py")["consume_until_closed"](consumer, "orders", handle, start=consumer.BEGINNING)
+    yield until(lambda: 2 in attempts)
+    yield consumer.close()
+    yield loop
+    assert attempts == [0, 1, 1, 2]
+    assert caplog.text.count("consuming orders failed") == 2
+
+
+@on_loop(90)
+def test_client_that_disconnects_gets_its_invoice_from_the_next_poll():
+    handlers = load("handlers.py")
+    invoices = handlers["RecentInvoices"]()
+    polls = []
+
+    class ObservedPoll(handlers["WaitForInvoice"]):
+        def prepare(self):
+            polls.append(self)
+
+    listener, port = testing.bind_unused_port()
+    server = httpserver.HTTPServer(web.Application([("/(.+)", ObservedPoll)], invoices=invoices))
+    server.add_socket(listener)
+    try:
+        with contextlib.closing(socket.create_connection(("127.0.0.1", port))) as client:
+            client.sendall(b"GET /7 HTTP/1.1\r\nHost: shop\r\n\r\n")
+            yield until(lambda: polls)
+        yield until(lambda: polls[0].disconnected)
+        yield invoices.add({"id": "7"})
+        assert json.loads((yield fetch(port, "/7")).body) == {"id": "7"}
+        assert polls[0].get_status() == 204
+    finally:
+        server.stop()
+        yield server.close_all_connections()
+
+
+@on_loop(90)
+def test_timeout_reports_an_idle_topic_and_loses_nothing(kiel_cluster, caplog):
+    next_orders = load("idle.py")["next_orders"]
+    kiel_cluster.create_topic("orders")
+    consumer = kiel.ManagedConsumer(kiel_cluster.brokers, "billing", ["orders"], auto_offset_reset="earliest")
+    yield consumer.connect()
+    assert (yield next_orders(consumer, 10)) == []
+    kiel_cluster.produce("orders", 1)
+    assert (yield next_orders(consumer)) == [1]
+    yield consumer.close(acknowledge=True)
+    assert "no order for 10 ms" in caplog.text
