@@ -149,29 +149,26 @@ class Handover(Returnable):
         return _Awaiting(self, Future.__await__(self))
 
 
-class _CancellableHandover(Handover):
-    """Adds ``cancel()`` on Python 2.7. A coroutine that waits for the Future gets CancelledError."""
+class BatchFuture(Handover):
+    """The Future of a consume call. It can be cancelled on Python 2.7 too, where its waiter gets CancelledError."""
 
-    _is_cancelled = False
+    if sys.version_info < (3,):
+        _is_cancelled = False
 
-    def cancel(self, msg=None):
-        # type: (object) -> bool
-        if self.done():
-            return False
-        self._is_cancelled = True
-        self.set_exception(CancelledError())
-        self.exception()  # Tornado logs an exception that nobody retrieves.
-        if self.on_cancel is not None:
-            self.on_cancel()
-        return True
+        def cancel(self):
+            # type: () -> bool
+            if self.done():
+                return False
+            self._is_cancelled = True
+            self.set_exception(CancelledError())
+            self.exception()  # Tornado logs an exception that nobody retrieves.
+            if self.on_cancel is not None:
+                self.on_cancel()
+            return True
 
-    def cancelled(self):
-        # type: () -> bool
-        return self._is_cancelled
-
-
-# The Future of a consume call
-BatchFuture = Handover if sys.version_info >= (3,) else _CancellableHandover
+        def cancelled(self):
+            # type: () -> bool
+            return self._is_cancelled
 
 
 class _Awaiting(object):
