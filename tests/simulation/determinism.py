@@ -51,7 +51,7 @@ def _hashed_by_address():
         for name, module in list(sys.modules.items())
         if (name.startswith("kiel.") or name == "tornado.gen") and vars(module).get("Future") is asyncio.Future
     ]
-    return classes + [OrderedFuture], creators
+    return [*dict.fromkeys(classes), OrderedFuture], creators
 
 
 def _start_thread(thread):
