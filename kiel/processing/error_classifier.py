@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import builtins
-from traceback import walk_tb
 from typing import Any, Iterator, NamedTuple, Sequence, Set, Tuple, Type
 
 from kiel.exc import ConfigurationError, DeserializationError, KielError, Reject, Retry
@@ -72,7 +71,7 @@ def grouped_errors(error: BaseException) -> Sequence[BaseException]:
 
 
 def _inner_errors(error: BaseException) -> Iterator[Tuple[BaseException, bool]]:
-    """Yield (inner error, whether `error` wraps it).
+    """Yield (inner error, whether `error` wraps it explicitly).
 
     Python also chains an error to the one that was being handled when it occurred. In ``except KeyError: fetch()``,
     the KeyError is not why the fetch failed, so it must not fail the record permanently. An outage still counts,
@@ -82,10 +81,8 @@ def _inner_errors(error: BaseException) -> Iterator[Tuple[BaseException, bool]]:
     for each in (*grouped_errors(error), error.__cause__, kiel_cause, *error.args):
         if isinstance(each, BaseException):
             yield each, True
-    handled = error.__context__
-    if handled is not None and not error.__suppress_context__:
-        raised_in = [frame for frame, _ in walk_tb(error.__traceback__)][-1:]
-        yield handled, handled.__traceback__ is not None and handled.__traceback__.tb_frame in raised_in
+    if error.__context__ is not None and not error.__suppress_context__:
+        yield error.__context__, False
 
 
 def _error_classes(name: str, given: Any) -> Tuple[Type[Exception], ...]:

@@ -67,13 +67,22 @@ def in_group(inner):
 
 
 def twice(inner):
-    with_cause(caught(in_except_block, inner))
+    with_cause(caught(as_argument, inner))
 
 
-@pytest.mark.parametrize("wrap", [throw, with_cause, in_except_block, in_context_manager, as_argument, in_group, twice])
+@pytest.mark.parametrize("wrap", [throw, with_cause, as_argument, in_group, twice])
 @pytest.mark.parametrize("make, verdict", MEANINGS)
 def test_wrapping_does_not_change_the_verdict(wrap, make, verdict):
     assert classify(caught(wrap, make())) == verdict
+
+
+@pytest.mark.parametrize("chain", [in_except_block, in_context_manager])
+@pytest.mark.parametrize("make, verdict", MEANINGS)
+def test_implicit_chaining_keeps_every_verdict_except_permanent(chain, make, verdict):
+    expected = Verdict(ORDINARY) if verdict.kind == PERMANENT else verdict
+    assert classify(caught(chain, make())) == expected
+    assert classify(caught(with_cause, caught(chain, make()))) == expected
+    assert classify(caught(chain, caught(with_cause, make()))) == expected
 
 
 @pytest.mark.parametrize(
