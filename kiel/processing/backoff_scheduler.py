@@ -12,7 +12,7 @@ import math
 from typing import Callable, Iterator, List, Optional, Tuple
 
 from kiel.processing.circuit_breaker import CircuitBreaker
-from kiel.processing.partition_state import Task
+from kiel.processing.partition_state import PartitionState, Task
 
 # Timers fire late. The rate limit makes up for this much lost time.
 BURST_SECONDS = 0.02
@@ -66,11 +66,11 @@ class BackoffScheduler:
         while self._heap and self._heap[0][0] <= now:
             yield heapq.heappop(self._heap)[2]
 
-    def take_suspended(self, now: float, slots: int) -> List[Task]:
+    def take_suspended(self, now: float, slots: int, is_runnable: Callable[[PartitionState], bool]) -> List[Task]:
         """Return the suspended records to retry now, given the number of free concurrency slots."""
         if not (self.breaker.is_open or self.breaker.suspended) or now < self.limit.next_start:
             return []
-        return self.breaker.release(now, slots if self.limit.rate is None else min(1, slots))
+        return self.breaker.release(now, slots if self.limit.rate is None else min(1, slots), is_runnable)
 
     def next_due(self, has_slot: bool, has_ready: bool) -> Optional[float]:
         """Return when another record may start, or None if that does not depend on time."""

@@ -53,6 +53,14 @@ class BufferUsage:
         self.defer_from = max_parked / 2 if can_defer else math.inf
         self.load = 0.0
         self.parked = 0.0
+        self._withheld = 0.0
+
+    def set_withheld(self, load: float) -> None:
+        """Do not count this part of ``load``, which is behind a closed gate, against the other partitions.
+
+        The allowance is as large as the budget for parked records, so that successive pauses cannot exhaust memory.
+        """
+        self._withheld = min(load, self._max_parked)
 
     def is_full(self, partition: PartitionState, capacity: int, partitions: int, now: float) -> bool:
         """Whether one of this many `partitions` has used its part of a total weight of `capacity`.
@@ -71,7 +79,8 @@ class BufferUsage:
         if overflow is not None and len(overflow) >= MAX_BUSY_RUNS and overflow.cursor >= partition.position:
             if not any(head is None or head.is_failing for head in map(partition.queues.head, overflow.keys)):
                 return True
-        return partition.load >= max((capacity - self.load + partition.load) / 2, capacity / partitions / 4)
+        others = max(0.0, self.load - self._withheld - partition.load)
+        return partition.load >= max((capacity - others) / 2, capacity / partitions / 4)
 
     def is_parked_full(self, partition: PartitionState, partitions: int) -> bool:
         """Whether one of this many `partitions` has used its part of the budget for parked records."""
@@ -79,10 +88,11 @@ class BufferUsage:
 
     def room(self, capacity: int) -> int:
         """Return how many records to request for a buffer of `capacity`. Never 0, so that new partitions can start."""
-        if self.load >= 2 * capacity:
+        load = self.load - self._withheld
+        if load >= 2 * capacity:
             # Large records: ten of every partition would exceed the memory limit many times over.
             return 1
-        return max(10, min(capacity // 4, int(capacity - self.load)))
+        return max(10, min(capacity // 4, int(capacity - load)))
 
     def can_park(self, task: Task, head: Task) -> bool:
         """Whether to park a new record that waits for `head`."""

@@ -22,7 +22,7 @@ import math
 import weakref
 from typing import Callable, Deque, List, NamedTuple, Optional, Set, Tuple
 
-from kiel.processing.partition_state import DONE, EXHAUSTED, RUNNING, Task
+from kiel.processing.partition_state import DONE, EXHAUSTED, RUNNING, PartitionState, Task
 from kiel.type_aliases import TP
 
 # The longest pause between two probes with suspended records
@@ -180,7 +180,7 @@ class CircuitBreaker:
         self.suspended.append(task)
         return True
 
-    def release(self, now: float, slots: int) -> List[Task]:
+    def release(self, now: float, slots: int, is_runnable: Callable[[PartitionState], bool]) -> List[Task]:
         """Return the suspended records to retry now, given the number of free concurrency slots."""
         if self.is_open and now >= self.opened_at + self._max_open:
             self.is_open = False
@@ -191,12 +191,17 @@ class CircuitBreaker:
             return [suspended.popleft() for _ in range(min(slots, len(suspended)))]
         if slots <= 0 or not suspended or now < self._next_probe or self._is_probing():
             return []
+        runnable = set(filter(is_runnable, {task.partition for task in suspended}))
+        candidates = [task for task in suspended if task.partition in runnable]
+        if not candidates:
+            self._back_off(now)
+            return []
         # Every second probe is the longest-waiting record. The others sample the rest, to get past a run of bad ones.
         self._probes += 1
-        index = 0 if self._probes % 2 else int(self._probes // 2 * _GOLDEN_RATIO % 1 * len(suspended))
+        index = 0 if self._probes % 2 else int(self._probes // 2 * _GOLDEN_RATIO % 1 * len(candidates))
         self._back_off(now)
-        self._probe = suspended[index]
-        del suspended[index]
+        self._probe = candidates[index]
+        suspended.remove(self._probe)
         return [self._probe]
 
     def next_due(self) -> float:

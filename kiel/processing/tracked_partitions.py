@@ -101,6 +101,9 @@ class TrackedPartitions:
         partition, is_open = task.partition, self.is_open
         return not partition.is_closing and is_open(partition.source)
 
+    def _is_runnable(self, partition: PartitionState) -> bool:
+        return not partition.is_closing and self.is_open(partition.source)
+
     def _withhold(self, partition: PartitionState) -> None:
         if partition.announced is not None:
             # Its attempt was counted in advance, and will not be made.
@@ -111,10 +114,11 @@ class TrackedPartitions:
         self._withheld[partition] = None
 
     def reopen(self) -> None:
-        """Return their turns to the partitions whose gate has opened."""
-        for partition in [each for each in self._withheld if not each.is_closing and self.is_open(each.source)]:
+        """Return their turns to the partitions whose gate has opened, and set the others' buffer space aside."""
+        for partition in [each for each in self._withheld if self._is_runnable(each)]:
             del self._withheld[partition]
             self._restore_order(partition)
+        self.buffer.set_withheld(sum(each.load for each in self._withheld))
 
     def _restore_order(self, partition: PartitionState) -> None:
         """Records that were put back went to the end of the queue."""
