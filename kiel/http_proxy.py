@@ -11,7 +11,7 @@ from kiel.exc import ConfigurationError, KielError
 from kiel.log_once import LogOnce
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Dict, List, Optional  # noqa: F401
+    from typing import Dict, List, Optional, Set  # noqa: F401
 
 log = escaping.logger(__name__)
 
@@ -77,8 +77,10 @@ class ProxySelector(object):
                 self._proxy = Proxy(settings.secret("proxy", setting), "proxy setting")
             if self._proxy is None or self._proxy.host is None:
                 raise ConfigurationError("proxy must be %s, or False to connect directly" % _URL_FORM)
-        # {server: why the proxy failed}, for the servers that answered directly instead
-        self._bypassed = {}  # type: Dict[str, Optional[str]]
+        # {server: why the proxy last failed}
+        self._failures = {}  # type: Dict[str, str]
+        # The servers to try directly first
+        self._bypassed = set()  # type: Set[str]
         # {server: the route of its latest request}
         self._latest = {}  # type: Dict[str, Optional[Proxy]]
         self._log_once = LogOnce(log)
@@ -89,23 +91,30 @@ class ProxySelector(object):
         proxy = _from_environment(url) if self._uses_environment else self._proxy
         if proxy is None or not self._uses_environment:
             return [proxy]
-        return [None, proxy] if self.bypass_reason(url) else [proxy, None]
+        return [None, proxy] if _server(url) in self._bypassed else [proxy, None]
 
     def record_route(self, url, route):
         # type: (str, Optional[Proxy]) -> None
         self._latest[_server(url)] = route
 
-    def set_bypass(self, url, reason):
-        # type: (str, Optional[str]) -> None
-        """Try a direct connection first, because the proxy has failed for `reason`. None restores the usual order."""
+    def record_proxy_failure(self, url, reason):
+        # type: (str, str) -> None
+        self._failures[_server(url)] = reason
+
+    def prefer_direct(self, url):
+        # type: (str) -> None
         server = _server(url)
-        self._bypassed[server] = reason
-        if reason is not None:
-            self._log_once.warning("connected to %s directly; add it to no_proxy (%s)", server, reason, key=server)
+        self._bypassed.add(server)
+        text = "connected to %s directly; add it to no_proxy (%s)"
+        self._log_once.warning(text, server, self.bypass_reason(url), key=server)
+
+    def prefer_proxy(self, url):
+        # type: (str) -> None
+        self._bypassed.discard(_server(url))
 
     def bypass_reason(self, url):
         # type: (str) -> Optional[str]
-        return self._bypassed.get(_server(url))
+        return self._failures.get(_server(url))
 
     def latest_route(self, url):
         # type: (str) -> Optional[Proxy]

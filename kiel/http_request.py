@@ -1,10 +1,12 @@
 """An HTTP request that can be aborted and can use a proxy. Tornado's own client supports neither."""
 
 import contextlib
+import email.utils
 import io
 import re
 import socket
 import ssl
+import time
 
 import six
 import tornado
@@ -32,6 +34,10 @@ _STAGGER_SECONDS = 0.3
 # A firewall may drop its packets, and the caller should still learn why the first route failed.
 _FALLBACK_DELAY_RATIO = 0.25
 _FALLBACK_CONNECT_RATIO = 0.7
+# The part of the timeout until which the first route may still succeed, once the second has returned an error.
+_FIRST_ROUTE_RATIO = 0.9
+# A server's or proxy's mistake must not stop kiel for longer than this.
+MAX_RETRY_AFTER_SECONDS = 300.0
 _MAX_HEADER_BYTES = 64 * 1024
 _STATUS_LINE = re.compile(b"HTTP/1\\.[01] +([0-9]{3})")
 _JSON_START = re.compile(b"(?:\xef\xbb\xbf)?\\s*[{[]")
@@ -78,6 +84,8 @@ class HttpRequest(object):
         direct, proxied = (first, second) if first.proxy is None else (second, first)
         assert proxied.proxy is not None
         second.connect_timeout = _FALLBACK_CONNECT_RATIO * timeout
+        first_deadline = clock.now() + _FIRST_ROUTE_RATIO * timeout
+        abort_first = clock.Alarm(ioloop.IOLoop.current(), first.abort)
 
         @gen.coroutine
         def ask(attempt):
@@ -87,16 +95,22 @@ class HttpRequest(object):
             except Exception as error:  # Tornado raises socket, TLS and HTTP errors.
                 attempt.error = error
                 raise gen.Return((attempt, error))
-            # A direct connection comes first only if it has reached this server before.
-            is_final = attempt is first is direct or _is_from_server(attempt.response)
+            is_final = first.is_from_origin if attempt is first else second.is_served
+            if attempt is second and not is_final:
+                # The server may refuse only this route's address, so a slow first route gets most of the timeout.
+                abort_first.set(first_deadline)
             raise gen.Return((attempt, None if is_final else attempt.response))
 
         chosen, _ = yield futures.first_answer(
             self._attempts, ask, lambda _: _FALLBACK_DELAY_RATIO * timeout, _Attempt.abort
         )
-        if chosen is second:
-            reason = "%s failed: %s" % (proxied.proxy.name, proxied.outcome)
-            self._proxies.set_bypass(self._url, reason if chosen is direct else None)
+        abort_first.stop()
+        if proxied is first and chosen is not proxied:
+            self._proxies.record_proxy_failure(self._url, "%s failed: %s" % (proxied.proxy.name, proxied.outcome))
+        if direct.has_succeeded:
+            self._proxies.prefer_direct(self._url)
+        elif not direct.is_served:
+            self._proxies.prefer_proxy(self._url)
         chosen = chosen or next((each for each in (direct, proxied) if each.response is not None), None)
         self._proxies.record_route(self._url, (chosen or proxied).proxy)
         if chosen is None:
@@ -105,10 +119,23 @@ class HttpRequest(object):
         raise gen.Return(chosen.response)
 
 
-def _is_from_server(response):
-    # type: (Any) -> bool
-    """Whether the other route could not do better. Proxies send error pages, and a server may deny one's address."""
-    return response.code < 500 and response.code != 403 and bool(_JSON_START.match(response.body))
+def parse_retry_after(header):
+    # type: (str) -> float
+    """Return the seconds to wait for a Retry-After header, which is a number or a date. An invalid one means 0."""
+    if re.match(r"[0-9]+(\.[0-9]+)?\Z", header):
+        seconds = float(header)
+    else:
+        try:
+            date = email.utils.parsedate_tz(header)
+            seconds = 0.0 if date is None else email.utils.mktime_tz(date) - time.time()
+        except (IndexError, OverflowError, ValueError):
+            seconds = 0.0
+    return min(max(seconds, 0.0), MAX_RETRY_AFTER_SECONDS)
+
+
+def _is_json(response):
+    # type: (HTTPResponse) -> bool
+    return bool(_JSON_START.match(response.body))
 
 
 class _Attempt(object):
@@ -129,6 +156,29 @@ class _Attempt(object):
         self._resolving = None  # type: Any
         self._streams = []  # type: List[IOStream]
         self._alarm = clock.Alarm(ioloop.IOLoop.current(), self.abort)
+
+    @property
+    def is_from_origin(self):
+        # type: () -> bool
+        """Whether the server itself has answered. Only without TLS can a proxy send a page of its own instead."""
+        response = self.response
+        if response is None:
+            return False
+        if self.proxy is None or self._context is not None:
+            return True
+        return _is_json(response) or response.code == 429 or "Retry-After" in response.headers
+
+    @property
+    def has_succeeded(self):
+        # type: () -> bool
+        return self.response is not None and self.response.code < 300 and _is_json(self.response)
+
+    @property
+    def is_served(self):
+        # type: () -> bool
+        """Whether this route works. "Not found" is an ordinary result of a Schema Registry lookup."""
+        is_not_found = self.response is not None and self.response.code == 404 and _is_json(self.response)
+        return self.has_succeeded or is_not_found
 
     @property
     def outcome(self):

@@ -129,7 +129,7 @@ def test_issuer_is_reached_directly_if_the_environments_proxy_fails(
 
 @pytest.mark.parametrize(
     "reply",
-    [HANG, b"", http(200, b"<html>Blocked"), http(403, {"error": "address"}), http(502)],
+    [HANG, b"", http(200, b"<html>Blocked"), http(403, b"<html>Denied"), http(502)],
     ids=["hang", "disconnect", "page", "403", "502"],
 )
 @on_loop()
@@ -166,6 +166,64 @@ def test_issuers_refusal_through_the_proxy_is_not_repeated_directly(endpoint, va
         variables(**{endpoint.variable: proxy.url})
         error = yield failure(endpoint.provider(issuer.url)())
     assert "invalid_client" in str(error) and proxy.address in str(error) and len(issuer.requests) == 1
+
+
+@pytest.mark.parametrize(
+    "reply",
+    [http(403, {"error": "no"}), http(500, {"error": "no"}), http(429, b"no"), http(503, b"no", "Retry-After: 1\r\n")],
+    ids=["403", "500", "429", "503"],
+)
+@on_loop()
+def test_issuers_error_through_the_proxy_is_not_repeated_directly(endpoint, variables, reply):
+    with endpoint.issuer() as issuer, Tinyproxy([issuer.url]) as proxy:
+        issuer.reply = reply
+        variables(**{endpoint.variable: proxy.url})
+        error = yield failure(endpoint.provider(issuer.url)())
+    assert proxy.address in str(error) and len(issuer.requests) == 1
+
+
+def post(url, proxies):
+    return http_request.HttpRequest(url, None, 1000, proxies).send(100, method="POST", body="")
+
+
+@pytest.mark.parametrize(
+    "statuses, is_bypassed",
+    [([400], False), ([404], False), ([200], True), ([200, 404], True), ([200, 400], False), ([200, 503], False)],
+    ids=str,
+)
+@on_loop()
+def test_direct_route_is_preferred_from_a_success_until_a_failure(variables, logbook, statuses, is_bypassed):
+    with TokenIssuer() as issuer, TokenIssuer() as proxy:
+        variables(http_proxy=url_of(proxy))
+        proxies = ProxySelector()
+        proxy.reply = http(502)
+        for status in statuses:
+            issuer.reply = http(status, {})
+            assert (yield post(issuer.url, proxies)).code == status
+    assert len(proxy.requests) == 1 and "HTTP 502" in proxies.bypass_reason(issuer.url)
+    assert (proxies.routes(issuer.url)[0] is None) == is_bypassed
+    if 200 in statuses:
+        logbook.expect("add it to no_proxy")
+
+
+@pytest.mark.parametrize("does_proxy_answer", [True, False])
+@on_loop()
+def test_direct_refusal_waits_for_a_slow_proxy(variables, monkeypatch, does_proxy_answer):
+    monkeypatch.setattr(http_request, "_FALLBACK_DELAY_RATIO", 0.001)
+    if not does_proxy_answer:
+        monkeypatch.setattr(http_request, "_FIRST_ROUTE_RATIO", 0.002)
+    with TokenIssuer() as issuer, TokenIssuer() as proxy:
+        variables(http_proxy=url_of(proxy))
+        proxy.reply = HANG
+        issuer.reply = http(400, {})
+        response = post(issuer.url, ProxySelector())
+        if does_proxy_answer:
+            yield until(lambda: proxy.requests and issuer.requests and not issuer.streams)
+            yield aborted_attempts()
+            (stream,) = proxy.streams
+            stream.write(http(200, {}))
+        assert (yield response).code == (200 if does_proxy_answer else 400)
+        yield until(lambda: not proxy.streams)
 
 
 @on_loop()

@@ -17,7 +17,7 @@ from tornado.concurrent import Future
 
 from kiel import backoff, clock, escaping, futures, loop_affinity, settings
 from kiel.exc import ConfigurationError, text_of
-from kiel.sasl.token_sources import TokenEndpoint, TokenError, TokenFile, parse_object
+from kiel.sasl.token_sources import IssuerBusyError, TokenEndpoint, TokenError, TokenFile, parse_object
 
 if False:  # Python 2.7 has no typing module.
     import os  # noqa: F401
@@ -237,13 +237,14 @@ class _TokenCache(object):
             log.info("got a token from %s after %d failed attempts", self.source.name, failure.attempts)
         return token
 
-    def record_failure(self, reason, permanent):
-        # type: (str, bool) -> _Failure
+    def record_failure(self, reason, permanent, retry_after):
+        # type: (str, bool, float) -> _Failure
         previous = self._failure
         attempts = 0 if previous is None else previous.attempts
         delay = backoff.delay(attempts, FIRST_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS, random.random())
+        retry_at = clock.now() + max(delay, retry_after)
         # Settings that have worked before are not at fault, and records should wait for the issuer to recover.
-        failure = _Failure(reason, permanent and self._token is None, attempts + 1, clock.now() + delay)
+        failure = _Failure(reason, permanent and self._token is None, attempts + 1, retry_at)
         self._failure = failure
         if previous is None and self.valid_token() is not None:
             log.warning("cannot refresh the OAuth token; using the current one until it expires: %s", reason)
@@ -306,6 +307,8 @@ class _TokenRequest(object):
             token = self._cache.store(fetching.result(), self._started_at)
             for lease in self._end():
                 lease.grant(token)
+        elif isinstance(error, IssuerBusyError):
+            self._fail(text_of(error), retry_after=error.seconds)
         elif isinstance(error, TokenError):
             self._fail(text_of(error), error.permanent)
         else:
@@ -315,9 +318,9 @@ class _TokenRequest(object):
         # type: () -> None
         self._fail("timed out after %g s waiting for %s" % (self._cache.timeout, self._cache.source.name))
 
-    def _fail(self, reason, permanent=False):
-        # type: (str, bool) -> None
-        failure = self._cache.record_failure(reason, permanent)
+    def _fail(self, reason, permanent=False, retry_after=0.0):
+        # type: (str, bool, float) -> None
+        failure = self._cache.record_failure(reason, permanent, retry_after)
         for lease in self._end():
             self._cache.fall_back(lease, failure)
 

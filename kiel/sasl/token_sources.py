@@ -58,6 +58,15 @@ class TokenError(KielError):
         self.permanent = permanent
 
 
+class IssuerBusyError(TokenError):
+    """The issuer has sent a Retry-After header, and accepts no request for this many ``seconds``."""
+
+    def __init__(self, reason, seconds):
+        # type: (str, float) -> None
+        super(IssuerBusyError, self).__init__("%s (Retry-After: %.0f s)" % (reason, seconds))
+        self.seconds = seconds
+
+
 class TokenFile(object):
     """A file with a token or an assertion, which another program may replace at any time."""
 
@@ -144,7 +153,7 @@ class TokenEndpoint(object):
         # type: (OnAbort) -> Any
         """Return an IssuedToken, or raise TokenError."""
         # Most applications never request a token, and need not import Tornado's HTTP client.
-        from kiel.http_request import HttpRequest
+        from kiel.http_request import HttpRequest, parse_retry_after
 
         form = dict(self._form)
         if self._assertion_file is not None:
@@ -162,7 +171,8 @@ class TokenEndpoint(object):
             )
         except Exception as error:  # Tornado raises socket, TLS and HTTP errors.
             raise self._unreachable(error)
-        raise gen.Return(self._parse(response, form.get("client_assertion")))
+        retry_after = parse_retry_after(response.headers.get("Retry-After", ""))
+        raise gen.Return(self._parse(response, form.get("client_assertion"), retry_after))
 
     def _unreachable(self, error):
         # type: (Exception) -> TokenError
@@ -173,8 +183,8 @@ class TokenEndpoint(object):
         permanent = isinstance(error, ProxyError) and error.permanent
         return TokenError("no valid HTTP response from %s: %s" % (self.name, text), permanent)
 
-    def _parse(self, response, assertion):
-        # type: (HTTPResponse, Optional[bytes]) -> IssuedToken
+    def _parse(self, response, assertion, retry_after):
+        # type: (HTTPResponse, Optional[bytes], float) -> IssuedToken
         status = response.code
         document = parse_object(response.body or b"")
         token = document.get("access_token")
@@ -186,6 +196,8 @@ class TokenEndpoint(object):
         if status == 200 and not reason:
             raise TokenError("%s sent no JSON object with a valid access_token; check the URL" % self.name)
         text = "%s answered HTTP %d%s" % (self.name, status, reason and ": " + reason)
+        if retry_after and (status == 429 or status >= 500):
+            raise IssuerBusyError(text, retry_after)
         raise TokenError(text, permanent=400 <= status < 500 and status not in (408, 429))
 
     def _redact(self, text, assertion):

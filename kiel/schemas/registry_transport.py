@@ -5,13 +5,11 @@ from __future__ import annotations
 import asyncio
 import base64
 import contextlib
-import email.utils
 import json
 import logging
 import re
 import ssl
 import threading
-import time
 from typing import Any, Awaitable, Callable, Dict, Iterator, List, Mapping, Optional
 from urllib.parse import urlsplit
 
@@ -22,7 +20,7 @@ from kiel.connection import tls
 from kiel.consuming.record_deserializer import RunningCallback
 from kiel.exc import ConfigurationError, SchemaError
 from kiel.http_proxy import ProxySelector
-from kiel.http_request import HttpRequest
+from kiel.http_request import HttpRequest, parse_retry_after
 from kiel.log_once import LogOnce
 from kiel.sasl.token_provider import TokenLease
 from kiel.sasl.token_sources import TokenError
@@ -35,9 +33,6 @@ TIMEOUT_SECONDS = 10.0
 MAX_CONCURRENT_REQUESTS = 4
 NOT_FOUND_CODES = (40401, 40402, 40403)  # subject, version, schema
 PRIVATE_CA_HINT = "; if a private CA signed its certificate, set ca_certs (--schema-ca) to the CA's file"
-
-# A registry's or proxy's mistake must not stop kiel for longer than this.
-MAX_RETRY_AFTER_SECONDS = 300.0
 
 MAX_RESPONSE_BYTES = 16 * 1024 * 1024
 # An aborted step ends within a few event-loop iterations, or never if asyncio.run() has cancelled its tasks.
@@ -120,7 +115,7 @@ class RegistryTransport:
             reason = "incompatible" if status == 409 else "invalid"
             raise SchemaError(f"the registry at {url} rejected the schema for {path} as {reason}: {message}")
         if status >= 500 or status == 429:
-            seconds = _retry_after(response.headers.get("Retry-After", ""))
+            seconds = parse_retry_after(response.headers.get("Retry-After", ""))
             self._retry_at[url] = max(self._retry_at.get(url, 0.0), clock.now() + seconds)
             raise self._failed(url, f"answered HTTP {status}" + (f" (Retry-After: {seconds:.0f} s)" if seconds else ""))
         raise self._failed(url, f"sent an unexpected response (HTTP {status}); check the URL and its path")
@@ -217,19 +212,6 @@ def _parse_object(body: bytes) -> Dict[str, Any]:
     except (ValueError, RecursionError):
         return {}
     return parsed if isinstance(parsed, dict) else {}
-
-
-def _retry_after(header: str) -> float:
-    """Return the seconds to wait for a Retry-After header, which is a number or a date. An invalid one means 0."""
-    if re.fullmatch(r"\d+(\.\d+)?", header, re.ASCII):
-        seconds = float(header)
-    else:
-        try:
-            date = email.utils.parsedate_tz(header)
-            seconds = 0.0 if date is None else email.utils.mktime_tz(date) - time.time()
-        except (IndexError, OverflowError, ValueError):
-            seconds = 0.0
-    return min(max(seconds, 0.0), MAX_RETRY_AFTER_SECONDS)
 
 
 def _parse_urls(given: object) -> List[str]:

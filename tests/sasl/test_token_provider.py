@@ -298,3 +298,17 @@ def test_error_does_not_show_a_secret_in_the_wrong_setting():
     required = {"url": URL, "client_id": "a", "client_secret": "b"}
     for name in settings.names(TokenProvider):
         assert found_in(*[error_text(TokenProvider, **dict(required, **{name: each})) for each in MISPLACED]) == []
+
+
+@pytest.mark.parametrize("status", [429, 503])
+@on_loop()
+def test_no_token_is_requested_during_retry_after(status):
+    with TokenIssuer() as issuer:
+        provider = provider_of(issuer)
+        issuer.reply = http(status, b"busy", "Retry-After: 3\r\n")
+        for seconds in 0.2, 3:
+            error = yield failure(provider())
+            assert str(error).endswith("busy (Retry-After: 3 s)") and not error.permanent
+            issuer.reply = None
+            yield gen.sleep(seconds)
+        assert [(yield provider())] == issuer.tokens and len(issuer.requests) == 2

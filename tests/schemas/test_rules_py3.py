@@ -7,8 +7,8 @@ import time
 import pytest
 
 import kiel
-from kiel import clock
-from kiel.schemas import Avro, JsonSchema, Protobuf, Registry, registry_transport
+from kiel import clock, http_request
+from kiel.schemas import Avro, JsonSchema, Protobuf, Registry
 from kiel.schemas.json_transcoder import JsonTranscoder
 from kiel.serde_interface import NotReady
 from kiel.testing import registry as server
@@ -169,4 +169,4 @@ def test_retry_after_forms(monkeypatch):
     monkeypatch.setattr(time, "time", lambda: 1.7e9)
     date = email.utils.formatdate(1.7e9 + 30, usegmt=True)
     headers = ["7", "0.5", date, "9" * 400, "", "-1", "soon", "Wed, 21 Oct 2015 07:28:00 GMT"]
-    assert list(map(registry_transport._retry_after, headers)) == [7, 0.5, 30, 300, 0, 0, 0, 0]
+    assert list(map(http_request.parse_retry_after, headers)) == [7, 0.5, 30, 300, 0, 0, 0, 0]
