@@ -201,6 +201,16 @@ class UncommittedOffsets(object):
             if self.first.pop(tp, None) is not None:
                 self.gone[tp] = self._last.pop(tp)
 
+    def revoke_batch(self, tps):
+        # type: (Iterable[TP]) -> Dict[TP, int]
+        """Mark the last batch of these partitions as revoked. Earlier records can still be committed.
+
+        Returns ``first`` for those that have uncommitted records.
+        """
+        first = {tp: self.first[tp] for tp in tps if tp in self.first}
+        self.gone.update((tp, self._last[tp]) for tp in first)
+        return first
+
     def forget(self):
         # type: () -> None
         """Discard all tracked offsets."""

@@ -2,6 +2,7 @@
 
 import asyncio
 import functools
+import re
 
 import kiel
 from tests.simulation import situations
@@ -38,6 +39,8 @@ WAYS = (INSIDE, INSIDE, BEFORE, BEFORE, SEND_OFFSETS, EXPLICIT, TASK_PER_TOPIC, 
 
 PRODUCER_REPLACED = situations.declare("a transforming consumer outlasted its fenced producer")
 REVOKED = situations.declare("input was revoked inside a transaction")
+REMOVED_BEFORE = situations.declare("a topic was removed between its batch and its transaction")
+REMOVED_INSIDE = situations.declare("a topic was removed inside a transaction")
 
 
 async def run(world):
@@ -70,6 +73,7 @@ class Transformer:
         self._max_records = process.random.choice([None, None, 2])
         self._has_filter = self._world.random("filter").random() < 0.5
         self._eviction_share = self._world.random("evictions").choice([0, 0.1, 0.2])
+        self._removal_share = self._world.random("removals").choice([0, 0, 0.1, 0.3])
         self._lock = asyncio.Lock()
         self._consumer = None
         self._name = None
@@ -93,14 +97,36 @@ class Transformer:
     async def _loop(self, topic, finished):
         try:
             while not (finished.is_set() or self._process.stopping.done()):
+                await self._add(topic)
                 if not await self._transform_batch(topic):
                     if self._way == EXPLICIT:
                         raise kiel.KielError("explicit offsets do not rewind the consumer")
                     await asyncio.sleep(RETRY_SECONDS)
+                await self._maybe_remove(topic)
         except (kiel.KielError, CallCancelled) as error:
             self._process.check_error(error)
             self._process.close(10000)
             raise
+
+    async def _add(self, topic):
+        if topic not in self._consumer.subscribed:
+            self._process.log(f"adds {topic}")
+            await self._consumer.subscribe([topic, *self._consumer.subscribed])
+
+    async def _maybe_remove(self, topic, situation=None):
+        """Remove the topic. Its partitions may or may not be revoked before the application continues, or adds it."""
+        random = self._process.random
+        is_enabled = self._removal_share and not (self._world.have_faults_ended or self._consumer.closing)
+        if not is_enabled or random.random() >= self._removal_share:
+            return
+        self._process.log(f"removes {topic}")
+        if situation is not None:
+            self._world.history.reach(situation)
+        others = [each for each in self._consumer.subscribed if each != topic]
+        await self._consumer.subscribe(others or re.compile("unmatched"))
+        await self._world.sleep(random.choice([0, 0.01, 3]) * random.random())
+        if random.random() < 0.5:
+            await self._add(topic)
 
     def _consume(self, topic):
         return self._consumer.consume_records(topic, max_records=self._max_records)
@@ -116,6 +142,7 @@ class Transformer:
                 return False
             if not records:
                 return True
+            await self._maybe_remove(topic, REMOVED_BEFORE)
         arguments = () if self._way in (SEND_OFFSETS, EXPLICIT) else (self._consumer,)
         options = dict(topics=[topic]) if self._way == NAMED_TOPICS else {}
         async with self._lock:
@@ -146,6 +173,7 @@ class Transformer:
                 writer.produce(OUTPUT, is_small=True, source=source)
             await work(process)
         if records and not self._world.have_faults_ended:
+            await self._maybe_remove(topic, REMOVED_INSIDE)
             if process.random.random() < self._eviction_share:
                 await self._lose_membership(records)
             elif process.random.random() < 0.15:
@@ -156,6 +184,7 @@ class Transformer:
             await transaction.send_offsets(
                 self._consumer, {topic: {each.partition: each.offset + 1 for each in records}}
             )
+        await self._maybe_remove(topic)
 
     async def _lose_membership(self, records):
         """Remove the member from its group in mid-transaction. It may notice, and even rejoin, before it commits."""
