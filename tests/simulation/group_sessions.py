@@ -5,7 +5,7 @@ import contextlib
 import math
 
 from kiel.testing.state.errors import codes
-from tests.simulation.checks.sessions import EXPELLED, JOINED, LEFT, SILENT
+from tests.simulation.checks.sessions import EXPELLED, ID_ISSUED, ID_PENDING, ID_USED, JOINED, LEFT, SILENT
 from tests.simulation.faults.scope import registered
 from tests.simulation.history import Condition
 
@@ -23,6 +23,19 @@ def observed(world):
     with registered(world.cluster.on_response, sessions.on_response):
         with registered(world.network.on_receive, sessions.on_receive):
             yield
+
+
+def note_member_ids(history, channel, call, response):
+    name = channel.connection.socket.process.name
+    if call.api == "leave_group":
+        for member in call.body.members or [call.body]:
+            history.mark(ID_USED, (name, member.member_id))
+    elif call.api == "join_group" and call.body.member_id:
+        history.mark(ID_USED, (name, call.body.member_id))
+    elif call.api == "join_group" and response.member_id:
+        history.mark(ID_ISSUED, (name, response.member_id))
+        if response.error_code == codes.MEMBER_ID_REQUIRED:
+            history.mark(ID_PENDING, (name, response.member_id))
 
 
 class _Sessions:

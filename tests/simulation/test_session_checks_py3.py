@@ -1,4 +1,4 @@
-"""The checks of ZooKeeper sessions reject what a member does while its session is unconfirmed, and nothing else."""
+"""The session checks reject activity in an unconfirmed session and misused member ids, and nothing else."""
 
 import pytest
 
@@ -45,3 +45,13 @@ def test_unconfirmed_member_must_stall(process, kind, since, time, expected):
 )
 def test_new_owner_may_replace_only_a_commit_that_was_in_flight_when_it_started(script, is_valid):
     assert kinds(commits.commits_move_back_only_on_request, history_of(script)) == [MOVED_BACK] * (not is_valid)
+
+
+@pytest.mark.parametrize(
+    "users, expected", [("a", []), ("", ["member id abandoned"]), ("ab", ["member used another's id"])]
+)
+def test_member_id_must_be_used_by_its_own_process(users, expected):
+    history = History(None)
+    history.conditions += [Condition(kind, ("a", "id"), 1, 1) for kind in (sessions.ID_ISSUED, sessions.ID_PENDING)]
+    history.conditions += [Condition(sessions.ID_USED, (process, "id"), 2, 2) for process in users]
+    assert [each.kind for each in checks.check(history, sessions.CHECKS)] == expected

@@ -12,6 +12,10 @@ LEFT = "left its group"
 EXPELLED = "expelled"  # A heartbeat found that the coordinator had removed the member.
 STATIC = "static member"
 ABSENT = "absent"  # The application has made no call for max_poll_interval_ms.
+# Kinds of Condition, whose subject is (process, classic member id)
+ID_ISSUED = "member id issued"
+ID_PENDING = "member id pending"  # The coordinator responded with MEMBER_ID_REQUIRED.
+ID_USED = "member id used"  # in a JoinGroup or LeaveGroup
 # A call that has completed reaches the application within this much simulated CPU time.
 THAW_SECONDS = 0.1
 # Without a freeze, it does so within this.
@@ -20,6 +24,8 @@ DELIVERY_SECONDS = 0.02
 CLOSE_SECONDS = 10
 # A member that leaves first commits, and perhaps completes a rebalance.
 LEAVE_SECONDS = 0.9
+# A departing member waits this long for its member id.
+MEMBER_ID_SECONDS = 5
 
 
 def _conditions(history, *kinds):
@@ -103,9 +109,31 @@ def member_leaves_its_group(history):
                 yield Violation("member did not leave", f"{process}, which was {each.kind} at {each.start:.3f}")
 
 
+def member_uses_only_its_own_id(history):
+    """A static member that removed its predecessor would free the instance id, and the predecessor could fence it."""
+    issued = {each.subject for each in _conditions(history, ID_ISSUED)}
+    for each in _conditions(history, ID_USED):
+        yield APPLIED
+        if each.subject not in issued:
+            yield Violation("member used another's id", f"{each.subject} at {each.start:.3f}")
+
+
+def pending_member_id_is_used(history):
+    """Rebalances wait for a pending id until its member joins or leaves with it, or a session has passed."""
+    used = {each.subject for each in _conditions(history, ID_USED)}
+    for each in _conditions(history, ID_PENDING):
+        process, _ = each.subject
+        if is_undisturbed(history, process, each.start, each.start + MEMBER_ID_SECONDS):
+            yield APPLIED
+            if each.subject not in used:
+                yield Violation("member id abandoned", f"{each.subject} at {each.start:.3f}")
+
+
 CHECKS = (
     unconfirmed_member_commits_nothing,
     unconfirmed_member_delivers_nothing,
     undisturbed_member_keeps_its_session,
     member_leaves_its_group,
+    member_uses_only_its_own_id,
+    pending_member_id_is_used,
 )

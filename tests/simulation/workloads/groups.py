@@ -4,6 +4,7 @@ import asyncio
 import functools
 
 import kiel
+from tests.simulation import group_sessions
 from tests.simulation.process import supervise
 
 GROUP = "readers"
@@ -32,6 +33,7 @@ async def run_members(world, writing, main, has_caught_up, counts=(1, 2, 2, 3, 3
     """
     random = world.random("members")
     finished = asyncio.Event()
+    world.cluster.on_response.append(functools.partial(group_sessions.note_member_ids, world.history))
 
     async def run_member(name, delay):
         await world.sleep(delay)
