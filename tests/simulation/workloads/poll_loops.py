@@ -12,7 +12,7 @@ from tests.simulation import situations
 from tests.simulation.checks.commits import FINISHING
 from tests.simulation.checks.sessions import ABSENT
 from tests.simulation.faults import moments
-from tests.simulation.history import DISTURBED, Condition, record_id
+from tests.simulation.history import DISTURBED, FROZEN, Condition, record_id
 from tests.simulation.process import CallCancelled, InjectedFailure
 from tests.simulation.workloads.groups import RETRY_SECONDS
 from tests.simulation.workloads.slow_schemas import SlowSchemas
@@ -21,6 +21,9 @@ SHORT_POLL_INTERVAL_MS = 4000
 STALL_SECONDS = 5
 RACK = "zone-a"
 FAILURE_RATE = 0.05
+TIMEOUTS_MS = (None, 0, 0, 1, 30, 400, 2500)
+# Enough for slow deserializers, and for confirming a ZooKeeper session
+TIMEOUT_SLACK_SECONDS = 1.25
 _LOOKUP_APIS = ("offset", "offset_fetch", "offset_for_leader_epoch")
 
 # What the application can tell of a value from consume()
@@ -29,6 +32,7 @@ Located = collections.namedtuple("Located", "topic partition offset key value")
 LATE_CANCELLATION = situations.declare("a consumer's caller was cancelled after its call had completed")
 SEEK_CANCELLED = situations.declare("a call that had taken records was cancelled after a seek")
 SEEK_IN_LOOKUP = situations.declare("an application sought a partition whose position was being looked up")
+TIMED_OUT = situations.declare("a call reached its timeout_ms")
 CALLBACK_FAILED = situations.declare("an on_error callback failed")
 situations.logged("a consumer detected log truncation", "(log truncation)")
 situations.logged("a consumer received a damaged batch", "CorruptRecordError")
@@ -68,6 +72,7 @@ class Habits:
     has_key_deserializer: bool
     has_schemas: bool
     inspects: bool
+    sets_timeouts: bool
 
     @classmethod
     def choose(cls, world):
@@ -86,6 +91,7 @@ class Habits:
             has_schemas=chance() < 0.2,
             # Reading ``acknowledged`` also brings it up to date, which could hide a fault.
             inspects=chance() < 0.7,
+            sets_timeouts=chance() < 0.4,
         )
 
 
@@ -260,15 +266,16 @@ class PollLoops:
     def records(self, topic):
         return self.consumer.records(topic)
 
-    def consume(self, method, topic, max_records):
-        return method(topic, max_records=max_records)
+    def consume(self, method, topic, **options):
+        return method(topic, **options)
 
     async def take_batch(self, topic):
         since = self._acknowledge_with_call(topic)
         max_records = self.random.choice([None, None, 1, 4])
         returns_values = topic is not None and self.random.random() < 0.5
         method = self.consumer.consume if returns_values else self.consumer.consume_records
-        call = self.watch(topic, self.consume(method, topic, max_records))
+        timeout_ms = self.random.choice(TIMEOUTS_MS) if self.habits.sets_timeouts else None
+        call = self.watch(topic, self.consume(method, topic, max_records=max_records, timeout_ms=timeout_ms))
         self._inspect()
         try:
             if self.habits.cancels and self.is_unlucky(0.2):
@@ -281,9 +288,24 @@ class PollLoops:
             return
         finally:
             del self._calls[topic]
+        if timeout_ms is not None and not batch:
+            self._check_timeout(timeout_ms, since)
+            # Short timeouts belong in a periodic callback.
+            await asyncio.sleep(self.random.choice([0, 0.01, 0.2]))
         if len(batch) > (max_records or len(batch)):
             self.world.history.violate("batch too large", f"{self.process.name} has {len(batch)} of {max_records}")
         await self.handle(topic, [self._locate(each) for each in batch] if returns_values else batch, since)
+
+    def _check_timeout(self, timeout_ms, since):
+        """Manual: "The timeout limits the wait for records", but not deserialization or an on_error callback."""
+        self.world.history.reach(TIMED_OUT)
+        seconds = self.world.now() - since
+        was_frozen = self.process.name in self.world.history.subjects(FROZEN, since, self.world.now())
+        is_late = seconds > timeout_ms / 1000 + TIMEOUT_SLACK_SECONDS and not was_frozen
+        is_early = seconds < timeout_ms / 1000 - 0.001
+        if is_early or is_late:
+            text = f"{self.process.name} got an empty batch after {seconds:.3f} s with timeout_ms={timeout_ms}"
+            self.world.history.violate("timeout not kept", text)
 
     def _locate(self, value):
         record = self.world.history.records[value]

@@ -186,7 +186,8 @@ class ConsumeApplication(Application):
         start = self._now()
         self.consumer.check_usable()
         self._decide(held, ACCEPT)
-        call = (self.consumer.consume if as_values else self.consumer.consume_records)(max_records=max_records)
+        method = self.consumer.consume if as_values else self.consumer.consume_records
+        call = method(max_records=max_records, timeout_ms=self._random.choice([None, None, None, 0, 30, 1200]))
         if self._random.random() < 0.2 and not self._process.world.have_faults_ended:
             # Like a short timeout, this leaves a fetch in flight.
             call.cancel()

@@ -78,8 +78,8 @@ class Reader(PollLoops):
     def records(self, topic, **until):
         return self.consumer.records(topic, start=self._start, **until)
 
-    def consume(self, method, topic, max_records):
-        return method(topic, start=self._start, max_records=max_records)
+    def consume(self, method, topic, **options):
+        return method(topic, start=self._start, **options)
 
     async def poll(self, topic):
         # ``offsets`` also has the seeks that precede the topic's first metadata.
