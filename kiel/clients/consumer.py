@@ -378,6 +378,7 @@ class BaseConsumer(OffsetLookup):
         if not self._source.may_acknowledge():
             return
         for name in [topic] if topic is not None else list(self._assignment.unacked):
+            self._source.batch_ended(name, is_handled=True)
             self._assignment.acknowledge(name, self._assignment.pop_unacked(name))
         self._source.acknowledged()
 
@@ -392,6 +393,7 @@ class BaseConsumer(OffsetLookup):
         if handled and len(topics) > 1:
             raise UsageError("topics %s have unacknowledged batches; `handled` requires a topic" % ", ".join(topics))
         for name in topics:
+            self._source.batch_ended(name, is_handled=False)
             self._assignment.acknowledge(name, self._assignment.give_back(name, handled))
         self._source.acknowledged()
 

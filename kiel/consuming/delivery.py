@@ -63,7 +63,8 @@ class Delivery(object):
         self._deserializer = deserializer
         self._on_error = on_error
         self._form = form
-        self._most_records = float("inf") if max_records is None else max_records
+        self._requested_records = float("inf") if max_records is None else max_records
+        self._most_records = self._requested_records
         self._most_bytes, self._read_ahead = max_bytes, read_ahead
         self._skipped, self._fetcher = skipped, fetcher
         self._clock, self._slice_end = clock, 0
@@ -73,6 +74,11 @@ class Delivery(object):
         """Forget what was taken."""
         self.values, self.runs, self.error, self._begun = [], [], None, {}
         self._records_left, self._bytes_left = self._most_records, self._most_bytes
+
+    def limit_to(self, count):
+        """Take at most `count` records, or with None as many as were requested. Call this while there are no values."""
+        self._most_records = self._requested_records if count is None else min(count, self._requested_records)
+        self._records_left = self._most_records
 
     def handed_out(self):
         """{partition: (offset of the next record, how many were handed out)} where the position has moved on.

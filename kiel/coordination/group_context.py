@@ -11,6 +11,7 @@ from kiel.coordination.error_pacing import AGAIN_SECONDS, ErrorPacing
 from kiel.coordination.group_offsets import GroupOffsets
 from kiel.coordination.group_overrides import CoordinatorOverride
 from kiel.coordination.ownership import Ownership
+from kiel.coordination.slow_batches import SlowBatches
 from kiel.coordination.stranded_retry_warning import StrandedRetryWarning
 from kiel.exc import DeadlineError, UsageError
 from kiel.log_once import LogOnce
@@ -70,6 +71,7 @@ class GroupContext(PartitionSource):
         self.ownership = _NOT_SET_UP  # type: Ownership
         self.polling = _NOT_SET_UP  # type: Polling
         self.stranded_retries = StrandedRetryWarning(self)
+        self.slow_batches = SlowBatches(self)
         self.coordinator = CoordinatorOverride(self)
         self.is_processing = False  # from the call of process(), which becomes the Assignment's processor later
         self.log_once = LogOnce(log)
@@ -166,6 +168,23 @@ class GroupContext(PartitionSource):
         if self.assignment.overrides.has("commit_offsets"):
             self.assignment.overrides.warn_once("%s commits offsets itself, without commit_offsets()" % committer)
 
+    def warn_if_commit_omits_batch(self):
+        # type: () -> None
+        """Report a manual commit of the acknowledged offsets whose caller seems to have left out ``acknowledge()``."""
+        assignment = self.assignment
+        if self.is_calling_back or not assignment.has_unacked():
+            return
+        if assignment.last_for_any is None or not assignment.has_unacked(assignment.last_for_any):
+            # With one loop per topic, the caller may be a loop that has acknowledged its own batch.
+            for topic in assignment.begun.union(assignment.acknowledged, assignment.timed_out):
+                if topic is not None and not (assignment.has_unacked(topic) or topic in assignment.calls):
+                    return
+        self.log_once.warning(
+            "group %s: commit_offsets() does not include the current batch, which will be redelivered after a restart; "
+            "call acknowledge() before commit_offsets() once the batch is handled (logged once)",
+            self.name,
+        )
+
     def _commit_acknowledged(self, topic, offsets):
         # type: (str, Dict[int, int]) -> None
         # process() acknowledges records when it takes them, before they are handled.
@@ -208,6 +227,7 @@ class GroupContext(PartitionSource):
         owned = {topic for topic, _ in self.ownership.tps} if self.subscription.removed else ()
         for topic in self.subscription.release(owned.__contains__, self.member.group_topics):
             self.assignment.forget(topic)
+            self.slow_batches.forget(topic)
 
     def member_changed(self):
         # type: () -> None
@@ -291,6 +311,19 @@ class GroupContext(PartitionSource):
         # The poll may have restarted a failed member.
         if self._errors.error is not None:
             self.raise_queued_error()
+
+    def batch_limit(self, topic):
+        # type: (Optional[str]) -> Optional[int]
+        return None if self.is_processing else self.slow_batches.limits.max_records.get(topic)
+
+    def batch_delivered(self, topic, count):
+        # type: (str, int) -> None
+        if not self.is_processing:
+            self.slow_batches.delivered(topic, count)
+
+    def batch_ended(self, topic, is_handled):
+        # type: (str, bool) -> None
+        self.slow_batches.ended(topic, is_handled)
 
     def barrier(self):
         # type: () -> Optional[Future[None]]

@@ -39,6 +39,8 @@ class Watchdog(object):
 
     def __init__(self, loop, group, heartbeat_seconds, session_seconds):
         self._loop = loop
+        self.session_seconds = session_seconds
+        self._long_block_ended_at = float("-inf")
         self._limit = max(LEAST_SECONDS, min(heartbeat_seconds, session_seconds / 3.0))
         self._beat = max(LEAST_BEAT, self._limit / BEATS)
         self._late = "heartbeats of group %s are late; after %.1f s without one the coordinator removes this member" % (
@@ -65,6 +67,13 @@ class Watchdog(object):
 
     # -- on the loop
 
+    def has_risked_session(self, seconds):
+        """Whether the event loop was blocked for more than half the session timeout during the last `seconds`."""
+        if seconds <= self.session_seconds / 2:
+            return False
+        now = clock.now()
+        return now - self._turn.began > self.session_seconds / 2 or self._long_block_ended_at > now - seconds
+
     def _begin_turn(self):
         self._turn = _Turn()
         self._thread_id = threading.current_thread().ident
@@ -75,6 +84,8 @@ class Watchdog(object):
             return
         turn = self._turn
         self._begin_turn()
+        if self._turn.began - turn.began > self.session_seconds / 2:
+            self._long_block_ended_at = self._turn.began
         held = self._turn.began - turn.began - self._beat
         if not turn.claim():
             log.info("the event loop resumed after being blocked for %.1f s", held)

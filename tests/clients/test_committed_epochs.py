@@ -101,7 +101,7 @@ def test_committed_offset_is_not_validated_when_leader_epoch_is_unchanged():
 
 
 @on_loop()
-def test_manual_commit_carries_leader_epoch_of_delivered_record():
+def test_manual_commit_carries_leader_epoch_of_delivered_record(logbook):
     with scripted_group() as cluster:
         cluster.move("t", 0, 2)
         append(cluster, 0, 6)
@@ -117,6 +117,7 @@ def test_manual_commit_carries_leader_epoch_of_delivered_record():
             consumer.seek("t", 0, offset)
             yield consumer.commit_offsets()
             assert (committed(cluster)[0], epochs[T0]) == (offset, epoch)
+        logbook.allow("does not include the current batch")
         yield consumer.close()
 
 

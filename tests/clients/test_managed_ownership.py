@@ -203,7 +203,9 @@ def test_nothing_is_passed_over_when_the_loop_was_held_for_a_session(cluster, wr
         found = yield consumer.consume("events", max_records=10)
     # The coordinator looks only now and then whose session is over: it may have thrown the member out, or not.
     was_lost = any("lost membership of generation" in line for line in logbook.lines())
-    assert found == (list(range(10)) if was_lost else list(range(10, 20)))
+    first = 0 if was_lost else 10
+    assert found == list(range(first, first + len(found)))
+    logbook.expect("limited to %d records" % len(found))
     logbook.allow("lost membership of generation")
     logbook.allow("no response from the coordinator")
     yield consumer.close()

@@ -420,8 +420,8 @@ def test_zookeeper_group_is_listed_and_described_with_zk_hosts(kafka, zookeeper)
     count = 0
     while count < 3:
         count += len((yield member.consume("admin-zk")))
-    yield member.commit_offsets()
     member.acknowledge()
+    yield member.commit_offsets()
     admin = yield admin_of(kafka, zk_hosts=zookeeper.address)
     assert (yield admin.list_groups())["admin-zk-g"] == ("admin-zk-g", "Stable", "zookeeper")
     group = (yield admin.describe_groups("admin-zk-g"))["admin-zk-g"]

@@ -224,6 +224,8 @@ def test_an_application_that_stays_away(kafka, logbook):
     yield until(lambda: set(stream.places) <= set(everything()))
     # What it was away with wasn't acknowledged in time, so another one handled it too.
     assert sorted(everything()) == sorted(stream.places + places_of(batch))
+    if len(batch) > 1:
+        logbook.expect("batches are now limited")
     yield back.stop()
     yield other.stop()
 

@@ -98,12 +98,13 @@ def test_what_was_not_acknowledged_comes_again(kafka, logbook):
 
 
 @on_loop(timeout=60)
-def test_commit_offsets(kafka):
+def test_commit_offsets(kafka, logbook):
     kafka.create_topic("m-commit", partitions=2)
     yield produce(kafka, "m-commit", list(range(10)), 2)
     consumer = yield member_of(kafka, "g-commit", ["m-commit"], autocommit=False)
     yield next_values(consumer, "m-commit", 10)
     yield consumer.commit_offsets()
+    logbook.expect("does not include the current batch")
     consumer.acknowledge()
     assert consumer.acknowledged == {"m-commit": {0: 5, 1: 5}}
     assert (yield consumer.committed("m-commit")) == {0: None, 1: None}

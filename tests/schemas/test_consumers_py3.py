@@ -70,6 +70,7 @@ async def test_registry_outage_holds_only_affected_partition(kiel_cluster, kiel_
         assert await consume_values(consumer, 1, attempts=3) == [0]
         append(INT, 9, partition=1)
         assert await consume_values(consumer, 1) == [9]
+        consumer.acknowledge()
         await consumer.commit_offsets()
         assert (await consumer.committed("orders"))[0] == consumer.position("orders", 0) == 1
         assert "schema id 2" in hold_status(consumer)["error"] and consumer.paused("orders") == []

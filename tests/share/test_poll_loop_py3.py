@@ -1,12 +1,13 @@
 """The timeouts and batch sizes of a ShareConsumer's consume() loop."""
 
 import asyncio
+import time
 
 import pytest
 
 import kiel
 from kiel import clock
-from tests.share.job_queue_py3 import ALL_BACKENDS, scenario
+from tests.share.job_queue_py3 import ALL_BACKENDS, next_batch, scenario
 
 
 @scenario()
@@ -34,3 +35,28 @@ async def test_zero_timeout_delivers_each_record_once_in_batches_of_max_poll_rec
         seen += [(record.value, record.delivery_count) for record in records]
         await asyncio.sleep(0.05)
     assert sorted(seen) == [(value, 1) for value in range(7)]
+
+
+@scenario()
+async def test_batches_shrink_after_poll_interval_is_exceeded(queue, logbook):
+    await queue.put(range(20))
+    consumer = await queue.consumer(max_poll_interval_ms=2000)
+    assert len(await next_batch(consumer)) == 20
+    await asyncio.sleep(4)
+    assert [len(await next_batch(consumer)) for _ in range(3)] == [3, 6, 11]
+    logbook.expect("limited to 3 records")
+    logbook.expect("max_poll_interval_ms")
+    logbook.expect("could not acknowledge")
+
+
+@scenario(record_lock_duration_ms=2000)
+async def test_batches_shrink_only_if_handler_prevents_lock_renewal(queue, logbook):
+    await queue.put(range(40))
+    consumer = await queue.consumer(max_poll_records=20)
+    assert len(await next_batch(consumer)) == 20
+    await asyncio.sleep(4)
+    assert len(await next_batch(consumer)) == 20
+    time.sleep(4)
+    assert len(await next_batch(consumer)) == 3
+    logbook.expect("too long for share.record.lock.duration.ms")
+    logbook.expect("could not acknowledge")

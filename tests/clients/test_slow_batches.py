@@ -1,0 +1,89 @@
+"""A consume loop whose batches are too slow for its group's timeouts, on the virtual clock."""
+
+import time
+
+import pytest
+from tornado import gen
+
+from kiel.testing import EmbeddedCluster
+from tests.support.clients import member_of
+from tests.support.loop import on_loop
+
+COUNT = 100
+
+
+def cluster_with_backlog():
+    cluster = EmbeddedCluster(threaded=False)
+    cluster.create_topic("t")
+    cluster.produce_many("t", list(range(COUNT)))
+    return cluster
+
+
+def block(seconds):
+    time.sleep(seconds)
+    return gen.moment
+
+
+def block_then_await(seconds):
+    time.sleep(seconds)
+    return gen.sleep(0.5)
+
+
+@gen.coroutine
+def drain(consumer, work, topic="t"):
+    """Consume until the backlog is committed, and return the batch sizes. `work` gets 0.1 s for each record."""
+    sizes = []
+    while True:
+        batch = yield consumer.consume_records(topic, timeout_ms=2000)
+        if batch:
+            sizes.append(len(batch))
+            assert sum(sizes) <= 2 * COUNT, sizes
+            yield work(0.1 * len(batch))
+        elif (yield consumer.committed("t")) == {0: COUNT}:
+            raise gen.Return(sizes)
+
+
+@pytest.mark.parametrize("topic", ["t", None])
+@on_loop(timeout=120)
+def test_batches_shrink_after_poll_interval_is_exceeded(both_group_protocols, logbook, topic):
+    with cluster_with_backlog() as cluster:
+        consumer = yield member_of(cluster, max_poll_interval_ms=5000)
+        assert (yield drain(consumer, gen.sleep, topic)) == [100] + [16] * 6 + [4]
+        assert len(logbook.expect("left the group")) == 1
+        (text,) = logbook.expect("limited to 16 records")
+        assert "100 records from topic t" in text and "max_poll_records" in text
+        yield consumer.close()
+
+
+@pytest.mark.parametrize("work", [block, block_then_await])
+@on_loop(timeout=120)
+def test_batches_shrink_after_blocking_handler_exceeds_session(logbook, work):
+    with cluster_with_backlog() as cluster:
+        consumer = yield member_of(cluster, session_timeout_ms=6000)
+        sizes = yield drain(consumer, work)
+        assert sizes[0] == COUNT and max(sizes[1:]) <= 20
+        assert len(logbook.expect("too long for session_timeout_ms")) == 1
+        logbook.expect("lost membership")
+        logbook.allow("no response from the coordinator")
+        yield consumer.close()
+
+
+@on_loop(timeout=120)
+def test_batches_grow_again_after_one_stall(logbook):
+    with cluster_with_backlog() as cluster:
+        consumer = yield member_of(cluster, max_poll_interval_ms=1000)
+        assert (yield consumer.consume("t", max_records=2, timeout_ms=60000)) == [0, 1]
+        yield gen.sleep(2)
+        assert (yield drain(consumer, lambda _: gen.moment)) == [1, 2, 4, 8, 16, 32, 37]
+        logbook.expect("max_poll_interval_ms")
+        yield consumer.close()
+
+
+@on_loop(timeout=120)
+def test_loop_that_keeps_up_gets_whole_batches():
+    with cluster_with_backlog() as cluster:
+        consumer = yield member_of(cluster, session_timeout_ms=6000, max_poll_interval_ms=11000)
+        assert (yield drain(consumer, gen.sleep)) == [COUNT]
+        cluster.produce_many("t", list(range(COUNT)))
+        assert len((yield consumer.consume("t", timeout_ms=60000))) == COUNT
+        yield consumer.close()
