@@ -245,6 +245,8 @@ class GroupConsumer(Subscriber, BaseConsumer):
         text = self._group.offsets.default_metadata if metadata is None else arguments.metadata(metadata)
         step = self._group.offsets.step
         is_automatic = step.is_running if offsets is None else step.is_caller
+        if offsets is None:
+            self._group.warn_if_commit_omits_batch()
         if offsets is None and is_automatic:
             self._assignment.report_cursors()
             tps = step.offsets()

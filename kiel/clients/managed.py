@@ -148,6 +148,7 @@ class ManagedConsumer(GroupConsumer):
         self._group.set_up(member, self.max_poll_interval_ms / 1000.0, seconds)
         self._watchdog = Watchdog(self.loop, self.group_name, self.heartbeat_interval_ms / 1000.0, seconds)
         self._watchdog.start()
+        self._group.slow_batches.watchdog = self._watchdog
         self.cluster.on_change.append(lambda: self._group.member.metadata_changed())
         self._tasks.spawn(
             self._subscription.look_for_missing(self, self._tasks, lambda: self._group.member.group_topics)
