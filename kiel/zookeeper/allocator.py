@@ -1,4 +1,7 @@
 """PartitionAllocator: shares partitions out among the members of a group that ZooKeeper keeps."""
+import functools
+import os
+import re
 import sys
 
 import six
@@ -15,7 +18,8 @@ from tornado import gen
 
 from kiel import awaitable_results, callback_errors, clock, escaping, futures, settings
 from kiel.exc import ClosedError, KielError, UsageError, ZooKeeperError
-from kiel.zookeeper import shares
+from kiel.zookeeper import shared_parents, shares
+from kiel.zookeeper.group_assignment import GroupAssignment
 from kiel.zookeeper.link import Link
 from kiel.zookeeper.owners import Owners
 from kiel.zookeeper.party import Party
@@ -42,7 +46,10 @@ PASSING = (ConnectionClosedError, ConnectionLoss, OperationTimeoutError, Session
 
 HINTS = {
     AuthFailedError: "authentication failed; check auth_data in zk_options",
-    NoAuthError: "access denied by the ACLs under /kiel; check auth_data and default_acl in zk_options",
+    NoAuthError: (
+        "access denied by the ACLs under /kiel; check auth_data and default_acl in zk_options. A new group needs "
+        "the READ and CREATE permissions on /kiel/groups"
+    ),
 }
 
 
@@ -60,7 +67,8 @@ class PartitionAllocator(object):
     :param group_name: the group id; its nodes are under /kiel/groups/GROUP
     :param consumer_name: this member's name, unique within the group
     :param allocator_fn: synchronous function (sorted members, sorted partitions as "topic:number") that returns
-        {member: {topic: [numbers]}}. Its result must depend only on its arguments
+        {member: {topic: [numbers]}}. Its result should depend only on its arguments. Members whose results differ
+        warn and follow one of them
     :param on_rebalance: called without arguments when ``allocation`` may have changed, or a partition was released
     :param topics: the topics that this member subscribes to; None for all
     :param session_timeout_ms: ZooKeeper session timeout, after which an unresponsive member's partitions are
@@ -99,10 +107,14 @@ class PartitionAllocator(object):
             self.link = Link(self.hosts, seconds, dict(zk_options or {}), self._session_changed)
         except Exception as error:
             six.raise_from(invalid_options(error), None)
-        root = "%s/kiel/groups/%s" % (chroot, self.group_name)
-        self._party = Party(self.link, root + "/members", self.consumer_name, self._look_again)
-        self._shared_set = SharedSet(self.link, root + "/partitions", self._look_again)
-        self.owners = Owners(self.link, root + "/owners", self._party.node, self.consumer_name, self._on_rebalance)
+        self._bell, self._news = futures.Bell(), futures.Bell()
+        groups_path = chroot + "/kiel/groups"
+        default_acl = dict(zk_options or {}).get("default_acl")
+        self._create_parents = functools.partial(shared_parents.create, self.link, groups_path, default_acl)
+        self._root = "%s/%s" % (groups_path, self.group_name)
+        self._shared_set = SharedSet(self.link, self._root + "/partitions", self._look_again, self._create_parents)
+        self._creator_pid = os.getpid()
+        self._set_identity()
         self._seeds = frozenset()
         self._seed_source, self._seed_counts = {}, {}  # the argument of start(), and its last partition counts
         self._running = None
@@ -111,7 +123,17 @@ class PartitionAllocator(object):
         self._has_missed = False  # whether a partition couldn't be taken for want of an answer
         self._is_stopping = self._is_ready = False
         self._failure = None
-        self._bell, self._news = futures.Bell(), futures.Bell()
+
+    def _set_identity(self):
+        """Create the components that hold this member's name and its unique id."""
+        link, root, name = self.link, self._root, self.consumer_name
+        self._party = Party(link, root + "/members", name, self._look_again, self._create_parents)
+        self.owners = Owners(link, root + "/owners", self._party.node, name, self._on_rebalance, self._create_parents)
+        self._assignment = GroupAssignment(link, root + "/assignment", self.group_name, name, self._bell.ring)
+
+    def _name_in_this_process(self, name):
+        """Return a consumer's CLIENT_ID@HOST:PID-xxxxxxxx with this process's id. Any other name stays as it is."""
+        return re.sub(r":%d(?=-[0-9a-f]{8}$)" % self._creator_pid, ":%d" % os.getpid(), name)
 
     # -- life
 
@@ -155,6 +177,10 @@ class PartitionAllocator(object):
         """Start joining. Return None once this member has joined, or the KielError that says why it has not yet."""
         self._seed_source, self._seed_counts = seed_partitions, _counts(seed_partitions)
         self._seeds = shares.join(seed_partitions)
+        if os.getpid() != self._creator_pid:
+            # Each child of a fork is a member of its own.
+            self.consumer_name = self._name_in_this_process(self.consumer_name)
+            self._set_identity()
         self.link.start()
         self._running = futures.keep_quiet(self._run())
         deadline = clock.now() + timeout_ms / 1000.0
@@ -370,7 +396,7 @@ class PartitionAllocator(object):
                     if self.link.was_refused:
                         self._fail(AuthFailedError())
                     yield self.link.restart()
-            elif not self._is_stale:
+            elif not (self._is_stale or self._assignment.is_stale):
                 yield self._bell.wait(self.link.session.timeout / BEATS)
 
     @gen.coroutine
@@ -389,6 +415,9 @@ class PartitionAllocator(object):
                 self._is_stale, self._failure = True, "another member is already named %s" % self.consumer_name
             elif not is_member:
                 self._is_stale = True
+            elif self._assignment.is_stale and not self._is_stale:
+                yield self._assignment.refresh()
+                yield self._apply_assignment(session_id)
             yield self._add_new_seeds()
             if self._has_missed:
                 self._has_missed = False
@@ -425,13 +454,19 @@ class PartitionAllocator(object):
             yield self._shared_set.change(self._seeds)
             known = yield self._shared_set.items()
         members = yield self._party.members()
+        yield self._assignment.refresh()
         self.members, self.partitions = frozenset(members), known or frozenset()
         self._is_ready = self._is_ready or self.consumer_name in members
-        shared = yield futures.in_slices(shares.share_out(self.allocator_fn, members, self._shared_set.tps))
+        yield self._assignment.compute(self.allocator_fn, members, self._shared_set.tps)
+        yield self._apply_assignment(session_id)
+
+    @gen.coroutine
+    def _apply_assignment(self, session_id):
         if session_id == self.link.session_id and self.link.session.state != "lost":
             self._allocated = self.partitions
             self._is_current = not self._is_stale
-            self._take_share(frozenset(shared.get(self.consumer_name, ())))
+            self._take_share(self._assignment.own_partitions())
+            yield self._assignment.publish()
 
     def _take_share(self, tps):
         if tps != self.places:

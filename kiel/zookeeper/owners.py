@@ -19,12 +19,14 @@ class Owners(object):
     :param member_path: the node of this member, which is there as long as its session
     :param name: this member's name, which is in the nodes that it has
     :param on_change: called when a partition that couldn't be taken has become free
+    :param create_parents: creates the znodes that all groups share, and returns a Future
 
     Nodes are made and removed many at a time, by transactions: all of them, or none. Nobody removes another session's,
     not even one that was this member's own: its successor could be anybody's, and look the same.
     """
 
-    def __init__(self, link, path, member_path, name, on_change):
+    def __init__(self, link, path, member_path, name, on_change, create_parents):
+        self._create_parents = create_parents
         self._link, self._path, self._member_path = link, path, member_path
         self._data = name.encode("utf-8")
         self._taken = {}  # {(topic, partition): the id of the session that has taken it}
@@ -78,6 +80,7 @@ class Owners(object):
                 raise gen.Return(False)
             except NoNodeError:
                 # Transactions make no paths. Topics are new once.
+                yield self._create_parents()
                 topics = {topic for topic, _ in tps}
                 yield _all_of([self._link.call("ensure_path", "%s/%s" % (self._path, topic)) for topic in topics])
 
@@ -116,6 +119,15 @@ class Owners(object):
         raise gen.Return([
             tp for tp, stat in stats.items() if stat is not None and stat.ephemeralOwner == session_id
         ])
+
+    @gen.coroutine
+    def owned(self, topic):
+        """Return the set of the topic's partitions that have an owner."""
+        try:
+            names = yield self._link.call("get_children", "%s/%s" % (self._path, topic))
+        except NoNodeError:
+            names = []
+        raise gen.Return({int(name) for name in names if name.isdigit()})
 
     def _path_of(self, tp):
         return "%s/%s/%d" % ((self._path,) + tp)

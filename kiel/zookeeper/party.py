@@ -19,11 +19,13 @@ class Party(object):
 
     :param name: this member's name
     :param on_change: called when the members may have changed
+    :param create_parents: creates the znodes that all groups share, and returns a Future
 
     A member's node has JSON in it: its ``id``, which no other has, and the ``topics`` that it wants (null: all).
     """
 
-    def __init__(self, link, path, name, on_change):
+    def __init__(self, link, path, name, on_change, create_parents):
+        self._create_parents = create_parents
         self.name, self.id = name, uuid.uuid4().hex
         self.node = "%s/%s" % (path, name)
         self._link, self._path, self._on_change = link, path, on_change
@@ -53,8 +55,12 @@ class Party(object):
         data = _write({"id": self.id, "topics": topics})
         while True:
             try:
-                yield self._writer.write("create", data, ephemeral=True, makepath=True)
+                yield self._writer.write("create", data, ephemeral=True)
                 raise gen.Return(True)
+            except NoNodeError:
+                yield self._create_parents()
+                yield self._link.call("ensure_path", self._path)
+                continue
             except NodeExistsError:
                 pass
             try:
@@ -65,7 +71,7 @@ class Party(object):
                 if known != data:
                     yield self._writer.write("set", data)
                 raise gen.Return(True)
-            if _read(known).get("id") != self.id:
+            if read_json(known).get("id") != self.id:
                 raise gen.Return(False)
             # It is this very member's, from a session that is over for it.
             yield remove(self._link, self.node)
@@ -116,7 +122,7 @@ class Party(object):
         same = {topics: topics for topics in wanted.values()}
         for name, data in read.items():
             if data is not None:
-                topics = _topics(_read(data))
+                topics = _topics(read_json(data))
                 wanted[name] = same.setdefault(topics, topics)
             yield
         self._wanted = wanted
@@ -135,8 +141,8 @@ def _write(value):
     return json.dumps(value, sort_keys=True).encode("utf-8")
 
 
-def _read(data):
-    """What a member's node says; nothing where it isn't kiel's."""
+def read_json(data):
+    """Return the JSON object in a znode, or {} if it holds anything else."""
     try:
         found = json.loads(data.decode("utf-8"))
     except ValueError:

@@ -17,10 +17,13 @@ AT_A_TIME = 500
 class SharedSet(object):
     """:param link: the Link; :param path: the node; :param on_change: called when the set may have changed
 
+    :param create_parents: creates the znodes that all groups share, and returns a Future
+
     Of the set as it was read last ``tps`` is {"topic:number": (topic, number)}, ``numbers`` {topic: its numbers}.
     """
 
-    def __init__(self, link, path, on_change):
+    def __init__(self, link, path, on_change, create_parents):
+        self._create_parents = create_parents
         self.tps, self.numbers = {}, {}
         self._link, self._path, self._on_change = link, path, on_change
         self._writer = SizeLimitedWriter(link, path, "the names of all partitions")
@@ -60,6 +63,7 @@ class SharedSet(object):
             data = json.dumps(sorted(wanted)).encode("utf-8")
             try:
                 if version is None:
+                    yield self._create_parents()
                     yield self._writer.write("create", data, makepath=True)
                 else:
                     yield self._writer.write("set", data, version)

@@ -26,7 +26,7 @@ class BreakingLink(object):
 @on_loop()
 def test_a_connection_that_goes_while_members_are_read_is_one_error_and_nothing_in_the_log():
     """Every rebalance reads them, so that a connection often goes just then. (``logbook`` sees to the log.)"""
-    error = yield failure(Party(BreakingLink(), "/members", "a", None).members())
+    error = yield failure(Party(BreakingLink(), "/members", "a", None, None).members())
     assert isinstance(error, ConnectionLoss)
 
 
@@ -56,7 +56,7 @@ class CountingLink(object):
 @on_loop()
 def test_only_the_members_that_have_changed_are_read_and_those_that_want_the_same_are_as_one():
     link, news = CountingLink({"a": ["t", "u"], "b": ["u", "t"], "c": None}), []
-    party = Party(link, "/members", "a", lambda: news.append(True))
+    party = Party(link, "/members", "a", lambda: news.append(True), None)
     members = yield party.members()
     assert members == {"a": {"t", "u"}, "b": {"t", "u"}, "c": None} and members["a"] is members["b"]
     link.change("b", ["t", "u", "v"])

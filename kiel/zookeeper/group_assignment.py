@@ -1,0 +1,204 @@
+"""Makes the members of a group converge on one assignment, even if their allocators disagree.
+
+Every member computes the assignment itself, and waits for nobody. The member that creates the ephemeral assignment
+znode is the leader, and publishes its result there with a digest of the inputs. A member whose result for the same
+inputs differs uses the leader's. Earlier kiel versions neither lead nor follow.
+"""
+
+import collections
+import hashlib
+import json
+
+from kazoo.exceptions import NoAuthError, NodeExistsError, NoNodeError
+from tornado import gen
+
+from kiel import escaping, futures
+from kiel.exc import AllocationError
+from kiel.log_once import LogOnce
+from kiel.zookeeper import party, shares
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Dict, FrozenSet, Iterator, List, Optional  # noqa: F401
+
+    from kiel.type_aliases import TP  # noqa: F401
+    from kiel.zookeeper.link import Link  # noqa: F401
+
+    Subscriptions = Dict[str, Optional[FrozenSet[str]]]
+
+log = escaping.logger(__name__)
+
+# `assignees` has an entry for each of `tps`: an index into `members`, or None if nobody subscribes to the topic. That
+# keeps the assignment znode smaller than a large partition list.
+Result = collections.namedtuple("Result", "digest members tps assignees")
+NO_RESULT = Result("", [], [], [])
+
+
+class GroupAssignment(object):
+    """The assignment of `group` as the member `name` sees it. `path` is the assignment znode.
+
+    `on_change` is called when ``is_stale`` becomes true, which means that ``refresh`` must read the znode again.
+    ``has_failed`` says that the allocator failed for the current inputs.
+    """
+
+    def __init__(self, link, path, group, name, on_change):
+        # type: (Link, str, str, str, Callable[[], None]) -> None
+        self._link = link
+        self._path = path
+        self._group = group
+        self._name = name
+        self._on_change = on_change
+        self._inputs = None  # type: object
+        self._own = NO_RESULT
+        self._published = {}  # type: Dict[str, Any]
+        self._leader_session = None  # type: Optional[int]
+        self._log_once = LogOnce(log)
+        self.is_stale = True
+        self.has_failed = False
+
+    @gen.coroutine
+    def compute(self, allocator_fn, members, tps):
+        # type: (Callable[..., Any], Subscriptions, Dict[str, TP]) -> Any
+        """Run the allocator, but only for new inputs: a random one would otherwise move partitions at every call."""
+        inputs = allocator_fn, members, tps
+        if inputs == self._inputs and not self.has_failed:
+            return
+        try:
+            assigned = yield futures.in_slices(shares.share_out(allocator_fn, members, tps))
+        except AllocationError as error:
+            self.has_failed = True
+            if self._is_leader:
+                # Let a member lead that has a result to publish.
+                yield party.remove(self._link, self._path)
+            raise error
+        self._own = yield futures.in_slices(_result(members, tps, assigned))
+        self._inputs = inputs
+        self.has_failed = False
+
+    def own_partitions(self):
+        # type: () -> FrozenSet[TP]
+        """Return the partitions that are assigned to this member."""
+        if self._name not in self._own.members:
+            return frozenset()
+        own_index = self._own.members.index(self._name)
+        return frozenset([tp for tp, index in zip(self._own.tps, self._agreed()) if index == own_index])
+
+    def assignees(self):
+        # type: () -> Dict[TP, str]
+        """Return the member that each partition is assigned to."""
+        own = self._own
+        return {tp: own.members[index] for tp, index in zip(own.tps, self._agreed()) if index is not None}
+
+    def _agreed(self):
+        # type: () -> List[Optional[int]]
+        own = self._own
+        if self._is_leader or self._published.get("inputs") != own.digest:
+            return own.assignees
+        published = self._published.get("assignees")  # type: Any
+        if published == own.assignees or not _is_complete(published, own):
+            return own.assignees
+        text = (
+            "group %s: this member's allocator disagrees with that of %s, so it follows that member's assignment. "
+            "Unless a deploy is changing allocator_fn, make it depend only on its arguments, and not on hash(), "
+            "set order or random numbers"
+        )
+        self._log_once.warning(text, self._group, self._published.get("leader"))
+        return published
+
+    # -- the znode
+
+    @property
+    def _is_leader(self):
+        # type: () -> bool
+        return self._leader_session is not None and self._leader_session == self._link.session_id
+
+    def _changed(self):
+        # type: () -> None
+        self.is_stale = True
+        self._on_change()
+
+    @gen.coroutine
+    def refresh(self):
+        # type: () -> Any
+        """Read the leader's result if it may have changed."""
+        if not self.is_stale:
+            return
+        # The watch event may overtake the response.
+        self.is_stale = False
+        try:
+            data, stat = yield self._link.call("get", self._path, watch=self._changed)
+        except NoNodeError:
+            self._published = {}
+            self._leader_session = None
+        except NoAuthError:
+            self._published = {}
+            self._leader_session = 0  # no session has this id
+            self._warn_of_acl()
+        except Exception:
+            self.is_stale = True
+            raise
+        else:
+            self._published = party.read_json(data or b"")
+            self._leader_session = stat.ephemeralOwner
+
+    @gen.coroutine
+    def publish(self):
+        # type: () -> Any
+        """Publish this member's result if it is the leader, or if there is none."""
+        content = {"leader": self._name, "inputs": self._own.digest, "assignees": self._own.assignees}
+        try:
+            if self._leader_session is None:
+                yield self._link.call("create", self._path, _encode(content), ephemeral=True)
+                # Reading a missing znode has set no watch.
+                self._changed()
+            elif self._is_leader and content != self._published:
+                yield self._link.call("set", self._path, _encode(content))
+        except (NodeExistsError, NoNodeError):
+            self._changed()
+        except NoAuthError:
+            self._warn_of_acl()
+
+    def _warn_of_acl(self):
+        # type: () -> None
+        text = (
+            "group %s: ZooKeeper denies access to %s, so members whose allocators disagree cannot converge; allow "
+            "all members to create, read and write that znode"
+        )
+        self._log_once.warning(text, self._group, self._path)
+
+
+def _result(members, tps, assigned):
+    # type: (Subscriptions, Dict[str, TP], Dict[str, List[TP]]) -> Iterator[Optional[Result]]
+    """Yield None after each step, and the Result last. Every kiel version must compute the same digest."""
+    names = sorted(members)
+    partitions = sorted(tps)
+    subscriptions = {}  # type: Dict[Optional[FrozenSet[str]], Optional[str]]
+    for topics in set(members.values()):
+        yield None
+        subscriptions[topics] = None if topics is None else _digest(sorted(topics))
+    digest = _digest([[[name, subscriptions[members[name]]] for name in names], partitions])
+    yield None
+    indexes = {tp: index for index, name in enumerate(names) for tp in assigned[name]}
+    yield None
+    ordered = [tps[each] for each in partitions]
+    yield Result(digest, names, ordered, [indexes.get(tp) for tp in ordered])
+
+
+def _is_complete(assignees, own):
+    # type: (object, Result) -> bool
+    """Whether `assignees` names a member for exactly the partitions that `own` assigns."""
+    if not isinstance(assignees, list) or len(assignees) != len(own.assignees):
+        return False
+    if [index is None for index in assignees] != [index is None for index in own.assignees]:
+        return False
+    count = len(own.members)
+    return all(isinstance(index, int) and 0 <= index < count for index in assignees if index is not None)
+
+
+def _encode(value):
+    # type: (object) -> bytes
+    return json.dumps(value, separators=(",", ":")).encode("ascii")
+
+
+def _digest(value):
+    # type: (object) -> str
+    return hashlib.sha256(_encode(value)).hexdigest()
