@@ -5,11 +5,10 @@ from tornado import gen
 
 from kiel import settings
 from kiel.clients.group import GroupConsumer
-from kiel.cluster.deletion_tracker import DELETED_AFTER_SECONDS, DeletionTracker
 from kiel.coordination.group_offsets import LANE
+from kiel.coordination.partition_list import PartitionList
 from kiel.coordination.zookeeper_member import ZookeeperMember
 from kiel.exc import ConfigurationError, DeadlineError, KielError, ZooKeeperError
-from kiel.groups.protocol import by_topic
 from kiel.settings import Number, Setting
 from kiel.zookeeper import PartitionAllocator, naive_allocator
 
@@ -26,6 +25,7 @@ SETTINGS = (
     Setting("zk_session_timeout_ms", Number(100), "ZooKeeper session timeout"),
     Setting("zk_options", None, "Arguments for kazoo"),
     Setting("offset_storage", settings.choice("kafka", "zookeeper"), "Where offsets are committed"),
+    Setting("max_poll_interval_ms", settings.optional(Number(1).check), "Longest time between calls; None only warns"),
 )
 
 
@@ -44,8 +44,8 @@ class GroupedConsumer(GroupConsumer):
     :param group: the group id. All members must be GroupedConsumers
     :param zk_hosts: "host:port,host:port" or a list of "host:port"; a chroot may follow the last address
     :param partition_allocator: synchronous function (sorted members, sorted partitions as "topic:number") that returns
-        {member: {topic: [numbers]}}. All members must use the same function, and its result must depend only on its
-        arguments. The default, ``naive_allocator``, assigns round-robin
+        {member: {topic: [numbers]}}. Its result should depend only on its arguments. Members whose results differ
+        warn and follow one of them. The default, ``naive_allocator``, assigns round-robin
     :param allocator_fn: another name for `partition_allocator`; passing both raises ConfigurationError
     :param topics: a list of topics, or a compiled regular expression that is matched at the start of topic names; by
         default, all topics
@@ -56,6 +56,8 @@ class GroupedConsumer(GroupConsumer):
     :param zk_options: a dict of additional KazooClient arguments: ``auth_data``, ``default_acl``, ...
     :param offset_storage: where offsets are committed: "kafka", or "zookeeper" (OffsetCommit version 0; requires Kafka
         3 or earlier in ZooKeeper mode)
+    :param max_poll_interval_ms: maximum time between ``consume`` calls before other members take over this member's
+        partitions. The next call rejoins. By default, the member keeps its partitions and warns after five minutes
 
     `autocommit`, `auto_commit_interval_ms`, `pre_rebalance_callback`, `post_rebalance_callback` and `offset_refresh_ms`
     are as for ManagedConsumer, except that offsets are refreshed on every Kafka version. The other arguments are those
@@ -84,6 +86,7 @@ class GroupedConsumer(GroupConsumer):
         zk_options=None,
         offset_storage="kafka",
         allocator_fn=None,
+        max_poll_interval_ms=None,
         **options
     ):
         if allocator_fn is None:
@@ -115,11 +118,7 @@ class GroupedConsumer(GroupConsumer):
             session_timeout_ms=self.zk_session_timeout_ms,
             zk_options=zk_options,
         )
-        self._assignment.on_topic_deleted.append(self._share_out_no_more)
-        self._assignment.on_topic_recreated.append(self._share_out_anew)
-        self._absences = DeletionTracker()  # of (topic, partition) that are shared out, but aren't in the metadata
-        self._compared = None  # what was shared out when this was looked at last
-        self._is_making_sure = False
+        self._partition_list = None
 
     @property
     def allocator(self):
@@ -133,34 +132,22 @@ class GroupedConsumer(GroupConsumer):
         elif allocator is not self._allocator:
             self._overrides.warn_once("allocator takes only a PartitionAllocator, before connect(); use allocator_fn")
 
-    # -- life
+    # -- connect
+
+    def _before_first_metadata(self):
+        self._subscription.follow(self.cluster)
 
     @gen.coroutine
     def _connect(self):
+        self.name = self.allocator._name_in_this_process(self.name)
         yield super(GroupedConsumer, self)._connect()
         self.check_usable()
         self._subscription.update(self.cluster)
-        self.allocator._attach(self._rebalance, self._group.report_error)
-        member = ZookeeperMember(self._group, self.allocator, self.rebalance_drain_ms / 1000.0, self._is_allocated)
-        seconds = self.zk_session_timeout_ms / 1000.0
-        # Whoever is to have a partition asks the same coordinator where to begin, so the last commit may take its time.
-        self._group.set_up(
-            member,
-            max(seconds, self.rebalance_drain_ms / 1000.0),
-            self.api_timeout_ms / 1000.0,
-            keeps_offsets_in_zookeeper=self.offset_storage == "zookeeper",
-        )
+        member = self._create_member()
         member.find_coordinator()
-        self._tell_topics()
-        if self.connect_in_background:
-            yield self.allocator._start_in_background(self._partitions(), self.connect_timeout_ms)
-        else:
-            try:
-                yield self.allocator.start(self._partitions(), self.api_timeout_ms)
-            except ZooKeeperError as error:
-                yield self.close()
-                # (On Python 2 "raise" alone has forgotten by now what.)
-                raise error
+        member.publish_subscription()
+        yield self._join()
+        member.start()
         self.cluster.on_change.append(self._follow_metadata)
         self._subscription.on_change.append(lambda _: self._follow_metadata())
         self._tasks.spawn(self._subscription.look_for_missing(self, self._tasks, list))
@@ -168,29 +155,55 @@ class GroupedConsumer(GroupConsumer):
         self._follow_metadata()
         self._rebalance()
 
-    def _before_first_metadata(self):
-        self._subscription.follow(self.cluster)
+    def _create_member(self):
+        drain_seconds = self.rebalance_drain_ms / 1000.0
+        member = ZookeeperMember(
+            self._group, self.allocator, drain_seconds, self._is_allocated, self.max_poll_interval_ms
+        )
+        # Whoever is to have a partition asks the same coordinator where to begin, so the last commit may take its time.
+        self._group.set_up(
+            member,
+            max(self.zk_session_timeout_ms / 1000.0, drain_seconds),
+            self.api_timeout_ms / 1000.0,
+            keeps_offsets_in_zookeeper=self.offset_storage == "zookeeper",
+        )
+        self._partition_list = PartitionList(self._group, self.allocator)
+        self.allocator._attach(self._rebalance, self._group.report_error)
+        return member
 
     @gen.coroutine
-    def _leave(self):
-        """Commit what is acknowledged, and end the session with ZooKeeper: others have the partitions at once."""
+    def _join(self):
+        partitions = self._partition_list.subscribed()
+        if self.connect_in_background:
+            yield self.allocator._start_in_background(partitions, self.connect_timeout_ms)
+            return
         try:
-            if self._group.member is not None:
-                self._group.member.leave()
-                yield self._group.ownership.finished()
-        finally:
-            self._group.stop()
-            self.allocator.link.stop_deadline = self._close_deadline
-            yield self.allocator.stop()
+            yield self.allocator.start(partitions, self.api_timeout_ms)
+        except ZooKeeperError as error:
+            yield self.close()
+            # (On Python 2 "raise" alone has forgotten by now what.)
+            raise error
 
-    def _before_reload(self):
-        self.allocator._abandon_within(RELOAD_SECONDS)
+    # -- allocate
 
-    def _abandon(self):
-        super(GroupedConsumer, self)._abandon()
-        self.allocator.abandon()
+    def _follow_metadata(self):
+        """Update the allocator's inputs: this member's topics, and the group's partitions."""
+        self._subscription.update(self.cluster)
+        if not self._subscription.awaits_listing:
+            self._group.member.publish_subscription()
+        self._partition_list.follow_metadata()
 
-    # -- the group
+    def _is_allocated(self):
+        return self.allocator._is_current and not self._partition_list.unlisted()
+
+    # -- consume
+
+    def _rebalance(self):
+        """Claim and revoke partitions as allocated. The inherited ``consume`` reads those that the member owns."""
+        self._group.member.news()
+        self._partition_list.follow_zookeeper()
+
+    # -- commit
 
     def send(self, requests, timeout_ms=None, lane=None):
         if lane == LANE and any(self.cluster.connected(broker_id, lane) is None for broker_id in requests):
@@ -220,101 +233,23 @@ class GroupedConsumer(GroupConsumer):
         results = yield super(GroupedConsumer, self).send(requests, timeout_ms, lane)
         raise gen.Return(results)
 
-    def _rebalance(self):
-        if self._group.member is not None:
-            self._group.member.news()
-            if self._compared is not self.allocator.shared:
-                self._learn_of_new_topics()
-                self._compare()
-
-    # -- topics
-
-    def _partitions(self):
-        """{topic: [numbers]} of this consumer's topics as the metadata has them."""
-        return {topic: list(self.cluster.topics[topic]) for topic in self.subscribed if topic in self.cluster.topics}
-
-    def _is_allocated(self):
-        shared = self.allocator.shared
-        is_shared = all(set(numbers).issubset(shared.get(topic, ())) for topic, numbers in self._partitions().items())
-        return is_shared and self.allocator._is_current
-
-    def _tell_topics(self):
-        self.allocator.want(None if self._subscription.is_all else self.subscribed)
-
-    def _follow_metadata(self):
-        self._subscription.update(self.cluster)
-        if not self._subscription.awaits_listing:
-            self._tell_topics()
-        self._compare()
-
-    def _learn_of_new_topics(self):
-        """Another member has heard of them first."""
-        new = set(self.allocator.shared).difference(self.cluster.topics, self._compared or ())
-        wanted = [topic for topic in new if self.cluster.wants is not None and self.cluster.wants(topic)]
-        if wanted:
-            self._tasks.spawn(self.cluster.learn_of(wanted))
-
-    def _compare(self):
-        """Have the group share out what is new, and not what brokers say again that it isn't there."""
-        self._compared = shared = self.allocator.shared
-        new = {
-            topic: sorted(set(self.cluster.topics[topic]).difference(shared.get(topic, ())))
-            for topic in self.subscribed if topic in self.cluster.topics
-        }
-        if any(new.values()):
-            self._tasks.spawn(self._change(self.allocator.add_partitions(new)))
-        missing = self._missing(self.cluster.topics)
-        self._remove(self._absences.lasting(missing, self.cluster.answers))
-        if missing and not self._is_making_sure:
-            self._is_making_sure = True
-            self._tasks.spawn(self._make_sure({topic for topic, _ in missing}))
-
-    def _missing(self, topics):
-        """The (topic, partition) that are shared out, but aren't among the partitions of the {topic: partitions}."""
-        return [
-            (topic, number)
-            for topic, numbers in self.allocator.shared.items() if topic in topics
-            for number in numbers.difference(topics[topic])
-        ]
+    # -- close
 
     @gen.coroutine
-    def _make_sure(self, topics):
-        """Ask the brokers for what is missing until they know it, or it isn't shared out any more.
-
-        Another member may have seen new partitions first, and this one's metadata be old.
-        """
-        yield self.cluster.learn_of(topics)
-        while self._missing(self.cluster.topics) and not self.closing:
-            yield self.cluster.heal()
-            yield self._tasks.sleep_unless_closing(DELETED_AFTER_SECONDS)
-        self._is_making_sure = False
-
-    @gen.coroutine
-    def _change(self, changed):
-        """Wait until ZooKeeper has a change of what is shared out; the application hears why it hasn't."""
+    def _leave(self):
+        """Commit what is acknowledged, and end the session with ZooKeeper: others have the partitions at once."""
         try:
-            yield changed
-        except ZooKeeperError as error:
-            self._group.report_error(error)
+            if self._group.member is not None:
+                self._group.member.leave()
+                yield self._group.ownership.finished()
+        finally:
+            self._group.stop()
+            self.allocator.link.stop_deadline = self._close_deadline
+            yield self.allocator.stop()
 
-    def _remove(self, tps):
-        if tps:
-            removed = by_topic(sorted(tps))
-            self._tasks.spawn(self._share_if_back(removed, self.allocator.remove_partitions(removed)))
+    def _before_reload(self):
+        self.allocator._abandon_within(RELOAD_SECONDS)
 
-    @gen.coroutine
-    def _share_if_back(self, topics, removal):
-        """Share out again what is back by the time that ZooKeeper has heard of its removal."""
-        yield self._change(removal)
-        back = {topic: numbers for topic, numbers in self._partitions().items() if topic in topics}
-        if back:
-            yield self._change(self.allocator.add_partitions(back))
-
-    def _share_out_anew(self, topic):
-        """The topic was deleted and made again."""
-        if topic in self.cluster.topics:
-            self._remove(self._missing({topic: self.cluster.topics[topic]}))
-
-    def _share_out_no_more(self, topic, error):
-        """No broker knows the topic any more."""
-        self._tasks.spawn(self._share_if_back([topic], self.allocator.remove_topic(topic)))
+    def _abandon(self):
+        super(GroupedConsumer, self)._abandon()
+        self.allocator.abandon()

@@ -1,0 +1,80 @@
+"""Enforces a GroupedConsumer's max_poll_interval_ms."""
+
+from kiel import clock, escaping
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Callable, Optional  # noqa: F401
+
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
+
+log = escaping.logger(__name__)
+
+# Without max_poll_interval_ms, the member only warns after this time.
+WARNING_SECONDS = 300.0
+
+
+class PollTimer(object):
+    """Runs while a subscribed application is not waiting for records, as the GroupContext's Polling reports it.
+
+    :param interval_ms: max_poll_interval_ms, or None
+    :param on_change: called when ``is_overdue`` has changed
+    """
+
+    def __init__(self, group, interval_ms, on_change):
+        # type: (GroupContext, Optional[float], Callable[[], None]) -> None
+        self._group = group
+        self._is_enforced = interval_ms is not None
+        self._seconds = WARNING_SECONDS if interval_ms is None else interval_ms / 1000.0
+        self._on_change = on_change
+        self._alarm = clock.Alarm(group.client.loop, self._expire)
+        self.is_overdue = False
+
+    @property
+    def has_left(self):
+        # type: () -> bool
+        """Whether the member must do without partitions until the application's next call."""
+        return self.is_overdue and self._is_enforced
+
+    def poll_started(self):
+        # type: () -> None
+        self._alarm.set(None)
+        if self.is_overdue:
+            self.is_overdue = False
+            self._on_change()
+
+    def poll_ended(self):
+        # type: () -> None
+        # Polling reports only the end of a call that found records waiting.
+        self.poll_started()
+        if not self._group.client.closing:
+            self._alarm.set_in(self._seconds)
+
+    def follow_subscription(self):
+        # type: () -> None
+        """Start timing a consumer that has subscribed. One without a subscription need not poll."""
+        if self._group.subscription.is_empty:
+            self.poll_started()
+        elif not (self.is_overdue or self._alarm.is_set or self._group.polling.is_here):
+            self.poll_ended()
+
+    def stop(self):
+        # type: () -> None
+        self._alarm.stop()
+
+    def _expire(self):
+        # type: () -> None
+        if self._group.subscription.is_empty or self._group.client.closing:
+            return
+        if self._is_enforced:
+            text = (
+                "group %s: left the group because consume() was not called for %g s; consume "
+                "smaller batches or raise max_poll_interval_ms"
+            )
+        else:
+            text = (
+                "group %s: consume() was not called for %g s, so nobody reads this member's partitions; check that "
+                "the consume loop is running, and set max_poll_interval_ms to let other members take over"
+            )
+        log.warning(text, self._group.name, self._seconds)
+        self.is_overdue = True
+        self._on_change()
