@@ -5,6 +5,8 @@ import collections
 import contextlib
 import functools
 import inspect
+import itertools
+import json
 import math
 import types
 
@@ -15,7 +17,7 @@ from kiel.clients import consumer as consumer_module
 from kiel.testing.state.errors import InjectedError, codes
 from tests.simulation import consumer_events as events
 from tests.simulation import situations
-from tests.simulation.checks.sessions import UNCONFIRMED
+from tests.simulation.checks.sessions import JOINED, LEFT, UNCONFIRMED
 from tests.simulation.faults import moments
 from tests.simulation.faults.scope import overridden, registered
 from tests.simulation.history import CLOSE_EXPIRED, CLOSING, DISTURBED, FAULT, Condition
@@ -27,6 +29,7 @@ from tests.simulation.zookeeper_server import ZooKeeperServer
 # This address exists only in the simulation.
 ZK_HOSTS = "192.0.2.200:2181"
 OWNERS = f"/kiel/groups/{groups.GROUP}/owners/"
+MEMBERS = f"/kiel/groups/{groups.GROUP}/members/"
 MANAGED_ONLY = inspect.signature(kiel.ManagedConsumer).parameters.keys()
 MANAGED_ONLY -= inspect.signature(kiel.GroupedConsumer).parameters.keys()
 # After ZooKeeper is reachable again, a member needs this long to reconnect and confirm its session.
@@ -38,6 +41,7 @@ Tenure = collections.namedtuple("Tenure", "start end has_expired")
 situations.logged("a ZooKeeper session expired with partitions", "the ZooKeeper session expired")
 situations.logged("a ZooKeeper session survived a silence", "is responding again and the session has survived")
 situations.logged("a custom allocator_fn failed", "AllocationError")
+situations.logged("a member followed an allocator that disagrees with its own", "allocator disagrees with that of")
 
 
 @situations.observed("a member had offsets to commit when its ZooKeeper session timed out")
@@ -62,7 +66,10 @@ async def run(world):
     server = ZooKeeperServer(world.network)
     faults = ZooKeeperFaults(world, server)
     ownership = Ownership(world, server)
-    member_class = functools.partial(GroupedMember, allocator=_choose_allocator(world))
+    if not faults.has_slow_links:
+        # Leaving takes several round trips, for which the check allows a fixed time.
+        server.on_change.append(functools.partial(_note_membership, world))
+    member_class = functools.partial(GroupedMember, allocators=_choose_allocators(world))
     with contextlib.ExitStack() as stack:
         stack.enter_context(simulated_kazoo(server, world.network, faults.add_client))
         stack.enter_context(registered(world.network.on_request, ownership.observe_request))
@@ -99,15 +106,17 @@ def simulated_member_names(world):
 class GroupedMember(group_members.Member):
     CLIENT = kiel.GroupedConsumer
 
-    def __init__(self, *args, allocator):
+    def __init__(self, *args, allocators):
         super().__init__(*args)
-        self._allocator = allocator
+        self._allocator = next(allocators)
 
     def loses_idle_offsets(self):
         return True
 
     def connect(self, topics, kind, **settings):
         topics = self.random.choice([topics, topics, None])
+        if not self.habits.stalls:
+            settings["max_poll_interval_ms"] = self.random.choice([None, settings["max_poll_interval_ms"]])
         return connect(self.process, topics, kind, allocator_fn=self._allocator, **settings)
 
 
@@ -144,7 +153,8 @@ def _one_active_member(members, partitions):
     return kiel.naive_allocator([members[len(members) // 2]], partitions)
 
 
-def _choose_allocator(world):
+def _choose_allocators(world):
+    """Return an iterator over the allocators of successive members. In some runs they disagree."""
     random = world.random("allocator")
 
     def faulty(members, partitions):
@@ -155,12 +165,27 @@ def _choose_allocator(world):
             raise LookupError("no weight for this host")
         return {member: _one_active_member([member], partitions)[member] for member in members}
 
-    allocator = random.choice([None, None, kiel.steady_allocator, _by_host, _one_active_member, faulty])
-    world.history.log("workload", f"allocator_fn: {getattr(allocator, '__name__', None)}")
-    return allocator
+    def shuffling(members, partitions):
+        """Like an allocator that uses hash(), but it even disagrees with its own previous result."""
+        random.shuffle(members)
+        random.shuffle(partitions)
+        return kiel.naive_allocator(members, partitions)
+
+    allocators = [random.choice([None, None, kiel.steady_allocator, _by_host, _one_active_member, faulty])]
+    if random.random() < 0.4:
+        allocators += random.sample([kiel.steady_allocator, _one_active_member, shuffling], 2)
+    world.history.log("workload", f"allocator_fn: {[getattr(each, '__name__', None) for each in allocators]}")
+    return itertools.cycle(allocators)
 
 
 # Observation
+
+
+def _note_membership(world, event_type, path, znode):
+    """Manual: "A member that has exceeded max_poll_interval_ms keeps its znode with no topics"."""
+    if path.startswith(MEMBERS):
+        has_left = event_type == EventType.DELETED or json.loads(znode.data)["topics"] == []
+        world.history.mark(LEFT if has_left else JOINED, znode.session.process.name)
 
 
 def _note_unconfirmed_sessions(world, clients):
@@ -266,6 +291,7 @@ class ZooKeeperFaults:
         self._server = server
         self._random = world.random("zookeeper")
         self.clients = []
+        self.has_slow_links = self._random.random() < 0.5
 
     def add_client(self, client):
         client.survives_freeze = self._random.random() < 0.5
@@ -276,7 +302,7 @@ class ZooKeeperFaults:
         client.cut_count += client.process.has_crashed
 
     async def run(self):
-        chances = {self._reset: 0.5, self._isolate: 0.9, self._restart: 0.3, self._slow_down: 0.5}
+        chances = {self._reset: 0.5, self._isolate: 0.9, self._restart: 0.3, self._slow_down: int(self.has_slow_links)}
         if self._world.settings.is_mild:
             chances.update({self._isolate: 0, self._restart: 0})
         chosen = [fault for fault, chance in chances.items() if self._random.random() < chance]
