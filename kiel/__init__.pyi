@@ -379,6 +379,7 @@ class ManagedConsumer(_GroupConsumer[_V, _K]):
 class GroupedConsumer(_GroupConsumer[_V, _K]):
     allocator: PartitionAllocator
     zk_session_timeout_ms: float
+    max_poll_interval_ms: float | None
     offset_storage: str
     def __init__(
         self,
@@ -401,6 +402,7 @@ class GroupedConsumer(_GroupConsumer[_V, _K]):
         zk_options: Mapping[str, Any] | None = None,
         offset_storage: Literal["kafka", "zookeeper"] = "kafka",
         allocator_fn: _Allocator | None = None,
+        max_poll_interval_ms: float | None = None,
         **options: Unpack[_GroupedSettings[_K]],
     ) -> None: ...
 

@@ -499,6 +499,7 @@ class GroupConsumer(Subscriber, BaseConsumer):
           position last changed, or None if it has not changed since the partition was assigned
         - ``group_protocol`` (ManagedConsumer): the protocol in use, "classic" or "consumer"
         - ``generation`` (ManagedConsumer): the generation or member epoch; -1 while it is not a member
+        - ``unread`` (GroupedConsumer): {topic: {partition: likely cause}} of partitions that nobody seems to be reading
         - ``heartbeat_age_ms`` (ManagedConsumer): the time since the coordinator's last response; None before the first
         - ``connection_error``: present while `connect_in_background` has only failed; describes the last attempt
         - ``processing``: present while ``process()`` is running
