@@ -1,10 +1,9 @@
 """Produces numbers while workers join and leave a consumer group, and checks that each number is processed once.
 
-    python examples/counter.py                  starts its own Kafka and ZooKeeper
+    python examples/counter.py                  on an embedded Kafka and ZooKeeper
     python examples/counter.py --brokers localhost:9092 --zookeeper localhost:2181
 
-The first form requires Java 17, Maven and a clone of kiel with its test dependencies (`make workers` installs them).
-The second requires an existing topic (--topic) with several partitions.
+The second form requires an existing topic (--topic) with several partitions.
 
 Each worker is a process running examples/worker.py. The workers coordinate only through ZooKeeper; this program reads
 their output.
@@ -23,6 +22,7 @@ import time
 from tornado import gen, ioloop, iostream, process
 
 import kiel
+from kiel.testing import EmbeddedCluster, EmbeddedZooKeeper
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 PARTITIONS = 6
@@ -146,26 +146,20 @@ def until(condition):
 
 @contextlib.contextmanager
 def servers(options):
-    """A Kafka and a ZooKeeper of its own, as kiel's tests start them, unless the options name some."""
+    """Start an embedded cluster and ZooKeeper, unless the options name brokers."""
     if options.brokers:
         yield
         return
-    sys.path.insert(0, os.path.dirname(HERE))
-    from tests.support import kafka, maven, zookeeper
-
-    lacking = maven.lacking() or maven.lacking(zookeeper.KAFKA)
-    if lacking:
-        sys.exit("Cannot start Kafka: %s. Use existing servers with --brokers and --zookeeper." % lacking)
-    print("Starting Kafka and ZooKeeper. On the first run, Maven may take several minutes to download them.")
-    with kafka.KafkaServers() as brokers, zookeeper.ZooKeeperServer() as server:
-        brokers.create_topic(options.topic, PARTITIONS)
-        options.brokers, options.zookeeper = brokers.bootstrap[0], server.address
+    with EmbeddedCluster() as cluster, EmbeddedZooKeeper() as zookeeper:
+        cluster.create_topic(options.topic, PARTITIONS)
+        options.brokers = cluster.bootstrap
+        options.zookeeper = ",".join(zookeeper.hosts)
         yield
 
 
 def main():
     parser = argparse.ArgumentParser(description="Rebalance a consumer group and check for lost or duplicate records.")
-    parser.add_argument("--brokers", metavar="HOST:PORT,...", help="bootstrap brokers (default: start a broker)")
+    parser.add_argument("--brokers", metavar="HOST:PORT,...", help="bootstrap brokers (default: an embedded cluster)")
     parser.add_argument("--zookeeper", metavar="HOST:PORT,...", default="localhost:2181", help="used with --brokers")
     parser.add_argument("--topic", default="numbers")
     parser.add_argument("--group", default="counter", help="consumer group of the workers")

@@ -6,6 +6,12 @@
 produce() sends the flights as JSON, keyed by tail number. A consumer group reads them: member 1 starts alone, member 2
 joins and is assigned half of the partitions, then member 1 leaves and member 2 takes over. The producer and both
 members run as concurrent coroutines. The members share only the group id, so they could run on different machines.
+
+The first stage uses ManagedConsumer, which Kafka coordinates. The second repeats it for 60,000 flights with
+GroupedConsumer, which ZooKeeper coordinates. Its custom allocator, by_weight() in worker.py, assigns member 2 three
+times as many partitions as member 1. That stage uses an embedded ZooKeeper; with --brokers, it runs only if you also
+pass --zookeeper.
+
 Ctrl-C closes the clients and exits.
 """
 from __future__ import print_function
@@ -21,11 +27,16 @@ import consumer_throughput
 import flight_data
 from progress import Progress
 from tornado import gen, ioloop
+from worker import by_weight
 
 import kiel
-from kiel.testing import EmbeddedCluster
+from kiel.testing import EmbeddedCluster, EmbeddedZooKeeper
 
 MEMBERS = ("member 1", "member 2")
+
+# The number of flights in the GroupedConsumer stage, and its members' weights
+GROUPED_FLIGHTS = 60000
+WEIGHTS = {"member 1": 1, "member 2": 3}
 
 # So many flights are produced in one go.
 CHUNK = 2000
@@ -59,18 +70,12 @@ def produce(producer, topic, flights, summary, progress):
 class Member(object):
     """Reads its share of the flights into `summary`, and says so whenever it gets another share."""
 
-    def __init__(self, name, brokers, group, topic, summary, progress, **options):
+    def __init__(self, name, create_consumer, topic, summary, progress, **options):
         self.name, self.topic, self.summary, self.progress = name, topic, summary, progress
         self.partitions = None
         self.empty_batches = 0
-        self.consumer = kiel.ManagedConsumer(
-            brokers,
-            group,
-            [topic],
-            membership_protocol=kiel.CooperativeStickyProtocol,
-            post_rebalance_callback=self.take_share,
-            max_wait_time=MAX_WAIT,
-            **options
+        self.consumer = create_consumer(
+            name, topics=[topic], post_rebalance_callback=self.take_share, max_wait_time=MAX_WAIT, **options
         )
 
     def take_share(self, consumer, old, new):
@@ -107,18 +112,26 @@ class Flights(object):
     ``sent`` sums up what was sent, ``summary`` what came.
     """
 
+    GROUP_KIND = "a consumer group of two members"
+    SHOWS_STATISTICS = True
+
     def __init__(self, brokers, topic, total, **options):
         self.brokers, self.topic, self.total = brokers, topic, total
         self.sent, self.summary = flight_data.Summary(total), flight_data.Summary(total)
         self.progress = Progress(total, MEMBERS)
         self.producer = kiel.Producer(brokers, key_maker=lambda flight: flight["tailnum"])
-        group = "flights-" + uuid.uuid4().hex[:8]
+        self.group = "flights-" + uuid.uuid4().hex[:8]
         self.first, self.second = [
-            Member(name, brokers, group, topic, self.summary, self.progress, **options) for name in MEMBERS
+            Member(name, self.create_consumer, topic, self.summary, self.progress, **options) for name in MEMBERS
         ]
         self.partitions = {}
         self.read_again = []
         self._closing = None
+
+    def create_consumer(self, name, **options):
+        return kiel.ManagedConsumer(
+            self.brokers, self.group, membership_protocol=kiel.CooperativeStickyProtocol, **options
+        )
 
     @gen.coroutine
     def run(self):
@@ -128,10 +141,9 @@ class Flights(object):
             yield self.producer.connect()
             # A producer that asks for a topic creates it, if the brokers are set to do that.
             self.partitions = yield self.producer.cluster.topic(self.topic, timeout_ms=10000)
+            size = "1 partition" if len(self.partitions) == 1 else "%d partitions" % len(self.partitions)
             self.progress.say(
-                "Sending {:,} flights through a topic with {} to a consumer group of two members:".format(
-                    self.total, "1 partition" if len(self.partitions) == 1 else "%d partitions" % len(self.partitions)
-                )
+                "Sending {:,} flights through a topic with {} to {}:".format(self.total, size, self.GROUP_KIND)
             )
             yield self.first.consumer.connect()
             # A group that has committed nothing begins at the end: what is in the topic already is none of our flights.
@@ -143,8 +155,9 @@ class Flights(object):
                 self.second_member(),
             )
             self.progress.stop()
-            self.read_again = yield consumer_throughput.rates(
-                self.brokers, self.topic, lambda: self._closing is not None)
+            if self.SHOWS_STATISTICS:
+                self.read_again = yield consumer_throughput.rates(
+                    self.brokers, self.topic, lambda: self._closing is not None)
         finally:
             self.progress.stop()
             yield self.close()
@@ -161,7 +174,7 @@ class Flights(object):
         yield self.second.work(until=self.second_may_leave)
 
     def first_may_leave(self):
-        """After two thirds of the flights, when the second member has its half of the partitions."""
+        """After two thirds of the flights, when the second member has at least half of the partitions."""
         return self.is_over() or (
             self.progress.consumed >= self.total * 2 // 3
             and self.second.partitions is not None
@@ -199,6 +212,18 @@ class Flights(object):
         return self._closing
 
 
+class GroupedFlights(Flights):
+    """The same trial for a consumer group that ZooKeeper coordinates. `options` must include `zk_hosts`."""
+
+    GROUP_KIND = "a ZooKeeper group that allocates by weight (1:3)"
+    SHOWS_STATISTICS = False
+
+    def create_consumer(self, name, **options):
+        # The allocator reads the weight from the member name, which starts with the client id.
+        client_id = "weight-%d" % WEIGHTS[name]
+        return kiel.GroupedConsumer(self.brokers, self.group, allocator_fn=by_weight, client_id=client_id, **options)
+
+
 @gen.coroutine
 def all_of(*futures):
     """Wait for all, or until one fails."""
@@ -210,8 +235,8 @@ def all_of(*futures):
         yield waiting.next()
 
 
-def report(flights):
-    """Print what came of it; gives the exit code."""
+def show_statistics(flights):
+    """Print the busiest airlines and the throughput."""
     names, line = flight_data.airlines(), "{:<8}  {:<28}  {:>8}  {:>12}"
     print()
     print(line.format("carrier", "airline", "flights", "minutes late"))
@@ -220,6 +245,12 @@ def report(flights):
     print()
     for rate in flights.progress.rates() + flights.read_again:
         print("{} {:,} flights in {:.1f} s: {:,.0f} per second".format(*rate))
+
+
+def report(flights):
+    """Print what came of it; gives the exit code."""
+    if flights.SHOWS_STATISTICS:
+        show_statistics(flights)
     print(" and ".join("%s read %s" % (name, "{:,}".format(n)) for name, n in flights.progress.consumed_by.items()))
     faults = flights.faults()
     for fault in faults:
@@ -230,10 +261,21 @@ def report(flights):
     return 0
 
 
-def run(brokers, topic, total, **options):
+def run_stages(brokers, zk_hosts, options):
+    """Run the ManagedConsumer stage, and with `zk_hosts` the GroupedConsumer stage. Return the exit code."""
+    code = run(Flights(brokers, options.topic, options.flights, **session(options.session_timeout_ms)))
+    if code or not zk_hosts:
+        return code
+    print()
+    settings = {"zk_hosts": zk_hosts}
+    if options.session_timeout_ms:
+        settings["zk_session_timeout_ms"] = options.session_timeout_ms
+    return run(GroupedFlights(brokers, options.topic, min(options.flights, GROUPED_FLIGHTS), **settings))
+
+
+def run(flights):
     """Give the exit code: 0 if every flight came once, 1 if not or if something failed, 130 after Ctrl-C."""
     loop = ioloop.IOLoop(make_current=False)
-    flights = Flights(brokers, topic, total, **options)
     interrupted = []
 
     def interrupt():
@@ -279,6 +321,7 @@ def session(timeout_ms):
 def main():
     parser = argparse.ArgumentParser(description="Send flights through Kafka and check for lost or duplicate records.")
     parser.add_argument("--brokers", metavar="HOST:PORT,...", help="bootstrap brokers (default: an embedded cluster)")
+    parser.add_argument("--zookeeper", metavar="HOST:PORT,...", help="ZooKeeper hosts for the GroupedConsumer stage")
     parser.add_argument("--topic", default="flights-" + uuid.uuid4().hex[:8], help="topic (default: a new one)")
     parser.add_argument("--partitions", type=int, default=8, help="partitions on the embedded cluster (default: 8)")
     parser.add_argument("--flights", type=int, default=flight_data.TOTAL, metavar="N", help="only the first N flights")
@@ -290,10 +333,10 @@ def main():
     try:
         flight_data.folder()
         if options.brokers:
-            return run(options.brokers, options.topic, options.flights, **session(options.session_timeout_ms))
-        with EmbeddedCluster(brokers=3) as cluster:
+            return run_stages(options.brokers, options.zookeeper, options)
+        with EmbeddedCluster(brokers=3) as cluster, EmbeddedZooKeeper() as zookeeper:
             cluster.create_topic(options.topic, options.partitions)
-            return run(cluster.brokers, options.topic, options.flights, **session(options.session_timeout_ms))
+            return run_stages(cluster.brokers, options.zookeeper or zookeeper.hosts, options)
     except (flight_data.NoData, kiel.KielError) as error:
         print(error, file=sys.stderr)
         return 1

@@ -74,11 +74,21 @@ def check_shares(lines, partitions):
     return {member: int(handled.replace(",", "")) for member, what, _, handled in said if "leaves" in what}
 
 
+def check_zookeeper_stage(lines, total, lighter_partitions):
+    """Check that the GroupedConsumer stage used the weighted allocator, and return the lines of the first stage."""
+    start = next(number for number, line in enumerate(lines) if "to a ZooKeeper group" in line)
+    said = [match.groups()[:3] for match in map(SAID.match, lines[start:]) if match]
+    assert ("member 1", "leaves the group and releases", lighter_partitions) in said
+    assert lines[-1] == "All %s flights were consumed with no duplicates, and the totals match." % total
+    return lines[:start - 1]
+
+
 @pytest.mark.embedded
 @pytest.mark.skipif(six.PY2, reason="on Python 2.7 there is no cluster inside the process")
 def test_on_a_cluster_inside_the_process(environment):
     code, lines, err = run(environment, "--flights", "40000", "--partitions", "5", "--session-timeout-ms", "20000")
     assert (code, err) == (0, "")
+    lines = check_zookeeper_stage(lines, "40,000", lighter_partitions="2")
     assert lines[-1] == "All 40,000 flights were consumed with no duplicates, and the totals match."
     assert sum(line.endswith(" of 40,000 flights consumed") for line in lines) > 1
     done = [line.split(" 40,000 flights in ")[0] for line in lines if " 40,000 flights in " in line]
@@ -96,6 +106,13 @@ def test_on_brokers_that_are_named_and_make_the_topic(environment):
     assert (code, err) == (0, "")
     assert lines[-1] == "All 3,000 flights were consumed with no duplicates, and the totals match."
     check_shares(lines, partitions=4)
+
+
+def test_zookeeper_stage_on_named_servers(environment, kiel_cluster, kiel_zookeeper):
+    servers = ["--brokers", kiel_cluster.bootstrap, "--zookeeper", kiel_zookeeper.hosts[0]]
+    code, lines, err = run(environment, "--flights", "100", "--session-timeout-ms", "60000", *servers)
+    assert (code, err) == (0, "")
+    check_zookeeper_stage(lines, "100", lighter_partitions="2")
 
 
 @pytest.mark.embedded

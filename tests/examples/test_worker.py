@@ -125,6 +125,13 @@ def test_the_counter_has_three_workers_share_numbers(kafka, zookeeper):
     assert lines[-1] == "All %d numbers were processed, with no duplicates." % sum(counts.values())
 
 
+@pytest.mark.embedded
+def test_counter_runs_without_java(monkeypatch):
+    monkeypatch.setenv("PATH", "")
+    out = process.run([sys.executable, "-u", os.path.join(EXAMPLES, "counter.py"), "--seconds", "0.2"])
+    assert re.match(r"All [1-9]\d* numbers were processed, with no duplicates", out.decode("ascii").splitlines()[-1])
+
+
 def test_a_worker_without_a_kafka():
     worker = Worker("--brokers", "127.0.0.1:1")
     try:
