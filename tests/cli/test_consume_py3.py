@@ -254,7 +254,7 @@ def test_resumed_group_prints_new_records_of_previously_empty_partitions(kafka, 
     assert sorted(consume_output(kafka, kiel_cli, *arguments).splitlines()) == [b"0", b"1", b"2"]
 
 
-def test_group_member_without_partitions_exits(kafka, kiel_cli):
+def test_group_member_without_partitions_exits_if_the_group_has_nothing_to_read(kafka, kiel_cli):
     kafka.create_topic("cli-taken")
     assigned = threading.Event()
     stop = threading.Event()
@@ -276,7 +276,7 @@ def test_group_member_without_partitions_exits(kafka, kiel_cli):
     finally:
         stop.set()
         thread.join()
-    assert (status, out) == (0, "") and "skipped partition 0 of topic cli-taken, assigned to other members" in err
+    assert (status, out) == (0, "") and "topic cli-taken has no records in the selected range" in err
 
 
 @pytest.mark.embedded

@@ -17,11 +17,12 @@ from kiel import Admin, Record, settings
 from kiel.cli import options
 from kiel.cli.commands import command_runner, output, signals
 from kiel.cli.commands.records import filters, offset_bounds, output_formats, schema_registry_options
+from kiel.cli.commands.records.group_progress import GroupProgress
 from kiel.cli.commands.records.range_reader import BOUNDED_WAIT_MS, RangeReader, RangeResolver
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.managed import ManagedConsumer
 from kiel.clients.single import SingleConsumer
-from kiel.exc import ConfigurationError, KielError
+from kiel.exc import CommitFailedError, ConfigurationError, KielError
 from kiel.futures import shielded
 from kiel.type_aliases import TP
 
@@ -33,6 +34,14 @@ UNDECODABLE = (
     "%s; stopped without committing this record for group %s. The config file names a registry: pass "
     "--no-schema-registry for a topic without schemas, or --schema-registry URL to skip such records"
 )
+
+WAITING = (
+    "waiting for group %s to commit partition %s of topic %s; if another member has crashed, this command takes over "
+    "when that member's session expires. `kiel groups describe` shows the members"
+)
+
+# The interval between checks of a consumer group's committed offsets
+GROUP_POLL_SECONDS = 0.5
 
 # How long shutdown waits for a write in progress. The pipe's reader may have stalled.
 SHUTDOWN_SECONDS = 1.0
@@ -99,7 +108,7 @@ class ConsumeCommand:
         self._settings = client_settings
         self._timeout_ms = args.timeout_ms
         self._group = args.group
-        self._is_read_committed = args.isolation == "read_committed"
+        self._isolation_level = args.isolation
         self._until = None if args.until is None else offset_bounds.parse_until(args.until)
         self._begin = offset_bounds.parse("--from", args.begin or _default_start(self._until, args.group))
         self._search = filters.Search(args)
@@ -174,9 +183,7 @@ class ConsumeCommand:
             reader = await self._open_range()
             with contextlib.closing(StdoutWriter(sys.stdout.fileno())) as printer:
                 await self._print(reader, printer)
-            if self._remaining != 0 and reader.unassigned:
-                text = "skipped partition %s of topic %s, assigned to other members of group %s"
-                output.warn(text % (offset_bounds.abridged(reader.unassigned), self._topic, self._group))
+                await self._wait_for_group(reader, printer)
             if not self._skipped:
                 reader.warn_if_empty(self._empty_range_hint())
         finally:
@@ -203,7 +210,8 @@ class ConsumeCommand:
             if self._group is None:
                 await self._consumer.determine_offsets(topic, self._begin.time)
             return RangeReader(self._consumer, topic)
-        async with RangeResolver(topic, partitions, self._is_read_committed, self._settings) as resolver:
+        is_read_committed = self._isolation_level == "read_committed"
+        async with RangeResolver(topic, partitions, is_read_committed, self._settings) as resolver:
             found = await resolver.resolve(self._begin, self._until)
         if self._group is None:
             return await found.open(self._consumer, topic)
@@ -211,16 +219,43 @@ class ConsumeCommand:
 
     async def _print(self, reader: RangeReader, printer: StdoutWriter) -> None:
         while not (reader.is_finished or self._has_nothing_to_read or self._remaining == 0):
-            data = await (self._values(reader) if self._is_values_only else self._records(reader))
-            try:
-                if data:
-                    await printer.write(data)
-                else:
-                    printer.check()
-            finally:
-                # A write that Ctrl-C interrupted may still have completed.
-                if printer.is_done:
-                    reader.handled(self._unhandled)
+            await self._print_batch(reader, printer)
+
+    async def _print_batch(self, reader: RangeReader, printer: StdoutWriter) -> None:
+        data = await (self._values(reader) if self._is_values_only else self._records(reader))
+        try:
+            if data:
+                await printer.write(data)
+            else:
+                printer.check()
+        finally:
+            # A write that Ctrl-C interrupted may still have completed.
+            if printer.is_done:
+                reader.handled(self._unhandled)
+
+    async def _wait_for_group(self, reader: RangeReader, printer: StdoutWriter) -> None:
+        """Stay in the consumer group until it has committed the range, and print the partitions that move here."""
+        if not isinstance(self._consumer, ManagedConsumer) or reader.ends is None:
+            return
+        has_warned = False
+        async with Admin(**self._settings) as admin:
+            consumer_settings = dict(self._settings, isolation_level=self._isolation_level)
+            progress = GroupProgress(admin, self._group, self._topic, reader.ends, consumer_settings)
+            while self._remaining != 0:
+                try:
+                    await self._consumer.commit_offsets()
+                except CommitFailedError as error:
+                    output.warn("%s; the uncommitted records are redelivered" % error)
+                unfinished = await progress.unfinished()
+                if not unfinished:
+                    break
+                if not has_warned:
+                    output.warn(WAITING % (self._group, offset_bounds.abridged(unfinished), self._topic))
+                    has_warned = True
+                await asyncio.sleep(GROUP_POLL_SECONDS)
+                # A member must keep polling, even if it has nothing to read.
+                await self._print_batch(reader, printer)
+                await self._print(reader, printer)
 
     async def _values(self, reader: RangeReader) -> bytes:
         values = await reader.values(self._remaining)

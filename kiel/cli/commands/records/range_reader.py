@@ -173,7 +173,7 @@ class RangeReader:
     def __init__(self, consumer: BaseConsumer, topic: str, ends: Optional[Mapping[int, int]] = None) -> None:
         self._consumer = consumer
         self._topic = topic
-        self._ends = ends
+        self.ends = ends
         self._until = None if ends is None else internal_api.until_offsets(consumer, topic, dict(ends))
         self._is_empty = True
 
@@ -181,11 +181,6 @@ class RangeReader:
     def is_finished(self) -> bool:
         """Whether all partitions have reached their end. A group member first waits for its assignment."""
         return self._until is not None and self._until.is_reached and bool(self._assigned())
-
-    @property
-    def unassigned(self) -> List[int]:
-        """The partitions of a bounded range that this consumer does not own."""
-        return sorted(set(self._ends or ()).difference(self._assigned()))
 
     def _assigned(self) -> Sequence[int]:
         return self._consumer.allocation.get(self._topic, ())
