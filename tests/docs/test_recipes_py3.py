@@ -184,6 +184,44 @@ def test_job_ends_despite_new_records_a_dead_letter_and_a_broker_outage(kiel_clu
     logbook.allow("no broker could be reached")
 
 
+def test_job_ends_if_its_last_records_fail_but_waits_for_an_outage(kafka, start, name):
+    own_names = [('"orders"', repr(name)), ('"export"', repr(name))]
+    quick_retries = ("  export,", "  export, max_attempts=1,")
+    outage = ("async def export", "outage = [ConnectionError()] * 2\nasync def export")
+    failures = ("    print(", "    if outage:\n        raise outage.pop()\n    assert record.value < 5\n    print(")
+
+    async def scenario():
+        await create_topics(kafka.bootstrap, name, 1)
+        async with kiel.Producer(kafka.bootstrap) as producer, kiel.Admin(kafka.bootstrap) as admin:
+            for values, exported, changes in (range(5), range(5), []), (range(5, 35), [], [("] * 2", "] * 0")]):
+                await producer.produce_many(name, values)
+                job = start(kafka.bootstrap, "job.py", *own_names, quick_retries, outage, failures, *changes)
+                status, lines = await finish(job)
+                assert status == 0, lines
+                assert sorted(int(line) for line in lines if line.isdigit()) == list(exported)
+            dead_letters = f"dlq.{name}.{name}"
+            assert await admin.list_offsets(dead_letters) == {dead_letters: {0: (0, 30)}}
+
+    asyncio.run(scenario())
+
+
+def test_read_committed_job_stops_before_an_open_transaction(kafka, start, name):
+    changes = [('"orders"', repr(name)), ('"export"', repr(name)), setting("isolation_level='read_committed'")]
+
+    async def scenario():
+        await create_topics(kafka.bootstrap, name, 2)
+        async with kiel.Producer(kafka.bootstrap) as producer:
+            await producer.produce(name, 0, partition=0)
+        async with kiel.Producer(kafka.bootstrap, transactional_id=name, transaction_timeout_ms=600000) as producer:
+            async with producer.transaction() as transaction:
+                for partition in range(2):
+                    await transaction.produce(name, 1, partition=partition)
+                status, lines = await finish(start(kafka.bootstrap, "job.py", *changes))
+        assert (status, [line for line in lines if line.isdigit()]) == (0, ["0"])
+
+    asyncio.run(scenario())
+
+
 def test_job_rereads_partitions_whose_committed_offset_is_beyond_the_end(kiel_cluster, logbook):
     kiel_cluster.create_topic("orders", 2)
     for number in range(3):
