@@ -31,14 +31,24 @@ VARIABLE = "KIEL_CONFIG"
 DEFAULT_PATH = os.path.join("~", ".config", "kiel.ini")
 
 # configparser appends an indented line to the previous value, which errors and prompts may show.
-_MERGED_OPTION = re.compile(r"\n.*=|\n(key.)?password\s|\s(key.)?password\s*[=:]", re.IGNORECASE)
+_SECRET = r"((key.)?password|zookeeper.auth)"
+_MERGED_OPTION = re.compile(r"\n.*=|\n%s\s|\s%s\s*[=:]" % (_SECRET, _SECRET), re.IGNORECASE)
 
 # Passwords keep their quotes and comment characters.
-_LITERAL = ("password", "key_password", "schema_registry_auth", "schema_registry_token")
+_LITERAL = ("password", "key_password", "schema_registry_auth", "schema_registry_token", "zookeeper_auth")
 _QUOTED = re.compile(r"""(?:"([^"]*)"|'([^']*)')(?:\s+[#;].*)?\Z""")
 
 # These values cannot contain a comment character. Names and paths can, so a comment after them requires quotes.
-_STRUCTURED = ("brokers", "address_map", "tls", "sasl_mechanism", "timeout_ms", "api_timeout_ms", "schema_registry")
+_STRUCTURED = (
+    "brokers",
+    "address_map",
+    "tls",
+    "sasl_mechanism",
+    "timeout_ms",
+    "api_timeout_ms",
+    "schema_registry",
+    "zookeeper",
+)
 _COMMENT = re.compile(r"\s[#;].*")
 
 
@@ -86,7 +96,7 @@ def _runs_into_option(option, value):
     # type: (str, str) -> bool
     if option == "schema_header":
         # Each line is one NAME=VALUE header.
-        return any(re.match(r"(?i)[\w-]+\s+[=:]|(key.)?password|schema.registry", line) for line in value.split("\n"))
+        return any(re.match(r"(?i)[\w-]+\s+[=:]|schema.registry|" + _SECRET, line) for line in value.split("\n"))
     # An address map may have one HOST:PORT=HOST:PORT pair per line.
     return bool(_MERGED_OPTION.search(re.sub(r":\d+\s*=", "", value) if option == "address_map" else value))
 

@@ -8,20 +8,21 @@ import six
 from tornado import gen, ioloop
 
 from kiel import escaping
-from kiel.cli import advice, options, report
+from kiel.cli import advice, coordinator_check, options, report, zookeeper_check
 from kiel.cli.examination import examine_all
 from kiel.sasl import oauth
 
 DESCRIPTION = """\
-Check connectivity to the bootstrap brokers, then to every broker that the cluster advertises. The exit status is 0
-if all brokers are usable, otherwise 1."""
+Check connectivity to the bootstrap brokers, then to every broker that the cluster advertises. Then look up a group
+coordinator, and with --zookeeper check each ZooKeeper server. The exit status is 1 if a check fails, otherwise 0."""
 
 
 def add_to(commands):
     parser = commands.add_parser(
-        "doctor", help="diagnose DNS, TCP, TLS and SASL connection problems", description=DESCRIPTION
+        "doctor", help="diagnose DNS, TCP, TLS, SASL, coordinator and ZooKeeper problems", description=DESCRIPTION
     )
     options.add_to(parser)
+    options.add_zookeeper_to(parser)
     parser.add_argument("--json", action="store_true", help="print the results as JSON")
     parser.set_defaults(run=run)
 
@@ -29,13 +30,17 @@ def add_to(commands):
 def run(chosen):
     """Print what is found; gives the exit status."""
     addresses, settings = options.addresses_of(chosen), options.settings_of(chosen)
+    zookeeper = options.zookeeper_settings(chosen)
     show = _keep_quiet if chosen.json else _print
-    for name in ("kiel", "tornado"):
+    for name in ("kiel", "tornado", "kazoo"):
         # What they log of failures is printed already, where it belongs.
         logging.getLogger(name).addHandler(logging.NullHandler())
     loop = ioloop.IOLoop(make_current=False)
     try:
         document = loop.run_sync(lambda: examine_cluster(addresses, settings, show))
+        if zookeeper:
+            servers = loop.run_sync(lambda: zookeeper_check.check(timeout_ms=chosen.timeout_ms, **zookeeper))
+            document.update(zookeeper=servers, ok=document["ok"] and all(each["ok"] for each in servers))
     finally:
         loop.close(all_fds=True)
     if chosen.json:
@@ -59,7 +64,8 @@ def examine_cluster(addresses, settings, show=_keep_quiet):
     """{"ok", "cluster_id", "bootstrap": [finding], "brokers": [finding with "broker" (its id) and "rack"]}
 
     ``bootstrap`` are the `addresses`, and ``brokers`` what the cluster tells its clients. `show` is called with text as
-    soon as there is some. The result also has "proxy" if an HTTP proxy applied to the token request.
+    soon as there is some. The result also has "proxy" if an HTTP proxy applied to the token request, and
+    "coordinator" if a bootstrap address is usable.
     """
     seen = yield examine_all(addresses, settings)
     named = [seen[address] for address in addresses]
@@ -82,6 +88,11 @@ def examine_cluster(addresses, settings, show=_keep_quiet):
         "bootstrap": bootstrap,
         "brokers": brokers,
     }
+    usable = [address for address, finding in zip(addresses, bootstrap) if finding["ok"]]
+    if usable:
+        document["coordinator"] = yield coordinator_check.check(usable[0], settings, len(advertised))
+        if document["coordinator"]["ok"] is False:
+            document["ok"] = False
     proxy_use = oauth.proxy_use(settings.sasl)
     if proxy_use is not None:
         document["proxy"] = proxy_use

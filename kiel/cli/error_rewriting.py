@@ -26,6 +26,7 @@ _PHRASES = (
     (r"sasl=kiel\.sasl\.OAuthBearer\(\w+\)", "--sasl-mechanism OAUTHBEARER, with the token in KIEL_PASSWORD"),
     (r"a mechanism from kiel\.sasl as sasl=", "--sasl-mechanism"),
     (r"pass an ssl\.SSLContext as ssl_options=", "remove it"),
+    (r"auth_data in zk_options", "KIEL_ZOOKEEPER_AUTH, or zookeeper-auth in the config file"),
     (r"^states must", "--state must"),
     (r"^by must", "--by must"),
     # Some messages give both names.
@@ -33,7 +34,7 @@ _PHRASES = (
     # These settings have no flag.
     (r"\b(?:max_request|buffer)_bytes=(\d+)", r"the limit of \1 bytes"),
     (r"\bdelivery_timeout_ms\b", "the delivery timeout"),
-    (r" \(buffer_bytes\)|; raise max_(?:decompressed_)?bytes|; check auth_data in zk_options", ""),
+    (r" \(buffer_bytes\)|; raise max_(?:decompressed_)?bytes", ""),
 )
 
 # Matches a setting, but not part of a path, topic or host name.

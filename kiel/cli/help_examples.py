@@ -12,6 +12,7 @@ EXAMPLES = (
     "produce orders orders.csv --key id",
     "consume orders --from earliest --until latest",
     "doctor --command-config client.properties",
+    "doctor -b localhost:9092 --zookeeper localhost:2181",
     "topics list -b localhost:9092",
     "topics describe orders",
     "topics describe --under-replicated-partitions",

@@ -6,13 +6,19 @@ import os
 import re
 import sys
 
+import six
+
 from kiel import sasl, settings
 from kiel.cli import config_file
 from kiel.connection import Settings, address_map, tls
 from kiel.exc import ConfigurationError
 
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Dict  # noqa: F401
+
 # Environment variables. Passwords have no flags, because other users can see a process's arguments.
 BROKERS, PASSWORD, KEY_PASSWORD = "KIEL_BROKERS", "KIEL_PASSWORD", "KIEL_KEY_PASSWORD"
+ZOOKEEPER_AUTH = "KIEL_ZOOKEEPER_AUTH"
 
 MECHANISMS = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER", "GSSAPI")
 
@@ -27,6 +33,9 @@ NAMES = (
 
 # The config file's Schema Registry options. They apply together, and only to the registry that the file names.
 REGISTRY_NAMES = ("schema_registry", "schema_ca", "schema_header", "schema_registry_auth", "schema_registry_token")
+
+# The config file's ZooKeeper options. They apply only to the commands that have --zookeeper.
+ZOOKEEPER_NAMES = ("zookeeper", "zookeeper_auth")
 
 # (property, option, flag). Using an application's file must not make a command join its consumer group, for example.
 _FLAG_ONLY_PROPERTIES = (
@@ -91,21 +100,30 @@ def add_to(parser, reserved=()):
     parser.set_defaults(password=None, key_password=None)
 
 
+def add_zookeeper_to(parser):
+    # type: (argparse.ArgumentParser) -> None
+    group = parser.add_argument_group(
+        "ZooKeeper", "kiel reads digest credentials (USER:PASSWORD) from the environment variable %s." % ZOOKEEPER_AUTH
+    )
+    group.add_argument("--zookeeper", metavar="HOST:PORT,...", help="ZooKeeper hosts, for GroupedConsumer groups")
+    parser.set_defaults(zookeeper_auth=None)
+
+
 def complete(options, inherit=True):
     """Fill in the options that no flag sets, and ``properties``, the client settings from --command-config.
 
     `inherit` is whether the config file's [DEFAULT] section applies.
     """
     inherit = inherit and options.command_config is None
-    stored = config_file.read(options.cluster, NAMES + REGISTRY_NAMES, ("tls",), inherit)
+    stored = config_file.read(options.cluster, NAMES + REGISTRY_NAMES + ZOOKEEPER_NAMES, ("tls",), inherit)
     options.stored_registry = {name: stored[name] for name in REGISTRY_NAMES if name in stored}
     if inherit and options.cluster is None and os.environ.get(BROKERS):
         stored["brokers"] = os.environ[BROKERS]
-    for name, variable in (("password", PASSWORD), ("key_password", KEY_PASSWORD)):
+    for name, variable in (("password", PASSWORD), ("key_password", KEY_PASSWORD), ("zookeeper_auth", ZOOKEEPER_AUTH)):
         if variable in os.environ and (options.cluster is None or name not in stored):
             stored[name] = os.environ[variable]
-    for name in NAMES:
-        if getattr(options, name) is None:
+    for name in NAMES + ZOOKEEPER_NAMES:
+        if hasattr(options, name) and getattr(options, name) is None:
             setattr(options, name, stored.get(name, DEFAULTS.get(name)))
     options.sasl_extensions = None
     options.properties = {} if options.command_config is None else _load_properties(options)
@@ -193,6 +211,19 @@ def client_settings(options):
     if options.api_timeout_ms is not None:
         found["api_timeout_ms"] = _milliseconds("api-timeout-ms", options.api_timeout_ms)
     return found
+
+
+def zookeeper_settings(options):
+    # type: (argparse.Namespace) -> Dict[str, Any]
+    """Return the keyword arguments `zk_hosts` and `zk_options`, or none if the command does not use ZooKeeper."""
+    if not getattr(options, "zookeeper", None):
+        return {}
+    zk_options = {}
+    if options.zookeeper_auth:
+        if ":" not in options.zookeeper_auth:
+            raise ConfigurationError("%s (zookeeper-auth in the config file) must be USER:PASSWORD" % ZOOKEEPER_AUTH)
+        zk_options["auth_data"] = [("digest", six.ensure_text(options.zookeeper_auth))]
+    return {"zk_hosts": options.zookeeper, "zk_options": zk_options}
 
 
 def _address_map_of(options):

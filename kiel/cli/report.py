@@ -4,6 +4,9 @@ import re
 from kiel.cli.examination import APIS
 from kiel.protocol.records import chosen
 
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Dict, List  # noqa: F401
+
 COLUMNS = (
     ("resolve", "DNS"), ("connect", "TCP"), ("tls", "TLS"), ("handshake", "APIs"), ("sasl", "SASL"),
     ("metadata", "metadata"),
@@ -35,15 +38,39 @@ def conclusion(document):
     failed = [finding for finding in findings if not finding["ok"]]
     parts = [sorted({_spoken(finding) for finding in findings if "kafka" in finding})]
     parts += [["%s: %s" % (_label(finding), finding["problem"]), "  " + finding["advice"]] for finding in failed]
-    if not failed:
+    coordinator = document.get("coordinator", {})
+    if coordinator:
+        parts.append(_coordinator_lines(coordinator))
+    if not failed and coordinator.get("ok") is False:
+        parts.append(["All brokers are reachable, but consumer groups cannot work without a coordinator."])
+    elif not failed:
         parts.append(["All brokers are usable."])
     elif len(failed) == len(findings):
         parts.append(["No broker is usable."])
     else:
         parts.append(["%d of %d addresses are unusable." % (len(failed), len(findings))])
+    parts += [_zookeeper_lines(finding) for finding in document.get("zookeeper", ())]
     if chosen.hint is not None:
         parts.append(["Note: %s." % chosen.hint])
     return "\n".join(_text(part) for part in parts if part)
+
+
+def _coordinator_lines(finding):
+    # type: (Dict[str, Any]) -> List[str]
+    if finding["ok"]:
+        return ["A group coordinator is available (broker %(broker)d)." % finding]
+    outcome = "was not checked" if finding["ok"] is None else "lookup failed"
+    return ["The group coordinator %s: %s" % (outcome, finding["problem"]), "  " + finding["advice"]]
+
+
+def _zookeeper_lines(finding):
+    # type: (Dict[str, Any]) -> List[str]
+    if not finding["ok"]:
+        return [finding["problem"], "  " + finding["advice"]]
+    lines = ["ZooKeeper at %s is usable, with %d readable group(s)." % (finding["address"], len(finding["readable"]))]
+    if finding["denied"]:
+        lines.append("  ACLs deny access to these groups: %s" % ", ".join(finding["denied"]))
+    return lines
 
 
 def _label(finding):

@@ -1,12 +1,15 @@
 """Inspects ZooKeeper consumer groups without joining them."""
 
+import json
+
 import six
 from kazoo.client import KazooState
-from kazoo.exceptions import KazooException, NoNodeError
+from kazoo.exceptions import KazooException, NoAuthError, NoNodeError
 from tornado import gen
 
 from kiel import clock, futures
 from kiel.exc import ClosedError, ConfigurationError, KielError, ZooKeeperError
+from kiel.zookeeper import shares
 from kiel.zookeeper.bridge import Bridge
 from kiel.zookeeper.validation import check_hosts, check_name, invalid_options
 
@@ -19,6 +22,13 @@ SESSION_SECONDS = 10.0
 
 # How often to check for a refused connection while connecting.
 POLL_SECONDS = 0.1
+
+# The error code of a server with enforce.auth.enabled. Older kazoo versions have no class for it.
+AUTHENTICATION_REQUIRED = -124
+
+
+class AccessDenied(ZooKeeperError):
+    """ZooKeeper denies a read with these credentials. Other groups may still be readable."""
 
 
 def _all(requests):
@@ -60,6 +70,10 @@ class GroupInspector(object):
         names = yield self._children(self._root)
         raise gen.Return(sorted(names))
 
+    def member_names(self, group):
+        # type: (str) -> Future[List[str]]
+        return self._children("%s/%s/members" % (self._root, group))
+
     @futures.public_coroutine
     def members(self, group):
         # type: (str) -> Any
@@ -69,25 +83,44 @@ class GroupInspector(object):
         except ConfigurationError:
             # A Kafka group name need not be a valid znode name.
             raise gen.Return({})
-        names, topics = yield _all([self._children(root + "/members"), self._children(root + "/owners")])
+        names, topics = yield _all([self.member_names(group), self._children(root + "/owners")])
         found = {name: {} for name in names}  # type: Dict[str, Dict[str, List[int]]]
         for topic in sorted(topics):
             numbers = yield self._children("%s/owners/%s" % (root, topic))
-            owners = yield _all([self._owner("%s/owners/%s/%s" % (root, topic, number)) for number in numbers])
+            owners = yield _all([self._text("%s/owners/%s/%s" % (root, topic, number)) for number in numbers])
             for owner, number in sorted(zip(owners, map(int, numbers))):
                 if owner in found:
                     found[owner].setdefault(topic, []).append(number)
         raise gen.Return(found)
 
-    @gen.coroutine
-    def _owner(self, path):
+    @futures.public_coroutine
+    def subscribed_partitions(self, group):
         # type: (str) -> Any
-        """Return the owner named in a partition's znode, or "" if the znode was deleted."""
+        """Return the set of (topic, partition) in the group's partition list that some member subscribes to."""
+        root = "%s/%s" % (self._root, group)
+        names = yield self.member_names(group)
+        members = yield _all([self._text("%s/members/%s" % (root, name)) for name in names])
+        listed = yield self._text(root + "/partitions")
+        try:
+            tps = {shares.split(each) for each in json.loads(listed or "[]")}
+            subscriptions = [json.loads(each).get("topics") for each in members if each]
+            topics = {topic for each in subscriptions for topic in each or ()}
+        except (AttributeError, TypeError, ValueError) as error:
+            text = "ZooKeeper at %s: the partition list or a member's znode under %s is malformed (%s); remove it"
+            raise ZooKeeperError(text % (self._hosts, root, error))
+        if None in subscriptions:  # That member subscribes to all topics.
+            raise gen.Return(tps)
+        raise gen.Return({(topic, number) for topic, number in tps if topic in topics})
+
+    @gen.coroutine
+    def _text(self, path):
+        # type: (str) -> Any
+        """Return a znode's data, or "" if it does not exist."""
         try:
             data, _ = yield self._request("get", path)
         except NoNodeError:
             raise gen.Return("")
-        raise gen.Return(data.decode("utf-8"))
+        raise gen.Return((data or b"").decode("utf-8", "replace"))
 
     @gen.coroutine
     def _children(self, path):
@@ -109,6 +142,9 @@ class GroupInspector(object):
         except NoNodeError:
             raise
         except (KazooException, gen.TimeoutError) as error:
+            if getattr(error, "code", None) in (NoAuthError.code, AUTHENTICATION_REQUIRED):
+                text = "ZooKeeper at %s: access to %s is denied; check auth_data in zk_options"
+                raise AccessDenied(text % (self._hosts, path))
             raise ZooKeeperError("ZooKeeper at %s: could not read %s: %r" % (self._hosts, path, error))
         raise gen.Return(result)
 

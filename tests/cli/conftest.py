@@ -10,7 +10,7 @@ from tests.support.clients import addresses_of
 @pytest.fixture(autouse=True)
 def ini(monkeypatch, tmpdir):
     """An empty kiel.ini, which hides the developer's own connection options."""
-    for name in ("KIEL_BROKERS", "KIEL_PASSWORD", "KIEL_KEY_PASSWORD"):
+    for name in ("KIEL_BROKERS", "KIEL_PASSWORD", "KIEL_KEY_PASSWORD", "KIEL_ZOOKEEPER_AUTH"):
         monkeypatch.delenv(name, raising=False)
     path = tmpdir.ensure("kiel.ini")
     monkeypatch.setenv("KIEL_CONFIG", str(path))

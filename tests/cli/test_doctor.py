@@ -82,7 +82,8 @@ def test_all_brokers_are_seen_from_one_of_them():
             assert stages(each) == ["resolve", "connect", "handshake", "metadata"]
             assert all(stage["ok"] and stage["ms"] >= 0 for stage in each["stages"])
             assert each["apis"]["Fetch"] == [4, 18]
-        assert [len(broker.connections) for broker in cluster.brokers] == [1, 1, 1]
+        # The coordinator lookup has a connection of its own.
+        assert [len(broker.connections) for broker in cluster.brokers] == [2, 1, 1]
         assert "%s (broker 3)" % cluster.addresses[2] in text and "rack b" in text
         assert "Produce 0-13, Fetch 4-18" in text
         assert "\nAll brokers are usable.\n" in text

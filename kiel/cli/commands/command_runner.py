@@ -94,8 +94,7 @@ def administer(args: argparse.Namespace, work: Callable[[Admin], Awaitable[None]
 
     # This may prompt for a password.
     client_settings = options.client_settings(args)
-    if getattr(args, "zookeeper", None):
-        client_settings["zk_hosts"] = args.zookeeper
+    client_settings.update(options.zookeeper_settings(args))
 
     async def run_with_admin() -> None:
         async with Admin(**client_settings) as admin:

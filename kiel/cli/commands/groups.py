@@ -9,12 +9,14 @@ import sys
 from typing import Dict, List, Tuple
 
 from kiel import Admin
+from kiel.cli import options
 from kiel.cli.commands import changes, command_runner, offset_reset, output
 from kiel.cli.commands.records import offset_bounds
 from kiel.clients.admin import OffsetAndMetadata
-from kiel.clients.admin.groups import NOT_FOUND, SHARE, GroupMember
+from kiel.clients.admin.groups import NOT_FOUND, SHARE, ZOOKEEPER, Group, GroupMember
 from kiel.clients.admin.per_resource_results import Results, checked, successes
 from kiel.exc import BrokerError, UsageError
+from kiel.zookeeper.group_inspector import AccessDenied, GroupInspector
 
 # Clears the terminal and moves the cursor to the top.
 CLEAR = "\x1b[H\x1b[2J"
@@ -27,7 +29,7 @@ def add_to(commands: command_runner.Subparsers) -> None:
         name: str, work: command_runner.Action, text: str, *arguments: Tuple[str, str]
     ) -> argparse.ArgumentParser:
         parser = add(name, work, text)
-        parser.add_argument("--zookeeper", metavar="HOST:PORT,...", help="ZooKeeper hosts, for GroupedConsumer groups")
+        options.add_zookeeper_to(parser)
         for dest, number in arguments:
             parser.add_argument(dest, metavar=dest.rstrip("s").upper(), nargs=number or None)
         return parser
@@ -62,12 +64,34 @@ async def _list(args: argparse.Namespace, admin: Admin) -> None:
 
 async def _describe(args: argparse.Namespace, admin: Admin) -> None:
     async with command_runner.successes(admin.describe_groups(args.groups)) as found:
-        rows = [
-            (name, group.state, each.id, each.host, command_runner.partitions_text(each.partitions))
-            for name, group in found.items()
-            for each in group.members or [GroupMember("-", None, None, None, {})]
-        ]
-        command_runner.present(args, found, ("GROUP", "STATE", "MEMBER", "HOST", "PARTITIONS"), rows)
+        documents = {}
+        rows = []
+        for name, group in found.items():
+            documents[name] = group._asdict()
+            members = group.members or [GroupMember("-", None, None, None, {})]
+            if group.kind == ZOOKEEPER:
+                unowned = await _unowned_partitions(args, group)
+                documents[name]["unowned"] = unowned
+                if unowned:
+                    members = [*members, GroupMember("(no owner)", None, None, None, unowned)]
+            for each in members:
+                rows.append((name, group.state, each.id, each.host, command_runner.partitions_text(each.partitions)))
+        command_runner.present(args, documents, ("GROUP", "STATE", "MEMBER", "HOST", "PARTITIONS"), rows)
+
+
+async def _unowned_partitions(args: argparse.Namespace, group: Group) -> Dict[str, List[int]]:
+    """Return the subscribed partitions of a ZooKeeper group that none of the described members owns."""
+    inspector = GroupInspector(timeout_ms=args.timeout_ms, **options.zookeeper_settings(args))
+    try:
+        remaining = await inspector.subscribed_partitions(group.name)
+    finally:
+        await inspector.stop()
+    for member in group.members:
+        remaining -= {(topic, number) for topic, numbers in member.partitions.items() for number in numbers}
+    unowned: Dict[str, List[int]] = {}
+    for topic, number in sorted(remaining):
+        unowned.setdefault(topic, []).append(number)
+    return unowned
 
 
 async def _lag(args: argparse.Namespace, admin: Admin) -> None:
@@ -76,6 +100,8 @@ async def _lag(args: argparse.Namespace, admin: Admin) -> None:
         for name in args.groups or await admin.list_groups():
             try:
                 results[name] = await admin.lag(name)
+            except AccessDenied as error:
+                results[name] = error
             except BrokerError as error:
                 # The group may have been deleted since it was listed, or be of a type that commits no offsets.
                 if args.groups or error.code != NOT_FOUND:

@@ -50,7 +50,7 @@ from kiel.protocol.offset_fetch import (
 from kiel.protocol.schema import Response
 from kiel.protocol.structs import Struct
 from kiel.type_aliases import TP
-from kiel.zookeeper.group_inspector import GroupInspector
+from kiel.zookeeper.group_inspector import AccessDenied, GroupInspector
 
 # The ``kind`` of a GroupedConsumer group.
 ZOOKEEPER = "zookeeper"
@@ -78,6 +78,7 @@ class GroupListing(NamedTuple):
     """A consumer group's ``state`` ("Stable", "Empty", ...; None before Kafka 2.6) and ``kind``.
 
     The kind is "classic", "consumer" (KIP-848) or another Kafka group type, or "zookeeper" for a GroupedConsumer group.
+    The state of a ZooKeeper group is "Unknown" if its ACL denies access.
     """
 
     name: str
@@ -172,7 +173,8 @@ class GroupAdmin(TopicAdmin):
         found = await self._describe_kafka_groups(names, preliminary(deadline))
         members = None
         for name in names:
-            if not isinstance(members, KielError):
+            is_unreachable = isinstance(members, KielError) and not isinstance(members, AccessDenied)
+            if not is_unreachable:
                 members = await self._query_zookeeper(deadline, self._observer.members(name))
             if isinstance(members, KielError):
                 found[name] = members
@@ -379,10 +381,14 @@ def partition_error(reported: Struct, group: str, topic: str) -> Optional[KielEr
 
 
 async def _zookeeper_listings(observer: GroupInspector) -> Dict[str, GroupListing]:
-    return {
-        name: GroupListing(name, "Stable" if await observer.members(name) else "Empty", ZOOKEEPER)
-        for name in await observer.groups()
-    }
+    listings = {}
+    for name in await observer.groups():
+        try:
+            state = "Stable" if await observer.member_names(name) else "Empty"
+        except AccessDenied:
+            state = "Unknown"
+        listings[name] = GroupListing(name, state, ZOOKEEPER)
+    return listings
 
 
 def _classic(info: DescribedGroup, broker_id: int) -> Union[Group, BrokerError]:

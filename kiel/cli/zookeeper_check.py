@@ -1,0 +1,60 @@
+"""The doctor's check that ZooKeeper accepts a session and lets it read kiel's consumer groups."""
+
+from tornado import gen
+
+from kiel.cli import error_rewriting
+from kiel.exc import ZooKeeperError, text_of
+from kiel.zookeeper.group_inspector import AccessDenied, GroupInspector
+from kiel.zookeeper.validation import check_hosts
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Dict, List, Optional  # noqa: F401
+
+UNREACHABLE = (
+    "Check that the host name resolves, that this is ZooKeeper's clientPort (usually 2181) and no firewall blocks it, "
+    "and that the ensemble has a quorum."
+)
+DENIED = "ZooKeeper accepts a wrong digest password when a client connects, and then denies access to protected znodes."
+
+
+@gen.coroutine
+def check(zk_hosts, zk_options, timeout_ms):
+    # type: (str, Optional[Dict[str, Any]], float) -> Any
+    """Return a finding for each server, because a client that connects to one does not notice that another is down.
+
+    A finding has "address" and "ok", and either the "readable" and "denied" groups, or "problem" and "advice".
+    """
+    hosts, chroot = check_hosts(zk_hosts)
+    findings = yield [_check_server(host.strip() + chroot, zk_options, timeout_ms) for host in hosts.split(",")]
+    raise gen.Return(findings)
+
+
+@gen.coroutine
+def _check_server(address, zk_options, timeout_ms):
+    # type: (str, Optional[Dict[str, Any]], float) -> Any
+    inspector = GroupInspector(address, zk_options, timeout_ms)
+    finding = {"address": address, "ok": True}
+    try:
+        finding.update((yield _read_groups(inspector)))
+    except ZooKeeperError as error:
+        advice = DENIED if isinstance(error, AccessDenied) else UNREACHABLE
+        finding.update(ok=False, problem=error_rewriting.with_flags(text_of(error)), advice=advice)
+    yield inspector.stop()
+    raise gen.Return(finding)
+
+
+@gen.coroutine
+def _read_groups(inspector):
+    # type: (GroupInspector) -> Any
+    """Groups may belong to other users, so raise AccessDenied only if the credentials fit none of them."""
+    readable = []  # type: List[str]
+    denied = {}  # type: Dict[str, AccessDenied]
+    for group in (yield inspector.groups()):
+        try:
+            yield inspector.member_names(group)
+            readable.append(group)
+        except AccessDenied as error:
+            denied[group] = error
+    if denied and not readable:
+        raise denied[min(denied)]
+    raise gen.Return({"readable": readable, "denied": sorted(denied)})
