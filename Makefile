@@ -1,4 +1,4 @@
-# make demo, make dashboard and make test require Python 3.8 or later (PYTHON=...), and make lint 3.10. Real Kafka
+# make demo, dashboard, workers and test require Python 3.8 or later (PYTHON=...), and make lint 3.10. Real Kafka
 # requires Java 17 and Maven. docs/contributing.rst lists the targets and the other programs that some tests use.
 PYTHON ?= python3
 VENV := .venv
@@ -19,7 +19,7 @@ demo: $(VENV)/demo.stamp
 dashboard: $(VENV)/demo.stamp
 	$(VENV)/bin/python examples/dashboard/dashboard.py
 
-workers: $(VENV)/test.stamp
+workers: $(VENV)/demo.stamp
 	$(VENV)/bin/python -u examples/counter.py
 
 # These tests also run without the compiled extensions.
