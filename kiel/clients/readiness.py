@@ -1,40 +1,78 @@
 """When a consumer is ready: the condition of ``wait_until_ready()`` and of the readiness probe at start-up."""
 
+import copy
+
 from tornado import gen
 from tornado.concurrent import Future
 
 from kiel import clock, futures, loop_affinity
 from kiel.clients import internal_api
+from kiel.coordination.assigned_topics import AssignedTopics
 from kiel.coordination.error_pacing import AGAIN_SECONDS
+from kiel.coordination.subscription import Subscription
 from kiel.exc import UnknownTopicError, UsageError
+from kiel.protocol.consumer_group_describe import ConsumerGroupDescribeRequest
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Iterable, Optional  # noqa: F401
+    from typing import Any, Collection, Optional, Set  # noqa: F401
 
     from kiel.consuming.partition import PartitionReader  # noqa: F401
     from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.coordination.manual_assignment import ManualAssignment  # noqa: F401
 
 # The condition depends on the connection, the membership and every partition. Polling keeps it off their hot paths.
 POLL_SECONDS = 0.02
 
 
+class Scope(object):
+    """The topics that one wait covers: `topics`, and the first matches of a pattern that has not been listed yet."""
+
+    def __init__(self, subscription, topics):
+        # type: (Subscription, Set[str]) -> None
+        self.topics = topics
+        self._subscription = subscription
+        self._unlisted = copy.copy(subscription) if subscription.awaits_listing else None
+
+    def update(self, current):
+        # type: (Set[str]) -> None
+        """Add the pattern's matches, and drop the topics that are no longer `current`."""
+        if self._unlisted is not None:
+            self.topics.update(topic for topic in current if self._unlisted.covers(topic))
+            if not self._subscription.awaits_listing:
+                self._unlisted = None
+        self.topics = {topic for topic in self.topics if topic in current or self._subscription.covers(topic)}
+
+    @property
+    def awaits_metadata(self):
+        # type: () -> bool
+        return self._unlisted is not None or any(self._subscription.is_unseen(topic) for topic in self.topics)
+
+
 class Readiness(object):
     """The waiting that all consumers have in common. ``was_ready`` stays true once the condition has been seen."""
 
-    def __init__(self, consumer):
-        # type: (Any) -> None
+    def __init__(self, consumer, subscription=None):
+        # type: (Any, Optional[Subscription]) -> None
         self._consumer = consumer
+        self._subscription = subscription or Subscription()
+        self._probed = None  # type: Optional[Scope]
         self.was_ready = False
 
     def pending(self):
         # type: () -> Optional[str]
-        """Describe what a connected consumer still waits for, or return None if it is ready."""
-        found = self._pending()
+        """Describe what a connected consumer still waits for, or return None if it is ready.
+
+        This is the readiness probe's condition. It covers the topics that the consumer read at the first probe.
+        """
+        if self._probed is None:
+            self._probed = Scope(self._subscription, self._topics())
+        self._probed.update(self._topics())
+        found = self._pending(self._probed)
         self.was_ready = self.was_ready or found is None
         return found
 
-    def _pending(self):
-        # type: () -> Optional[str]
+    def _pending(self, scope):
+        # type: (Scope) -> Optional[str]
         raise NotImplementedError
 
     def _history(self):
@@ -42,23 +80,28 @@ class Readiness(object):
         """Return a snapshot of the latest errors, to recognize those that a concurrent call takes first."""
         raise NotImplementedError
 
-    def _raise_errors(self, history):
-        # type: (Any) -> None
+    def _raise_errors(self, history, topics):
+        # type: (Any, Collection[str]) -> None
         """Raise an error that keeps the consumer from becoming ready, and is queued or newer than `history`."""
         raise NotImplementedError
 
-    def _raise_refusal(self):
-        # type: () -> None
+    def _raise_refusal(self, topics):
+        # type: (Collection[str]) -> None
         """A topic that the brokers refuse would otherwise look like an empty assignment."""
         errors = self._consumer.cluster.topic_errors
-        for topic in sorted(set(errors).intersection(self._topics())) if errors else ():
+        for topic in sorted(set(errors).intersection(topics)):
             if not (errors[topic].retriable or isinstance(errors[topic], UnknownTopicError)):
                 raise errors[topic]
 
     def _topics(self):
-        # type: () -> Iterable[str]
+        # type: () -> Set[str]
         """Return the topics that the consumer should read."""
-        return self._consumer.subscribed
+        return set(self._subscription.topics)
+
+    def _awaited_topics(self):
+        # type: () -> Set[str]
+        """Like ``_topics``, with those that only ``_prompt`` would start."""
+        return self._topics()
 
     def _prompt(self):
         # type: () -> None
@@ -82,13 +125,25 @@ class Readiness(object):
         """Whether the consumer is not connected yet, but about to be."""
         return internal_api.is_connecting(self._consumer)
 
+    def _has_missing(self, topics):
+        # type: (Collection[str]) -> bool
+        """Whether the latest metadata says that one of these topics does not exist."""
+        consumer = self._consumer
+        if consumer.closing or not internal_api.is_connected(consumer):
+            return False
+        return any(isinstance(consumer.cluster.topic_errors.get(topic), UnknownTopicError) for topic in topics)
+
     @gen.coroutine
     def _poll(self, ready):
         # type: (Future[None]) -> Any
         consumer = self._consumer
+        scope = Scope(self._subscription, self._awaited_topics())
         history = self._history()
         earlier_failure = self._process_failure()
         prompt_at = clock.now()
+        if self._has_missing(scope.topics):
+            # The application may have created the topic just now. A refresh in flight may precede that.
+            yield consumer.cluster.learn_of(scope.topics.difference(consumer.cluster.topics))
         while not ready.done():
             failure = self._process_failure()
             if failure is not None and failure is not earlier_failure:
@@ -100,13 +155,15 @@ class Readiness(object):
                 continue
             if consumer.closing or not self._is_starting():
                 consumer.check_usable()
-                self._raise_refusal()
-                if self.pending() is None:
+                scope.update(self._awaited_topics())
+                self._raise_refusal(scope.topics)
+                if self._pending(scope) is None:
+                    self.was_ready = True
                     return
                 if clock.now() >= prompt_at:
                     prompt_at = clock.now() + AGAIN_SECONDS
                     self._prompt()
-                self._raise_errors(history)
+                self._raise_errors(history, scope.topics)
             yield internal_api.tasks(consumer).sleep_unless_closing(POLL_SECONDS)
 
 
@@ -114,22 +171,20 @@ class PositionReadiness(Readiness):
     """A consumer that keeps its own positions."""
 
     def _topics(self):
-        # type: () -> Iterable[str]
+        # type: () -> Set[str]
         assignment = internal_api.assignment(self._consumer)
         calls = set(assignment.calls)
         calls.update(topic for topic, start_up in assignment.timed_out.items() if start_up.is_preparing)
-        return {topic for topic in calls if topic is not None}.union(getattr(self._consumer, "subscribed", ()))
+        return {topic for topic in calls if topic is not None}.union(self._subscription.topics, assignment.topics)
 
-    def _pending(self):
-        # type: () -> Optional[str]
-        readers = internal_api.assignment(self._consumer).fetcher.readers
+    def _pending(self, scope):
+        # type: (Scope) -> Optional[str]
         source = internal_api.partition_source(self._consumer)
-        if not source.has_assignment:
+        if scope.awaits_metadata:
             return "the metadata of its topics"
-        for topic in self._topics():
+        for topic in sorted(scope.topics.intersection(self._awaited_topics())):
             if not source.has_started(topic):
                 return "the starting offsets of topic %s" % topic
-        for topic in readers:
             reader = self._unpositioned(topic)
             if reader is not None:
                 return "the starting offset of %s[%d]" % (topic, reader.partition)
@@ -146,26 +201,59 @@ class PositionReadiness(Readiness):
         # type: () -> Any
         return internal_api.assignment(self._consumer).fetcher.last_error
 
-    def _raise_errors(self, history):
-        # type: (Any) -> None
+    def _raise_errors(self, history, topics):
+        # type: (Any, Collection[str]) -> None
         assignment = internal_api.assignment(self._consumer)
         fetcher = assignment.fetcher
         topic, error = fetcher.last_error
-        if fetcher.last_error is not history and self._unpositioned(topic) is not None:
+        if fetcher.last_error is not history and topic in topics and self._unpositioned(topic) is not None:
             raise error
-        for topic in list(fetcher.topics_with_news):
+        for topic in fetcher.topics_with_news.intersection(topics):
             # A call that waits for the topic takes its error, which then appears in ``last_error``.
             if fetcher.has_failed(topic) and not assignment.is_awaited(topic) and self._unpositioned(topic) is not None:
                 raise fetcher.take_error(topic)
 
 
+class SingleReadiness(PositionReadiness):
+    """A SingleConsumer. A wait starts its manual assignment; the probe leaves that to the application."""
+
+    def __init__(self, consumer, source):
+        # type: (Any, ManualAssignment) -> None
+        super(SingleReadiness, self).__init__(consumer, source.subscription)
+        self._source = source
+
+    def _topics(self):
+        # type: () -> Set[str]
+        return super(SingleReadiness, self)._topics().union(self._source.attempts)
+
+    def _awaited_topics(self):
+        # type: () -> Set[str]
+        return self._topics().union(self._source.manual_topics)
+
+    def _prompt(self):
+        # type: () -> None
+        self._source.start_manual_topics()
+
+    def _history(self):
+        # type: () -> Any
+        return self._source.last_failure, super(SingleReadiness, self)._history()
+
+    def _raise_errors(self, history, topics):
+        # type: (Any, Collection[str]) -> None
+        failure, last_error = history
+        if self._source.last_failure is not failure:
+            raise self._source.last_failure[0]
+        super(SingleReadiness, self)._raise_errors(last_error, topics)
+
+
 class GroupReadiness(PositionReadiness):
     """A member of a consumer group."""
 
-    @property
-    def _group(self):
-        # type: () -> GroupContext
-        return internal_api.group_context(self._consumer)
+    def __init__(self, consumer):
+        # type: (Any) -> None
+        self._group = internal_api.group_context(consumer)  # type: GroupContext
+        super(GroupReadiness, self).__init__(consumer, self._group.subscription)
+        self._assigned_topics = AssignedTopics(self._group, ConsumerGroupDescribeRequest)
 
     def _process_failure(self):
         # type: () -> Any
@@ -176,12 +264,27 @@ class GroupReadiness(PositionReadiness):
         is_left_to_process = self._group.member is None and internal_api.is_processing(self._consumer)
         return is_left_to_process or super(GroupReadiness, self)._is_starting()
 
-    def _pending(self):
-        # type: () -> Optional[str]
+    def _pending(self, scope):
+        # type: (Scope) -> Optional[str]
         group = self._group
-        if group.member is None or not group.has_assignment or group.ownership.is_adopting:
+        topics = scope.topics.intersection(self._subscription.topics)
+        if group.member is None or scope.awaits_metadata or not self._has_assignment(topics):
             return "its assignment in group %s" % group.name
-        return super(GroupReadiness, self)._pending()
+        awaited = self._assigned_topics.awaited(topics) if group.member.has_epochs else None
+        if awaited is not None:
+            return "the assignment of topic %s in group %s" % (awaited, group.name)
+        return super(GroupReadiness, self)._pending(scope)
+
+    def _has_assignment(self, topics):
+        # type: (Set[str]) -> bool
+        """Whether its partitions of these topics have readers. The rebalance for a later topic is not awaited."""
+        group = self._group
+        if (self._subscription.is_empty or group.member.is_current) and not group.ownership.is_adopting:
+            return True
+        if topics.issuperset(self._subscription.topics):
+            return False
+        assigned = group.member.assignment_for(topics)
+        return assigned is not None and assigned <= group.ownership.tps - group.ownership.withheld
 
     def _history(self):
         # type: () -> Any
@@ -195,8 +298,8 @@ class GroupReadiness(PositionReadiness):
             group.member.poll_started()
             group.member.poll_ended()
 
-    def _raise_errors(self, history):
-        # type: (Any) -> None
+    def _raise_errors(self, history, topics):
+        # type: (Any, Collection[str]) -> None
         group = self._group
         report, last_error = history
         if not (group.is_processing or group.assignment.has_calls()):
@@ -207,4 +310,4 @@ class GroupReadiness(PositionReadiness):
         if work is not None:
             text = "group %s cannot rebalance while the application has %s; finish it before wait_until_ready()"
             raise UsageError(text % (group.name, work))
-        super(GroupReadiness, self)._raise_errors(last_error)
+        super(GroupReadiness, self)._raise_errors(last_error, topics)

@@ -4,8 +4,10 @@ import copy
 
 from tornado import gen
 
-from kiel import futures
-from kiel.exc import ClosedError, ConfigurationError
+from kiel import escaping, futures
+from kiel.clients.serde_arguments import ByTopic
+from kiel.coordination.subscription import check_name, parse
+from kiel.exc import ClosedError, ConfigurationError, SchemaError
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Set  # noqa: F401
@@ -13,6 +15,8 @@ if False:  # Python 2.7 has no typing module.
     from kiel.background_tasks import BackgroundTasks  # noqa: F401
     from kiel.coordination.member_interface import Member  # noqa: F401
     from kiel.coordination.subscription import Subscription  # noqa: F401
+
+log = escaping.logger(__name__)
 
 DEPARTURE_CHECK_SECONDS = 0.02
 
@@ -51,7 +55,23 @@ class Subscriber(object):
         if topics is None or (isinstance(topics, (list, tuple, set, frozenset)) and not topics):
             raise ConfigurationError("subscribe() requires at least one topic; call unsubscribe() to remove them all")
         self._check_topics(topics)
+        _, listed = parse(topics)
+        added = sorted(listed.difference(self._subscription.topics))
+        for topic in added:
+            check_name(topic)
+        for topic in added:
+            self._check_deserializers(topic)
         self._replace(topics)
+
+    def _check_deserializers(self, topic):
+        # type: (Any, str) -> None
+        """This only warns, because the application may still add the entry before the topic's first record."""
+        for deserializer in self.deserializer, self.key_deserializer:
+            if isinstance(deserializer, ByTopic):
+                try:
+                    deserializer.entry(topic)
+                except SchemaError as error:
+                    log.warning("subscribe(): %s", error)
 
     def _replace(self, topics):
         # type: (Any, Any) -> None

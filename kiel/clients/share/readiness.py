@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Optional
+from typing import TYPE_CHECKING, Any, Collection, Optional
 
 from kiel.clients import internal_api
-from kiel.clients.readiness import Readiness
+from kiel.clients.readiness import Readiness, Scope
+from kiel.coordination.assigned_topics import AssignedTopics
+from kiel.protocol.share_group_describe import ShareGroupDescribeRequest
 from kiel.share.fetcher import ShareFetcher
 from kiel.share.member import ShareContext
 
@@ -15,7 +17,8 @@ if TYPE_CHECKING:
 
 class ShareReadiness(Readiness):
     def __init__(self, consumer: ShareConsumer, group: ShareContext, fetcher: ShareFetcher) -> None:
-        super().__init__(consumer)
+        super().__init__(consumer, group.subscription)
+        self._assigned_topics = AssignedTopics(group, ShareGroupDescribeRequest)
         self._group = group
         self._fetcher = fetcher
 
@@ -27,15 +30,22 @@ class ShareReadiness(Readiness):
         is_left_to_process = internal_api.is_processing(consumer) and not internal_api.is_connected(consumer)
         return is_left_to_process or super()._is_starting()
 
-    def _pending(self) -> Optional[str]:
+    def _pending(self, scope: Scope) -> Optional[str]:
         group = self._group
-        topics = group.subscription.topics
+        topics = scope.topics
+        if topics.issuperset(group.subscription.topics):
+            is_assigned = group.member.is_current
+        else:
+            is_assigned = group.member.assignment_for(topics) is not None
         # Every member gets a partition, but only once the coordinator has initialized the share state of its topic.
         expects_partitions = any(topic in self._consumer.cluster.topics for topic in topics)
-        assigned = {tp for tp in group.assigned if group.subscription.covers(tp[0])}
-        is_current = group.member.is_current and not group.subscription.awaits_metadata
-        if (topics and not is_current) or (expects_partitions and not assigned):
+        has_partitions = any(group.subscription.covers(topic) for topic, _ in group.assigned)
+        if scope.awaits_metadata or (topics and not is_assigned) or (expects_partitions and not has_partitions):
             return "its assignment in share group %s" % group.name
+        awaited = self._assigned_topics.awaited(topics)
+        if awaited is not None:
+            return "the assignment of topic %s in share group %s" % (awaited, group.name)
+        assigned = {tp for tp in group.assigned if tp[0] in topics}
         unfetched = assigned.difference(tp[:2] for tp in self._fetcher.started)
         return "the first fetch from %s[%d]" % min(unfetched) if unfetched else None
 
@@ -57,7 +67,7 @@ class ShareReadiness(Readiness):
                 member.poll_started()
                 member.poll_ended()
 
-    def _raise_errors(self, history: Any) -> None:
+    def _raise_errors(self, history: Any, topics: Collection[str]) -> None:
         error = self._fetcher.take_error() if self._is_idle else None
         if error is not None:
             raise error
