@@ -3,6 +3,7 @@ from tornado import gen
 
 from kiel import escaping, settings
 from kiel.clients.group import GroupConsumer
+from kiel.coordination.assigned_topics import read_description
 from kiel.coordination.broker_member import MAX_TIMEOUT_MS
 from kiel.coordination.checked_assignor import CheckedAssignor
 from kiel.coordination.classic_member import ClassicMember
@@ -238,6 +239,10 @@ class ManagedConsumer(GroupConsumer):
     def handle_leave_group_response(self, response):
         """Record that this member has left the group."""
         self._group.member.read(response)
+
+    def handle_consumer_group_describe_response(self, response):
+        """Return the described group, or its BrokerError."""
+        return read_description(response)
 
     def handle_consumer_group_heartbeat_response(self, response):
         """Apply the member epoch and the assignment, or react to the coordinator's error (KIP-848)."""

@@ -9,13 +9,14 @@ from tornado import gen
 
 from kiel import escaping, futures, settings
 from kiel.clients.consumer import BaseConsumer
+from kiel.clients.readiness import SingleReadiness
 from kiel.clients.subscriber import Subscriber
 from kiel.clients.times import ago, is_time, milliseconds
 from kiel.consuming import new_partition_offsets, subclass_overrides
 from kiel.consuming.delivery import as_records
 from kiel.consuming.iterator import RecordIterator
 from kiel.consuming.stop_condition import StopAtOffsets
-from kiel.coordination.subscribed_assignment import SubscribedAssignment
+from kiel.coordination.manual_assignment import ManualAssignment
 from kiel.coordination.subscription import Subscription
 from kiel.exc import ConfigurationError, UnknownTopicError, UsageError
 from kiel.protocol.list_offsets import EARLIEST, LATEST
@@ -116,6 +117,7 @@ class SingleConsumer(Subscriber, BaseConsumer):
         settings.apply(self, SETTINGS, locals())
         self._subscription = Subscription()
         self._source = _SingleSource(self, self._tasks, self._assignment, self._subscription)
+        self._readiness = SingleReadiness(self, self._source)
 
     @_AssignableProperty
     def subscribed(self):
@@ -134,11 +136,11 @@ class SingleConsumer(Subscriber, BaseConsumer):
         """
         _check_start(start)
         if self.partitions is not None:
-            raise UsageError("a consumer with partitions= cannot subscribe; pass the topic to each call instead")
+            raise UsageError("a consumer with partitions= cannot subscribe; it already reads those partitions")
         self._source.subscribe(lambda: self._subscribe(topics), start)
 
     def consume_records(self, topic=None, start=None, max_records=None, timeout_ms=None):
-        """Like ``consume``, but return :class:`~kiel.Record` objects. Without a topic, read any subscribed one."""
+        """Like ``consume``, but return :class:`~kiel.Record` objects. Without a topic, read any of its topics."""
         return super(SingleConsumer, self).consume_records(topic, start, max_records, timeout_ms)
 
     def records(self, topic=None, start=None, until=None):
@@ -220,7 +222,7 @@ class SingleConsumer(Subscriber, BaseConsumer):
         raise gen.Return({partition: result.offset for (_, partition), result in found.items() if result is not None})
 
 
-class _SingleSource(SubscribedAssignment):
+class _SingleSource(ManualAssignment):
     """Adds `start` and `partitions`."""
 
     _mentioned = frozenset()  # the topics whose ignored `start` has been logged
@@ -238,30 +240,51 @@ class _SingleSource(SubscribedAssignment):
     def first_timestamp(self, start):
         return _timestamp(start)
 
+    def subscribe(self, replace, start):
+        named = [topic for topic in self._starts if topic in self.since and not self.subscription.covers(topic)]
+        super(_SingleSource, self).subscribe(replace, start)
+        for topic in named:
+            if self.subscription.covers(topic):
+                self._check_later_start(topic, start)
+
     def check_call(self, topic, start):
         _check_start(start)
         if topic is None:
-            if start is not None:
+            if start is not None and not self.manual_topics:
                 raise ConfigurationError("a call without a topic takes no `start`; pass it to subscribe()")
+            for each in self.manual_topics:
+                self.check_call(each, start)
             return
         known = len(self._starts)
         super(_SingleSource, self).check_call(topic, start)
-        if self.expects_beginning and start is None and len(self._starts) > known and not self._is_positioned(topic):
+        if topic in self._awaited_starts:
+            self._starts[topic], _ = self._awaited_starts[topic]
+        elif len(self._starts) > known:
+            self._check_first_start(topic, start)
+        self._check_later_start(topic, start)
+
+    def _check_first_start(self, topic, start):
+        if self.expects_beginning and start is None and not self._is_positioned(topic):
             log.warning(
                 'topic %s starts at its end, because a SingleConsumer applies auto_offset_reset="earliest" only to '
                 "an out-of-range offset; pass start=SingleConsumer.BEGINNING to read the existing records, or "
                 "start=SingleConsumer.END to skip them without this warning", topic,
             )  # fmt: skip
+
+    def _check_later_start(self, topic, start):
         first = self._starts[topic]
-        if start is not None and start != first and topic not in self._mentioned:
+        if start is not None and start != (LATEST if first is None else first) and topic not in self._mentioned:
             self._mentioned |= {topic}
             text = "start=%s is ignored because topic %s was first consumed with start=%s; use seek() instead"
             log.warning(text, _name_of(start), topic, _name_of(first))
 
     def _is_positioned(self, topic):
         """Whether the application chooses the topic's starting offsets in another way than `start`."""
-        is_overridden = self.assignment.overrides.has("determine_offsets")
-        return is_overridden or topic in self.since or topic in self.early_seeks
+        if self.assignment.overrides.has("determine_offsets") or topic in self.early_seeks:
+            return True
+        if topic in self._provisional:
+            return bool(self._provisional[topic] or self.assignment.acknowledged.get(topic))
+        return topic in self.since
 
     @gen.coroutine
     def await_metadata(self, topic):

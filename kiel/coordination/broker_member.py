@@ -16,7 +16,7 @@ from kiel.groups.base_state_machine import LEAVING_SECONDS, Settings
 from kiel.protocol.coordinator import GROUP
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Deque, Dict, FrozenSet, List, Optional, TypeVar  # noqa: F401
+    from typing import Any, Callable, Deque, Dict, FrozenSet, List, Optional, Set, TypeVar  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401
 
@@ -208,6 +208,11 @@ class BrokerMember(Member):
         if has_other_partitions or (topics != self._told_topics and not subscription.awaits_listing):
             self._told_topics = topics
             self.want(events.SubscriptionChanged(topics))
+
+    def assignment_for(self, topics):
+        # type: (Set[str]) -> Optional[FrozenSet[TP]]
+        subscribed, assigned = self.machine.latest_assignment()
+        return frozenset(tp for tp in assigned if tp[0] in topics) if topics <= subscribed else None
 
     def has_departed(self):
         # type: () -> bool

@@ -2,7 +2,7 @@
 from kiel.cluster import coordinator
 
 if False:  # for type checkers alone: Python 2.7 has no such module
-    from typing import Any, Dict, FrozenSet, Optional, Sequence, Tuple  # noqa: F401
+    from typing import Any, Dict, FrozenSet, Optional, Sequence, Set, Tuple  # noqa: F401
 
     from kiel.coordination.group_offsets import CommitGeneration  # noqa: F401
 
@@ -53,6 +53,11 @@ class Member(object):
     def metadata_changed(self):
         # type: () -> None
         """Apply a possible change in the subscription or in its topics."""
+
+    def assignment_for(self, topics):
+        # type: (Set[str]) -> Optional[TPs]
+        """Return these topics' partitions in the latest assignment, or None unless that was made for all of them."""
+        return None
 
     def has_departed(self):
         # type: () -> bool

@@ -261,6 +261,11 @@ class BaseStateMachine(object):
         """Whether the member has an assignment that was made for these topics."""
         return self.is_settled and self._topics == frozenset(topics) and self._is_assignment_current()
 
+    def latest_assignment(self):
+        # type: () -> Tuple[FrozenSet[str], FrozenSet[TP]]
+        """Return the subscription that the coordinator knew at the latest assignment, and that assignment."""
+        raise NotImplementedError
+
     def _is_assignment_current(self):
         # type: () -> bool
         raise NotImplementedError

@@ -86,12 +86,6 @@ class ProcessingContext:
         """
         return not (self.is_halted or self.consumer.closing or self.stopped.done())
 
-    def check_names(self, topics: List[str]) -> None:
-        """Raise ConfigurationError if the retry or dead-letter topics of these source topics would collide."""
-        self.retries.check_names(topics)
-        if self.dead_letters is not None:
-            self.dead_letters.check_names(topics)
-
     def forget(self, topic: str) -> List[str]:
         """Discard the state of an unsubscribed topic, and return the names of its retry topics."""
         names = self.retries.forget(topic)

@@ -11,7 +11,7 @@ from kiel.processing import retry_topics
 from kiel.processing.events import message_of
 from kiel.processing.failure_producer import FailureProducer
 from kiel.processing.failure_topic_admin import TopicSpec
-from kiel.processing.failure_topic_names import RENAME, FailureTopicNames, check_distinct
+from kiel.processing.failure_topic_names import RENAME, FailureTopicNames
 from kiel.processing.partition_state import PartitionState
 
 if TYPE_CHECKING:
@@ -100,18 +100,10 @@ class DeadLetters:
         self._names = names
         self._topics = topics
 
-    def check_names(self, topics: List[str]) -> None:
-        """Raise ConfigurationError if the names for these source topics collide. A custom name may be shared."""
-        named = [(self._names.dead_letter(topic), topic) for topic in topics]
-        if self._names.dead_letter_template is None:
-            check_distinct(named)
-        elif not set(topics).isdisjoint(name for name, _ in named):
-            raise ConfigurationError("group %s would consume its own dead letters; %s" % (self._names.group, RENAME))
-
     async def prepare_existing(self, topics: List[str]) -> None:
         """Report a dead-letter topic that cannot be created now, not when the first record fails."""
         self._topics.admin.check()
-        self.check_names(topics)
+        self._names.check_dead_letter_topics(topics)
         existing = set(await self._topics.admin.list())
         await self.prepare([topic for topic in topics if topic in existing])
 

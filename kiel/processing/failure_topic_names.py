@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from typing import Dict, Iterable, Optional, Tuple
+from typing import Collection, Dict, Iterable, Optional, Tuple
 
 from kiel import settings
 from kiel.coordination.stranded_retry_warning import DELAY
@@ -78,6 +78,18 @@ class FailureTopicNames:
         if self.retry_template is not None:
             return self._expand(self.retry_template, topic, text)
         return self._default("retry", topic, DELAY_CHARACTERS) + "." + text
+
+    def check_retry_topics(self, topics: Collection[str], delays: Collection[int]) -> None:
+        """Raise ConfigurationError if these source topics would share a retry topic."""
+        check_distinct((self.retry(topic, delay), topic) for topic in topics for delay in delays)
+
+    def check_dead_letter_topics(self, topics: Collection[str]) -> None:
+        """Raise ConfigurationError if the names for these source topics collide. A custom name may be shared."""
+        named = [(self.dead_letter(topic), topic) for topic in topics]
+        if self.dead_letter_template is None:
+            check_distinct(named)
+        elif not set(topics).isdisjoint(name for name, _ in named):
+            raise ConfigurationError("group %s would consume its own dead letters; %s" % (self.group, RENAME))
 
     def dead_letter(self, topic: str) -> str:
         """Return the name of the dead-letter topic."""

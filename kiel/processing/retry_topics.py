@@ -26,7 +26,7 @@ from typing import (
 
 from kiel.processing.failure_producer import FailureProducer
 from kiel.processing.failure_topic_admin import TopicSpec
-from kiel.processing.failure_topic_names import REPLAY_DELAY, FailureTopicNames, check_distinct
+from kiel.processing.failure_topic_names import REPLAY_DELAY, FailureTopicNames
 from kiel.processing.partition_state import Task
 
 if TYPE_CHECKING:
@@ -151,8 +151,7 @@ class RetryTopics:
 
     def check_names(self, topics: Collection[str], delays: Iterable[int] = ()) -> None:
         """Raise ConfigurationError if source topics would share a retry topic, for a configured delay or `delays`."""
-        used = {*self._delays, *delays}
-        check_distinct((self._names.retry(topic, delay), topic) for topic in topics for delay in used)
+        self._names.check_retry_topics(topics, {*self._delays, *delays})
 
     async def find(self, highest: Mapping[str, int], is_new: bool = False) -> Dict[str, Dict[str, Tuple[int, int]]]:
         """Return {source topic: {retry topic: (delay, partition count)}}.

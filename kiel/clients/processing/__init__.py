@@ -30,7 +30,7 @@ from kiel.processing.consumer_group_runner import ConsumerGroupRunner, wait_or_c
 from kiel.processing.context import GroupProcessingContext, ProcessingContext
 from kiel.processing.dead_letters import DeadLetters
 from kiel.processing.failure_producer import FailureProducer
-from kiel.processing.options import Options
+from kiel.processing.options import DEAD_LETTER, Options
 from kiel.processing.output_records import Message
 from kiel.processing.partition_state import Commit
 from kiel.processing.record_feeder import RETRY_SECONDS
@@ -116,6 +116,14 @@ def _is_retriable(error: KielError) -> bool:
     return isinstance(error, (BrokerConnectionError, DeadlineError, UncertainError)) and not error.permanent
 
 
+def check_failure_topics(options: Options, topics: Any) -> None:
+    """Raise ConfigurationError if the retry or dead-letter topics for this subscription would collide."""
+    _, listed = subscription.parse(topics)
+    options.names.check_retry_topics(sorted(listed), options.retry_later)
+    if options.on_failure == DEAD_LETTER:
+        options.names.check_dead_letter_topics(sorted(listed))
+
+
 class Preparation:
     """Runs the `step` that creates and checks the failure topics: at the start, and after subscription changes."""
 
@@ -126,10 +134,6 @@ class Preparation:
         self._is_outdated = False
         self._is_running = False
         self._repeating: Optional[asyncio.Future[None]] = None
-
-    def check(self, topics: Any) -> None:
-        _, listed = subscription.parse(topics)
-        self._context.check_names(sorted(listed))
 
     async def start(self) -> None:
         self._is_running = True
@@ -296,8 +300,7 @@ class Processing(Processor):
 
     def check_topics(self, topics: Any) -> None:
         """Raise ConfigurationError if process() could not handle this subscription."""
-        if self._preparation is not None:
-            self._preparation.check(topics)
+        check_failure_topics(self._options, topics)
 
     def subscription_changed(self) -> None:
         if self._preparation is not None:

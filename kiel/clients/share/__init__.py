@@ -20,6 +20,7 @@ from kiel.clients.subscriber import Subscriber, until_departed
 from kiel.cluster import coordinator
 from kiel.consuming.consume_call import closed_error
 from kiel.consuming.deserializer_holds import DeserializerHolds, marks_default_on_error
+from kiel.coordination.assigned_topics import read_description
 from kiel.coordination.subscription import Subscription
 from kiel.exc import CommitFailedError, ConfigurationError, DeadlineError, KielError, UsageError
 from kiel.metrics.latency_histograms import HANDLER
@@ -28,6 +29,7 @@ from kiel.protocol.describe_configs import DescribeConfigsResponse
 from kiel.protocol.records.batch import MAX_DECOMPRESSED_BYTES
 from kiel.protocol.share_acknowledge import ShareAcknowledgeResponse
 from kiel.protocol.share_fetch import ShareFetchResponse
+from kiel.protocol.share_group_describe import ShareGroupDescribeResponse
 from kiel.protocol.share_group_heartbeat import ShareGroupHeartbeatResponse
 from kiel.share.batch_delivery import ShareBatchDelivery
 from kiel.share.delivery_limit import read_limit
@@ -405,6 +407,10 @@ class ShareConsumer(Subscriber, Client):
     def handle_share_group_heartbeat_response(self, response: ShareGroupHeartbeatResponse) -> None:
         """Renew the membership and apply the assignment."""
         self._group.member.read(response)
+
+    def handle_share_group_describe_response(self, response: ShareGroupDescribeResponse) -> Any:
+        """Return the described group, or its BrokerError."""
+        return read_description(response)
 
     def handle_share_fetch_response(self, response: ShareFetchResponse) -> Optional[KielError]:
         """Take the acquired records and the results of acknowledgements. Return a top-level error."""

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Callable, Dict, Optional, Set
 from kiel import futures
 from kiel.clients import internal_api
 from kiel.clients.group import GroupConsumer
-from kiel.clients.processing import Preparation, failure_topics, metrics_of
+from kiel.clients.processing import Preparation, check_failure_topics, failure_topics, metrics_of
 from kiel.clients.share.unsupported_settings import UNSUPPORTED_OPTIONS
 from kiel.consuming.deserializer_holds import DeserializerHolds
 from kiel.exc import UnknownSettingError
@@ -104,8 +104,7 @@ class ShareProcessing:
 
     def check_topics(self, topics: Any) -> None:
         """Raise ConfigurationError if process() could not handle this subscription."""
-        if self._preparation is not None:
-            self._preparation.check(topics)
+        check_failure_topics(self._options, topics)
 
     def subscription_changed(self, removed: Set[str]) -> None:
         if self._preparation is not None:
