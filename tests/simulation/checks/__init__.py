@@ -24,6 +24,7 @@ from tests.simulation.checks import (
     share_groups,
     share_locks,
     share_sessions,
+    start_positions,
     subscriptions,
     tables,
     transactions,
@@ -49,6 +50,7 @@ CHECKS = (
     *tables.CHECKS,
     *ledgers.CHECKS,
     *sessions.CHECKS,
+    *start_positions.CHECKS,
 )
 
 

@@ -17,6 +17,7 @@ from tests.simulation.workloads import (
     share_groups,
     share_operations,
     single_consumers,
+    start_positions,
     subscriptions,
     tables,
     transactions,
@@ -151,4 +152,14 @@ WORKLOADS = {
     "process-operations": _operations(processing_operations.run, 7),
     "group-operations": _operations(consumer_operations.run, 4),
     "share-operations": _operations(share_operations.run, 4, ("4",)),
+    "start": Workload(
+        start_positions.run,
+        5,
+        start_positions.TOPICS,
+        ("4", "3.9"),
+        _LOG_REPLACEMENTS + _PRODUCER_FAULTS,
+        # The group starts after five seconds, when the first records are old.
+        fault_seconds=(12, 18),
+        spares=("tour",),
+    ),
 }
