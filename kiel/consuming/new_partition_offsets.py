@@ -53,7 +53,7 @@ def begin(client, assignment, tps, since, unpositioned):
     ``unpositioned()`` returns the tps that still need a position after the lookup.
     """
     has_failed = False
-    found = yield look_up(functools.partial(_list_offsets, client), tps, since)
+    found = yield look_up(functools.partial(ask_leaders, client), tps, since)
     for tp in sorted(unpositioned().intersection(found)):
         result = found[tp]
         if result == EARLIEST:
@@ -68,11 +68,12 @@ def begin(client, assignment, tps, since, unpositioned):
 
 
 @gen.coroutine
-def look_up(list_offsets, tps, since):
-    # type: (ListOffsets, Collection[TP], int) -> Any
+def look_up(list_offsets, tps, since, fallback=EARLIEST):
+    # type: (ListOffsets, Collection[TP], int, int) -> Any
     """Return {tp: first offset since `since`, else the end offset; EARLIEST if undetermined; or a KielError}.
 
-    ``list_offsets`` maps {tp: timestamp} to a Future of {tp: OffsetAndTimestamp or KielError}.
+    ``list_offsets`` maps {tp: timestamp} to a Future of {tp: OffsetAndTimestamp or KielError}. If `fallback` is
+    LATEST, an undetermined partition gets its end offset too.
     """
     # Get the end offsets first, so that records written during the other lookups are not skipped.
     ends = yield _offsets_at(list_offsets, tps, LATEST)
@@ -86,12 +87,15 @@ def look_up(list_offsets, tps, since):
             found[tp] = EARLIEST
         else:
             found[tp] = offset if isinstance(offset, KielError) else ends[tp]
+    if fallback == LATEST:
+        found.update({tp: ends[tp] for tp, offset in found.items() if offset == EARLIEST})
     raise gen.Return(found)
 
 
 @gen.coroutine
-def _list_offsets(client, wanted):
+def ask_leaders(client, wanted):
     # type: (Consumer, Dict[TP, int]) -> Any
+    """The ``list_offsets`` of ``look_up``, once `client` is bound."""
     found, _ = yield offsets.ask(client, wanted)
     raise gen.Return(found)
 

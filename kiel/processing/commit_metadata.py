@@ -13,7 +13,8 @@ varints, deflated and base64-encoded:
 - optionally, for each of those records, the length of its backoff in tenths of a second, or 0 if that is unknown. It
   limits the wait if the next owner's clock is behind
 
-The prefix identifies the format version. Unknown metadata is ignored, so its records are redelivered.
+The prefix identifies the format version. Unknown metadata is ignored, so its records are redelivered. Bytes after the
+deflated data are ignored too; ``coordination/group_start.py`` stores its tag there.
 """
 
 from __future__ import annotations

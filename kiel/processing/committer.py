@@ -8,6 +8,7 @@ from typing import Callable, Dict, Optional, Set
 from kiel import clock, escaping, futures
 from kiel.exc import ClosedError, CommitFailedError, FencedError, KielError, TransactionAbortedError
 from kiel.processing import commit_metadata
+from kiel.processing.commit_metadata import CommitMetadata
 from kiel.processing.context import GroupProcessingContext
 from kiel.processing.partition_state import Commit
 from kiel.processing.transactional_output import Outbox
@@ -44,16 +45,23 @@ class Committer:
         self._errors = context.errors
         self._lock = asyncio.Lock()
         self._changed = asyncio.Event()
+        self._hurried = asyncio.Event()
 
     def wake(self) -> None:
         """Signal that there may be something to commit."""
         self._changed.set()
+
+    def hurry(self) -> None:
+        """Skip the commit interval: a start position must be stored, or a transaction must be aborted."""
+        self._hurried.set()
+        self.wake()
 
     async def run(self, committed: Callable[[], None]) -> None:
         """Commit at most every `auto_commit_interval_ms`. Call `committed` afterwards to start waiting records."""
         while True:
             await self._changed.wait()
             self._changed.clear()
+            self._hurried.clear()
             try:
                 await self._commit()
                 self._errors.succeeded(_STEP)
@@ -62,12 +70,10 @@ class Committer:
                     self._errors.retrying(_STEP, error)
                 self._changed.set()
                 await asyncio.sleep(RETRY_SECONDS)
+                if any(self._group.starts.uncommitted()):
+                    self.hurry()
             committed()
-            await self._pause(self._consumer.auto_commit_interval_ms / 1000.0)
-
-    async def _pause(self, seconds: float) -> None:
-        """Wait between two commits."""
-        await asyncio.sleep(seconds)
+            await futures.until_set(self._hurried, self._consumer.auto_commit_interval_ms / 1000.0)
 
     async def commit_final(self) -> None:
         """Commit finished records before their partitions are revoked."""
@@ -86,36 +92,43 @@ class Committer:
         async with self._lock:
             await self._commit_now()
 
+    def _pending(self) -> Dict[TP, Commit]:
+        unreadable = self._errors.unreadable()
+        if unreadable:
+            self._group.starts.exclude_unreadable(unreadable)
+        return self._tracker.commits(unreadable)
+
+    def _metadata(self, tp: TP, text: str) -> str:
+        """Return the metadata to send for the tracker's `text`. Finished records take precedence over the tag."""
+        text = text or self._group.offsets.default_metadata
+        return self._group.starts.tagged(tp[0], text, self._tracker.max_characters)
+
     async def _commit_now(self) -> None:
         offsets = self._group.offsets
-        pending = self._tracker.commits(self._errors.unreadable())
+        pending = self._pending()
         if not pending:
             return
         # Without topic ids, a deleted topic's commit could succeed for its replacement and skip the new records.
         errors = {tp: self._group.assignment.vanished(tp[0]) for tp in pending}
         pending = {tp: commit for tp, commit in pending.items() if errors[tp] is None}
+        texts = {tp: self._metadata(tp, commit.text) for tp, commit in pending.items()}
         done: Set[TP] = set()
         try:
-            await offsets.commit(
-                {tp: commit.offset for tp, commit in pending.items()},
-                {tp: commit.text or offsets.default_metadata for tp, commit in pending.items()},
-                COMMIT_SECONDS,
-                done,
-            )
+            await offsets.commit({tp: commit.offset for tp, commit in pending.items()}, texts, COMMIT_SECONDS, done)
         finally:
             # A failed partition does not block the others.
-            self._confirm({tp: pending[tp] for tp in done})
+            self._confirm({tp: pending[tp] for tp in done}, texts)
         for error in filter(None, errors.values()):
             raise error
 
-    def _confirm(self, pending: Dict[TP, Commit]) -> None:
+    def _confirm(self, pending: Dict[TP, Commit], texts: Dict[TP, str]) -> None:
         refused = self._group.offsets.shortest_refused_text
         if refused is not None and refused <= self._tracker.max_characters:
             # The brokers' metadata limit is below the default, so the offset was committed without metadata.
             self._tracker.limit_metadata(max(refused // 2, min(refused - 1, SHORT_CHARACTERS)))
             self._changed.set()
         for tp, commit in pending.items():
-            if refused is None or len(commit.text) < refused:
+            if refused is None or not commit.text or len(texts[tp]) < refused:
                 self._tracker.confirm(tp, commit)
 
 
@@ -129,17 +142,8 @@ class TransactionalCommitter(Committer):
     def __init__(self, context: GroupProcessingContext, outbox: Outbox) -> None:
         super().__init__(context)
         self._outbox = outbox
-        self._abort_requested = asyncio.Event()
         self._is_known = False  # whether the brokers' metadata limit is known
         self._refused_since: Optional[float] = None
-
-    def hurry(self) -> None:
-        """End the transaction now: it cannot be committed, and records are waiting for the next one."""
-        self._abort_requested.set()
-        self.wake()
-
-    async def _pause(self, seconds: float) -> None:
-        await futures.until_set(self._abort_requested, seconds)
 
     async def commit_final(self) -> None:
         try:
@@ -154,12 +158,19 @@ class TransactionalCommitter(Committer):
         await futures.shielded(asyncio.ensure_future(super()._commit()))
 
     async def _commit_now(self) -> None:
+        commits = self._group.offsets.commits
         pending: Dict[TP, Commit] = {}
+        tenures: Dict[TP, int] = {}
 
         def make() -> Dict[TP, Commit]:
-            nonlocal pending
-            pending = self._tracker.commits(self._errors.unreadable())
-            return pending if self._is_known else self._with_padding(pending)
+            nonlocal pending, tenures
+            pending = self._pending()
+            tenures = commits.tenures(pending)
+            sent = {tp: Commit(offset, self._metadata(tp, text)) for tp, (offset, text) in pending.items()}
+            if pending and not self._is_known:
+                tp = next(iter(pending))
+                sent[tp] = self._padded(tp, pending[tp])
+            return sent
 
         while True:
             try:
@@ -173,15 +184,17 @@ class TransactionalCommitter(Committer):
         if pending:
             self._is_known = True
             self._refused_since = None
+        commits.confirm({tp: pending[tp].offset for tp in pending if commits.stands(tp, tenures)}, commits.number())
         for tp, commit in pending.items():
             self._tracker.confirm(tp, commit)
 
-    def _with_padding(self, pending: Dict[TP, Commit]) -> Dict[TP, Commit]:
-        """Return the commits with one partition's metadata padded to the maximum length."""
-        longer = dict(pending)
-        for tp, (offset, text) in list(pending.items())[:1]:
-            longer[tp] = Commit(offset, commit_metadata.padded(offset, text, self._tracker.max_characters))
-        return longer
+    def _padded(self, tp: TP, commit: Commit) -> Commit:
+        """Return the commit with its metadata padded to the maximum length."""
+        offset = commit.offset
+        limit = self._tracker.max_characters
+        text = commit.text or commit_metadata.write(CommitMetadata(offset, 0, [], {}), limit, is_required=True)
+        metadata = self._metadata(tp, text)
+        return Commit(offset, commit_metadata.padded(offset, metadata, limit) if text else metadata)
 
     def _lower_limit(self, longest: int) -> bool:
         """Lower the metadata limit and return whether to retry immediately. `longest` is the unpadded length."""

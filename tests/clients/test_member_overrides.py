@@ -50,7 +50,7 @@ def next_batch(consumer):
 
 @pytest.mark.parametrize("order", ["before", "after", "instead of"])
 @on_loop()
-def test_offset_set_by_override_combines_with_committed_offsets(member, order):
+def test_offset_set_by_override_combines_with_committed_offsets(member, order, logbook):
     @gen.coroutine
     def determine_offsets(self, topic, start=None):
         if order == "after":
@@ -66,6 +66,8 @@ def test_offset_set_by_override_combines_with_committed_offsets(member, order):
         cluster.group("g").offsets["t", 1] = (1, "")
         consumer = yield member(cluster, {"determine_offsets": determine_offsets}, auto_offset_reset="latest")
         assert (yield drained(Bearing(consumer, "t"), 2)) == [3, 5]
+    if order == "after":
+        logbook.expect("skips 3 records in 1 partitions: t[0]")
 
 
 @pytest.mark.parametrize("error", [exc.KielError("down"), exc.NoOffsetsError("not yet")])

@@ -157,6 +157,7 @@ def test_latest_skips_only_old_records_of_topic_discovered_late(logbook, times):
         append_values(cluster, 1, 5)
         yield until(lambda: 5 in app.values)
         assert app.values == [4, 5]
+        logbook.expect("skips 3 records in 2 partitions: t[0, 1]")
         logbook.allow("topic t does not exist")
         yield app.stop()
 
@@ -171,6 +172,7 @@ def test_latest_skips_only_old_records_of_late_topic_in_zookeeper_group(zookeepe
         append_values(cluster, 0, 4)
         yield until(lambda: app.values)
         assert app.values == [4]
+        logbook.expect("skips 2 records")
         logbook.allow("topic t does not exist")
         yield app.stop()
 
@@ -187,6 +189,7 @@ def test_latest_reads_new_partition_from_member_start_time(logbook):
         cluster.topics["t"] = {0: 1, 1: 1}
         yield until(lambda: app.values, 5)
         assert app.values == [3]
+        logbook.expect("skips 2 records in 1 partitions: t[1]")
         # The start offset is committed, so that the next member misses no record.
         yield until(lambda: committed(cluster) == {0: 0, 1: 3})
         yield app.stop()

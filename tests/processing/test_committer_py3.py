@@ -20,6 +20,7 @@ def commit_twice(tracker, refused=None, vanished=lambda topic: None):
     async def main():
         offsets = SimpleNamespace(commit=commit, shortest_refused_text=refused, default_metadata="")
         group = SimpleNamespace(name="g", offsets=offsets, assignment=SimpleNamespace(vanished=vanished))
+        group.starts = SimpleNamespace(tagged=lambda topic, metadata, limit: metadata)
         context = SimpleNamespace(consumer=None, group=group, tracker=tracker, errors=SimpleNamespace(unreadable=set))
         for _ in range(2):
             await committer.Committer(context).commit_final()

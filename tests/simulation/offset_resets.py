@@ -34,6 +34,8 @@ class OffsetResets:
         # The tps whose offsets are in the application's own store, and the (process, tp) that have started since
         self._saved = set()
         self._loading = set()
+        # {(process, tp): the offsets that its lookups have found}
+        self._found = collections.defaultdict(set)
 
     def expect_start(self, process, tp, timestamp):
         self._starts[process, tp] = timestamp
@@ -68,6 +70,7 @@ class OffsetResets:
                     tp = topic.name, asked.partition_index
                     if not found.error_code and found.offset >= 0 and self._applies(process, tp, asked.timestamp):
                         events.note(process, events.RESET, tp, found.offset)
+                        self._found[process, tp].add(found.offset)
 
     def _read_committed_offsets(self, process, group):
         for topic in group.topics:
@@ -77,6 +80,9 @@ class OffsetResets:
                     self._starts.pop((process, tp), None)
                 elif not (each.error_code or group.error_code):
                     self.expect_start(process, tp, self._policy)
+                    # A member that gets its own partition back keeps its start.
+                    for offset in sorted(self._found[process, tp]):
+                        events.note(process, events.RESET, tp, offset)
 
     def _read_fetch(self, process, response):
         state = self._world.cluster.state
@@ -104,9 +110,9 @@ class OffsetResets:
         return timestamp == start
 
     def _applies_to_latest(self, process, tp, timestamp):
-        """A partition that is added later "starts at the first record whose timestamp is after the member connected".
+        """A partition may start at its first record since the group's start, but an added one never at its end.
 
-        kiel cannot tell it from one that was missing from its first metadata, so any partition may start that way.
+        checks/start_positions.py judges the choice for the whole group.
         """
         history = self._world.history
         discoveries = (each for each in history.conditions if each.kind == DISCOVERED)
@@ -116,4 +122,5 @@ class OffsetResets:
             history.reach(NEW_PARTITION if is_new else AT_THE_END)
         if timestamp == LATEST:
             return not is_new
-        return timestamp <= 1000 * (WALL_CLOCK_START + known_at)
+        is_in_group = self._world.settings.workload != "single"
+        return (is_in_group and not is_new) or timestamp <= 1000 * (WALL_CLOCK_START + known_at)

@@ -8,6 +8,8 @@ from tests.support import commands, process
 
 COMMITS = "7f657d3", "92f1678", "7a6a3ee", "fbe42f62"
 FORMAT_2, FORMAT_3, FORMAT_4 = COMMITS[:3]
+# A version whose commit metadata lacks the group's start
+WITHOUT_GROUP_START = "1454756a"
 
 
 def export(directory, commit):

@@ -233,7 +233,7 @@ class Processing(Processor):
         runner = ConsumerGroupRunner(context, self._handler, self._take, reader, transactions)
         self._runner = runner
         assignment.processor = self
-        assignment.on_start.append(runner.feeder.started)
+        assignment.on_start.append(runner.rebalancer.started)
         assignment.on_topic_recreated.append(runner.rebalancer.topic_recreated)
         try:
             context.retries.check_names(consumer.subscribed)
@@ -247,7 +247,7 @@ class Processing(Processor):
             if not consumer.closing:
                 raise
         finally:
-            assignment.on_start.remove(runner.feeder.started)
+            assignment.on_start.remove(runner.rebalancer.started)
             assignment.on_topic_recreated.remove(runner.rebalancer.topic_recreated)
             assignment.processor = None
             self._preparation.cancel()
@@ -271,12 +271,11 @@ class Processing(Processor):
 
     async def _send_offsets(self, transaction: Transaction, pending: Dict[TP, Commit], needed: Set[TP]) -> None:
         """Add the offsets and their metadata to the transaction, provided that `needed` are still owned."""
-        offsets = self._group.offsets
         await internal_api.add_offsets(
             transaction,
             TransactionInput(self._group, needed),
             {tp: commit.offset for tp, commit in pending.items()},
-            {tp: commit.text or offsets.default_metadata for tp, commit in pending.items()},
+            {tp: commit.text for tp, commit in pending.items()},
         )
 
     async def _connect(self, topics: FailureProducer) -> None:

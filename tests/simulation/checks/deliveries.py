@@ -135,9 +135,9 @@ def invalid_records_are_reported(history):
 
 
 def every_record_is_acknowledged(history):
-    """A seek or an offset reset may skip records.
+    """A seek or an offset reset may skip records. start_positions.py limits what "latest" skips.
 
-    Manual: "a group without valid committed offsets skips existing records".
+    Manual: "a new consumer group skips a topic's existing records".
     Manual: "Deletion by the brokers, through retention or an unclean leader election".
     """
     for partition in partitions(history):

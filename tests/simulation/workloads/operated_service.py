@@ -110,7 +110,7 @@ class OperatedService(Operation):
         return topics.get(INPUT, {})
 
     async def until_started(self):
-        """With "latest", a new partition "starts at the first record whose timestamp is after the member connected"."""
+        """With "latest", a group has no guarantee for a topic or partition that precedes its start."""
         await self.until(lambda: self.consumers and self._statuses(), "the member to start")
 
     # The member

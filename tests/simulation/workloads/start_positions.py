@@ -40,6 +40,8 @@ SCALED_OUT = situations.declare("a member started after a partition was added")
 async def run(world):
     group = Group(world)
     world.history.log("workload", f"commits: {group.way}; ZooKeeper: {group.uses_zookeeper}")
+    # Members must find the added partitions before the run ends.
+    world.settings.client["metadata_max_age_ms"] = min(world.settings.client["metadata_max_age_ms"], 10000)
     group.feed_all()
     await asyncio.sleep(CLOCK_SKEW_SECONDS + 0.1)
     group.note(SUBSCRIBED, None)
