@@ -201,7 +201,7 @@ class GroupConsumer(Subscriber, BaseConsumer):
             self._group.check_call(topic, start)
             self._subscription.check(topic)
         else:
-            self._group.ownership.find_offsets(starting.live(step))
+            self._group.starts.find(starting.live(step))
 
         def is_known():
             if step is None:
@@ -219,9 +219,9 @@ class GroupConsumer(Subscriber, BaseConsumer):
     def commit_offsets(self, offsets=None, metadata=None):
         """Commit {topic: {partition: offset of the next record}}; by default, the acknowledged offsets.
 
-        `metadata` is the commit metadata, by default "committed by NAME". It is omitted if it is too large for the
-        broker. A string as the only argument is taken as `metadata`. The offset of a delivered record is committed with
-        its leader epoch, so that the next consumer can detect log truncation.
+        `metadata` is the commit metadata, by default "committed by NAME" and the :ref:`group's start <group-start>`. It
+        is omitted if it is too large for the broker. A string as the only argument is taken as `metadata`. The offset
+        of a delivered record is committed with its leader epoch, so that the next consumer can detect log truncation.
 
         With `autocommit`, kiel calls an override without arguments for each automatic commit.
         ``pre_rebalance_callback`` may commit the partitions being revoked. A cancelled call may still commit.
@@ -314,7 +314,7 @@ class GroupConsumer(Subscriber, BaseConsumer):
         if timestamp is None and tp[1] not in self._assignment.unacked.get(tp[0], {}):
             # The acknowledged offset no longer exists, so a manual commit must not repeat it.
             self._assignment.acknowledge(tp[0], {tp[1]: offset})
-        self._group.ownership.started(tp, offset, timestamp)
+        self._group.starts.started(tp, offset, timestamp)
 
     def _forget_offsets(self, topic):
         """The topic was deleted and made again."""
@@ -466,6 +466,8 @@ class GroupConsumer(Subscriber, BaseConsumer):
         self._processing, self._group.is_processing = None, False
         # (What it hadn't done comes again.)
         self._assignment.uncommitted.forget()
+        if self._group.starts is not None:
+            self._group.starts.commit_remaining()
         if not ended.cancelled() and ended.exception() is not None:
             self._processing_failed = ended.exception(), clock.now()
             # (Who has started it beside something else may look at it late.)
@@ -532,6 +534,8 @@ class GroupConsumer(Subscriber, BaseConsumer):
         handler = super(GroupConsumer, self)._handler(request)
         if getattr(request, "is_internal", False):
             name = "handle_%s_response" % request.api
+            if getattr(request, "skips_overrides", False):
+                return functools.partial(getattr(GroupConsumer, name), self)
             if self._overrides.has(name):
                 return functools.partial(call_response_handler, self._group, name, getattr(GroupConsumer, name))
         return handler

@@ -273,6 +273,9 @@ class GroupReadiness(PositionReadiness):
         awaited = self._assigned_topics.awaited(topics) if group.member.has_epochs else None
         if awaited is not None:
             return "the assignment of topic %s in group %s" % (awaited, group.name)
+        for topic, partition in group.starts.uncommitted():
+            if topic in topics:
+                return "the commit of the starting offset of %s[%d]" % (topic, partition)
         return super(GroupReadiness, self)._pending(scope)
 
     def _has_assignment(self, topics):
@@ -306,6 +309,10 @@ class GroupReadiness(PositionReadiness):
             group.raise_queued_error()
         if group.last_report is not report:
             raise group.last_report[0]
+        for tp in group.starts.uncommitted():
+            refusal = group.offsets.commits.refusal(tp)
+            if refusal is not None and tp[0] in topics:
+                raise refusal
         work = group.overdue_work()
         if work is not None:
             text = "group %s cannot rebalance while the application has %s; finish it before wait_until_ready()"

@@ -12,6 +12,7 @@ from kiel.coordination.group_offsets import GroupOffsets
 from kiel.coordination.group_overrides import CoordinatorOverride
 from kiel.coordination.ownership import Ownership
 from kiel.coordination.slow_batches import SlowBatches
+from kiel.coordination.start_positions import StartPositions
 from kiel.coordination.stranded_retry_warning import StrandedRetryWarning
 from kiel.exc import DeadlineError, UsageError
 from kiel.log_once import LogOnce
@@ -49,7 +50,8 @@ class GroupContext(PartitionSource):
     """State shared by a group member's components, and the consume calls' view of the group.
 
     ``set_up`` adds the components once the consumer is connected: ``member`` determines the assignment, ``ownership``
-    acquires and revokes partitions, ``offsets`` commits, and ``polling`` tracks the application's calls.
+    acquires and revokes partitions, ``starts`` positions them, ``offsets`` commits, and ``polling`` tracks the
+    application's calls.
 
     :param client: the consumer; components use only its public settings, cluster and ``send``
     :param tasks: its BackgroundTasks
@@ -69,6 +71,7 @@ class GroupContext(PartitionSource):
         self.member = _NOT_SET_UP  # type: Member
         self.offsets = _NOT_SET_UP  # type: GroupOffsets
         self.ownership = _NOT_SET_UP  # type: Ownership
+        self.starts = _NOT_SET_UP  # type: StartPositions
         self.polling = _NOT_SET_UP  # type: Polling
         self.stranded_retries = StrandedRetryWarning(self)
         self.slow_batches = SlowBatches(self)
@@ -87,6 +90,7 @@ class GroupContext(PartitionSource):
         self.member = member
         member.look_up = self.coordinator.find
         self.offsets = GroupOffsets(self, keeps_offsets_in_zookeeper)
+        self.starts = StartPositions(self)
         self.ownership = Ownership(self, callback_seconds, commit_seconds)
         self.polling = Polling(
             client.loop,
@@ -228,6 +232,7 @@ class GroupContext(PartitionSource):
         for topic in self.subscription.release(owned.__contains__, self.member.group_topics):
             self.assignment.forget(topic)
             self.slow_batches.forget(topic)
+        self.starts.forget_unused_topics()
 
     def member_changed(self):
         # type: () -> None

@@ -119,14 +119,10 @@ class ProcessingContext:
 
 @dataclasses.dataclass(eq=False)
 class Source:
-    """One assignment of a source partition. ``committed`` is its committed offset while it is LOADED, if it has one.
-
-    ``start`` is the offset that `auto_offset_reset` chose, if it has chosen one.
-    """
+    """One assignment of a source partition. ``committed`` is its committed offset, if any, while it is LOADED."""
 
     state: str = LOADING
     committed: Optional[Committed] = None
-    start: Optional[int] = None
     is_revoked: bool = False
 
 
