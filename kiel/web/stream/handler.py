@@ -18,7 +18,13 @@ from kiel.web.stream import hooks
 from kiel.web.stream.buffer import Entry, RoutingKeys
 from kiel.web.stream.subscriber import RecordFilter, Subscriber
 from kiel.web.stream.topic_stream import TopicStream
-from kiel.web.stream.transports import EventStreamTransport, Transport, WebSocketTransport, is_inherited
+from kiel.web.stream.transports import (
+    EventStreamTransport,
+    Transport,
+    WebSocketTransport,
+    complete_every_write,
+    is_inherited,
+)
 
 log = escaping.logger(__name__)
 _log_once = LogOnce(log)
@@ -180,6 +186,7 @@ class TopicStreamHandler(websocket.WebSocketHandler, hooks.DefaultHooks):
         self.set_header("Cache-Control", "no-store")
         # Disable nginx's response buffering.
         self.set_header("X-Accel-Buffering", "no")
+        complete_every_write(self.request.connection)
         await self._open_stream(call_open)
         if self._has_responded() or self._is_disconnected:
             return

@@ -8,9 +8,10 @@ could do more than frame it: with compression, an application's override, or ear
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import Any, Callable, Optional
 
-from tornado import http1connection, iostream, web, websocket
+from tornado import concurrent, http1connection, iostream, web, websocket
 
 from kiel import awaitable_results, futures
 from kiel.web.stream import messages
@@ -127,6 +128,28 @@ class WebSocketTransport(Transport):
             raise websocket.WebSocketClosedError()
         flushed: asyncio.Future[None] = self._socket.write(b"")
         return flushed
+
+
+def complete_every_write(connection: Any) -> None:
+    """Give each write of this request a Future that completes when its own bytes are sent, or the socket closes.
+
+    HTTP1Connection completes only the Future of its latest write. kiel and the application both write to an event
+    stream, so either could wait forever. Wrapping flush() instead would miss the overrides in a base class.
+    """
+    if not isinstance(connection, http1connection.HTTP1Connection):
+        return
+    for name in "write", "write_headers":
+        setattr(connection, name, partial(_write_with_own_future, connection.stream, getattr(connection, name)))
+
+
+def _write_with_own_future(socket: iostream.IOStream, write: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+    result = write(*args, **kwargs)
+    # Tornado 5 returns None if the caller has passed a callback.
+    if result is None or result.done() or socket.closed():
+        return result
+    written: asyncio.Future[None] = asyncio.Future()
+    concurrent.future_add_done_callback(socket.write(b""), lambda _: futures.resolve(written, None))
+    return written
 
 
 def is_inherited(method: Any, function: Any) -> bool:
