@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import logging
 from functools import partial
 from typing import Any, Awaitable, Callable, Dict, List, Optional
 
@@ -21,13 +22,16 @@ from kiel.processing.failure_policy import FailurePolicy
 from kiel.processing.handler_batches import HandlerBatches
 from kiel.processing.handler_calls import HandlerCalls, Job
 from kiel.processing.output_records import NotSentError
-from kiel.processing.partition_state import RUNNING, TO_FOLLOW, UNDECIDED, Task
+from kiel.processing.partition_state import RUNNING, TO_FOLLOW, UNDECIDED, PartitionState, Task
 from kiel.processing.spans import in_trace_of
 
 log = escaping.logger(__name__)
 
 # These are not the record's fault, so they stop process() instead of failing the record.
 FATAL_ERRORS = (NotSentError, RefusedResultError, SchemaError)
+
+# With a shorter `batch_wait_ms`, incomplete batches are ordinary, so one that cannot grow is no reason for a warning.
+LONG_BATCH_WAIT_SECONDS = 1.0
 
 
 class BaseRunner:
@@ -50,10 +54,19 @@ class BaseRunner:
         self._reporter = context.reporter
         self._breaker_log = events.BreakerLog(context.group_name, self._tracker.breaker)
         self._outage_warnings = LogOnce(log, INTERVAL_SECONDS)
+        self._split_warnings = LogOnce(log, INTERVAL_SECONDS)
+        self._limit_warnings = LogOnce(log)
         self._batches = None
         if options.batch_size is not None:
             is_by_partition = options.ordering == "partition"
-            self._batches = HandlerBatches(self._tracker, options.batch_size, options.batch_wait, is_by_partition)
+            self._batches = HandlerBatches(
+                self._tracker,
+                options.batch_size,
+                options.batch_wait,
+                is_by_partition,
+                self._intake_limit,
+                self._log_limit,
+            )
         self._handlers = HandlerCalls(context, handler, self._succeeded, self._ended, send)
         self._failure_policy = FailurePolicy(context)
         self._alarm = clock.Alarm(IOLoop.current(), context.start_soon)
@@ -77,21 +90,34 @@ class BaseRunner:
             return
         now = clock.now()
         calls = []
+        batched = []
         for task in self._tracker.take(now):
             if task.state != RUNNING:
                 self._bypass_handler(task)
             elif self._batches is not None:
-                self._batches.add(task, now)
+                batched.append(task)
             else:
                 calls.append([task])
         due = self._tracker.next_due()
         if self._batches is not None:
+            self._batches.extend(batched, now)
             slots = self._options.concurrency - len(self._handlers)
             calls = self._batches.take(now, slots)
             full_at = self._batches.next_due() if slots > len(calls) else None
             due = min((each for each in (due, full_at) if each is not None), default=None)
         self._alarm.set(due)
         self._handlers.start(calls)
+
+    def _intake_limit(self, partition: PartitionState, now: float) -> Optional[str]:
+        """Return why the partition supplies no more records until some finish, with the remedy, or else None."""
+        raise NotImplementedError
+
+    def _log_limit(self, count: int, reason: str) -> None:
+        text = "group %s: a batch cannot grow beyond %d of %d records (batch_size), so it starts before batch_wait_ms: "
+        text += "%s (further cases are not logged)"
+        group = self._context.group_name
+        level = logging.WARNING if self._options.batch_wait >= LONG_BATCH_WAIT_SECONDS else logging.INFO
+        self._limit_warnings.log(level, text, group, count, self._options.batch_size, reason, key=reason)
 
     def _bypass_handler(self, task: Task) -> None:
         """Pass a record directly to the failure policy."""
@@ -132,8 +158,9 @@ class BaseRunner:
         elif len(job.tasks) == 1:
             self._failed(job, error, verdict, now)
         else:
-            text = "group %s: the handler failed for a batch of %d records; retrying them one by one: %s"
-            log.warning(text, self._context.group_name, len(job.tasks), describe(error))
+            text = "group %s: the handler failed for a batch of %d records; retrying it in halves: %s"
+            group = self._context.group_name
+            self._split_warnings.warning(text, group, len(job.tasks), describe(error), key=type(error))
             self._tracker.split(tasks, now, verdict.after)
 
     def _failed(self, job: Job, error: BaseException, verdict: Verdict, now: float) -> None:

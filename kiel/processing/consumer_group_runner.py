@@ -11,6 +11,7 @@ from kiel.background_tasks import BackgroundTasks
 from kiel.processing.base_runner import BaseRunner
 from kiel.processing.committer import Committer, TransactionalCommitter
 from kiel.processing.context import GroupProcessingContext
+from kiel.processing.handler_batches import CONCURRENCY_LIMIT
 from kiel.processing.output_records import to_messages, with_schema_ids
 from kiel.processing.partition_state import PartitionState, Task
 from kiel.processing.rebalance_listener import LOST, TOPIC_CHANGED, RebalanceListener
@@ -163,6 +164,16 @@ class ConsumerGroupRunner(BaseRunner):
         messages = await with_schema_ids(to_messages(result, self._serialize))
         partitions = {task.partition for task in tasks}
         await self._context.topics.with_compression_fallback(self._outbox.send, partitions, messages)
+
+    def _intake_limit(self, partition: PartitionState, now: float) -> Optional[str]:
+        if self._tracker.lacks_budget(partition) and not partition.isolating:
+            return "with a transactional_id, the commit metadata limits the running records; use ordering='partition'"
+        if not self._tracker.is_full(partition.tp, self._context.capacity, now):
+            return None
+        # A record weighs 1, plus its share of `prefetch_bytes`. That setting also limits the parked records.
+        if partition.parked > partition.load or partition.load > 2 * len(partition.tasks):
+            return "the buffer is full; raise prefetch_bytes"
+        return CONCURRENCY_LIMIT
 
     def _start(self) -> None:
         """Also resume the partitions that have buffer space, and commit."""

@@ -148,7 +148,8 @@ class GroupProcessingContext(ProcessingContext):
         self.is_transactional = is_transactional
         self.sources: Dict[TP, Source] = {}
         self.key_of = _KEY_FUNCTIONS[options.ordering]
-        self.capacity = max(MIN_BUFFERED_RECORDS, 2 * options.slots)
+        # A record weighs more than 1, so a partition needs more than `batch_size` to fill a batch.
+        self.capacity = max(MIN_BUFFERED_RECORDS, 2 * options.slots, 4 * (options.batch_size or 0))
         # A partition that is one key has no others to let pass, and transactions must commit every finished record.
         has_keys = options.ordering == "key"
         parked_weight = min(1.0, PARKED_RECORD_BYTES * self.capacity / consumer.prefetch_bytes)

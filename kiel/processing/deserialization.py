@@ -108,7 +108,7 @@ class Deserialization:
         error = DeserializationError(task.record, cause)
         error.__context__ = cause
         if any(each.is_following for each in tasks):
-            # To keep the partition's order, the whole batch fails and is retried record by record.
+            # To keep the partition's order, the whole batch fails and is halved until this record is alone.
             raise error
         reject(tasks.pop(index), error)
 

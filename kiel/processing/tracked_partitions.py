@@ -21,7 +21,8 @@ class TrackedPartitions:
     """The part of the RecordTracker that starts no records.
 
     ``is_open`` is the gate: it returns whether handlers may start for a source partition. Its owner sets it, and calls
-    ``reopen`` when it may have become true.
+    ``reopen`` when it may have become true. ``on_queued``, if set, is called with the Task that holds the key of
+    each new record that must wait.
 
     :param concurrency: maximum number of running records
     :param max_attempts: number of attempts before a record's retries are exhausted
@@ -51,6 +52,7 @@ class TrackedPartitions:
         # Partitions with ready records, in round-robin order
         self._turns: collections.OrderedDict[PartitionState, None] = collections.OrderedDict()
         self.is_open: Callable[[TP], bool] = lambda source: True
+        self.on_queued: Optional[Callable[[Task], None]] = None
         # Partitions that have given up their turn because the gate was closed
         self._withheld: Dict[PartitionState, None] = {}
         self._partitions: Dict[TP, PartitionState] = {}
@@ -273,6 +275,8 @@ class TrackedPartitions:
             if holder is task:
                 partition.ready.append(task)
                 continue
+            if self.on_queued is not None:
+                self.on_queued(holder)
             if buffer.can_park(task, holder):
                 self._set_parked(task, True)
             # This record goes first if a newer one holds its key and has no metadata budget to start.
@@ -318,12 +322,16 @@ class TrackedPartitions:
         """Whether the partition's ready records wait only for a concurrency slot or the rate limit."""
         return partition in self._turns
 
+    def lacks_budget(self, partition: PartitionState) -> bool:
+        """Whether ready records wait for space in the commit metadata, or for the isolation of a poison pill."""
+        has_other_reason = partition in self._turns or partition in self._withheld or partition.is_held
+        return bool(partition.ready) and not (has_other_reason or partition.hold)
+
     def blocked(self) -> List[TP]:
         """Return the partitions in which failing records have filled the commit metadata or their buffer."""
         found = []
         for tp, each in self._partitions.items():
-            lacks_budget = each.ready and not (each in self._turns or each.is_held or each.hold)
-            is_full = lacks_budget or self.buffer.is_parked_full(each, len(self._partitions))
+            is_full = self.lacks_budget(each) or self.buffer.is_parked_full(each, len(self._partitions))
             if is_full and each not in self._withheld and each.tasks and next(iter(each.tasks.values())).has_failed:
                 found.append(tp)
         return found

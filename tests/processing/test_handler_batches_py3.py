@@ -79,7 +79,7 @@ def test_failing_record_is_dead_lettered_and_rest_of_batch_succeeds(brokers, log
         assert await total_committed(brokers) == 60
 
     asyncio.run(scenario())
-    logbook.expect("one by one: ValueError: not this one")
+    logbook.expect("in halves: ValueError: not this one")
     logbook.expect("retry")
     logbook.expect("dead-letter topic")
 
@@ -128,8 +128,8 @@ def test_undecodable_record_keeps_partition_order(brokers, logbook):
         assert done == [1, 2, 3] and await total_committed(brokers) == 4
 
     asyncio.run(scenario())
-    logbook.expect("one by one: DeserializationError")
-    logbook.expect("retrying: ValueError: once")
+    logbook.expect("in halves: DeserializationError")
+    logbook.expect("in halves: ValueError: once")
     logbook.expect("dead-letter topic: DeserializationError")
 
 
@@ -188,7 +188,7 @@ def test_batch_cancelled_by_rebalance_does_not_count_as_an_attempt(kafka, logboo
     logbook.expect("raise rebalance_drain_ms")
 
 
-def test_batch_wait_is_not_repeated_for_a_backlog(brokers):
+def test_batch_wait_is_not_repeated_for_a_backlog(brokers, logbook):
     async def scenario():
         await produce_orders(brokers, 105, keys=1)
         times = []
@@ -202,6 +202,7 @@ def test_batch_wait_is_not_repeated_for_a_backlog(brokers):
         assert times[-1] - times[0] < 6
 
     asyncio.run(scenario())
+    logbook.expect("one record of each key")
 
 
 def test_rate_limited_backlog_still_fills_batches(brokers):

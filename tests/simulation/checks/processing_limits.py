@@ -72,7 +72,7 @@ def _has_other_options(history, job_id, call):
 def records_get_their_attempts(history):
     """Without faults, a record leaves its topic after exactly ``max_attempts`` failures, and waits for its delay.
 
-    Manual: "If a batch fails, kiel retries each record alone".
+    Manual: "If a batch fails, kiel retries it in halves until a bad record is alone".
     Manual: "A clock that is ahead can shorten it".
     """
     first_moves = {each.record_id: each for each in reversed(history.routings)}

@@ -47,6 +47,14 @@ class LibraryError(Exception):
     """What a client library wraps its errors in."""
 
 
+def _fail_while_handling_invalid_job():
+    """An error that was merely being handled must not cost the record its remaining attempts."""
+    try:
+        raise InvalidJob("caught")
+    except InvalidJob:
+        raise ValueError("poison")  # noqa: B904  (the implicit chain is the subject)
+
+
 class LoopExecutor(concurrent.futures.Executor):
     """Stands in for a busy thread pool: each call waits in a queue for a while, and then runs on the event loop."""
 
@@ -172,7 +180,7 @@ class Handlers:
             if job.kind == SLOW:
                 await asyncio.sleep(random.uniform(0.1, 2) / len(jobs))
             elif job.kind == POISON:
-                raise ValueError("poison")
+                _fail_while_handling_invalid_job()
             elif job.kind == INVALID:
                 raise InvalidJob("invalid")
             elif job.kind == HANGING and member.options["timeout_ms"] == TIMEOUT_MS:
