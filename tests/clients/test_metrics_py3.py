@@ -196,14 +196,14 @@ def test_batch_handler_is_timed_once_per_batch(kiel_cluster, logbook):
         await consumer.close()
         await processing
         metrics = consumer.metrics()["processing"]["handlers"]
-        assert metrics["orders"]["duration"]["count"] == runs.count({"orders"}) - 1 == 10
-        assert metrics["orders"]["errors"]["ValueError"]["count"] == 1
+        assert metrics["orders"]["duration"]["count"] == runs.count({"orders"}) - 9 == 10
+        assert metrics["orders"]["errors"]["ValueError"]["count"] == 9
         # A batch with records of several topics is attributed to none of them.
         assert metrics[""]["duration"]["count"] == runs.count({"orders", "bills"}) == 1
         assert "bills" not in metrics
 
     asyncio.run(main())
-    logbook.expect("one by one")
+    logbook.expect("in halves")
 
 
 def test_blocked_event_loop_shows_in_loop_delay(kiel_cluster):
