@@ -403,7 +403,7 @@ class GroupConsumer(Subscriber, BaseConsumer):
             through before `on_failure` applies. It gets `max_attempts` again after each delay. Raises
             ConfigurationError with ``ordering="partition"``, because retry topics would break that order
         :param batch_size: pass the handler lists of up to this many Records: with distinct keys if `ordering` is "key",
-            or from one partition if it is "partition". The records of a failed batch are retried individually,
+            or from one partition if it is "partition". A failed batch is retried in halves,
             unless it raised one of the `outage_errors`
         :param batch_wait_ms: how long to wait for a batch to fill
         :param on_event: callback that receives a :class:`~kiel.ProcessingEvent` for each finished record and each

@@ -17,6 +17,7 @@ from tests.simulation.workloads import (
     share_groups,
     share_operations,
     single_consumers,
+    sinks,
     start_positions,
     subscriptions,
     tables,
@@ -161,5 +162,8 @@ WORKLOADS = {
         # The group starts after five seconds, when the first records are old.
         fault_seconds=(12, 18),
         spares=("tour",),
+    ),
+    "sink": Workload(
+        sinks.run, 3, sinks.TOPICS, excluded_faults=tuple(FAULTS), fault_seconds=(1,), spares=("tour", "process")
     ),
 }
