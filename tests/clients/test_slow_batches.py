@@ -5,9 +5,12 @@ import time
 import pytest
 from tornado import gen
 
-from kiel.testing import EmbeddedCluster
-from tests.support.clients import member_of
+from kiel import GroupedConsumer
+from kiel.testing import EmbeddedCluster, EmbeddedZooKeeper
+from tests.support.clients import connected, member_of
 from tests.support.loop import on_loop
+from tests.support.waiting import until
+from tests.support.zookeeper import LONG_SESSION_MS
 
 COUNT = 100
 
@@ -87,3 +90,20 @@ def test_loop_that_keeps_up_gets_whole_batches():
         cluster.produce_many("t", list(range(COUNT)))
         assert len((yield consumer.consume("t", timeout_ms=60000))) == COUNT
         yield consumer.close()
+
+
+@pytest.mark.real_time
+@on_loop(timeout=120)
+def test_batches_of_zookeeper_member_shrink_after_poll_interval_is_exceeded(logbook):
+    options = dict(topics=["t"], auto_offset_reset="earliest", max_poll_interval_ms=500)
+    options["zk_session_timeout_ms"] = LONG_SESSION_MS
+    with cluster_with_backlog() as cluster, EmbeddedZooKeeper() as zookeeper:
+        consumer = yield connected(GroupedConsumer(cluster.brokers, "g", zookeeper.hosts, **options))
+        assert len((yield consumer.consume("t", timeout_ms=60000))) == COUNT
+        yield gen.sleep(0.5)
+        yield until(lambda: not consumer.health()["assigned"].get("t"))
+        batch = yield consumer.consume("t", timeout_ms=60000)
+        assert batch[0] == 0 and len(batch) <= COUNT // 3
+        yield consumer.close()
+        logbook.expect("limited to %d records" % len(batch))
+        logbook.expect("max_poll_interval_ms")
