@@ -483,6 +483,18 @@ class Client(object):
         """Whether this client's own loop, which runs, is calling."""
         return self._home is not None and self._home.is_running_here()
 
+    def health(self):
+        """Return this client's current problems as a dict, which is empty if it has none. Consumers add their state.
+
+        - ``refused``: a list of the operations that brokers have :ref:`refused for five seconds <refused-requests>`,
+          each as {"request", "resource", "partitions", "error", "refused_ms", "remedy"}
+        - ``connection_error``: the error of the last attempt, while `connect_in_background` has only failed
+        """
+        found = self._first_connection.health()
+        if self.cluster is not None and not self.cluster.stopped:
+            found.update(self.cluster.refusals.health())
+        return found
+
     def metrics(self):
         """Return this client's metrics as a dict; see :doc:`metrics`. Counters are cumulative.
 

@@ -32,7 +32,7 @@ LOOKUP_TIMEOUT_MS = 5000
 
 NO_BROKER = -1
 
-# Retries are logged after this long, which an ordinary coordinator move does not take.
+# Connection errors are logged after this long, which an ordinary coordinator move does not take.
 SLOW_SECONDS = 10.0
 
 _UNSUPPORTED_VERSION = errors.named("UNSUPPORTED_VERSION").code
@@ -90,18 +90,17 @@ class CoordinatorRouter(object):
             try:
                 if broker_id not in client.cluster.brokers:
                     broker_id = yield self._look_up(group)
+                sent_at = clock.now()
                 response = yield self._attempt(broker_id, request, timeout_ms)
-                codes = _codes(response) & _COORDINATOR_ERRORS
-                if not codes:
+                if not _codes(response) & _COORDINATOR_ERRORS:
                     self._coordinators[group] = broker_id
                     raise gen.Return(response)
-                failure = errors.exception(min(codes), about="group %s" % group)
+                client.cluster.refusals.observe(response, sent_at)
             except BrokerConnectionError as error:
-                failure = error
-            waited = clock.now() - began
-            if waited >= SLOW_SECONDS and not client.cluster.stopped:
-                text = "group %s: the coordinator has not accepted %s for %d s; retrying: %s"
-                self._warnings.warning(text, group, type(request).__name__, waited, failure, key=group)
+                waited = clock.now() - began
+                if waited >= SLOW_SECONDS and not client.cluster.stopped:
+                    text = "group %s: the coordinator has not accepted %s for %d s; retrying: %s"
+                    self._warnings.warning(text, group, type(request).__name__, waited, error, key=group)
             broker_id = NO_BROKER
             yield [client.cluster.heal(), self._tasks.sleep_unless_closed(self._tasks.backoff(attempt))]
 
@@ -128,7 +127,9 @@ class CoordinatorRouter(object):
             raise BrokerConnectionError("any broker", "resolve", "no broker is known")
         cluster.was_asked(QUESTION, candidates[0])
         connection = yield cluster.connection(candidates[0], LANE)
+        sent_at = clock.now()
         response = yield connection.send(GroupCoordinatorRequest(group=group), LOOKUP_TIMEOUT_MS)
+        cluster.refusals.observe(response, sent_at)
         raise gen.Return(candidates[0] if response.error_code else response.node_id)
 
 

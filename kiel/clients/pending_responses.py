@@ -129,6 +129,7 @@ class PendingResponse(object):
         if response is not None:
             response.broker_id = self.broker_id
             try:
+                self._dispatch.client.cluster.refusals.observe(response, self._started_at)
                 result = callback_errors.call(HANDLER_NAMES[response.api], self._handler, response)
             except Exception:  # application handlers may raise anything
                 self._dispatch.exc_info = sys.exc_info()

@@ -7,6 +7,7 @@ from tornado import gen, ioloop
 from kiel import clock, escaping, futures
 from kiel.cluster.connection_pool import Broker, ConnectionPool, no_brokers
 from kiel.cluster.lookup_queue import LookupQueue
+from kiel.cluster.refusal_tracker import RefusalTracker
 from kiel.cluster.topic_metadata import API, TopicMetadataCache, read_partitions
 from kiel.exc import (
     LONGEST_TOPIC,
@@ -70,6 +71,7 @@ class Cluster(ConnectionPool):
         self.topics, self.topic_errors = self._topics.known, self._topics.errors
         self.topic_ids, self.current_ids = self._topics.ids, self._topics.current_ids
         self.topic_names = self._topics.names
+        self.refusals = RefusalTracker(self.topic_names)
         self._missed_since = {}  # {topic that was there and isn't any more: since when}
         self.answers = 0  # about all topics that count, so far
         self.controller_id = None
@@ -347,7 +349,7 @@ class Cluster(ConnectionPool):
             answer, failure = yield self._ask_anyone(asked, self._addresses, False)
             if failure is not None:
                 raise gen.Return(failure)
-        yield futures.in_slices(read_partitions(answer.response, self._is_followed))
+        yield futures.in_slices(self._read(answer.response))
         self._check_running(answer.connection if answer.broker_id is None else None)
         self._take(answer, starts_over or self._is_foreign(answer.response))
         if is_about_all and self.wants is not wants:
@@ -356,6 +358,12 @@ class Cluster(ConnectionPool):
         self.answers += is_about_all
         # At once: nothing is to be sent by the ids of new topics for what was read of the old ones.
         self._tell_change(None if is_about_all else asked)
+
+    def _read(self, response):
+        """Return the short steps that prepare a MetadataResponse for ``_take``, and report its refusals."""
+        followed = (topic for topic in response.topics if self._is_followed(topic))
+        observing = self.refusals.observe_in_steps(response, followed)
+        return itertools.chain(read_partitions(response, self._is_followed), observing)
 
     def _candidates(self):
         """Whom to ask for metadata, in order: ids of brokers, and the addresses that the application gave."""

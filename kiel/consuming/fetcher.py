@@ -34,10 +34,6 @@ log = escaping.logger(__name__)
 # After an error that the application was told of, its partition is fetched again no sooner than this.
 ERROR_PAUSE_SECONDS = 1.0
 
-# After so long without success for a partition, a warning says what doesn't work. It is tried on. (Of brokers that
-# can't be reached the cluster warns.)
-WARN_AFTER_SECONDS = 10
-
 # After a replica near by has failed, the leaders aren't told for so long where the consumer is: they would send it
 # there again until they know, too.
 NO_RACK_SECONDS = 30.0
@@ -223,16 +219,10 @@ class Fetcher(object):
         self.bells.ring(reader.topic)
         self.room.ring()
 
-    def put_off(self, reader, error):
-        """Try again after a while what failed with `error`."""
-        now = clock.now()
-        reader.not_before = now + self._tasks.backoff(reader.failures)
+    def put_off(self, reader):
+        """Delay the partition's next request by the retry backoff."""
+        reader.not_before = clock.now() + self._tasks.backoff(reader.failures)
         reader.failures += 1
-        if reader.failing_since is None:
-            reader.failing_since = now
-        elif reader.failing_since + WARN_AFTER_SECONDS < now:
-            log.warning("%s; the partition is stalled, still retrying", error)
-            reader.failing_since = float("inf")
 
     def has_failed(self, topic):
         """Whether there is an error that may be told about a partition of the topic."""

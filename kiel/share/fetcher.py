@@ -38,7 +38,7 @@ BRIEF_WAIT_SECONDS = 0.05
 # After this long, the records that an unanswered fetch has requested may be requested from another leader.
 STALLED_SECONDS = 5.0
 
-# A retriable error is logged after this many consecutive failures.
+# A connection error is logged after this many consecutive failures. RefusalTracker reports the brokers' errors.
 QUIET_FAILURES = 8
 
 # A topic gets a warning when this many fetched bytes were over MAX_OVERFETCH times the size of the acquired records.
@@ -93,7 +93,7 @@ class ShareFetcher:
         self._errors = ErrorPacing()
         self._warnings = LogOnce(log, INTERVAL_SECONDS)
         self._changed = futures.Bell()
-        self._fatal: Optional[Exception] = None
+        self.fatal_error: Optional[Exception] = None
         self._alarm = clock.Alarm(lambda: client.loop, self.dispatch)
         self._route_at = math.inf
         self._scheduled: Optional[asyncio.Handle] = None
@@ -225,7 +225,7 @@ class ShareFetcher:
 
     @property
     def may_fetch(self) -> bool:
-        return not self.client.closing and self._fatal is None
+        return not self.client.closing and self.fatal_error is None
 
     @property
     def is_acquiring(self) -> bool:
@@ -278,7 +278,7 @@ class ShareFetcher:
     def _unreadable(self, error: CorruptRecordError) -> None:
         if isinstance(error.cause, DecompressionLimitError) or not isinstance(error.cause, ProtocolError):
             # A codec is missing or the limit is too low. Further fetches would use up valid records' deliveries.
-            self._fatal = ConfigurationError("this ShareConsumer has stopped fetching: %s" % error)
+            self.fatal_error = ConfigurationError("this ShareConsumer has stopped fetching: %s" % error)
         self._delay((error.topic, error.partition))
         self.reroute()
         self.report(error)
@@ -341,7 +341,7 @@ class ShareFetcher:
     def request_failed(self, error: BaseException, is_retriable: bool, earlier_failures: int) -> None:
         if not is_retriable:
             self.report(error)
-        elif earlier_failures >= QUIET_FAILURES:
+        elif earlier_failures >= QUIET_FAILURES and not isinstance(error, BrokerError):
             self._warnings.warning("share group %s: cannot fetch; retrying: %s", self.client.group_name, error)
 
     def report(self, error: BaseException) -> None:
@@ -358,10 +358,10 @@ class ShareFetcher:
     @property
     def has_error(self) -> bool:
         """Whether ``take_error`` may return one."""
-        return self._fatal is not None or self._errors.error is not None
+        return self.fatal_error is not None or self._errors.error is not None
 
     def take_error(self) -> Optional[Exception]:
-        return self._fatal or self._errors.take(clock.now())
+        return self.fatal_error or self._errors.take(clock.now())
 
     def renewal_refused(self, error: Exception) -> None:
         text = "could not renew a lock, so slow records will be redelivered; check the group's "

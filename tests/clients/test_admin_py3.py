@@ -174,7 +174,7 @@ def test_close_fails_pending_call(api, call, kind):
 
 
 @on_loop()
-def test_offline_partition_does_not_hide_results_of_other_partitions():
+def test_offline_partition_does_not_hide_results_of_other_partitions(logbook):
     with ScriptedCluster() as cluster:
         cluster.topics = {"a": {0: 1, 1: None}, "b": {0: 1}}
         admin = yield admin_of(cluster, api_timeout_ms=5000)
@@ -183,6 +183,8 @@ def test_offline_partition_does_not_hide_results_of_other_partitions():
         assert isinstance(error.results["missing"], kiel.UnknownTopicError)
         found = yield admin.describe_topics(unavailable=True)
         assert {name: list(each.partitions) for name, each in found.items()} == {"a": [1]}
+        # The timeout is about as long as a refusal must last before it is logged.
+        logbook.allow("Metadata for topic a [1] has been refused")
         yield admin.close()
 
 

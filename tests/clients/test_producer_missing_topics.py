@@ -257,6 +257,8 @@ def test_no_record_fails_before_its_delivery_timeout(fault, key, linger_ms, logb
             yield gen.sleep(0.15)
         seconds = yield waits
         assert 4 <= min(seconds) and max(seconds) < 5.5 + 2 * linger_ms / 1000.0
+        if fault in ("no leader", "not enough replicas"):
+            assert len(logbook.expect("topic t [0] has been refused")) == 1
         logbook.allow("were not acknowledged")
         logbook.allow("does not exist")
         yield producer.close()

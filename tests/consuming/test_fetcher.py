@@ -8,7 +8,7 @@ import pytest
 from tornado import gen
 
 from kiel import SingleConsumer, constants
-from kiel.consuming import fetch_requests, fetcher
+from kiel.consuming import fetch_requests
 from kiel.exc import RecordTooLargeError, UnknownTopicError
 from kiel.protocol.fetch import FetchableTopicResponse, FetchResponse, PartitionData
 from kiel.protocol.leaders import LeaderIdAndEpoch, NodeEndpoint
@@ -386,7 +386,7 @@ def test_a_broker_is_not_asked_all_the_time_however_short_max_wait_time_is():
 
 @on_loop()
 def test_a_partition_that_does_not_work_for_long_is_logged_once(monkeypatch, logbook):
-    monkeypatch.setattr(fetcher, "WARN_AFTER_SECONDS", 0.2)
+    monkeypatch.setattr("kiel.cluster.refusal_tracker.WARN_AFTER_SECONDS", 0.2)
     with ScriptedCluster(brokers=2) as cluster:
         cluster.topics = {"t": {0: 1, 1: 2}}
         consumer = yield connected(cluster)
@@ -394,7 +394,8 @@ def test_a_partition_that_does_not_work_for_long_is_logged_once(monkeypatch, log
         second = cluster.brokers[1]
         second.on("fetch", Error(OFFSET_NOT_AVAILABLE))
         yield gen.sleep(0.8)
-        assert len(logbook.expect("t[1]: OFFSET_NOT_AVAILABLE (error 78)")) == 1
+        (warning,) = logbook.expect("OFFSET_NOT_AVAILABLE (error 78)")
+        assert "Fetch for topic t [1]" in warning
         second.on("fetch", None)
         cluster.append("t", 1, numbers(1))
         assert (yield gathered(consumer, "t", 1)) == [1]

@@ -96,6 +96,8 @@ def test_unreadable_log_fails_batches_without_duplicating_them(code, cause, logb
             assert isinstance((yield failure(future)).cause, cause)
         assert [each.offset for each in (yield [futures[2], producer.produce("t", b"d")])] == [4, 5]
         logbook.expect("not acknowledged")
+        # The search lasts about as long as a refusal must before it is logged.
+        logbook.allow("Fetch for topic t [0] has been refused")
         yield producer.close()
 
 

@@ -1,0 +1,205 @@
+"""Reports the operations that brokers keep refusing with a retriable error.
+
+The tracker sees every response of a client, so a retry loop needs no warning of its own. An operation is an API and a
+resource, such as Fetch for one topic. It is logged once, however many of its partitions are refused.
+"""
+
+from kiel import clock, escaping
+from kiel.cluster.remedies import remedy
+from kiel.protocol import errors, response_codes
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Dict, Iterable, Iterator, List, Mapping, Optional, Set, Tuple  # noqa: F401
+
+    from kiel.protocol.response_codes import Entry, Resource  # noqa: F401
+    from kiel.protocol.schema import Response, Struct  # noqa: F401
+
+log = escaping.logger(__name__)
+
+# An ordinary start or leader change takes less than this.
+WARN_AFTER_SECONDS = 5.0
+
+# At most this much of a pause between two attempts counts as refused, so that two isolated errors cause no warning.
+COUNTED_PAUSE_SECONDS = 2.0
+
+# Without another attempt for this long, the client has abandoned the operation, for example after a revocation.
+ABANDONED_SECONDS = 30.0
+EXPIRY_CHECK_SECONDS = 1.0
+
+LOGGED_PARTITIONS = 10
+
+# Kafka's names, where kiel's request classes have others
+_REQUEST_NAMES = {"group_coordinator": "FindCoordinator", "offset": "ListOffsets"}
+
+# {api: the retriable errors that kiel takes for an answer}.
+_ANSWERS = {
+    "elect_leaders": ("ELECTION_NOT_NEEDED", "ELIGIBLE_LEADERS_NOT_AVAILABLE", "PREFERRED_LEADER_NOT_AVAILABLE"),
+    "fetch": ("CORRUPT_MESSAGE",),
+    "metadata": ("REPLICA_NOT_AVAILABLE",),
+    "produce": ("CORRUPT_MESSAGE",),
+}
+_READS = ("fetch", "offset", "offset_for_leader_epoch")
+
+# A missing topic is an answer too, except to these APIs. Each client reports it in its own terms.
+_MISSING_TOPIC_ERRORS = ("UNKNOWN_TOPIC_OR_PARTITION", "UNKNOWN_TOPIC_ID")
+_PARTITION_APIS = _READS + ("produce", "share_fetch", "offset_commit", "add_partitions_to_txn", "txn_offset_commit")
+
+
+def _is_refusal(api, code):
+    # type: (str, int) -> bool
+    """Whether clients retry this error without telling the application."""
+    row = errors.lookup(code, api)
+    if row.name in _MISSING_TOPIC_ERRORS:
+        return api in _PARTITION_APIS
+    if row.name == "UNKNOWN_SERVER_ERROR" and api in _READS:
+        return True
+    return bool(row.retriable) and row.name not in _ANSWERS.get(api, ())
+
+
+class _Streak(object):
+    """The consecutive refusals of one partition, or of an operation that has none."""
+
+    __slots__ = ("seconds", "refused_at", "expires_at")
+
+    def __init__(self, now):
+        # type: (float) -> None
+        self.seconds = 0.0
+        self.refused_at = now
+        self.expires_at = now
+
+    def extend(self, sent_at, now):
+        # type: (float, float) -> None
+        latency = now - sent_at
+        self.seconds += min(now - self.refused_at, latency + COUNTED_PAUSE_SECONDS)
+        self.refused_at = now
+        self.expires_at = now + latency + ABANDONED_SECONDS
+
+
+class _Operation(object):
+    """``overdue`` has the partitions whose streaks have reached the limit. ``code`` is their latest error."""
+
+    def __init__(self, api, resource):
+        # type: (str, Resource) -> None
+        self.request = _REQUEST_NAMES.get(api) or api.title().replace("_", "")
+        self.resource = ", ".join(resource) or "the cluster"
+        self.streaks = {}  # type: Dict[Optional[int], _Streak]
+        self.overdue = set()  # type: Set[Optional[int]]
+        self.code = 0
+        self.since = 0.0
+        self._api = api
+
+    def report(self):
+        # type: () -> Dict[str, Any]
+        error_name = errors.lookup(self.code).name
+        return {
+            "request": self.request,
+            "resource": self.resource,
+            "partitions": sorted(each for each in self.streaks if each is not None),
+            "error": error_name,
+            "refused_ms": 1000 * (clock.now() - self.since),
+            "remedy": remedy(self._api, self.resource, error_name),
+        }
+
+    def warn(self):
+        # type: () -> None
+        report = self.report()
+        subject = self.resource
+        partitions = report["partitions"]
+        if partitions:
+            subject += " %r" % partitions[:LOGGED_PARTITIONS]
+        if len(partitions) > LOGGED_PARTITIONS:
+            subject += " and %d more partitions" % (len(partitions) - LOGGED_PARTITIONS)
+        text = "%s for %s has been refused for %d s; retrying: %s. %s"
+        seconds = report["refused_ms"] / 1000
+        log.warning(text, self.request, subject, seconds, errors.exception(self.code), report["remedy"])
+
+
+class RefusalTracker(object):
+    """Tracks the refused operations of one client. `topic_names` is its current {topic id: name}."""
+
+    def __init__(self, topic_names):
+        # type: (Mapping[Any, str]) -> None
+        self._topic_names = topic_names
+        self._operations = {}  # type: Dict[str, Dict[Resource, _Operation]]  # by API
+        self._expiry_check_at = float("-inf")
+
+    def observe(self, response, sent_at):
+        # type: (Response, float) -> None
+        """Apply the response to a request that was sent at `sent_at`."""
+        if response.api in self._operations or response_codes.has_error(response):
+            for _ in self._apply(response, response, sent_at):
+                pass
+
+    def observe_in_steps(self, response, parts):
+        # type: (Response, Iterable[Struct]) -> Iterator[None]
+        """Apply only these parts of a response that may be large, in short steps."""
+        for part in parts:
+            if response.api in self._operations or response_codes.has_error(part):
+                for _ in self._apply(response, part, clock.now()):
+                    yield
+            yield
+
+    def health(self):
+        # type: () -> Dict[str, Any]
+        """Return the entries for the client's ``health()``."""
+        self._expire(clock.now())
+        refused = [operation.report() for _, _, operation in self._all() if operation.overdue]
+        return {"refused": refused} if refused else {}
+
+    def _all(self):
+        # type: () -> List[Tuple[str, Resource, _Operation]]
+        return [(api, resource, each) for api, found in self._operations.items() for resource, each in found.items()]
+
+    def _apply(self, response, part, sent_at):
+        # type: (Response, Struct, float) -> Iterator[None]
+        api = str(response.api)
+        now = clock.now()
+        self._expire(now)
+        for resource, partition, code in response_codes.entries(response, part, self._topic_names):
+            if code and _is_refusal(api, code):
+                self._refused(api, (resource, partition, code), sent_at, now)
+            elif resource in self._operations.get(api, ()):
+                self._end(api, resource, partition, "is no longer refused")
+            yield
+
+    def _refused(self, api, entry, sent_at, now):
+        # type: (str, Entry, float, float) -> None
+        resource, partition, code = entry
+        operations = self._operations.setdefault(api, {})
+        if resource not in operations:
+            operations[resource] = _Operation(api, resource)
+        operation = operations[resource]
+        if partition not in operation.streaks:
+            operation.streaks[partition] = _Streak(now)
+        streak = operation.streaks[partition]
+        streak.extend(sent_at, now)
+        if streak.seconds < WARN_AFTER_SECONDS:
+            return
+        operation.code = code
+        if not operation.overdue:
+            operation.since = now - streak.seconds
+            operation.warn()
+        operation.overdue.add(partition)
+
+    def _end(self, api, resource, partition, outcome):
+        # type: (str, Resource, Optional[int], str) -> None
+        operation = self._operations[api][resource]
+        if operation.overdue == {partition}:
+            error_name = errors.lookup(operation.code).name
+            text = "%s for %s %s, after %d s of %s"
+            log.info(text, operation.request, operation.resource, outcome, clock.now() - operation.since, error_name)
+        operation.overdue.discard(partition)
+        operation.streaks.pop(partition, None)
+        if not operation.streaks:
+            del self._operations[api][resource]
+        if not self._operations[api]:
+            del self._operations[api]
+
+    def _expire(self, now):
+        # type: (float) -> None
+        if now < self._expiry_check_at:
+            return
+        self._expiry_check_at = now + EXPIRY_CHECK_SECONDS
+        for api, resource, operation in self._all():
+            for partition in [each for each, streak in operation.streaks.items() if streak.expires_at < now]:
+                self._end(api, resource, partition, "is no longer being attempted")
