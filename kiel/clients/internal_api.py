@@ -23,6 +23,7 @@ if False:  # Python 2.7 has no typing module.
     from kiel.clients.producer import Producer  # noqa: F401
     from kiel.clients.readiness import Readiness  # noqa: F401
     from kiel.clients.share import ShareConsumer  # noqa: F401
+    from kiel.clients.table import Table  # noqa: F401
     from kiel.clients.transaction import Transaction  # noqa: F401
     from kiel.consuming.assignment import Assignment  # noqa: F401
     from kiel.consuming.consume_call import PartitionSource  # noqa: F401
@@ -70,6 +71,22 @@ def is_on_loop(client):
     # type: (Client) -> bool
     """Whether the caller runs on the client's event loop."""
     return client._is_on_loop()
+
+
+def is_stranded(client):
+    # type: (Client) -> bool
+    """Whether the client was connected before a fork, or on another event loop that has stopped."""
+    home = client._home
+    if home is None or not client._is_started:
+        return False
+    return bool(home.is_inherited() or not (home.is_here() or home.is_running()))
+
+
+def connect_error(client):
+    # type: (Client) -> Optional[BaseException]
+    """Return the error of the client's latest connect(), if that has failed."""
+    attempt = client._connecting
+    return attempt.exception() if attempt is not None and attempt.done() else None
 
 
 def has_closed(client):
@@ -199,6 +216,17 @@ def share_delivery(consumer):
     return consumer._delivery
 
 
+def has_stopped_fetching(consumer):
+    # type: (ShareConsumer) -> bool
+    return consumer._fetcher.fatal_error is not None
+
+
+def is_fenced_member(consumer):
+    # type: (GroupConsumer) -> bool
+    member = consumer._group.member
+    return member is not None and member.health()["state"] == "fenced"
+
+
 def has_subscription(consumer):
     # type: (GroupClient) -> bool
     return not consumer._subscription.is_empty
@@ -220,3 +248,13 @@ def processing_failure(consumer):
     # type: (GroupClient) -> Optional[Tuple[Optional[BaseException], float]]
     """Return the error that ended the last process() call, and its time, or None."""
     return consumer._processing_failed
+
+
+# -- tables
+
+
+def has_stopped_loading(table):
+    # type: (Table[Any, Any]) -> bool
+    """Whether a load in the background has failed permanently, so that connect() could not raise its error."""
+    has_ended = table._following is not None and table._following.done()
+    return has_ended and table._retries_load and not table.client.closing

@@ -18,7 +18,7 @@ from kiel.clients.managed import ManagedConsumer
 from kiel.clients.producer import Producer
 from kiel.clients.share import ShareConsumer
 from kiel.clients.table import Table
-from kiel.exc import ConfigurationError, UsageError
+from kiel.exc import ConfigurationError, UsageError, ZooKeeperError
 from kiel.processing.partition_state import RUNNING, WAITING
 from kiel.share.member import SESSION_SECONDS
 from kiel.type_aliases import TP
@@ -78,7 +78,12 @@ def problems(client: Checked, stuck_ms: float = STUCK_MS) -> List[Problem]:
     """Return the current problems of a client, Table or TopicStream."""
     if isinstance(client, BlockingProducer):
         return _blocking_problems(client.health())
+    permanent = _permanent_failure(underlying_client(client))
+    if permanent is not None:
+        return [Problem(permanent, is_fatal=True)]
     if isinstance(client, Table):
+        if internal_api.has_stopped_loading(client):
+            return [Problem("topic %s cannot be loaded; see the log" % client.topic, is_fatal=True)]
         if not (client.health()["loaded"] or client.client.closing):
             return [Problem("topic %s is not loaded yet" % client.topic), *_connection_problems(client.client)]
         # During an outage it serves its last state, so the process stays ready.
@@ -111,11 +116,26 @@ def problems(client: Checked, stuck_ms: float = STUCK_MS) -> List[Problem]:
     if isinstance(client, BaseConsumer):
         stalls = _stalls(client, _consumer_positions(client, client.health()), stuck_ms)
         return list(stalls) or _start_up_problems(client)
-    if isinstance(client, Producer) and internal_api.is_fenced(client):
-        return [Problem("fenced by another producer with the same transactional_id", is_fatal=True)]
     if isinstance(client, Producer) and internal_api.is_buffer_full(client):
         return [BUFFER_FULL]
     return []
+
+
+def _permanent_failure(client: Client) -> Optional[str]:
+    """Return why the client can never work again, whatever the brokers or the application do next."""
+    if client.closing:
+        # In every other case, the application has closed it on purpose.
+        has_closed_itself = isinstance(internal_api.connect_error(client), ZooKeeperError)
+        return "closed because it could not connect to ZooKeeper" if has_closed_itself else None
+    if internal_api.is_stranded(client):
+        return "connected before a fork, or on an event loop that has stopped"
+    if isinstance(client, Producer) and internal_api.is_fenced(client):
+        return "fenced by another producer with the same transactional_id"
+    if isinstance(client, ManagedConsumer) and internal_api.is_fenced_member(client):
+        return "fenced by another member with the same group_instance_id"
+    if isinstance(client, ShareConsumer) and internal_api.has_stopped_fetching(client):
+        return "stopped fetching: a compression codec is missing, or max_decompressed_bytes is too low"
+    return None
 
 
 def _connection_problems(client: Client) -> List[Problem]:
