@@ -139,6 +139,9 @@ def logbook(request):
     if request.function.__name__ != "test_the_same_failure_is_logged_once_and_counted":
         # (The first of them was expected.)
         book.allow("more records failed")
+    if request.node.get_closest_marker("kafka"):
+        # On a busy machine, a real broker can take more than five seconds to load a coordinator or elect a leader.
+        book.allow(" has been refused for ")
     assert book.lines() == []
     assert book.secrets == []
 

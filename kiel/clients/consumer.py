@@ -269,11 +269,11 @@ class BaseConsumer(OffsetLookup):
         ``assigned`` is {topic: [partitions]}. ``held`` lists the partitions that wait for the deserializer, as {topic:
         {partition: {"offset", "held_ms", "attempts", "error"}}}. ``attempts`` counts the failed attempts, and ``error``
         describes the last one, or is None if the first is still running. ``starting`` is present while partitions wait
-        for ``determine_offsets`` or a rebalance callback, as {topic: [partitions]}. ``connection_error`` is present
-        while `connect_in_background` has only failed, and describes the last attempt.
+        for ``determine_offsets`` or a rebalance callback, as {topic: [partitions]}. ``refused`` and
+        ``connection_error`` are as in :meth:`Client.health <kiel.clients.client.Client.health>`.
         """
         found = {"assigned": self._assignment.partitions(), "held": self._fetcher.holds.health()}
-        found.update(self._first_connection.health())
+        found.update(super(BaseConsumer, self).health())
         for topic, partition in sorted(self.starting_partitions):
             found.setdefault("starting", {}).setdefault(topic, []).append(partition)
         return found

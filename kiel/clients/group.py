@@ -503,7 +503,7 @@ class GroupConsumer(Subscriber, BaseConsumer):
         - ``generation`` (ManagedConsumer): the generation or member epoch; -1 while it is not a member
         - ``unread`` (GroupedConsumer): {topic: {partition: likely cause}} of partitions that nobody seems to be reading
         - ``heartbeat_age_ms`` (ManagedConsumer): the time since the coordinator's last response; None before the first
-        - ``connection_error``: present while `connect_in_background` has only failed; describes the last attempt
+        - ``refused``, ``connection_error``: see :meth:`Client.health <kiel.clients.client.Client.health>`
         - ``processing``: present while ``process()`` is running
         """
         found, member = super(GroupConsumer, self).health(), self._group.member

@@ -29,8 +29,6 @@ OUT_OF_RANGE_PAUSE_SECONDS = 0.5
 # topic of the same name that was deleted since.
 BEHIND_SECONDS = 10.0
 
-UNKNOWN_LEADER_EPOCH = errors.named("UNKNOWN_LEADER_EPOCH").code
-
 
 class Positions(object):
     """:param client: the consumer
@@ -74,7 +72,7 @@ class Positions(object):
             return
         if isinstance(result, KielError):
             if retriable_errors.passes(result):
-                self._fetcher.put_off(reader, result)
+                self._fetcher.put_off(reader)
             else:
                 self._fetcher.fail(reader, result)
         elif result.offset < 0:
@@ -112,9 +110,7 @@ class Positions(object):
         if reader.behind_since is None:
             reader.behind_since = now
         if now < reader.behind_since + BEHIND_SECONDS:
-            tp = "%s[%d]" % (reader.topic, reader.partition)
-            text = "the metadata has an older leader epoch than the record before offset %d" % reader.position
-            self._fetcher.put_off(reader, errors.exception(UNKNOWN_LEADER_EPOCH, about=tp, text=text))
+            self._fetcher.put_off(reader)
             self._fetcher.heal()
         else:
             reader.fetched_epoch, reader.in_doubt = UNKNOWN, False
@@ -134,7 +130,7 @@ class Positions(object):
             error = errors.exception(code, about="%s[%d]" % (reader.topic, reader.partition))
             log.debug("log truncation check (OffsetForLeaderEpoch) failed: %s", error)
             if retriable_errors.passes(error):
-                self._fetcher.put_off(reader, error)
+                self._fetcher.put_off(reader)
                 self._fetcher.heal()
             elif error.name == "TOPIC_AUTHORIZATION_FAILED":
                 # The topic cannot be read either. The check is repeated once access is restored.

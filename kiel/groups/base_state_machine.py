@@ -7,7 +7,7 @@ Times are in seconds on a monotonic clock.
 
 import collections
 
-from kiel.exc import BrokerConnectionError, RebalanceError, text_of
+from kiel.exc import BrokerConnectionError, BrokerError, RebalanceError, text_of
 from kiel.groups import verdict
 from kiel.groups.actions import Note, Revoke, Tell, Warn
 from kiel.protocol import errors
@@ -368,7 +368,9 @@ class BaseStateMachine(object):
             is_early = self.now < self._failing_since + self.settings.coordinator_timeout
             return not (verdict.is_loading(error) or (is_early and verdict.is_moving(error)))
         is_retriable = bool(verdict.word(error) == "retry")
-        if self._tries == self.settings.max_retries and is_retriable and not self.owned:
+        # RefusalTracker reports the brokers' errors.
+        is_unreachable = is_retriable and not isinstance(error, BrokerError)
+        if self._tries == self.settings.max_retries and is_unreachable and not self.owned:
             text = "group %s: could not rejoin yet; retrying: %s"
             self._actions.append(Warn(text % (self.settings.group, text_of(error))))
         return not is_retriable

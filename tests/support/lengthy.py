@@ -33,6 +33,7 @@ LENGTHY = frozenset(
     clients/test_producer_cancellation_py3.py
     clients/test_producer_missing_topics.py::test_no_record_fails_before_its_delivery_timeout
     clients/test_producer_slow_brokers.py
+    clients/test_refusals_py3.py
     clients/test_topic_churn.py
     groups/test_simulation.py
     kafka/test_managed.py::test_two_topics_in_two_coroutines

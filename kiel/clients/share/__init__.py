@@ -369,7 +369,7 @@ class ShareConsumer(Subscriber, Client):
         member = self._group.member
         found: Dict[str, Any] = dict(member.health(), is_member=member.is_assigned, assigned=self.allocation)
         found.update(locks=self._fetcher.locks(), held=self._delivery.buffer.health())
-        found.update(self._first_connection.health())
+        found.update(super().health())
         if self._processing is not None:
             found["processing"] = self._processing.health()
             found["held"] = found["processing"]["held"]
