@@ -137,7 +137,8 @@ class DeliveredOffsets(object):
         """Record a delivery of [(partition, offsets)]."""
         for partition, offsets in runs:
             if offsets:
-                self.first.setdefault((topic, partition), offsets[0])
+                # The position may have moved back, for example after log truncation.
+                self.first[topic, partition] = min(offsets[0], self.first.get((topic, partition), offsets[0]))
                 self.delivered.add(topic)
 
     def lose(self, tps):

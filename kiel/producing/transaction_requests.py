@@ -12,6 +12,7 @@ from kiel.protocol.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPa
 from kiel.protocol.describe_transactions import DescribeTransactionsRequest
 from kiel.protocol.end_txn import EndTxnRequest
 from kiel.protocol.init_producer_id import InitProducerIdRequest
+from kiel.protocol.primitives import NO_UUID
 from kiel.protocol.txn_offset_commit import (
     KNOWS_MEMBERS,
     TxnOffsetCommitRequest,
@@ -41,12 +42,20 @@ IMPLICIT_ADD_LEVEL = 2
 EPOCH_BUMP_VERSION = 3
 
 _CONCURRENT = errors.named("CONCURRENT_TRANSACTIONS").code
+# Before TxnOffsetCommit 6, the coordinator itself reports these as ILLEGAL_GENERATION. They need the same reaction.
+_AS_ILLEGAL_GENERATION = {
+    errors.named(name).code: errors.named("ILLEGAL_GENERATION").code
+    for name in ("GROUP_ID_NOT_FOUND", "STALE_MEMBER_EPOCH")
+}
 # Transaction states while the coordinator writes the markers
 _COMPLETING = "PrepareCommit", "PrepareAbort"
 
 
-class GroupMetadata(collections.namedtuple("GroupMetadata", ("generation", "member_id", "instance_id"))):
-    """The group member that commits offsets. The generation is -1 if the coordinator does not know it."""
+class GroupMetadata(collections.namedtuple("GroupMetadata", ("generation", "member_id", "instance_id", "topic_ids"))):
+    """The group member that commits offsets. The generation is -1 if the coordinator does not know it.
+
+    ``topic_ids`` is {topic: the id under which the member has read it}.
+    """
 
     __slots__ = ()
 
@@ -137,6 +146,8 @@ class TransactionRequests(object):
             producer_epoch=epoch,
             topics=committed_by_topic(offsets, TxnOffsetCommitRequestTopic, TxnOffsetCommitRequestPartition),
         )
+        for topic in request.topics:
+            topic.topic_id = member.topic_ids.get(topic.name, NO_UUID)
         request.transaction_version = self.version
         can_fence_members = connection.versions.get(request.key, (0, 0))[1] >= KNOWS_MEMBERS
         if can_fence_members and member.generation >= 0:
@@ -213,7 +224,10 @@ def read_offsets(response):
     """Return the most severe error of a TxnOffsetCommitResponse, or None."""
     group = response.request.group_id
     return transaction_state.decisive(
-        errors.exception(each.error_code, about="group %s, %s[%d]" % (group, topic.name, each.partition_index))
+        errors.exception(
+            _AS_ILLEGAL_GENERATION.get(each.error_code, each.error_code),
+            about="group %s, %s[%d]" % (group, topic.name, each.partition_index),
+        )
         for topic in response.topics
         for each in topic.partitions
         if each.error_code

@@ -1,5 +1,6 @@
 """TxnOffsetCommit: a group's offsets are committed along with a transaction, by the group's coordinator (KIP-98)."""
-from kiel.protocol.primitives import Array, Int16, Int32, Int64, Nullable, String
+from kiel.protocol import topic_ids
+from kiel.protocol.primitives import Array, Int16, Int32, Int64, Nullable, String, Uuid
 from kiel.protocol.schema import Field, Request, Response, Struct
 
 # The first version that tells which member of the group commits, and in which generation (KIP-447, Kafka 2.5)
@@ -15,17 +16,24 @@ class TxnOffsetCommitResponsePartition(Struct):
 
 class TxnOffsetCommitResponseTopic(Struct):
     parts = (
-        Field("name", String),
+        Field("name", String, until=5, ignorable=True),
+        Field("topic_id", Uuid, since=6, ignorable=True),
         Field("partitions", Array(TxnOffsetCommitResponsePartition)),
     )
 
 
 class TxnOffsetCommitResponse(Response):
-    api, key, versions, flexible_from = "txn_offset_commit", 28, (0, 5), 3
+    api, key, versions, flexible_from = "txn_offset_commit", 28, (0, 6), 3
     parts = (
         Field("throttle_time_ms", Int32),
         Field("topics", Array(TxnOffsetCommitResponseTopic)),
     )
+
+    def attach_request(self, request):
+        # type: (Request) -> None
+        """Version 6 has only topic ids (KIP-1319), so the names come from the request."""
+        self.request = request
+        topic_ids.name(self.topics, request.topics)
 
 
 class TxnOffsetCommitRequestPartition(Struct):
@@ -39,7 +47,8 @@ class TxnOffsetCommitRequestPartition(Struct):
 
 class TxnOffsetCommitRequestTopic(Struct):
     parts = (
-        Field("name", String),
+        Field("name", String, until=5, ignorable=True),
+        Field("topic_id", Uuid, since=6, ignorable=True),
         Field("partitions", Array(TxnOffsetCommitRequestPartition)),
     )
 
@@ -49,7 +58,7 @@ class TxnOffsetCommitRequest(Request):
 
     transaction_version = 1
 
-    api, key, versions, flexible_from = "txn_offset_commit", 28, (0, 5), 3
+    api, key, versions, flexible_from = "txn_offset_commit", 28, (0, 6), 3
     kafka = "0.11"
     response = TxnOffsetCommitResponse
     throttle_from = 1
@@ -68,4 +77,6 @@ class TxnOffsetCommitRequest(Request):
         return (5, "4.0") if self.transaction_version >= 2 else (0, self.kafka)
 
     def last_version(self):
-        return self.versions[1] if self.transaction_version >= 2 else 4
+        if self.transaction_version < 2:
+            return 4
+        return self.versions[1] if topic_ids.are_known(self.topics) else 5

@@ -1,0 +1,92 @@
+"""A rewind does not repeat an offset reset, which would skip the records that were produced in between."""
+
+import asyncio
+
+import pytest
+
+import kiel
+from kiel.consuming.partition import PartitionReader
+from kiel.protocol.list_offsets import EARLIEST
+from tests.support.clients import addresses_of, member_of
+from tests.support.group_scripts import append, scripted_group
+from tests.support.processing_helpers import until
+
+RESET_TO = 20
+
+
+async def next_batch(consumer):
+    values = []
+    while not values:
+        values = await consumer.consume("t")
+    return values
+
+
+async def expire(cluster, consumer):
+    cluster.log("t", 0).truncate(RESET_TO)
+    await until(lambda: consumer.position("t", 0) == RESET_TO)
+
+
+async def abort(cluster, consumer, producer):
+    transaction = await producer.transaction(consumer).begin()
+    await next_batch(consumer)
+    await expire(cluster, consumer)
+    await transaction.abort()
+
+
+async def abort_after_send_offsets(cluster, consumer, producer):
+    await next_batch(consumer)
+    await expire(cluster, consumer)
+    transaction = await producer.transaction().begin()
+    await transaction.send_offsets(consumer)
+    await transaction.abort()
+
+
+async def lose_outcome(cluster, consumer, producer):
+    transaction = await producer.transaction(consumer).begin()
+    await next_batch(consumer)
+    await expire(cluster, consumer)
+    async with kiel.Producer(addresses_of(cluster), transactional_id=producer.transactional_id):
+        with pytest.raises(kiel.FencedError):
+            await transaction.commit()
+
+
+async def cancel_process(cluster, consumer, producer):
+    handling = asyncio.Event()
+
+    async def handle(record):
+        handling.set()
+        await asyncio.Event().wait()
+
+    running = consumer.process(handle, on_failure="skip")
+    await handling.wait()
+    await expire(cluster, consumer)
+    running.cancel()
+    await asyncio.wait([running])
+
+
+@pytest.mark.parametrize("rewind", [abort, abort_after_send_offsets, lose_outcome, cancel_process])
+def test_rewind_stops_at_the_reset_offset(rewind, logbook):
+    async def scenario():
+        with scripted_group(brokers=1) as cluster:
+            consumer = await member_of(cluster, auto_offset_reset="latest", autocommit=False)
+            async with consumer, kiel.Producer(addresses_of(cluster), transactional_id="t") as producer:
+                await consumer.wait_until_ready()
+                append(cluster, 0, 6, 7)
+                await rewind(cluster, consumer, producer)
+                append(cluster, 0, 8)
+                assert await asyncio.wait_for(next_batch(consumer), 20) == [8]
+
+    asyncio.run(scenario())
+    assert len(logbook.expect("out of range")) == 1
+
+
+def test_only_offsets_that_a_reset_invalidated_are_replaced():
+    reader = PartitionReader("t", 0)
+    reader.note_reset(10, 20)
+    assert [reader.rewind_offset(each) for each in (5, 10, 15, 25)] == [20, 20, 15, 25]
+    reader.seek_by(EARLIEST)
+    assert reader.rewind_offset(5) == 5
+    reader.note_reset(20, 10)
+    assert [reader.rewind_offset(each) for each in (5, 15)] == [5, 10]
+    reader.taken_records += 6
+    assert reader.rewind_offset(15) == 15
