@@ -229,7 +229,7 @@ class GroupConsumer(Subscriber, BaseConsumer):
         :raises DeadlineError: retries did not succeed within `api_timeout_ms`
         :raises UsageError: a partition is not assigned to this consumer
         :raises ConfigurationError: the offsets or metadata are invalid
-        :raises CommitFailedError: a partition was revoked or lost before the commit
+        :raises CommitFailedError: a partition was revoked or lost before the commit, or its topic was recreated
         :raises UnknownTopicError: the topic was deleted
         :raises BrokerError: a non-retriable error; the partitions that the broker accepted are committed
         """
@@ -255,6 +255,8 @@ class GroupConsumer(Subscriber, BaseConsumer):
         for topic, partition in tps:
             if not self._group.offsets.commits.holds((topic, partition)):
                 self._reader(topic, partition)
+        if offsets is not None:
+            self._group.check_incarnations(tps)
         if tps:
             yield self._group.offsets.commit(tps, text, self.api_timeout_ms / 1000.0, is_automatic=is_automatic)
 

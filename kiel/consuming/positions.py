@@ -81,6 +81,7 @@ class Positions(object):
             timestamp = reader.reset
             if reader.reset_from is not None:
                 _log_reset(reader, result.offset, oldest)
+                reader.note_reset(reader.reset_from, result.offset)
                 timestamp = None
             reader.seek(result.offset, result.leader_epoch)
             self._fetcher.assignment.started((reader.topic, reader.partition), result.offset, timestamp)

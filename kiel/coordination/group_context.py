@@ -14,7 +14,7 @@ from kiel.coordination.ownership import Ownership
 from kiel.coordination.slow_batches import SlowBatches
 from kiel.coordination.start_positions import StartPositions
 from kiel.coordination.stranded_retry_warning import StrandedRetryWarning
-from kiel.exc import DeadlineError, UsageError
+from kiel.exc import CommitFailedError, DeadlineError, UsageError
 from kiel.log_once import LogOnce
 
 if False:  # Python 2.7 has no typing module.
@@ -212,6 +212,25 @@ class GroupContext(PartitionSource):
     def _note_topics(self):
         # type: () -> None
         self.subscription.update(self.client.cluster)
+        self._release_incarnations()
+
+    def _release_incarnations(self):
+        # type: () -> None
+        topics = self.assignment.topics
+        self.assignment.incarnations.retain(lambda topic: topic in topics or self.subscription.follows(topic))
+
+    def check_incarnations(self, offsets):
+        # type: (Dict[TP, int]) -> None
+        """Raise CommitFailedError if the application's explicit offsets would skip records of a recreated topic."""
+        self.assignment.report_cursors()
+        stale = set()
+        for tp, offset in offsets.items():
+            reader = self.assignment.reader(tp)
+            if reader is not None and self.assignment.incarnations.is_stale(reader, offset):
+                stale.add(tp)
+        if stale:
+            text = "the topic was recreated, and these offsets are those of the deleted topic; consume again"
+            raise CommitFailedError(self.name, stale, text)
 
     def _subscription_changed(self, removed):
         # type: (Set[str]) -> None
@@ -233,6 +252,7 @@ class GroupContext(PartitionSource):
             self.assignment.forget(topic)
             self.slow_batches.forget(topic)
         self.starts.forget_unused_topics()
+        self._release_incarnations()
 
     def member_changed(self):
         # type: () -> None

@@ -77,8 +77,8 @@ class CoordinatorClient(object):
         """Send ``make(connection)`` to the coordinator and return the response handler's result.
 
         Non-retriable errors are raised. Others are retried until `seconds` pass or `is_wanted` returns False, which
-        raises DeadlineError. Its ``cause`` is a BrokerError only if every attempt received one. `may_retry` declares
-        further errors retriable.
+        raises DeadlineError. Its ``cause`` is a BrokerError only if every attempt received one. `may_retry` sees the
+        coordinator's errors, and declares further ones retriable.
         """
         deadline = clock.now() + seconds
         attempt = 0
@@ -95,7 +95,7 @@ class CoordinatorClient(object):
             action = transaction_state.verdict(result)
             if action == transaction_state.LOOK_UP:
                 self._known.pop((kind, key), None)
-            elif action != transaction_state.RETRY and not may_retry(result):
+            elif not may_retry(result) and action != transaction_state.RETRY:
                 raise result
             pause = self._pause(result, attempt)
             attempt += 1

@@ -234,7 +234,7 @@ def test_consumed_offsets_are_committed_with_produced_records(protocol):
         assert consumer.topics_to_commit == set()
         (call,) = cluster.seen("txn_offset_commit")
         group = cluster.group("g")
-        assert call.version == (5 if protocol == 2 else 4)
+        assert call.version == (6 if protocol == 2 else 4)
         assert (call.body.member_id, call.body.generation_id_or_member_epoch) == (group.leader, group.generation)
         assert [call.body.group_id for call in cluster.seen("add_offsets_to_txn")] == ([] if protocol == 2 else ["g"])
         assert not cluster.seen("offset_commit")
@@ -386,7 +386,7 @@ def test_offset_commit_waits_while_consumer_assignment_is_in_doubt(protocol):
         attempts.append(1)
         if len(attempts) < 3:
             raise exc.DeadlineError("it isn't certain")
-        return GroupMetadata(-1, "", None)
+        return GroupMetadata(-1, "", None, {})
 
     with scripted_cluster(protocol) as cluster:
         cluster.topics["in"] = {0: 1}

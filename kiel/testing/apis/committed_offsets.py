@@ -24,6 +24,8 @@ if False:  # Python 2.7 has no typing module.
 
 # From this version, TxnOffsetCommit adds the group to the transaction (KIP-890).
 ADDS_GROUP = 5
+# From this version, it has topic ids and reports STALE_MEMBER_EPOCH (KIP-1319).
+HAS_TOPIC_IDS = 6
 # OffsetFetch reports these per partition, and other errors per group.
 PARTITION_ERRORS = codes.UNKNOWN_TOPIC_OR_PARTITION, codes.TOPIC_AUTHORIZATION_FAILED, codes.UNSTABLE_OFFSET_COMMIT
 
@@ -37,12 +39,12 @@ def _member_error(broker, request, error, transactional):
     code = group_error(broker, request.group_id, error.request_code, member_id)
     code = code or group.commit_error(member_id, epoch, request.group_instance_id, transactional)
     partitions = (
-        (ids.get(topic.name) or getattr(topic, "topic_id", b""), each.partition_index)
+        (ids.get(topic.name) or topic.topic_id, each.partition_index)
         for topic in request.topics
         for each in topic.partitions
     )
     if not code and group.is_stale(member_id, epoch, partitions):
-        return codes.ILLEGAL_GENERATION if transactional else codes.STALE_MEMBER_EPOCH
+        return codes.STALE_MEMBER_EPOCH
     return code
 
 
@@ -86,11 +88,17 @@ def handle_txn_offset_commit(broker, call, error):
     topics = []
     code = group_error(broker, request.group_id, error.request_code, request.member_id)
     code = code or _transaction_error(cluster, call) or _member_error(broker, request, error, True)
+    if code == codes.STALE_MEMBER_EPOCH and call.version < HAS_TOPIC_IDS:
+        code = codes.ILLEGAL_GENERATION
+    names = cluster.names_by_id()
     accepted = {}  # type: Offsets
     for topic in request.topics:
-        results = _accept(cluster, topic.name, topic.partitions, code, error, accepted)
+        name = topic.name or names.get(topic.topic_id, "")
+        results = _accept(cluster, name, topic.partitions, code, error, accepted)
         parts = [txn_offset_commit.TxnOffsetCommitResponsePartition(**fields) for fields in results]
-        topics.append(txn_offset_commit.TxnOffsetCommitResponseTopic(name=topic.name, partitions=parts))
+        topics.append(
+            txn_offset_commit.TxnOffsetCommitResponseTopic(name=name, topic_id=topic.topic_id, partitions=parts)
+        )
     if accepted:
         cluster.group(request.group_id).pending_offsets.setdefault(request.producer_id, {}).update(accepted)
     return txn_offset_commit.TxnOffsetCommitResponse(topics=topics)
@@ -183,7 +191,7 @@ def handle_offset_delete(broker, call, error):
 
 APIS = (
     (offset_commit.OffsetCommitRequest, 10, handle_offset_commit),
-    (txn_offset_commit.TxnOffsetCommitRequest, 5, handle_txn_offset_commit),
+    (txn_offset_commit.TxnOffsetCommitRequest, 6, handle_txn_offset_commit),
     (offset_fetch.OffsetFetchRequest, 10, handle_offset_fetch),
     (offset_delete.OffsetDeleteRequest, 0, handle_offset_delete),
 )

@@ -187,7 +187,23 @@ class ConsumerOperation(Operation):
 
     @step("the input of a consumer group was recreated")
     async def recreate_topic(self):
-        await self.recreate_input()
+        if self.world.settings.kafka == "4" and self.world.random("stale commit").random() < 0.7:
+            await self._commit_to_recreated_topic()
+        else:
+            await self.recreate_input()
+
+    async def _commit_to_recreated_topic(self):
+        """The application commits the offset of its last record after that record's topic has been replaced."""
+        await self.until_done(*self.write_to_each_partition(2))
+        offsets = {INPUT: {0: self.state.log(INPUT, 0).end}}
+        async with self._polling:
+            # The pending call ends.
+            await asyncio.sleep(1.5)
+            await self.recreate_input()
+            with contextlib.suppress(kiel.KielError):
+                await self.process.run(self.consumer.commit_offsets, offsets)
+            if self.state.group(GROUP).offsets.get((INPUT, 0), (0,))[0] == offsets[INPUT][0]:
+                self.history.violate("offset of a deleted topic committed", repr(offsets))
 
     @step("a topic that a pattern had matched was deleted, and came back")
     async def delete_topic(self):
