@@ -7,7 +7,8 @@ import uuid
 
 import pytest
 
-from tests.support import commands, process
+from tests.support import process
+from tests.support.group_trial import ROOT
 
 PROGRAM = """
 import json, os, sys
@@ -45,7 +46,7 @@ def test_forked_consumers_are_separate_members(kafka, zookeeper):
     topic = uuid.uuid4().hex
     kafka.create_topic(topic, partitions=2)
     command = [sys.executable, "-c", PROGRAM, kafka.bootstrap[0], zookeeper.address, topic]
-    child, parent = sorted(map(json.loads, process.run(command, cwd=commands.ROOT).decode().splitlines()))
+    child, parent = sorted(map(json.loads, process.run(command, cwd=ROOT).decode().splitlines()))
     _, child_pid, original, child_name, members = child
     assert parent[3] == original
     assert ":%d-" % child_pid in child_name
