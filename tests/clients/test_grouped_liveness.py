@@ -124,3 +124,14 @@ def test_partitions_without_an_active_subscriber_are_reported(zookeeper, group, 
         yield consumer.close()
     logbook.expect(LEFT)
     logbook.expect(UNREAD)
+
+
+@on_loop()
+def test_every_topic_gets_its_turn_and_stays_reported(zookeeper, group, logbook, quick_reports):
+    topics = ["t%d" % number for number in range(2 * unread_partitions.TOPICS_PER_CHECK + 1)]
+    with scripted_group(brokers=1) as cluster:
+        cluster.topics = {topic: {0: 1} for topic in topics}
+        consumer = yield grouped_member_of(cluster, zookeeper, group, topics, allocator_fn=lambda *_: {})
+        yield until(lambda: set(consumer.health()["unread"]) == set(topics))
+        yield consumer.close()
+    assert len(logbook.expect(UNREAD)) == 3
