@@ -37,14 +37,33 @@ DECLARED = {}  # type: Dict[str, Setting]
 
 # {name: the setting with the same meaning}. A Setting declares its own Java and librdkafka properties.
 _SYNONYMS = {
+    "auto_commit_enable": "autocommit",
+    "consumer_group": "group",
+    "fetch_error_backoff_ms": "retry_backoff_ms",
+    "hosts": "brokers",
     "isolation": "isolation_level",
     "keep": "kept",
     "max_batch_size": "batch_bytes",
+    "offsets_channel_backoff_ms": "retry_backoff_ms",
     "sasl_mechanism": "sasl",
     "sasl_mechanisms": "sasl",
     "ssl": "ssl_options",
     "ssl_context": "ssl_options",
     "zookeeper_connect": "zk_hosts",
+    "zookeeper_hosts": "zk_hosts",
+}
+
+# pykafka's consumer settings that have no equivalent setting. {name: advice}
+_CONSUMER_ADVICE = {
+    "auto_start": "call connect() to start the consumer",
+    "compacted_topic": "remove it: compacted topics need no setting",
+    "consumer_timeout_ms": "pass timeout_ms to consume()",
+    "num_consumer_fetchers": "remove it: kiel fetches from all brokers concurrently",
+    "offsets_commit_max_retries": "remove it: kiel limits commit retries by time",
+    "queued_max_messages": "prefetch_bytes limits the buffer, in bytes",
+    "reset_offset_on_fetch": "auto_offset_reset applies to partitions without a valid offset",
+    "reset_offset_on_start": "call seek() to start at another offset",
+    "use_rdkafka": "remove it: kiel does not use librdkafka",
 }
 
 # Other clients have many security settings where kiel has two. {first word of a name: advice}
@@ -195,6 +214,8 @@ def refuse_unknown(kind, unknown, others=()):
     sought = _normalized(name)
     meant = _kiel_name(sought) or _corrected(sought, known)
     hint = "did you mean %s?" % meant if meant in known else _SECURITY_ADVICE.get(sought.partition("_")[0])
+    if hint is None and "deserializer" in known:
+        hint = _CONSUMER_ADVICE.get(sought)
     raise UnknownSettingError("%s has no setting %s%s" % (kind.__name__, name, "; " + hint if hint else ""))
 
 

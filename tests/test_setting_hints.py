@@ -29,6 +29,12 @@ def hint(client_class, name):
         (Producer, "clientId", "client_id"),
         (SingleConsumer, "deserialiser", "deserializer"),
         (ManagedConsumer, "auto_commit", "autocommit"),
+        (ManagedConsumer, "auto_commit_enable", "autocommit"),
+        (ManagedConsumer, "consumer_group", "group"),
+        (ManagedConsumer, "fetch_error_backoff_ms", "retry_backoff_ms"),
+        (ManagedConsumer, "fetch_message_max_bytes", "max_bytes"),
+        (ManagedConsumer, "fetch_wait_max_ms", "max_wait_time"),
+        (ManagedConsumer, "partition_assignment_strategy", "membership_protocol"),
         (ManagedConsumer, "ENABLE-AUTO-COMMIT", "autocommit"),
     ],
 )
@@ -49,7 +55,7 @@ def test_synonym_or_misspelling_suggests_the_setting(client_class, name, meant):
         (SingleConsumer, "fetch_max_bytes"),
         (SingleConsumer, "key_serializer"),
         (SingleConsumer, "session_timeout_ms"),
-        (SingleConsumer, "consumer_timeout_ms"),
+        (Producer, "consumer_timeout_ms"),
         (ManagedConsumer, "rebalance_timeout_ms"),
         (ManagedConsumer, "statistics.interval.ms"),
         (ManagedConsumer, "enable.auto.offset.store"),
@@ -70,6 +76,12 @@ def test_similar_name_with_another_meaning_is_not_suggested(client_class, name):
 )
 def test_security_setting_of_another_client_gets_advice(name, advice):
     assert advice in hint(Producer, name)
+
+
+@pytest.mark.parametrize("client_class", [SingleConsumer, ManagedConsumer])
+def test_pykafka_setting_without_an_equivalent_gets_advice(client_class):
+    assert hint(client_class, "consumer_timeout_ms") == "pass timeout_ms to consume()"
+    assert "prefetch_bytes" in hint(client_class, "queued_max_messages")
 
 
 def test_setting_of_one_client_is_not_mistaken_for_a_setting_of_another():

@@ -188,7 +188,9 @@ def share(protocol, members, partitions):
         yield None
     written = {}
     for member in members:
-        written[member] = protocol.write_assignment(given.get(member, {}))
+        # A pykafka member fails on an assignment that names no topic.
+        empty = {topic: [] for topic in members[member].topics[:1]}  # type: Partitions
+        written[member] = protocol.write_assignment(given.get(member) or empty)
         yield None
     yield written
 

@@ -96,7 +96,8 @@ class GroupMembershipProtocol(object):
             return {}
         listed = collections.OrderedDict()
         for given in ConsumerProtocolAssignment.from_bytes(data).assigned_partitions:
-            listed.setdefault(given.topic, []).extend(given.partitions)
+            if given.partitions:
+                listed.setdefault(given.topic, []).extend(given.partitions)
         return listed
 
 

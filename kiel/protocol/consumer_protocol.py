@@ -15,6 +15,7 @@ from kiel.protocol.schema import Field, Message, Struct
 
 _version = struct.Struct(">h")
 _plans = {}
+_NULL_BYTES = struct.pack(">i", -1)
 
 
 def read_leniently(cls, data, version, start=0):
@@ -85,3 +86,16 @@ class ConsumerProtocolAssignment(PrefixedMessage):
         Field("assigned_partitions", Array(AssignedTopicPartitions)),
         Field("user_data", Nullable(Bytes)),
     )
+
+    @classmethod
+    def from_bytes(cls, data):
+        """A pykafka leader omits the user data, which then counts as null."""
+        read = super(ConsumerProtocolAssignment, cls).from_bytes
+        try:
+            return read(data)
+        except ProtocolError as error:
+            if error.position == len(data):
+                completed = read(data + _NULL_BYTES)
+                if completed.user_data is None:
+                    return completed
+            raise

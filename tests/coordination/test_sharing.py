@@ -7,6 +7,7 @@ from kiel.exc import AllocationError
 from kiel.groups import RangeProtocol, StickyProtocol
 from kiel.groups.protocol import GroupMembershipProtocol, Subscription
 from kiel.protocol.chunked_decoder import finish
+from kiel.protocol.consumer_protocol import ConsumerProtocolAssignment
 from kiel.protocol.join_group import JoinGroupResponseMember
 
 MEMBERS = {"a": Subscription(["t", "u"]), "b": Subscription(["t"])}
@@ -43,6 +44,12 @@ def test_the_topics_are_those_of_any_member():
 
 def test_each_member_gets_the_bytes_of_its_share():
     assert read(share(Given(WHOLE), MEMBERS, PARTITIONS)) == WHOLE
+
+
+def test_empty_assignment_names_a_topic_for_pykafka():
+    shares = share(Given({"b": {"t": [0]}}), MEMBERS, {"t": [0]})
+    (listed,) = ConsumerProtocolAssignment.from_bytes(shares["a"]).assigned_partitions
+    assert (listed.topic, listed.partitions) == ("t", [])
 
 
 def test_a_member_that_was_given_nothing_gets_an_empty_share():

@@ -91,3 +91,13 @@ def test_any_bytes_end_in_a_message_or_a_protocol_error(cls, version, data):
         cls.from_bytes(b"\xff\xff" if version < 0 else b"\0" + bytes(bytearray([version])) + data)
     except ProtocolError:
         pass
+
+
+def test_assignment_may_lack_its_user_data_but_nothing_else():
+    data = b"\0\1" b"\0\0\0\1\0\1a\0\0\0\2\0\0\0\3\0\0\0\1"  # as pykafka 2.8.0 writes it
+    assignment = ConsumerProtocolAssignment.from_bytes(data)
+    assert assignment.assigned_partitions == [AssignedTopicPartitions(topic="a", partitions=[3, 1])]
+    assert assignment.user_data is None
+    for truncated in [data[:length] for length in range(len(data))] + [data + b"\xff", data + b"\0\0\0\2"]:
+        with pytest.raises(ProtocolError):
+            ConsumerProtocolAssignment.from_bytes(truncated)
