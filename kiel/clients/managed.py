@@ -3,29 +3,24 @@ from tornado import gen
 
 from kiel import escaping, settings
 from kiel.clients.group import GroupConsumer
+from kiel.coordination import assignor_settings
 from kiel.coordination.assigned_topics import read_description
 from kiel.coordination.broker_member import MAX_TIMEOUT_MS
-from kiel.coordination.checked_assignor import CheckedAssignor
 from kiel.coordination.classic_member import ClassicMember
 from kiel.coordination.consumer_protocol_member import ConsumerProtocolMember, require_consumer_protocol
 from kiel.coordination.watchdog import Watchdog
 from kiel.exc import ConfigurationError, UnsupportedVersionError
-from kiel.groups import CooperativeStickyProtocol, RangeProtocol, RoundRobinProtocol, StickyProtocol
 from kiel.settings import Integer, Kind, Number, Setting
 
 log = escaping.logger(__name__)
 
 GROUP_PROTOCOLS = "classic", "consumer", "auto"
 
-_BUILT_IN_ASSIGNORS = CooperativeStickyProtocol, RangeProtocol, RoundRobinProtocol, StickyProtocol
-# aiokafka offers only round-robin by default.
-_DEFAULT_ASSIGNORS = RangeProtocol, RoundRobinProtocol
-
 _TIMEOUT = Integer(1, MAX_TIMEOUT_MS)
 _OPTIONAL_ID = settings.optional(settings.identifier)
 
 SETTINGS = (
-    Setting("membership_protocol", None, "Assignors, in order of preference", also=["partition.assignment.strategy"]),
+    Setting("membership_protocol", None, "Assignors, in order of preference"),
     Setting("heartbeat_interval_ms", Number(1), "Time between heartbeats", ["heartbeat.interval.ms"]),
     Setting("session_timeout_ms", _TIMEOUT, "Longest time without a heartbeat", ["session.timeout.ms"]),
     Setting("max_poll_interval_ms", _TIMEOUT, "Longest time between calls", ["max.poll.interval.ms"]),
@@ -40,6 +35,7 @@ SETTINGS = (
         ["group.protocol"],
     ),
     Setting("server_assignor", _OPTIONAL_ID, "Assignor for the consumer protocol", ["group.remote.assignor"]),
+    Setting("preferred_assignors", None, "Offered before the default assignors", ["partition.assignment.strategy"]),
 )
 
 
@@ -85,6 +81,8 @@ class ManagedConsumer(GroupConsumer):
         the broker assigns partitions and sets the session timeout; `session_timeout_ms` only pauses delivery
     :param server_assignor: the broker's assignor for the consumer protocol, such as "uniform" or "range". None lets the
         broker choose. Only "range" keeps equal partition numbers of several topics together
+    :param preferred_assignors: names of built-in assignors to offer before the default ones: "cooperative-sticky",
+        "sticky", "range" or "roundrobin". :func:`kiel.properties.load` sets it, and `membership_protocol` overrides it
     :param offset_refresh_ms: before Kafka 2.1, recommit offsets before they reach this age (one hour by default), so
         that they do not expire
 
@@ -100,7 +98,7 @@ class ManagedConsumer(GroupConsumer):
         group,
         topics=None,
         deserializer=None,
-        membership_protocol=_DEFAULT_ASSIGNORS,
+        membership_protocol=assignor_settings.DEFAULTS,
         autocommit=True,
         auto_commit_interval_ms=100,
         heartbeat_interval_ms=3000,
@@ -116,6 +114,7 @@ class ManagedConsumer(GroupConsumer):
         rebalance_check_ms=200,
         group_protocol="classic",
         server_assignor=None,
+        preferred_assignors=(),
         **options
     ):
         super(ManagedConsumer, self).__init__(
@@ -132,10 +131,11 @@ class ManagedConsumer(GroupConsumer):
             **options
         )
         settings.apply(self, SETTINGS, locals())
-        self._protocols = _check_protocols(membership_protocol)
         if heartbeat_interval_ms >= session_timeout_ms:
             raise ConfigurationError("heartbeat_interval_ms must be less than session_timeout_ms")
-        _check_assignors(group_protocol, server_assignor, self._protocols)
+        self._protocols = assignor_settings.choose(
+            membership_protocol, preferred_assignors, group_protocol, server_assignor
+        )
         self._watchdog = None
 
     # -- life
@@ -165,7 +165,7 @@ class ManagedConsumer(GroupConsumer):
             return ClassicMember(self._group, self._protocols)
         if self.group_protocol == "consumer":
             return ConsumerProtocolMember(self._group, None)
-        if any(type(each) not in _BUILT_IN_ASSIGNORS for each in self._protocols):
+        if any(type(each) not in assignor_settings.BUILT_IN.values() for each in self._protocols):
             return self._classic_instead("membership_protocol has a custom assignor")
         try:
             require_consumer_protocol(self.cluster.metadata_source, self.group_name)
@@ -247,42 +247,3 @@ class ManagedConsumer(GroupConsumer):
     def handle_consumer_group_heartbeat_response(self, response):
         """Apply the member epoch and the assignment, or react to the coordinator's error (KIP-848)."""
         self._group.member.read(response)
-
-
-def _check_assignors(group_protocol, server_assignor, assignors):
-    if group_protocol == "classic" and server_assignor is not None:
-        raise ConfigurationError(
-            'server_assignor requires group_protocol="consumer" or "auto"; "classic" uses membership_protocol'
-        )
-    if group_protocol == "consumer" and tuple(map(type, assignors)) not in (_DEFAULT_ASSIGNORS, (RangeProtocol,)):
-        raise ConfigurationError(
-            'membership_protocol does not apply to group_protocol="consumer", where the broker assigns partitions; '
-            "remove it, or use server_assignor"
-        )
-
-
-def _check_protocols(given):
-    """The instances of what `membership_protocol` names, in order."""
-    listed = given if isinstance(given, (list, tuple)) else [given]
-    protocols = [_check_protocol(each) for each in listed]
-    if not protocols or len({protocol.name for protocol in protocols}) != len(protocols):
-        raise ConfigurationError(
-            "membership_protocol must list one or more assignors with distinct names, not %r"
-            % [each.name for each in protocols]
-        )
-    return protocols
-
-
-def _check_protocol(given):
-    what = "membership_protocol (%s)" % (given.__name__ if isinstance(given, type) else settings.describe(given))
-    try:
-        protocol = given() if isinstance(given, type) else given
-    except Exception as error:
-        raise ConfigurationError("%s could not be instantiated: %r; pass an instance" % (what, error))
-    if not all(callable(getattr(protocol, method, None)) for method in CheckedAssignor.METHODS):
-        raise ConfigurationError("%s must be a GroupMembershipProtocol, such as RangeProtocol" % what)
-    if not getattr(protocol, "name", None):
-        raise ConfigurationError("%s has no name; set its `name` attribute" % what)
-    settings.text("the name of %s" % what, protocol.name)
-    settings.flag("is_cooperative of %s" % what, getattr(protocol, "is_cooperative", None))
-    return protocol

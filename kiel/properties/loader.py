@@ -8,7 +8,7 @@ import kiel
 from kiel import constants, escaping, settings
 from kiel.clients.client import Client
 from kiel.exc import ConfigurationError, text_of
-from kiel.properties import oauth, security, tls
+from kiel.properties import java_classes, oauth, security, tls
 from kiel.properties.property_file import PropertyFile
 from kiel.sasl.oauth import extension_names
 
@@ -51,6 +51,7 @@ def load(path, client=None, **overrides):
         six.raise_from(ConfigurationError("%s: %s" % (settings.describe_path(path), text_of(error))), None)
     ignored = ", ".join(source.unused_names())
     if ignored:
+        ignored = ". ".join([ignored] + java_classes.advice(source, accepted))
         log.warning("%s: ignoring unsupported or unused properties: %s", settings.describe_path(path), ignored)
     found = dict({name: value for name, value in found.items() if value is not None}, **overrides)
     missing = ", ".join(sorted(extensions.difference(extension_names(found.get("sasl")))))
@@ -84,9 +85,12 @@ def _convert(source, accepted, refused, overrides):
     source.refuse("config.providers", "replace the ${...} variables with their values")
     source.take(*[name for name, value in _BUILT_IN.items() if source.unused.get(name) == value])
     wanted = accepted.difference(refused, overrides)
-    found = {}
+    java_classes.take_overridden(source, overrides)
+    found = {}  # type: Dict[str, Any]
     for name, setting in sorted(settings.DECLARED.items()):
-        if name in wanted and setting.kind is not None and setting.properties:
+        if name in wanted and name == "preferred_assignors":
+            found[name] = java_classes.take_assignors(source)
+        elif name in wanted and setting.kind is not None and setting.properties:
             found[name] = setting.kind.read(source, setting.properties)
         elif name not in refused and source.take(*setting.properties):
             log.info("property %s is overridden or does not apply to this client", setting.properties[0])

@@ -1,0 +1,95 @@
+"""Chooses the assignors that a ManagedConsumer offers, from its settings."""
+
+from kiel import escaping, settings
+from kiel.coordination.checked_assignor import CheckedAssignor
+from kiel.exc import ConfigurationError
+from kiel.groups import CooperativeStickyProtocol, RangeProtocol, RoundRobinProtocol, StickyProtocol
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Dict, List, Optional, Sequence, Type  # noqa: F401
+
+    from kiel.groups import GroupMembershipProtocol  # noqa: F401
+
+log = escaping.logger(__name__)
+
+BUILT_IN = {
+    each.name: each for each in (CooperativeStickyProtocol, RangeProtocol, RoundRobinProtocol, StickyProtocol)
+}  # type: Dict[Optional[str], Type[GroupMembershipProtocol]]
+# aiokafka offers only round-robin by default.
+DEFAULTS = RangeProtocol, RoundRobinProtocol
+
+
+def choose(membership_protocol, preferred_assignors, group_protocol, server_assignor):
+    # type: (Any, Any, str, Optional[str]) -> List[GroupMembershipProtocol]
+    """Return assignor instances in order of preference, or raise ConfigurationError."""
+    assignors = _instantiate_all(membership_protocol)
+    _check_group_protocol(group_protocol, server_assignor, assignors)
+    preferred = _look_up(preferred_assignors)
+    if not preferred:
+        return assignors
+    if group_protocol == "consumer":
+        log.warning(
+            'ignoring partition.assignment.strategy (preferred_assignors): with group_protocol="consumer" the broker '
+            "assigns partitions; remove it, or use server_assignor"
+        )
+        return assignors
+    if membership_protocol is not DEFAULTS:
+        log.info("partition.assignment.strategy (preferred_assignors) is overridden by another argument")
+        return assignors
+    if all(each.is_cooperative for each in preferred):
+        log.warning(
+            "partition.assignment.strategy (preferred_assignors) selects cooperative-sticky, but this member also "
+            "offers range and roundrobin, so a classic rebalance revokes all its partitions. Once every member "
+            "offers cooperative-sticky, pass membership_protocol=kiel.CooperativeStickyProtocol"
+        )
+    # Earlier versions of kiel ignore the property, and offer only the defaults.
+    offered = preferred + list(DEFAULTS)
+    return [each() for each in sorted(set(offered), key=offered.index)]
+
+
+def _look_up(names):
+    # type: (Any) -> List[Type[GroupMembershipProtocol]]
+    if not isinstance(names, (list, tuple)):
+        raise ConfigurationError("preferred_assignors must be a list of names, not %s" % settings.describe(names))
+    return [BUILT_IN[settings.one_of("each of preferred_assignors", name, list(BUILT_IN))] for name in names]
+
+
+def _check_group_protocol(group_protocol, server_assignor, assignors):
+    # type: (str, Optional[str], Sequence[GroupMembershipProtocol]) -> None
+    if group_protocol == "classic" and server_assignor is not None:
+        raise ConfigurationError(
+            'server_assignor requires group_protocol="consumer" or "auto"; "classic" uses membership_protocol'
+        )
+    if group_protocol == "consumer" and tuple(map(type, assignors)) not in (DEFAULTS, (RangeProtocol,)):
+        raise ConfigurationError(
+            'membership_protocol does not apply to group_protocol="consumer", where the broker assigns partitions; '
+            "remove it, or use server_assignor"
+        )
+
+
+def _instantiate_all(given):
+    # type: (Any) -> List[GroupMembershipProtocol]
+    listed = given if isinstance(given, (list, tuple)) else [given]
+    protocols = [_instantiate(each) for each in listed]
+    if not protocols or len({protocol.name for protocol in protocols}) != len(protocols):
+        raise ConfigurationError(
+            "membership_protocol must list one or more assignors with distinct names, not %r"
+            % [each.name for each in protocols]
+        )
+    return protocols
+
+
+def _instantiate(given):
+    # type: (Any) -> Any
+    what = "membership_protocol (%s)" % (given.__name__ if isinstance(given, type) else settings.describe(given))
+    try:
+        protocol = given() if isinstance(given, type) else given
+    except Exception as error:
+        raise ConfigurationError("%s could not be instantiated: %r; pass an instance" % (what, error))
+    if not all(callable(getattr(protocol, method, None)) for method in CheckedAssignor.METHODS):
+        raise ConfigurationError("%s must be a GroupMembershipProtocol, such as RangeProtocol" % what)
+    if not getattr(protocol, "name", None):
+        raise ConfigurationError("%s has no name; set its `name` attribute" % what)
+    settings.text("the name of %s" % what, protocol.name)
+    settings.flag("is_cooperative of %s" % what, getattr(protocol, "is_cooperative", None))
+    return protocol
