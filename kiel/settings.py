@@ -45,7 +45,6 @@ _SYNONYMS = {
     "keep": "kept",
     "max_batch_size": "batch_bytes",
     "offsets_channel_backoff_ms": "retry_backoff_ms",
-    "partition_assignment_strategy": "membership_protocol",
     "sasl_mechanism": "sasl",
     "sasl_mechanisms": "sasl",
     "ssl": "ssl_options",
@@ -229,7 +228,7 @@ def _kiel_name(foreign):
     # type: (str) -> Optional[str]
     """Return the setting for which another client has this normalized name, or None."""
     matches = [each.name for each in DECLARED.values() if foreign in map(_normalized, each.properties + each.also)]
-    return _SYNONYMS.get(foreign, matches[0] if matches else None)
+    return matches[0] if matches else _SYNONYMS.get(foreign)
 
 
 def _corrected(name, known):

@@ -34,7 +34,6 @@ def hint(client_class, name):
         (ManagedConsumer, "fetch_error_backoff_ms", "retry_backoff_ms"),
         (ManagedConsumer, "fetch_message_max_bytes", "max_bytes"),
         (ManagedConsumer, "fetch_wait_max_ms", "max_wait_time"),
-        (ManagedConsumer, "partition_assignment_strategy", "membership_protocol"),
         (ManagedConsumer, "ENABLE-AUTO-COMMIT", "autocommit"),
     ],
 )
