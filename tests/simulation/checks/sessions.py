@@ -2,7 +2,7 @@
 
 from tests.simulation import consumer_events as events
 from tests.simulation.checks.commits import is_undisturbed
-from tests.simulation.history import APPLIED, CLOSING, FROZEN, Violation
+from tests.simulation.history import APPLIED, CLOSING, FAULT, FROZEN, Violation
 
 # Kinds of Condition, whose subject is a process
 UNCONFIRMED = "unconfirmed ZooKeeper session"  # ZooKeeper has not responded for the session timeout.
@@ -24,8 +24,8 @@ DELIVERY_SECONDS = 0.02
 CLOSE_SECONDS = 10
 # A member that leaves first commits, and perhaps completes a rebalance.
 LEAVE_SECONDS = 0.9
-# A departing member waits this long for its member id.
-MEMBER_ID_SECONDS = 5
+# Unless it is throttled, a member uses a new member id within this time, even if it must reconnect.
+MEMBER_ID_SECONDS = 0.3
 
 
 def _conditions(history, *kinds):
@@ -123,7 +123,9 @@ def pending_member_id_is_used(history):
     used = {each.subject for each in _conditions(history, ID_USED)}
     for each in _conditions(history, ID_PENDING):
         process, _ = each.subject
-        if is_undisturbed(history, process, each.start, each.start + MEMBER_ID_SECONDS):
+        deadline = each.start + MEMBER_ID_SECONDS
+        is_throttled = "throttling" in history.subjects(FAULT, 0, deadline)
+        if is_undisturbed(history, process, each.start, deadline) and not is_throttled:
             yield APPLIED
             if each.subject not in used:
                 yield Violation("member id abandoned", f"{each.subject} at {each.start:.3f}")
