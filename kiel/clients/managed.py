@@ -1,4 +1,7 @@
 """ManagedConsumer: a member of a group that one of Kafka's brokers coordinates."""
+import os
+import re
+
 from tornado import gen
 
 from kiel import escaping, settings
@@ -83,6 +86,8 @@ class ManagedConsumer(GroupConsumer):
         broker choose. Only "range" keeps equal partition numbers of several topics together
     :param preferred_assignors: names of built-in assignors to offer before the default ones: "cooperative-sticky",
         "sticky", "range" or "roundrobin". :func:`kiel.properties.load` sets it, and `membership_protocol` overrides it
+    :param allocator_fn: a function (members, partitions) as for a GroupedConsumer, which the group leader runs as the
+        assignor. It requires the classic protocol, and cannot be combined with `membership_protocol`
     :param offset_refresh_ms: before Kafka 2.1, recommit offsets before they reach this age (one hour by default), so
         that they do not expire
 
@@ -115,6 +120,7 @@ class ManagedConsumer(GroupConsumer):
         group_protocol="classic",
         server_assignor=None,
         preferred_assignors=(),
+        allocator_fn=None,
         **options
     ):
         super(ManagedConsumer, self).__init__(
@@ -133,6 +139,10 @@ class ManagedConsumer(GroupConsumer):
         settings.apply(self, SETTINGS, locals())
         if heartbeat_interval_ms >= session_timeout_ms:
             raise ConfigurationError("heartbeat_interval_ms must be less than session_timeout_ms")
+        if allocator_fn is not None:
+            membership_protocol = assignor_settings.adapt_allocator(
+                allocator_fn, lambda: self.name, membership_protocol, group_protocol, server_assignor
+            )
         self._protocols = assignor_settings.choose(
             membership_protocol, preferred_assignors, group_protocol, server_assignor
         )
@@ -142,6 +152,8 @@ class ManagedConsumer(GroupConsumer):
 
     @gen.coroutine
     def _connect(self):
+        # The consumer may have been created before a fork, and an allocator_fn receives its name.
+        self.name = re.sub(r":\d+(?=-[0-9a-f]{8}$)", ":%d" % os.getpid(), self.name)
         yield super(ManagedConsumer, self)._connect()
         self.check_usable()
         self._subscription.update(self.cluster)
@@ -166,7 +178,7 @@ class ManagedConsumer(GroupConsumer):
         if self.group_protocol == "consumer":
             return ConsumerProtocolMember(self._group, None)
         if any(type(each) not in assignor_settings.BUILT_IN.values() for each in self._protocols):
-            return self._classic_instead("membership_protocol has a custom assignor")
+            return self._classic_instead("this member has a custom assignor")
         try:
             require_consumer_protocol(self.cluster.metadata_source, self.group_name)
         except UnsupportedVersionError as error:

@@ -6,15 +6,13 @@ from kiel.exc import ConfigurationError
 from kiel.groups import CooperativeStickyProtocol, RangeProtocol, RoundRobinProtocol, StickyProtocol
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, List, Optional, Sequence, Type  # noqa: F401
+    from typing import Any, Callable, List, Optional, Sequence, Type  # noqa: F401
 
     from kiel.groups import GroupMembershipProtocol  # noqa: F401
 
 log = escaping.logger(__name__)
 
-BUILT_IN = {
-    each.name: each for each in (CooperativeStickyProtocol, RangeProtocol, RoundRobinProtocol, StickyProtocol)
-}  # type: Dict[Optional[str], Type[GroupMembershipProtocol]]
+BUILT_IN = {each.name: each for each in (CooperativeStickyProtocol, RangeProtocol, RoundRobinProtocol, StickyProtocol)}
 # aiokafka offers only round-robin by default.
 DEFAULTS = RangeProtocol, RoundRobinProtocol
 
@@ -45,6 +43,22 @@ def choose(membership_protocol, preferred_assignors, group_protocol, server_assi
     # Earlier versions of kiel ignore the property, and offer only the defaults.
     offered = preferred + list(DEFAULTS)
     return [each() for each in sorted(set(offered), key=offered.index)]
+
+
+def adapt_allocator(allocator_fn, member_name, membership_protocol, group_protocol, server_assignor):
+    # type: (Any, Callable[[], str], Any, str, Optional[str]) -> GroupMembershipProtocol
+    """Return the assignor that runs `allocator_fn`, or raise ConfigurationError if another setting conflicts."""
+    # This imports kazoo, which other ManagedConsumers do not need.
+    from kiel.coordination.allocator_assignor import AllocatorAssignor
+
+    if membership_protocol is not DEFAULTS:
+        raise ConfigurationError("allocator_fn and membership_protocol both choose the assignor; pass only one of them")
+    if group_protocol == "consumer" or server_assignor is not None:
+        raise ConfigurationError(
+            "allocator_fn requires the classic group protocol, because with KIP-848 the broker assigns partitions; "
+            'use group_protocol="classic" without server_assignor, or remove allocator_fn'
+        )
+    return AllocatorAssignor(settings.function("allocator_fn", allocator_fn), member_name)
 
 
 def _look_up(names):

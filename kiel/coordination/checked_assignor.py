@@ -36,6 +36,8 @@ class CheckedAssignor(object):
                     yield None
             else:
                 given = awaitable_results.refuse_awaitable("assign()", self._protocol.assign(members, partitions))
+        except AllocationError:
+            raise
         except callback_errors.ANY as error:
             raise self._failed("assign", error)
         shares = collections.OrderedDict()

@@ -81,6 +81,7 @@ class ClassicMember(BrokerMember):
         text = (
             "the other members support none of this member's assignors (%s); add theirs to membership_protocol, such "
             "as kiel.RoundRobinProtocol or kiel.CooperativeStickyProtocol (`kiel groups describe --json` shows it). "
+            "Members with an allocator_fn (kiel-allocator) can share a group only with each other. "
             "If the group is not a consumer group, use another group id"
         )
         return errors.exception(code, "group %s" % self._group.name, text % ", ".join(self._protocols))
