@@ -71,7 +71,9 @@ def _settings_of(client):
         return settings.names(Client), set()
     if isinstance(client, type):
         if issubclass(client, Client):
-            return settings.names(client), set()
+            names = settings.names(client)
+            # A GroupedConsumer has a poll timeout only if the application passes this setting itself.
+            return names, {"max_poll_interval_ms"} if "zk_hosts" in names else set()
         # These pass most settings on to a client that they create.
         if issubclass(client, kiel.BlockingProducer):
             return settings.names(kiel.Producer), {"transactional_id", "transaction_timeout_ms"}

@@ -77,6 +77,13 @@ def test_poll_limits_are_applied(load):
     assert (consumer.max_poll_records, consumer.max_poll_interval_ms) == (500, 9000)
 
 
+def test_max_poll_interval_applies_only_to_a_managed_consumer(load, logbook):
+    text = GROUP + "max.poll.interval.ms=9000"
+    assert "max_poll_interval_ms" not in load(text, kiel.GroupedConsumer)
+    logbook.expect("unused properties: max.poll.interval.ms")
+    assert load(text, kiel.ManagedConsumer)["max_poll_interval_ms"] == 9000
+
+
 @pytest.mark.parametrize("client, name", [(kiel.Producer, "serializer"), (kiel.ManagedConsumer, "deserializer")])
 def test_warning_gives_the_arguments_for_string_classes(load, logbook, client, name):
     line = "%s=org.apache.kafka.common.serialization.String%s\n" % (name, name.title())
