@@ -374,6 +374,8 @@ class ManagedConsumer(_GroupConsumer[_V, _K]):
         rebalance_check_ms: float = 200,
         group_protocol: Literal["classic", "consumer", "auto"] = "classic",
         server_assignor: str | None = None,
+        preferred_assignors: Sequence[str] = (),
+        allocator_fn: _Allocator | None = None,
         **options: Unpack[_MemberSettings[_K]],
     ) -> None: ...
 

@@ -413,4 +413,4 @@ def _assigned(group: DescribedGroup, member: DescribedGroupMember) -> Dict[str, 
     except ProtocolError:
         # A custom assignor may use its own format.
         return {}
-    return {part.topic: sorted(part.partitions) for part in reported.assigned_partitions}
+    return {part.topic: sorted(part.partitions) for part in reported.assigned_partitions if part.partitions}

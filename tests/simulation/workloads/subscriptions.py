@@ -9,6 +9,7 @@ from kiel.web import health
 from tests.simulation import situations
 from tests.simulation.checks.exemptions import faults_during
 from tests.simulation.checks.subscriptions import ACQUIRED, DELIVERED, HANDLED, RESTARTED, STEP, Step
+from tests.simulation.faults import moments
 from tests.simulation.process import MAX_ITERATIONS, CallCancelled
 from tests.simulation.request_trace import RequestTrace
 from tests.simulation.workloads import grouped_members, groups
@@ -168,8 +169,17 @@ class Application:
         self._batch = []
         self._consumer.acknowledge()
 
+    async def _unsubscribe_while_joining(self):
+        def is_join(connection, api):
+            return (api == "join_group" and connection.socket.process is self._process) or None
+
+        if await moments.first(self._world, self._world.network.on_request, is_join):
+            await self._subscribe([])
+
     async def _keep_changing(self):
         try:
+            if self._kind == "dynamic" and self._random.random() < 0.5:
+                await self._unsubscribe_while_joining()
             while not self._world.have_faults_ended:
                 await self._world.sleep(self._random.choice([0.0001, 0.05, 1, 3]) * self._random.random())
                 # A call that has completed has delivered its records, although the application has not resumed yet.
