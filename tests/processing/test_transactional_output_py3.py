@@ -8,6 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from kiel.coordination.commits import Commits
 from kiel.exc import KielError, ProduceError, TransactionAbortedError, UnknownTopicError
 from kiel.processing import transactional_output
 from kiel.processing.backoff_scheduler import BackoffScheduler
@@ -138,7 +139,9 @@ def test_cancelled_commit_is_not_repeated():
         cluster = Cluster(1)
         member = await new_member(cluster, TPS[:1])
         consumer = SimpleNamespace(auto_commit_interval_ms=1)
-        group = SimpleNamespace(name="g", offsets=SimpleNamespace(shortest_refused_text=None))
+        offsets = SimpleNamespace(shortest_refused_text=None, default_metadata="", commits=Commits(0, lambda _: 0))
+        starts = SimpleNamespace(tagged=lambda topic, metadata, limit: metadata)
+        group = SimpleNamespace(name="g", offsets=offsets, starts=starts)
         context = SimpleNamespace(consumer=consumer, group=group, tracker=member.tracker, errors=RecurringErrors("g"))
         committer = TransactionalCommitter(context, member.outbox)
         await asyncio.ensure_future(member.handle(member.tracker.take(0.0)[:1]))
