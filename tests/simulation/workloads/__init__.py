@@ -161,7 +161,8 @@ WORKLOADS = {
         _LOG_REPLACEMENTS + _PRODUCER_FAULTS,
         # The group starts after five seconds, when the first records are old.
         fault_seconds=(12, 18),
-        spares=("tour",),
+        # It would take seeds in ONCE_FAILED from the last two.
+        spares=("tour", "group", "produce"),
     ),
     "sink": Workload(
         sinks.run, 3, sinks.TOPICS, excluded_faults=tuple(FAULTS), fault_seconds=(1,), spares=("tour", "process")
