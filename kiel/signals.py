@@ -18,6 +18,9 @@ def add_handler(loop, number, callback):
     """Call ``callback(number)`` on the event loop when the signal arrives."""
     if six.PY2:
         signal.signal(number, lambda *_: loop.add_callback_from_signal(callback, number))
+        if hasattr(signal, "siginterrupt"):  # not on Windows
+            # Otherwise a blocking call of the application, such as a database query, fails with EINTR.
+            signal.siginterrupt(number, False)
         return
     try:
         loop.add_signal_handler(number, callback, number)
