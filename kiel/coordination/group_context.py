@@ -79,6 +79,7 @@ class GroupContext(PartitionSource):
         self.is_processing = False  # from the call of process(), which becomes the Assignment's processor later
         self.log_once = LogOnce(log)
         self.last_report = ()  # type: Any  # a new 1-tuple for each reported error
+        self._manually_acknowledged = set()  # type: Set[str]  # topics passed to acknowledge() or give_back()
         self._errors = ErrorPacing()
         self._idle_check = RebalanceWaitMonitor(self)
         assignment.on_acknowledged.append(self._commit_acknowledged)
@@ -178,11 +179,9 @@ class GroupContext(PartitionSource):
         assignment = self.assignment
         if self.is_calling_back or not assignment.has_unacked():
             return
-        if assignment.last_for_any is None or not assignment.has_unacked(assignment.last_for_any):
-            # With one loop per topic, the caller may be a loop that has acknowledged its own batch.
-            for topic in assignment.begun.union(assignment.acknowledged, assignment.timed_out):
-                if topic is not None and not (assignment.has_unacked(topic) or topic in assignment.calls):
-                    return
+        # With one loop per topic, the caller may be a loop that has acknowledged its own batch.
+        if any(not assignment.has_unacked(topic) for topic in self._manually_acknowledged):
+            return
         self.log_once.warning(
             "group %s: commit_offsets() does not include the current batch, which will be redelivered after a restart; "
             "call acknowledge() before commit_offsets() once the batch is handled (logged once)",
@@ -251,6 +250,7 @@ class GroupContext(PartitionSource):
         for topic in self.subscription.release(owned.__contains__, self.member.group_topics):
             self.assignment.forget(topic)
             self.slow_batches.forget(topic)
+            self._manually_acknowledged.discard(topic)
         self.starts.forget_unused_topics()
         self._release_incarnations()
 
@@ -349,6 +349,8 @@ class GroupContext(PartitionSource):
     def batch_ended(self, topic, is_handled):
         # type: (str, bool) -> None
         self.slow_batches.ended(topic, is_handled)
+        if not self.assignment.is_awaited(topic):
+            self._manually_acknowledged.add(topic)
 
     def barrier(self):
         # type: () -> Optional[Future[None]]

@@ -49,3 +49,14 @@ def test_deliberate_commits_do_not_warn(logbook):
         cluster.produce("t", 3)
         yield consumer.consume("t", timeout_ms=60000)
         yield consumer.close()
+
+
+@on_loop()
+def test_idle_topic_of_the_same_loop_does_not_suppress_warning(logbook):
+    with cluster_with_records() as cluster:
+        consumer = yield member_of(cluster, topics=TOPICS, autocommit=False)
+        for topic in "other", "t":
+            yield consumer.consume(topic, timeout_ms=2000)
+            yield consumer.commit_offsets()
+        logbook.expect("call acknowledge() before commit_offsets()")
+        yield consumer.close()
