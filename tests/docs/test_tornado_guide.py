@@ -63,6 +63,22 @@ def test_readme_application_bills_an_order_and_exits_on_ctrl_c(program):
 
 
 @on_loop(90)
+def test_application_that_keeps_ioloop_start_exits_on_ctrl_c(program, kiel_cluster, kiel_zookeeper):
+    for topic in "orders", "invoices":
+        kiel_cluster.create_topic(topic)
+    (port,) = free_ports(1)
+    code = FILES["serve.py"].replace("8888", str(port)).replace("start(2)", "start(1)")
+    code = code.replace("localhost:9092", kiel_cluster.brokers[0]).replace("localhost:2181", kiel_zookeeper.hosts[0])
+    lines = code.strip().splitlines()[:-1] + ["from runner import run", "run(main)"]
+    program.start([sys.executable, "-c", "\n".join(lines)])
+    yield until(lambda: is_listening(port) or not program.running)
+    assert program.running, program.log()
+    yield fetch(port, "/orders", "item=book")
+    assert program.stop(signal.SIGINT) == 0
+    assert "shutdown finished" in program.log()
+
+
+@on_loop(90)
 def test_forked_workers_bill_each_order_once_and_commit_at_shutdown(program, kiel_cluster, kiel_zookeeper):
     for topic in "orders", "invoices":
         kiel_cluster.create_topic(topic, partitions=4)
