@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import re
 import signal
 import socket
 import sys
@@ -129,6 +130,24 @@ def test_loop_survives_errors_of_the_handler_and_the_consumer(kiel_cluster, capl
     yield loop
     assert attempts == [0, 1, 1, 2]
     assert caplog.text.count("consuming orders failed") == 2
+
+
+@on_loop(90)
+def test_invoice_backlog_does_not_block_the_event_loop(kiel_cluster, kiel_zookeeper):
+    for topic in "orders", "invoices":
+        kiel_cluster.create_topic(topic, partitions=1)
+    kiel_cluster.produce_many("invoices", [{"id": number} for number in range(1000)])
+    names = dict(load("background.py"), **load("handlers.py"))
+    exec(re.sub("from (background|handlers) import .*", "", FILES["shop.py"]), names)
+    shop = names["Shop"](kiel_cluster.brokers, kiel_zookeeper.hosts)
+    loops = yield shop.start()
+    invoices = shop.application.settings["invoices"]
+    try:
+        # A waiter resumes only when the background loop yields to the event loop.
+        yield invoices.changed.wait()
+        assert len(invoices.by_id) < 1000
+    finally:
+        yield [client.close() for client in shop.clients] + loops
 
 
 @on_loop(90)
