@@ -117,7 +117,7 @@ class UnreadPartitions(object):
     def _explain(self, tps):
         # type: (List[TP]) -> Dict[TP, str]
         assignment = self._allocator._assignment  # noqa: SLF001 - it is not part of PartitionAllocator's public API
-        if assignment.has_failed:
+        if not assignment.is_known:
             return dict.fromkeys(tps, NOT_ASSIGNED)
         assignees = assignment.assignees()
         return {tp: NOT_CLAIMED % assignees[tp] if tp in assignees else NO_SUBSCRIBER for tp in tps}

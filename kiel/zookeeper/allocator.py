@@ -17,7 +17,7 @@ from kazoo.exceptions import (
 from tornado import gen
 
 from kiel import awaitable_results, callback_errors, clock, escaping, futures, settings
-from kiel.exc import ClosedError, KielError, UsageError, ZooKeeperError
+from kiel.exc import AllocationError, ClosedError, KielError, UsageError, ZooKeeperError
 from kiel.zookeeper import shared_parents, shares
 from kiel.zookeeper.group_assignment import GroupAssignment
 from kiel.zookeeper.link import Link
@@ -457,7 +457,13 @@ class PartitionAllocator(object):
         yield self._assignment.refresh()
         self.members, self.partitions = frozenset(members), known or frozenset()
         self._is_ready = self._is_ready or self.consumer_name in members
-        yield self._assignment.compute(self.allocator_fn, members, self._shared_set.tps)
+        try:
+            yield self._assignment.compute(self.allocator_fn, members, self._shared_set.tps)
+        except AllocationError as error:
+            # Members whose allocators work still assign partitions to this one, and wait for those that it owns.
+            if self._assignment.is_known:
+                yield self._apply_assignment(session_id)
+            raise error
         yield self._apply_assignment(session_id)
 
     @gen.coroutine

@@ -2,7 +2,7 @@
 
 Every member computes the assignment itself, and waits for nobody. The member that creates the ephemeral assignment
 znode is the leader, and publishes its result there with a digest of the inputs. A member whose result for the same
-inputs differs uses the leader's. Earlier kiel versions neither lead nor follow.
+inputs differs uses the leader's, and so does one whose allocator fails. Earlier kiel versions neither lead nor follow.
 """
 
 import collections
@@ -32,12 +32,14 @@ log = escaping.logger(__name__)
 Result = collections.namedtuple("Result", "digest members tps assignees")
 NO_RESULT = Result("", [], [], [])
 
+# Stands for the leader's session id if the znode is unreadable. No session has this id.
+NO_ACCESS = 0
+
 
 class GroupAssignment(object):
     """The assignment of `group` as the member `name` sees it. `path` is the assignment znode.
 
     `on_change` is called when ``is_stale`` becomes true, which means that ``refresh`` must read the znode again.
-    ``has_failed`` says that the allocator failed for the current inputs.
     """
 
     def __init__(self, link, path, group, name, on_change):
@@ -52,27 +54,36 @@ class GroupAssignment(object):
         self._published = {}  # type: Dict[str, Any]
         self._leader_session = None  # type: Optional[int]
         self._log_once = LogOnce(log)
+        self._has_failed = False  # whether the allocator failed for the current inputs
         self.is_stale = True
-        self.has_failed = False
 
     @gen.coroutine
     def compute(self, allocator_fn, members, tps):
         # type: (Callable[..., Any], Subscriptions, Dict[str, TP]) -> Any
         """Run the allocator, but only for new inputs: a random one would otherwise move partitions at every call."""
         inputs = allocator_fn, members, tps
-        if inputs == self._inputs and not self.has_failed:
+        if inputs == self._inputs and not self._has_failed:
             return
         try:
-            assigned = yield futures.in_slices(shares.share_out(allocator_fn, members, tps))
+            self._own = yield _allocate(allocator_fn, members, tps)
         except AllocationError as error:
-            self.has_failed = True
+            self._has_failed = True
+            if inputs != self._inputs:
+                # The member never acts on this result. It only needs it to recognize and validate the leader's.
+                self._own = yield _allocate(shares.naive_allocator, members, tps)
+                self._inputs = inputs
             if self._is_leader:
                 # Let a member lead that has a result to publish.
                 yield party.remove(self._link, self._path)
             raise error
-        self._own = yield futures.in_slices(_result(members, tps, assigned))
         self._inputs = inputs
-        self.has_failed = False
+        self._has_failed = False
+
+    @property
+    def is_known(self):
+        # type: () -> bool
+        """Whether this member or the leader has a result. ``own_partitions`` and ``assignees`` require one."""
+        return not self._has_failed or self._can_follow()
 
     def own_partitions(self):
         # type: () -> FrozenSet[TP]
@@ -88,14 +99,20 @@ class GroupAssignment(object):
         own = self._own
         return {tp: own.members[index] for tp, index in zip(own.tps, self._agreed()) if index is not None}
 
+    def _can_follow(self):
+        # type: () -> bool
+        if self._is_leader or self._published.get("inputs") != self._own.digest:
+            return False
+        return _is_complete(self._published.get("assignees"), self._own)
+
     def _agreed(self):
         # type: () -> List[Optional[int]]
-        own = self._own
-        if self._is_leader or self._published.get("inputs") != own.digest:
-            return own.assignees
         published = self._published.get("assignees")  # type: Any
-        if published == own.assignees or not _is_complete(published, own):
-            return own.assignees
+        if published == self._own.assignees or not self._can_follow():
+            return self._own.assignees
+        if self._has_failed:
+            # The AllocationError reports the cause.
+            return published
         text = (
             "group %s: this member's allocator disagrees with that of %s, so it follows that member's assignment. "
             "Unless a deploy is changing allocator_fn, make it depend only on its arguments, and not on hash(), "
@@ -120,7 +137,8 @@ class GroupAssignment(object):
     def refresh(self):
         # type: () -> Any
         """Read the leader's result if it may have changed."""
-        if not self.is_stale:
+        is_watched = self._leader_session not in (None, NO_ACCESS)  # a read that fails sets no watch
+        if is_watched and not self.is_stale:
             return
         # The watch event may overtake the response.
         self.is_stale = False
@@ -131,7 +149,7 @@ class GroupAssignment(object):
             self._leader_session = None
         except NoAuthError:
             self._published = {}
-            self._leader_session = 0  # no session has this id
+            self._leader_session = NO_ACCESS
             self._warn_of_acl()
         except Exception:
             self.is_stale = True
@@ -144,6 +162,8 @@ class GroupAssignment(object):
     def publish(self):
         # type: () -> Any
         """Publish this member's result if it is the leader, or if there is none."""
+        if self._has_failed:
+            return
         content = {"leader": self._name, "inputs": self._own.digest, "assignees": self._own.assignees}
         try:
             if self._leader_session is None:
@@ -164,6 +184,14 @@ class GroupAssignment(object):
             "all members to create, read and write that znode"
         )
         self._log_once.warning(text, self._group, self._path)
+
+
+@gen.coroutine
+def _allocate(allocator_fn, members, tps):
+    # type: (Callable[..., Any], Subscriptions, Dict[str, TP]) -> Any
+    assigned = yield futures.in_slices(shares.share_out(allocator_fn, members, tps))
+    result = yield futures.in_slices(_result(members, tps, assigned))
+    raise gen.Return(result)
 
 
 def _result(members, tps, assigned):

@@ -21,6 +21,11 @@ def backwards(members, partitions):
     return naive_allocator(members[::-1], partitions)
 
 
+def only_alone(members, partitions):
+    (member,) = members
+    return naive_allocator([member], partitions)
+
+
 def leads(member):
     return until(lambda: member.allocator._assignment._is_leader, SOON)
 
@@ -65,10 +70,6 @@ def test_random_allocator_converges_again_after_the_leaders_session_expires(zook
 
 @on_loop()
 def test_leader_whose_allocator_fails_resigns(zookeeper, group):
-    def only_alone(members, partitions):
-        (member,) = members
-        return naive_allocator([member], partitions)
-
     one = yield joined(zookeeper.address, group, "a", allocator_fn=only_alone)
     yield leads(one)
     other = yield joined(zookeeper.address, group, "b")
@@ -119,3 +120,40 @@ def test_group_works_without_permission_to_create_the_assignment_znode(zookeeper
     yield stop(member)
     assert member.errors == []
     assert len(logbook.expect("ZooKeeper denies access to " + PATH % group)) == 1
+
+
+@pytest.mark.parametrize("join_order", ["ab", "ba"])
+@on_loop()
+def test_member_whose_allocator_fails_follows_the_leader(zookeeper, group, join_order):
+    allocators = {"a": only_alone, "b": backwards}
+    members = {}
+    for name in join_order:
+        members[name] = yield joined(zookeeper.address, group, name, allocator_fn=allocators[name])
+        yield until(lambda name=name: members[name].numbers, SOON)
+    yield have([members["a"], members["b"]], [1, 3], [0, 2])
+    yield until(lambda: members["a"].errors, SOON)
+    assert "allocator only_alone failed" in str(members["a"].errors[0])
+    yield stop(*members.values())
+
+
+@on_loop()
+def test_no_partition_moves_if_every_allocator_fails(zookeeper, group):
+    one = yield joined(zookeeper.address, group, "a", allocator_fn=only_alone)
+    yield leads(one)
+    other = yield joined(zookeeper.address, group, "b", allocator_fn=only_alone)
+    yield until(lambda: len(one.errors) > 1 and len(other.errors) > 1, SOON)
+    assert (one.numbers, other.numbers) == ([0, 1, 2, 3], [])
+    yield stop(one, other)
+
+
+@on_loop()
+def test_unreadable_assignment_znode_is_read_again_at_the_next_rebalance(zookeeper, group, logbook):
+    with plain_client(zookeeper.address) as client:
+        client.ensure_path("/kiel/groups/" + group)
+        client.create(PATH % group, acl=[make_acl("world", "anyone", write=True)], ephemeral=True)
+        member = yield joined(zookeeper.address, group)
+        yield have([member], [0, 1, 2, 3])
+    yield member.allocator.add_partitions({"t": [4]})
+    yield leads(member)
+    yield stop(member)
+    logbook.expect("ZooKeeper denies access to " + PATH % group)
