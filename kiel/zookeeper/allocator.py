@@ -9,6 +9,7 @@ from kazoo.exceptions import (
     AuthFailedError,
     ConnectionClosedError,
     ConnectionLoss,
+    InvalidACLError,
     KazooException,
     NoAuthError,
     OperationTimeoutError,
@@ -46,9 +47,11 @@ PASSING = (ConnectionClosedError, ConnectionLoss, OperationTimeoutError, Session
 
 HINTS = {
     AuthFailedError: "authentication failed; check auth_data in zk_options",
+    InvalidACLError: "default_acl in zk_options is invalid; check its scheme and id. CREATOR_ALL_ACL needs auth_data",
     NoAuthError: (
-        "access denied by the ACLs under /kiel; check auth_data and default_acl in zk_options. A new group needs "
-        "the READ and CREATE permissions on /kiel/groups"
+        "access denied by the ACLs under /kiel; check auth_data and default_acl in zk_options. A member needs the "
+        "CREATE, DELETE, READ and WRITE permissions on its group's znodes, and a new group needs the READ and CREATE "
+        "permissions on /kiel/groups"
     ),
 }
 

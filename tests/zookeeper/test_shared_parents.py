@@ -2,7 +2,7 @@
 
 import pytest
 from kazoo.exceptions import NoAuthError
-from kazoo.security import make_acl, make_digest_acl
+from kazoo.security import CREATOR_ALL_ACL, make_acl, make_digest_acl
 
 from tests.support.loop import on_loop
 from tests.support.waiting import failure
@@ -47,3 +47,9 @@ def test_existing_parents_keep_their_acl(zookeeper, group):
         client.set_acls(chroot + "/kiel/groups", [make_acl("world", "anyone", read=True, create=True)])
     shipping = yield joined(hosts, "shipping", zk_options=credentials("shipping"))
     yield stop(billing, shipping)
+
+
+@on_loop()
+def test_creator_acl_without_credentials_names_the_missing_option(zookeeper, group):
+    error = yield failure(joined(zookeeper.address, group, zk_options={"default_acl": CREATOR_ALL_ACL}))
+    assert "CREATOR_ALL_ACL needs auth_data" in str(error)
