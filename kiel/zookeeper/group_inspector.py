@@ -96,7 +96,7 @@ class GroupInspector(object):
     @futures.public_coroutine
     def subscribed_partitions(self, group):
         # type: (str) -> Any
-        """Return the set of (topic, partition) in the group's partition list that some member subscribes to."""
+        """Return the set of (topic, partition) in the group's partition list that a member may subscribe to."""
         root = "%s/%s" % (self._root, group)
         names = yield self.member_names(group)
         members = yield _all([self._text("%s/members/%s" % (root, name)) for name in names])
@@ -108,7 +108,8 @@ class GroupInspector(object):
         except (AttributeError, TypeError, ValueError) as error:
             text = "ZooKeeper at %s: the partition list or a member's znode under %s is malformed (%s); remove it"
             raise ZooKeeperError(text % (self._hosts, root, error))
-        if None in subscriptions:  # That member subscribes to all topics.
+        # None means all topics. A member that has exceeded max_poll_interval_ms lists none, so any may be its own.
+        if None in subscriptions or [] in subscriptions:
             raise gen.Return(tps)
         raise gen.Return({(topic, number) for topic, number in tps if topic in topics})
 

@@ -38,6 +38,7 @@ def add_group(client, root, topics=("orders",)):
     [
         (["orders"], {"orders": [0, 2]}, "orders:0,2"),
         (None, {"orders": [0, 2], "returns": [0]}, "orders:0,2 returns:0"),
+        ([], {"orders": [0, 2], "returns": [0]}, "orders:0,2 returns:0"),  # after max_poll_interval_ms
     ],
 )
 def test_describe_shows_subscribed_partitions_without_an_owner(

@@ -135,3 +135,20 @@ def test_every_topic_gets_its_turn_and_stays_reported(zookeeper, group, logbook,
         yield until(lambda: set(consumer.health()["unread"]) == set(topics))
         yield consumer.close()
     assert len(logbook.expect(UNREAD)) == 3
+
+
+@on_loop()
+def test_report_ends_as_soon_as_the_member_owns_the_partition(zookeeper, group, logbook, quick_reports, monkeypatch):
+    with scripted_group(brokers=1) as cluster:
+        with plain_client(zookeeper.address) as other:
+            other.create("/kiel/groups/%s/owners/t/1" % group, b"a", ephemeral=True, makepath=True)
+            app = Bearing((yield grouped_member_of(cluster, zookeeper, group, rebalance_drain_ms=200)))
+            yield reports(app.consumer, {1: unread_partitions.NOT_RELEASED})
+            monkeypatch.setattr(unread_partitions, "CHECK_SECONDS", 3600)
+            checks = []
+            monkeypatch.setattr(unread_partitions, "claim_seconds", lambda seconds: checks.append(seconds) or 0)
+            yield until(lambda: checks)  # the last check
+        yield until(lambda: are_shared(app))
+        assert app.consumer.health()["unread"] == {}
+        yield app.stop()
+    logbook.expect(UNREAD)
