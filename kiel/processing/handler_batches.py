@@ -109,12 +109,10 @@ class HandlerBatches:
             return None
         if waiting.backlog >= self._size:
             return KEY_LIMIT
-        for partition, count in waiting.partitions.items():
+        for partition in waiting.partitions:
             if waiting.has_deferred_key(partition):
                 return KEY_LIMIT
-            # Running calls are about to free more space than this batch would. Not waiting for them would
-            # fragment the buffer into ever smaller batches.
-            if partition.is_closing or partition.running - count > count:
+            if partition.is_closing:
                 continue
             limit = self._intake_limit(partition, now)
             if limit is not None:

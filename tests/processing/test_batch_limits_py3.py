@@ -75,6 +75,33 @@ def test_batches_are_full_if_the_buffer_can_hold_one(kiel_cluster, partitions):
     assert set(batch_sizes(kiel_cluster, partitions=partitions, batch_size=500, concurrency=1)) == {500}
 
 
+@pytest.mark.parametrize("ordering", ["key", "unordered"])
+def test_slow_call_does_not_stall_the_rest_of_a_full_buffer(kiel_cluster, logbook, ordering):
+    kiel_cluster.create_topic("orders", 1)
+    sizes = []
+
+    async def scenario():
+        released = asyncio.Event()
+
+        async def store(records):
+            sizes.append(len(records))
+            if len(sizes) == 1:
+                await released.wait()
+
+        async with kiel.Producer(kiel_cluster.brokers, batch_size=20) as producer:
+            for number in range(1000):
+                producer.produce("orders", "x" * 100, key=str(number))
+        async with member(kiel_cluster.brokers, prefetch_bytes=40000, max_bytes=4096) as consumer:
+            processing = consumer.process(store, batch_size=150, batch_wait_ms=HOUR_MS, ordering=ordering)
+            await until(lambda: sum(sizes) >= 800)
+            released.set()
+        await processing
+
+    asyncio.run(scenario())
+    assert sizes[0] == 150
+    logbook.expect("raise prefetch_bytes")
+
+
 def test_batch_that_can_grow_waits_although_keys_repeat(orders):
     async def scenario():
         sizes = []
