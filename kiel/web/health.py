@@ -297,12 +297,14 @@ def check_health(
     thread may check a BlockingProducer.
 
     :param probe: "ready" for readiness, or "alive" for liveness
-    :raises UsageError: a client belongs to another event loop or thread
+    :raises UsageError: a client is running, but the caller is not on its event loop
     """
     checked = any_client_list(clients)
     settings.one_of("probe", probe, (ALIVE, READY))
     for client in [underlying_client(each) for each in checked if not isinstance(each, BlockingProducer)]:
-        if internal_api.is_started(client) and not (client.closing or internal_api.is_on_loop(client)):
+        if client.closing or internal_api.is_stranded(client):
+            continue
+        if internal_api.is_started(client) and not internal_api.is_on_loop(client):
             text = "check_health() must run on the event loop of its %s; call it from an async def view"
             raise UsageError(text % type(client).__name__)
     return _report(checked, probe, _stall_limit(stuck_ms), details)

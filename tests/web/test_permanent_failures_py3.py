@@ -1,11 +1,12 @@
 """A client that can never recover fails the liveness probe at once, although the application catches its errors."""
 
 import asyncio
+import os
 
 import pytest
 
 import kiel
-from kiel.web import check_health, health
+from kiel.web import check_health
 from tests.support.processing_helpers import member, until
 
 
@@ -101,9 +102,28 @@ def test_client_of_an_ended_event_loop_fails(brokers):
         await producer.connect()
 
     async def probe():
-        (problem,) = health.problems(producer)
-        assert problem.is_fatal and "event loop that has stopped" in problem.text
+        assert "event loop that has stopped" in liveness(producer)
         await producer.close()
 
     asyncio.run(connect())
     asyncio.run(probe())
+
+
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="requires fork()")
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+def test_client_connected_before_a_fork_fails_only_in_the_child(brokers):
+    async def scenario():
+        unconnected = kiel.Producer(brokers)
+        async with kiel.Producer(brokers) as connected:
+            child = os.fork()
+            if child == 0:
+                status = 1
+                try:
+                    if "before a fork" in liveness(connected) and liveness(unconnected) == "":
+                        status = 0
+                finally:
+                    os._exit(status)
+            assert os.waitpid(child, 0) == (child, 0)
+            assert liveness(connected) == ""
+
+    asyncio.run(scenario())
