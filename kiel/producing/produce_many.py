@@ -6,7 +6,7 @@ import time
 import six
 from tornado import gen
 
-from kiel import clock, constants, escaping
+from kiel import clock, constants, escaping, futures
 from kiel.exc import ConfigurationError
 from kiel.log_once import warn_of_mistake
 from kiel.protocol import records
@@ -48,7 +48,7 @@ class ProduceMany(object):
         self._client, self._check, self._intake, self._outcomes = client, check, intake, outcomes
         self._take, self._serialize = take, serialize
 
-    @gen.coroutine
+    @futures.public_coroutine
     def result(self, tally, reading):
         """The number of records, once the last one is acknowledged; `tally` stands in for their Futures."""
         broken, progress = None, self._outcomes.progress
