@@ -23,6 +23,8 @@ def traced(history):
     from opentelemetry.sdk import resources
     from opentelemetry.sdk import trace as sdk
 
+    # kiel imports the propagators at its first traced record, and they draw random context keys.
+    tracing.package()
     random.setstate(state)
     unended = {}
 
