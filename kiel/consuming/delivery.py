@@ -3,12 +3,19 @@
 import gc
 import os
 
-from kiel import awaitable_results, callback_errors, constants, escaping
-from kiel.consuming.deserializer_holds import BAD_RECORD, UNUSABLE_SCHEMA, DeserializerHold, classify
+from kiel import constants, escaping
+from kiel.consuming.deserializer_holds import (
+    CALL_ON_ERROR,
+    HOLD,
+    HOLD_AND_RAISE,
+    RAISE_SCHEMA_ERROR,
+    SKIP,
+    DeserializerHold,
+    on_error_failure,
+)
 from kiel.consuming.partition import WORKING
-from kiel.consuming.record_deserializer import RunningCallback, deserialize
-from kiel.exc import DeserializationError, UsageError
-from kiel.serde_interface import NotReady
+from kiel.consuming.record_deserializer import deserialize
+from kiel.exc import DeserializationError
 
 if False:  # Python 2.7 has no typing module.
     from typing import List  # noqa: F401
@@ -239,13 +246,11 @@ class Delivery(object):
 
     def _handle_failure(self, reader, piece, cause):
         """Apply `on_error` to the reader's next record. Returns the Futures to wait for."""
-        on_error = self._on_error
-        cause = self._fetcher.holds.effective_error(cause, on_error)
-        kind = classify(cause)
-        if isinstance(cause, NotReady):
+        action, cause = self._fetcher.holds.decide(cause, self._on_error, reports_outages=True)
+        if action == HOLD:
             reader.hold.wait(cause, as_records(reader, piece, piece.columns.values[piece.start :]))
             return ()
-        if kind == UNUSABLE_SCHEMA:
+        if action == RAISE_SCHEMA_ERROR:
             # After earlier values, the next call raises it.
             if not self.values:
                 reader.hold.wait(cause)
@@ -253,19 +258,19 @@ class Delivery(object):
             return ()
         record = as_records(reader, piece, [piece.columns.values[piece.start]])[0]
         error = DeserializationError(record, cause)
-        if callable(on_error):
-            reader.hold.end()
-            return self._call_on_error(reader, piece, error)
-        if on_error == "raise":
+        if action == HOLD_AND_RAISE:
             self.error = error
-        if kind != BAD_RECORD:
             reader.hold.wait(cause)
             return ()
         reader.hold.end()
-        if on_error == "skip":
+        if action == CALL_ON_ERROR:
+            return self._call_on_error(reader, piece, error)
+        if action == SKIP:
             self._fetcher.skip_warnings.warning('%s; the record is skipped (on_error="skip")', error, key=record.topic)
             self._skipped[record.topic] += 1
-        if on_error == "skip" or not self.values:
+        else:
+            self.error = error
+        if action == SKIP or not self.values:
             # Otherwise this call returns the preceding records, and the next one raises.
             self._skip(reader, piece)
         return ()
@@ -281,15 +286,14 @@ class Delivery(object):
     def _call_on_error(self, reader, piece, error):
         """Pass the record to the application's callback, and skip it once that has succeeded."""
         try:
-            answer = callback_errors.call("on_error", self._on_error, error.record, error)
-            awaitable_results.refuse_generator("on_error", answer)
-            if awaitable_results.is_awaitable(answer):
-                running = self._error_callback = RunningCallback(answer, self._fetcher.holds.tasks)
+            running = self._fetcher.holds.call_on_error(self._on_error, error)
+            if running is not None:
+                self._error_callback = running
                 yield running.future
                 self._error_callback = None
-                if running.future.cancelled():
-                    raise UsageError("the on_error callback for topic %s was cancelled" % reader.topic)
-                running.future.result()
+                raised = on_error_failure(running, reader.topic)
+                if raised is not None:
+                    raise raised
         except Exception as failure:  # the application's code may raise anything
             log.warning("on_error failed, so the record will be redelivered: %s: %r", error, failure)
             self.error = failure

@@ -11,9 +11,9 @@ import random
 import six
 from tornado.concurrent import Future
 
-from kiel import backoff, clock, escaping, futures
+from kiel import awaitable_results, backoff, callback_errors, clock, escaping, futures
 from kiel.consuming.record_deserializer import RecordDeserializer, RunningCallback, is_transient  # noqa: F401
-from kiel.exc import Retry, SchemaError, text_of
+from kiel.exc import Retry, SchemaError, UsageError, text_of
 from kiel.log_once import INTERVAL_SECONDS, LogOnce
 from kiel.serde_interface import NotReady, UnresolvedRecord
 
@@ -24,6 +24,7 @@ if False:  # Python 2.7 has no typing module.
     from kiel.consuming.consumer_interface import AnyConsumer  # noqa: F401
     from kiel.consuming.fetcher import Fetcher  # noqa: F401
     from kiel.consuming.partition import PartitionReader  # noqa: F401
+    from kiel.exc import DeserializationError  # noqa: F401
     from kiel.protocol.records import Record  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
@@ -41,6 +42,14 @@ SLOW_SECONDS = 10.0
 BAD_RECORD = "bad record"
 OUTAGE = "outage"
 UNUSABLE_SCHEMA = "unusable schema"
+
+# What a consumer does with a record whose deserializer failed
+HOLD = "hold"  # retry it with backoff
+HOLD_AND_RAISE = "hold and raise"  # also raise a DeserializationError
+RAISE_SCHEMA_ERROR = "raise schema error"  # keep the record, and raise the cause itself
+SKIP = "skip"
+RAISE = "raise"  # fail the record with a DeserializationError
+CALL_ON_ERROR = "call on_error"
 
 
 class _DefaultPolicy(str):
@@ -72,6 +81,14 @@ def classify(error):
     if isinstance(error, SchemaError):
         return UNUSABLE_SCHEMA
     return OUTAGE if is_transient(error) else BAD_RECORD
+
+
+def on_error_failure(running, topic):
+    # type: (RunningCallback, str) -> Optional[Exception]
+    """Return the error of a completed asynchronous `on_error` callback, or None if it succeeded."""
+    if running.future.cancelled():
+        return UsageError("the on_error callback for topic %s was cancelled" % topic)
+    return running.outcome()[1]
 
 
 class HoldStatus(object):
@@ -157,7 +174,33 @@ class DeserializerHolds(object):
         counts.update(self.skipped)
         return counts
 
-    def effective_error(self, error, on_error):
+    def decide(self, error, on_error, reports_outages=False):
+        # type: (Exception, object, bool) -> Tuple[str, Exception]
+        """Return the action for a deserializer's `error`, and the cause to report.
+
+        With `reports_outages`, an `on_error` callback or "raise" also applies to outages.
+        """
+        cause = self._effective_error(error, on_error)
+        kind = classify(cause)
+        if kind == UNUSABLE_SCHEMA:
+            return RAISE_SCHEMA_ERROR, cause
+        if kind == OUTAGE:
+            if isinstance(cause, NotReady) or not reports_outages or on_error == "skip":
+                return HOLD, cause
+            if on_error == "raise":
+                return HOLD_AND_RAISE, cause
+        if callable(on_error):
+            return CALL_ON_ERROR, cause
+        return (RAISE if on_error == "raise" else SKIP), cause
+
+    def call_on_error(self, on_error, error):
+        # type: (Callable[..., object], DeserializationError) -> Optional[RunningCallback]
+        """Call the application's callback, and raise what it raises. Return None unless it is asynchronous."""
+        result = callback_errors.call("on_error", on_error, error.record, error)
+        awaitable_results.refuse_generator("on_error", result)
+        return RunningCallback(result, self.tasks) if awaitable_results.is_awaitable(result) else None
+
+    def _effective_error(self, error, on_error):
         # type: (Exception, object) -> Exception
         """Return the error to classify. By default, a record that only the reader schema rejects is held."""
         unresolved = getattr(error, "__cause__", None)

@@ -195,6 +195,12 @@ def is_shared(awaitable):
     return gen.is_future(awaitable) and not isinstance(awaitable, ChainedResult)
 
 
+def cancelled_outcome():
+    # type: () -> Tuple[None, Exception]
+    """Return the (result, error) of an awaitable that the application cancelled, which is never the record's fault."""
+    return None, Retry("its result was cancelled")
+
+
 class RunningCallback(object):
     """The awaitable that a deserializer or ``on_error`` returned, running as ``future``."""
 
@@ -208,7 +214,7 @@ class RunningCallback(object):
         # type: () -> Tuple[Any, Optional[Exception]]
         """Return (result, None) or (None, error) of the completed callback."""
         if self.future.cancelled():
-            return None, Retry("its result was cancelled")
+            return cancelled_outcome()
         error = self.future.exception()  # type: Any
         return (self.future.result(), None) if error is None else (None, error)
 

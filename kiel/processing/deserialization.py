@@ -10,14 +10,21 @@ import asyncio
 from typing import TYPE_CHECKING, Any, Callable, Dict, List, Optional, Tuple
 
 from kiel import clock, futures
-from kiel.consuming.deserializer_holds import OUTAGE, UNUSABLE_SCHEMA, HoldStatus, classify, report
-from kiel.consuming.record_deserializer import RecordDeserializer, RunningCallback, is_awaitable_result, is_shared
+from kiel.consuming.deserializer_holds import HOLD, RAISE_SCHEMA_ERROR, HoldStatus, report
+from kiel.consuming.record_deserializer import (
+    RecordDeserializer,
+    RunningCallback,
+    cancelled_outcome,
+    is_awaitable_result,
+    is_shared,
+)
 from kiel.exc import DeserializationError
 from kiel.processing.context import ProcessingContext
 from kiel.processing.partition_state import PartitionHold, Task
 from kiel.protocol.records import with_content
 
 if TYPE_CHECKING:
+    from kiel.processing.handler_calls import Job
     from kiel.protocol.records.record_interface import Record
 
 
@@ -60,17 +67,18 @@ class Deserialization:
 
     async def settle(
         self,
-        tasks: List[Task],
+        job: Job,
         records: List[Record],
         obstacle: Any,
         reject: Callable[[Task, DeserializationError], None],
     ) -> None:
-        """Finish what `decode` began. Undecodable records are removed from `tasks` and passed to `reject`."""
+        """Finish what `decode` began. Undecodable records are removed from the job and passed to `reject`."""
+        tasks = job.tasks
         while obstacle is not None:
             task = tasks[len(records)]
             raw = task.record
             hold = task.partition.hold
-            value, cause = await self._outcome(obstacle)
+            value, cause = await self._outcome(job, obstacle)
             if cause is not None:
                 self._failed(tasks, len(records), cause, reject)
             else:
@@ -79,7 +87,7 @@ class Deserialization:
                 records.append(with_content(raw, raw.key, value) if self._deserializer.is_plain else value)
             obstacle = self.decode(tasks, records)
 
-    async def _outcome(self, obstacle: Any) -> Tuple[Any, Optional[Exception]]:
+    async def _outcome(self, job: Job, obstacle: Any) -> Tuple[Any, Optional[Exception]]:
         """Return (value, None) or (None, error) for the deserializer's exception or awaitable."""
         if isinstance(obstacle, Exception):
             return None, obstacle
@@ -90,7 +98,15 @@ class Deserialization:
                 await asyncio.wait([futures.keep_quiet(running.future)])
             return running.outcome()
         try:
+            # The job already has a task. A RunningCallback would add one, and almost quadruple a record's CPU time.
             return await obstacle, None
+        except asyncio.CancelledError:
+            if not job.is_cancelled:
+                # If the program is exiting and cancelling all tasks, the job is marked in this event-loop iteration.
+                await asyncio.sleep(0)
+            if job.is_cancelled:
+                raise
+            return cancelled_outcome()
         except Exception as error:  # the deserializer may raise anything
             return None, error
 
@@ -98,10 +114,11 @@ class Deserialization:
         self, tasks: List[Task], index: int, cause: Exception, reject: Callable[[Task, DeserializationError], None]
     ) -> None:
         task = tasks[index]
-        kind = classify(cause)
-        if kind == UNUSABLE_SCHEMA:
+        # The consumer's on_error does not apply: a bad record fails, and `on_failure` handles it.
+        action, cause = self._holds.decide(cause, "raise")
+        if action == RAISE_SCHEMA_ERROR:
             raise cause
-        if kind == OUTAGE:
+        if action == HOLD:
             self._hold(self._remove_rest(tasks, index), cause)
             return
         self._release(task)

@@ -150,7 +150,7 @@ class HandlerCalls:
             records: List[Record] = []
             obstacle = self.deserialization.decode(tasks, records)
             if obstacle is not None:
-                await self.deserialization.settle(tasks, records, obstacle, self._reject)
+                await self.deserialization.settle(job, records, obstacle, self._reject)
             if records:
                 now = clock.now()
                 if now - job.since > SLICE_SECONDS:

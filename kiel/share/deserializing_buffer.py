@@ -5,15 +5,17 @@ from __future__ import annotations
 import collections
 import math
 import time
-from typing import TYPE_CHECKING, Any, Awaitable, Callable, Collection, Deque, Dict, List, Optional, Set
+from typing import TYPE_CHECKING, Any, Callable, Collection, Deque, Dict, List, Optional, Set
 
-from kiel import awaitable_results, callback_errors, clock, constants, escaping
+from kiel import callback_errors, clock, constants, escaping
 from kiel.consuming.deserializer_holds import (
-    BAD_RECORD,
-    UNUSABLE_SCHEMA,
+    HOLD,
+    RAISE,
+    RAISE_SCHEMA_ERROR,
+    SKIP,
     DeserializerHolds,
     HoldStatus,
-    classify,
+    on_error_failure,
     report,
 )
 from kiel.consuming.record_deserializer import RecordDeserializer, RunningCallback, deserialize
@@ -158,10 +160,11 @@ class DeserializingBuffer:
         elif raw.running is None:
             values, obstacle = deserialize(decoder.record, raw.records.records(), time.monotonic, slice_end)
         else:
-            (value, obstacle) = raw.running.outcome()
+            finished = raw.running
             raw.running = None
             if raw.error is not None:
-                return self._discard(raw, obstacle)
+                return self._discard(raw, on_error_failure(finished, raw.error.record.topic))
+            value, obstacle = finished.outcome()
             values = [value] if obstacle is None else []
         if values:
             done = raw.take(len(values))
@@ -171,37 +174,35 @@ class DeserializingBuffer:
         if isinstance(obstacle, Exception):
             self._failed(raw, obstacle)
         elif obstacle is not None:
-            self._run(raw, obstacle)
+            self._wait_for(raw, RunningCallback(obstacle, self._holds.tasks))
 
-    def _run(self, raw: RawSlice, awaitable: Awaitable[Any]) -> None:
-        raw.running = RunningCallback(awaitable, self._holds.tasks)
+    def _wait_for(self, raw: RawSlice, running: RunningCallback) -> None:
+        raw.running = running
         raw.running.future.add_done_callback(lambda _: self._wake())
 
     def _failed(self, raw: RawSlice, cause: Exception) -> None:
         record = next(raw.records.records())
         on_error = self._client.on_error
-        cause = self._holds.effective_error(cause, on_error)
-        kind = classify(cause)
-        if kind != BAD_RECORD:
+        action, cause = self._holds.decide(cause, on_error)
+        if action in (HOLD, RAISE_SCHEMA_ERROR):
             raw.hold = raw.hold or HoldStatus(self._holds, (record.topic, record.partition), record.offset)
             raw.retry_at = clock.now() + raw.hold.failed(cause, self._deserializer, raw.records.records())
-            if kind == UNUSABLE_SCHEMA:
+            if action == RAISE_SCHEMA_ERROR:
                 self._schema_error = cause
             return
         raw.error = DeserializationError(record, cause)
-        if on_error == "raise":
+        if action == RAISE:
             return self._discard(raw, raw.error)
-        if isinstance(on_error, str):  # "skip"
+        if action == SKIP:
             self._warnings.warning('%s; the record is rejected (on_error="skip")', raw.error, key=record.topic)
             self._client.skipped[record.topic] += 1
             return self._discard(raw, None)
         try:
-            result = callback_errors.call("on_error", on_error, record, raw.error)
-            awaitable_results.refuse_generator("on_error", result)
+            running = self._holds.call_on_error(on_error, raw.error)
         except Exception as failure:  # the callback may raise anything
             return self._discard(raw, failure)
-        if awaitable_results.is_awaitable(result):
-            self._run(raw, result)
+        if running is not None:
+            self._wait_for(raw, running)
         else:
             self._discard(raw, None)
 
