@@ -13,6 +13,9 @@ from kiel import clock, constants
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Callable, Deque, Generator, Iterable, List, Optional, TypeVar  # noqa: F401
 
+    from typing_extensions import ParamSpec
+
+    Arguments = ParamSpec("Arguments")
     Asked = TypeVar("Asked")
 
 
@@ -73,7 +76,7 @@ def shielded(future):
 
 
 def public_coroutine(function):
-    # type: (Callable[..., Any]) -> Callable[..., Any]
+    # type: (Callable[Arguments, Any]) -> Callable[Arguments, Future[Any]]
     """``gen.coroutine`` for a call that the application may cancel.
 
     A Tornado coroutine runs to its end even if its Future is cancelled, and Tornado then logs its exception as an

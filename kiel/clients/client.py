@@ -125,14 +125,6 @@ class Client(object):
         if chosen.is_fallback:
             _log_once.warning("%s", chosen.hint)
 
-    if False:  # Type checkers cannot see the attributes that SETTINGS declares.
-
-        def __getattr__(self, name):
-            pass
-
-        def __setattr__(self, name, value):
-            pass
-
     def connect(self):
         """Connect to the cluster. A group consumer starts joining its consumer group.
 

@@ -13,12 +13,18 @@ RESETS = {"earliest": EARLIEST, "latest": LATEST}
 
 LEADER_NOT_AVAILABLE = errors.named("LEADER_NOT_AVAILABLE").code
 
+TYPE_CHECKING = False  # Python 2.7 has no typing module.
+
 
 class OffsetAndTimestamp(collections.namedtuple("OffsetAndTimestamp", ("offset", "timestamp"))):
     """An offset and its record's timestamp in milliseconds since 1970 (-1 for the earliest or latest offset)."""
 
     # That of the record there, or of the last one before an end, where the broker tells it
     leader_epoch = UNKNOWN
+
+    if TYPE_CHECKING:
+        offset = 0  # type: int
+        timestamp = 0  # type: int
 
 
 @gen.coroutine

@@ -14,7 +14,7 @@ from kiel.zookeeper.bridge import Bridge
 from kiel.zookeeper.validation import check_hosts, check_name, invalid_options
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, List, Optional, Sequence, Union  # noqa: F401
+    from typing import Any, Dict, List, Mapping, Optional, Sequence, Union  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401
 
@@ -45,7 +45,7 @@ class GroupInspector(object):
     """
 
     def __init__(self, zk_hosts, zk_options, timeout_ms):
-        # type: (Union[str, Sequence[str]], Optional[Dict[str, Any]], float) -> None
+        # type: (Union[str, Sequence[str]], Optional[Mapping[str, Any]], float) -> None
         self._hosts, chroot = check_hosts(zk_hosts)
         self._root = chroot + "/kiel/groups"
         self._seconds = timeout_ms / 1000.0

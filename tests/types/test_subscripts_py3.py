@@ -1,21 +1,23 @@
 """An annotation that the stub allows can also be evaluated."""
 
 import ast
-import os
+import pathlib
 import sys
 import typing
 
 import pytest
 
 import kiel
+from kiel.clients.consumer import BaseConsumer
 from kiel.protocol.records import pure
 
 
 def generic_classes():
-    with open(os.path.join(os.path.dirname(kiel.__file__), "__init__.pyi")) as stub:
-        classes = [each for each in ast.parse(stub.read()).body if isinstance(each, ast.ClassDef)]
+    folder = pathlib.Path(kiel.__file__).parent / "clients"
+    paths = sorted([*folder.glob("*.pyi"), *folder.glob("*/__init__.py")])
+    classes = [each for path in paths for each in ast.parse(path.read_bytes()).body if isinstance(each, ast.ClassDef)]
     generic = [each.name for each in classes if any(isinstance(base, ast.Subscript) for base in each.bases)]
-    return [getattr(kiel, name) for name in generic if not name.startswith("_")]
+    return [getattr(kiel, name) for name in generic if name in kiel.__all__] + [BaseConsumer]
 
 
 def test_stub_parser_finds_generic_classes():

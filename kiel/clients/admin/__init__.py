@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any, Dict, List, Optional, Union
+from typing import TYPE_CHECKING, Any, Mapping, Optional, Sequence, Union
 
 from kiel import settings
 from kiel.clients.admin.acls_and_users import Acl, AclAndUserAdmin
@@ -17,6 +17,11 @@ from kiel.clients.admin.share_groups import ShareGroupAdmin
 from kiel.clients.admin.topics import Topic, TopicPartition
 from kiel.clients.admin.transactions import TransactionDescription, TransactionListing
 from kiel.zookeeper.group_inspector import GroupInspector
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+    from kiel.clients.argument_types import ClientSettings
 
 __all__ = ["Acl", "Admin", "Broker", "ClusterDescription", "Config", "Feature", "Group", "GroupLag", "GroupListing"]
 __all__ += ["GroupMember", "Reassignment", "Topic", "TopicPartition", "DEFAULT_ENTITY", "QuotaEntity"]
@@ -42,10 +47,10 @@ class Admin(ShareGroupAdmin, BrokerAdmin, ConfigAdmin, AclAndUserAdmin, QuotaAdm
     @settings.hints_required
     def __init__(
         self,
-        brokers: Union[str, List[str]],
-        zk_hosts: Union[str, List[str], None] = None,
-        zk_options: Optional[Dict[str, Any]] = None,
-        **client_settings: Any,
+        brokers: Union[str, Sequence[str]],
+        zk_hosts: Union[str, Sequence[str], None] = None,
+        zk_options: Optional[Mapping[str, Any]] = None,
+        **client_settings: Unpack[ClientSettings],
     ) -> None:
         super().__init__(brokers, **client_settings)
         self._observer = None if zk_hosts is None else GroupInspector(zk_hosts, zk_options, self.connect_timeout_ms)

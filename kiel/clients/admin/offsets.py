@@ -129,7 +129,7 @@ class OffsetAdmin(GroupAdmin):
         return by_topic(checked(results))
 
     def offsets_for_times(
-        self, times: Mapping[str, Mapping[int, Start]]
+        self, times: Mapping[str, Mapping[int, Union[Start, float]]]
     ) -> asyncio.Future[Dict[str, Dict[int, Optional[OffsetAndTimestamp]]]]:
         """Like ``offsets_at()``, with a separate time for each partition: {topic: {partition: time}}."""
 

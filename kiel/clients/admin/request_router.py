@@ -200,7 +200,7 @@ class RequestRouter(OffsetLookup):
         """Return the error to report when close() or the deadline prevents a retry."""
         return ClosedError("this %s is closed" % type(self).__name__) if self.closing else self._timeout_error(cause)
 
-    def _timeout_error(self, cause: Optional[KielError]) -> KielError:
+    def _timeout_error(self, cause: Optional[BaseException]) -> KielError:
         """Return the error to report at the deadline."""
         if isinstance(cause, UnknownTopicError):
             return cause

@@ -5,7 +5,20 @@ from __future__ import annotations
 import asyncio
 import collections
 import functools
-from typing import TYPE_CHECKING, Any, Callable, Counter, Dict, List, Optional, Sequence, Set, Tuple, Union
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Callable,
+    Counter,
+    Dict,
+    List,
+    Literal,
+    Optional,
+    Sequence,
+    Set,
+    Tuple,
+    Union,
+)
 
 from tornado import gen
 
@@ -39,7 +52,11 @@ from kiel.share.member import ShareContext, check_broker
 from kiel.share.record_decoder import ShareRecord
 
 if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+    from kiel.clients.argument_types import ByTopic, ClientSettings
     from kiel.clients.share.processing import ShareProcessing
+    from kiel.exc import DeserializationError
 
 __all__ = ["ShareConsumer", "ShareRecord"]
 
@@ -85,17 +102,17 @@ class ShareConsumer(Subscriber, Client):
         brokers: Union[str, Sequence[str]],
         group: str,
         topics: Optional[Sequence[str]] = None,
-        deserializer: Optional[Callable[[bytes], Any]] = None,
+        deserializer: Union[Callable[[bytes], Any], ByTopic, None] = None,
         max_records: int = 500,
-        on_error: Union[str, Callable[..., Any]] = "skip",
+        on_error: Union[Literal["skip", "raise"], Callable[[ShareRecord, DeserializationError], object]] = "skip",
         max_wait_time: float = 1000,
         max_bytes: int = 1024 * 1024,
         max_poll_interval_ms: int = 300000,
         rack: Optional[str] = None,
         max_decompressed_bytes: int = MAX_DECOMPRESSED_BYTES,
-        key_deserializer: Optional[Callable[[bytes], Any]] = None,
+        key_deserializer: Union[Callable[[bytes], Any], ByTopic, None] = None,
         max_poll_records: Optional[int] = None,
-        **client_settings: Any,
+        **client_settings: Unpack[ClientSettings],
     ) -> None:
         unsupported_settings.refuse_consumer_group_settings(client_settings)
         super().__init__(brokers, **client_settings)
@@ -126,6 +143,11 @@ class ShareConsumer(Subscriber, Client):
         self._events: Counter[str] = collections.Counter()  # of earlier process() calls
         self._has_started = False
         self._close_seconds = 0.0
+
+    if TYPE_CHECKING:
+
+        def subscribe(self, topics: Sequence[str]) -> asyncio.Future[None]: ...
+        def unsubscribe(self) -> asyncio.Future[None]: ...
 
     @property
     def subscribed(self) -> List[str]:

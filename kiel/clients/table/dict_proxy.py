@@ -8,7 +8,21 @@ are therefore properties that return the dict's own methods, by way of ``attrget
 from __future__ import annotations
 
 import operator
-from typing import Any, Callable, Dict, ItemsView, KeysView, Mapping, NoReturn, Optional, TypeVar, Union, ValuesView
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Callable,
+    Dict,
+    ItemsView,
+    Iterator,
+    KeysView,
+    Mapping,
+    NoReturn,
+    Optional,
+    TypeVar,
+    Union,
+    ValuesView,
+)
 
 from kiel.exc import UsageError
 
@@ -45,16 +59,24 @@ class DictProxy(Mapping[K, V]):
     def _serve(self, new: Dict[K, V]) -> None:
         self._dict, self._keys, self._values, self._items = new, new.keys(), new.values(), new.items()
 
-    __getitem__ = _forward("_dict.__getitem__")
-    __iter__ = _forward("_dict.__iter__")
-    __len__ = _forward("_dict.__len__")
+    if TYPE_CHECKING:
+
+        def __getitem__(self, key: K) -> V: ...
+        def __iter__(self) -> Iterator[K]: ...
+        def __len__(self) -> int: ...
+
+    else:
+        __getitem__ = _forward("_dict.__getitem__")
+        __iter__ = _forward("_dict.__iter__")
+        __len__ = _forward("_dict.__len__")
+
+        # Type checkers use the overloads of Mapping.get.
+        def get(self, key: K, default: Optional[T] = None) -> Union[V, T, None]:
+            """Return the key's value, or `default`."""
+            return self._dict.get(key, default)
 
     def __contains__(self, key: object) -> bool:
         return key in self._dict
-
-    def get(self, key: K, default: Optional[T] = None) -> Union[V, T, None]:  # type: ignore[override]
-        """Return the key's value, or `default`."""
-        return self._dict.get(key, default)
 
     def copy(self) -> Dict[K, V]:
         """Return the current contents as a new dict. The values are shared."""

@@ -138,6 +138,7 @@ class TransactionLock(object):
         self.producer = producer
         self.manager = manager
         self.tasks = tasks
+        assert producer.transactional_id is not None
         self.scope = TransactionScope(producer.transactional_id)
         self.release()
 

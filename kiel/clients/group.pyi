@@ -1,0 +1,120 @@
+from asyncio import Future
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from concurrent.futures import Executor
+from typing import Any, Literal, overload
+
+from typing_extensions import TypeVar
+
+from kiel.clients.argument_types import Serializer, Topics
+from kiel.clients.consumer import BaseConsumer
+from kiel.clients.processing import Processing
+from kiel.clients.record import Record
+from kiel.coordination.group_context import GroupContext
+from kiel.coordination.subscription import Subscription
+from kiel.coordination.transaction_input import TransactionInput
+from kiel.processing.events import ProcessingEvent
+from kiel.settings import Setting
+
+_V = TypeVar("_V", default=Any)
+_K = TypeVar("_K", default=bytes)
+
+PARTING_SECONDS: float
+SETTINGS: tuple[Setting, ...]
+
+class GroupConsumer(BaseConsumer[_V, _K]):
+    group_name: str
+    autocommit: bool
+    auto_commit_interval_ms: float
+    rebalance_drain_ms: float
+    offset_refresh_ms: float
+    pre_rebalance_callback: Callable[..., Any] | None
+    post_rebalance_callback: Callable[..., Any] | None
+    @property
+    def subscribed(self) -> list[str]: ...
+    def subscribe(self, topics: Topics) -> Future[None]: ...
+    def unsubscribe(self) -> Future[None]: ...
+    coordinator_id: int | None
+    @property
+    def committable_offsets(self) -> dict[str, dict[int, int]]: ...
+    @property
+    def topics_to_commit(self) -> set[str]: ...
+    def determine_coordinator(self) -> Future[int]: ...
+    def records(self, topic: str | None = None, start: None = None) -> AsyncIterator[Record[_V, _K]]: ...  # type: ignore[override]
+    def consume_records(  # type: ignore[override]
+        self,
+        topic: str | None = None,
+        start: None = None,
+        max_records: int | None = None,
+        timeout_ms: float | None = None,
+    ) -> Future[list[Record[_V, _K]]]: ...
+    def commit_offsets(
+        self, offsets: Mapping[str, Mapping[int, int]] | str | None = None, metadata: str | None = None
+    ) -> Future[None]: ...
+    def committed(self, topic: str, partitions: Iterable[int] | None = None) -> Future[dict[int, int | None]]: ...
+    @overload
+    def process(
+        self,
+        handler: Callable[[Record[_V, _K]], Any],
+        concurrency: int = 100,
+        ordering: Literal["key", "partition", "unordered"] = "key",
+        timeout_ms: float = 300000,
+        max_attempts: int = 5,
+        backoff_ms: float = 1000,
+        backoff_max_ms: float = 30000,
+        dont_retry: type[Exception] | Sequence[type[Exception]] = (),
+        on_failure: Literal["dead-letter", "skip", "raise"]
+        | Callable[[Record[Any], BaseException], Any] = "dead-letter",
+        retry_later_ms: int | Sequence[int] = (),
+        batch_size: None = None,
+        batch_wait_ms: float = 100,
+        on_event: Callable[[ProcessingEvent], Any] | None = None,
+        transactional_id: str | None = None,
+        serializer: Serializer | None = None,
+        executor: Executor | None = None,
+        max_records_per_second: float | None = None,
+        retry_topic: str | None = None,
+        dead_letter_topic: str | None = None,
+        circuit_breaker_threshold: int | None = 20,
+        circuit_breaker_max_open_ms: float | None = None,
+        key_serializer: Serializer | None = None,
+        outage_errors: type[Exception] | Sequence[type[Exception]] = (),
+    ) -> Future[None]: ...
+    @overload
+    def process(
+        self,
+        handler: Callable[[list[Record[_V, _K]]], Any],
+        concurrency: int = 100,
+        ordering: Literal["key", "partition", "unordered"] = "key",
+        timeout_ms: float = 300000,
+        max_attempts: int = 5,
+        backoff_ms: float = 1000,
+        backoff_max_ms: float = 30000,
+        dont_retry: type[Exception] | Sequence[type[Exception]] = (),
+        on_failure: Literal["dead-letter", "skip", "raise"]
+        | Callable[[Record[Any], BaseException], Any] = "dead-letter",
+        retry_later_ms: int | Sequence[int] = (),
+        *,
+        batch_size: int,
+        batch_wait_ms: float = 100,
+        on_event: Callable[[ProcessingEvent], Any] | None = None,
+        transactional_id: str | None = None,
+        serializer: Serializer | None = None,
+        executor: Executor | None = None,
+        max_records_per_second: float | None = None,
+        retry_topic: str | None = None,
+        dead_letter_topic: str | None = None,
+        circuit_breaker_threshold: int | None = 20,
+        circuit_breaker_max_open_ms: float | None = None,
+        key_serializer: Serializer | None = None,
+        outage_errors: type[Exception] | Sequence[type[Exception]] = (),
+    ) -> Future[None]: ...
+    def handle_group_coordinator_response(self, response: Any) -> Any: ...
+    def handle_offset_fetch_response(self, response: Any) -> Any: ...
+    def handle_offset_commit_response(self, response: Any) -> Any: ...
+
+    # Internal: what kiel's subclasses and internal_api.py use
+    _group: GroupContext
+    _processing: Processing | None
+    _processing_failed: tuple[BaseException | None, float] | None
+    _subscription: Subscription
+    def _transaction_input(self) -> TransactionInput: ...

@@ -1,0 +1,40 @@
+from asyncio import Future
+from collections.abc import AsyncIterator, Callable, Collection, Mapping
+from typing import Any, ClassVar, Literal
+
+from typing_extensions import TypeVar, Unpack
+
+from kiel.clients.argument_types import Brokers, ByTopic, ConsumerSettings, Start, Topics
+from kiel.clients.consumer import BaseConsumer
+from kiel.clients.record import Record
+from kiel.settings import Setting
+
+_V = TypeVar("_V", default=Any)
+_K = TypeVar("_K", default=bytes)
+
+SETTINGS: tuple[Setting, ...]
+
+class SingleConsumer(BaseConsumer[_V, _K]):
+    BEGINNING: ClassVar[int]
+    END: ClassVar[int]
+    partitions: dict[str, list[int]] | None
+    def __init__(
+        self,
+        brokers: Brokers,
+        auto_offset_reset: Literal["earliest", "latest", "none"] | Callable[[bytes], _V] | ByTopic | None = "earliest",
+        partitions: Mapping[str, Collection[int]] | None = None,
+        **options: Unpack[ConsumerSettings[_V, _K]],
+    ) -> None: ...
+    subscribed: list[str]
+    def subscribe(self, topics: Topics, start: Start | None = None) -> Future[None]: ...
+    def unsubscribe(self) -> Future[None]: ...
+    def consume_records(
+        self,
+        topic: str | None = None,
+        start: Start | None = None,
+        max_records: int | None = None,
+        timeout_ms: float | None = None,
+    ) -> Future[list[Record[_V, _K]]]: ...
+    def records(
+        self, topic: str | None = None, start: Start | None = None, until: int | dict[int, int] | None = None
+    ) -> AsyncIterator[Record[_V, _K]]: ...
