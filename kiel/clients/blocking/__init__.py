@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import os
 from concurrent.futures import Future
-from typing import Any, Callable, Dict, Optional, Sequence, Union
+from typing import TYPE_CHECKING, Any, Callable, Dict, Optional, Sequence, Union
 
 from kiel import settings
 from kiel.clients import internal_api
@@ -15,6 +15,11 @@ from kiel.clients.producer import Producer
 from kiel.clients.record import RecordMetadata
 from kiel.exc import ConfigurationError
 from kiel.producing import spans
+
+if TYPE_CHECKING:
+    from typing_extensions import Self, Unpack
+
+    from kiel.clients.argument_types import BlockingSettings, Headers, Time
 
 
 class BlockingProducer:
@@ -27,7 +32,7 @@ class BlockingProducer:
     """
 
     @settings.hints_required
-    def __init__(self, brokers: Union[str, Sequence[str]], **options: Any) -> None:
+    def __init__(self, brokers: Union[str, Sequence[str]], **options: Unpack[BlockingSettings]) -> None:
         for name in {"transactional_id", "transaction_timeout_ms"}.intersection(options):
             raise ConfigurationError("BlockingProducer has no transactions; remove %s, or use kiel.Producer" % name)
         unknown = set(options).difference(settings.names(Producer))
@@ -48,8 +53,8 @@ class BlockingProducer:
         message: Any,
         key: Any = None,
         partition: Optional[int] = None,
-        timestamp: Any = None,
-        headers: Any = None,
+        timestamp: Optional[Time] = None,
+        headers: Optional[Headers] = None,
     ) -> Future[RecordMetadata]:
         """Serialize and queue a record, and return a ``concurrent.futures.Future`` of its RecordMetadata.
 
@@ -69,8 +74,8 @@ class BlockingProducer:
         message: Any,
         key: Any = None,
         partition: Optional[int] = None,
-        timestamp: Any = None,
-        headers: Any = None,
+        timestamp: Optional[Time] = None,
+        headers: Optional[Headers] = None,
     ) -> Future[RecordMetadata]:
         """Like ``produce``, but raise BufferFullError instead of waiting for buffer space."""
         thread = self._thread()
@@ -131,7 +136,7 @@ class BlockingProducer:
         """
         return self._thread().metrics()
 
-    def __enter__(self) -> BlockingProducer:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *exc_info: object) -> None:
