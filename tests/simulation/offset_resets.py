@@ -15,10 +15,18 @@ from tests.simulation.history import DISCOVERED
 _TIMESTAMPS = {"earliest": EARLIEST, "latest": LATEST, "none": None}
 # A kind of Condition, whose subject is (process, tp): a fetch was out of range.
 INVALID_POSITION = "invalid position"
+# Its subject is (process, tp, offset): retention had deleted the offset of a fetch.
+EXPIRED_POSITION = "expired position"
 
 AT_THE_END = situations.declare("a consumer started at the end of a partition with records")
 NEW_PARTITION = situations.declare('a consumer with "latest" found a new partition with records')
 OUT_OF_RANGE = situations.declare("retention deleted the records at a consumer's position")
+
+
+def _fetch_offsets(request, topic, partition):
+    """Return the offset that was requested for a response's partition, in a list. An incremental fetch may omit it."""
+    asked = (each for each in request.topics if (each.topic, each.topic_id) == (topic.topic, topic.topic_id))
+    return [each.fetch_offset for entry in asked for each in entry.partitions if each.partition == partition]
 
 
 class OffsetResets:
@@ -63,7 +71,7 @@ class OffsetResets:
         if call.api == "offset_fetch":
             self._read_committed_offsets(process, response.groups[0] if response.groups else response)
         elif call.api == "fetch":
-            self._read_fetch(process, response)
+            self._read_fetch(process, call.body, response)
         elif call.api == "offset":
             for topic, results in zip(call.body.topics, response.topics):
                 for asked, found in zip(topic.partitions, results.partitions):
@@ -78,18 +86,28 @@ class OffsetResets:
                 tp = topic.name, each.partition_index
                 if each.committed_offset >= 0 or (process, tp) in self._loading:
                     self._starts.pop((process, tp), None)
+                    self._keep_reset(process, tp, each.committed_offset)
                 elif not (each.error_code or group.error_code):
                     self.expect_start(process, tp, self._policy)
                     # A member that gets its own partition back keeps its start.
                     for offset in sorted(self._found[process, tp]):
                         events.note(process, events.RESET, tp, offset)
 
-    def _read_fetch(self, process, response):
+    def _keep_reset(self, process, tp, committed):
+        """A member whose committed offset has expired resumes at its earlier reset."""
+        for offset in sorted(self._found[process, tp]) if self._policy == LATEST else ():
+            if 0 <= committed < min(offset, self._world.cluster.state.log(*tp).start):
+                events.note(process, events.RESET, tp, offset)
+
+    def _read_fetch(self, process, request, response):
         state = self._world.cluster.state
         for topic in response.responses:
             for each in (each for each in topic.partitions if each.error_code == codes.OFFSET_OUT_OF_RANGE):
                 tp = topic.topic or state.names_by_id()[topic.topic_id], each.partition_index
                 self._world.history.mark(INVALID_POSITION, (process.name, tp))
+                for offset in _fetch_offsets(request, topic, each.partition_index):
+                    if offset < state.log(*tp).start:
+                        self._world.history.mark(EXPIRED_POSITION, (process.name, tp, offset))
                 if state.log(*tp).start:
                     self._out_of_range[process].add(tp)
                     self._world.history.reach(OUT_OF_RANGE)

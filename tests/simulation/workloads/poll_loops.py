@@ -13,6 +13,7 @@ from tests.simulation.checks.commits import FINISHING
 from tests.simulation.checks.sessions import ABSENT
 from tests.simulation.faults import moments
 from tests.simulation.history import DISTURBED, FROZEN, Condition, record_id
+from tests.simulation.offset_resets import EXPIRED_POSITION
 from tests.simulation.process import CallCancelled, InjectedFailure
 from tests.simulation.workloads.groups import RETRY_SECONDS
 from tests.simulation.workloads.slow_schemas import SlowSchemas
@@ -442,8 +443,23 @@ class PollLoops:
                 self.note_record(events.ACKNOWLEDGED, record, since=self.busy_since)
             for record in {record.partition: record for record in reversed(batch[len(handled) :])}.values():
                 self.note_record(events.GIVEN_BACK, record)
+            resets = self._resets_after(batch)
             self.consumer.give_back(batch[0].topic, len(handled))
+            for tp, expired in resets.items():
+                if self.consumer.position(*tp) <= expired:
+                    self.world.history.violate("rewind repeats a reset", f"{self.process.name}: {tp} offset {expired}")
             self._inspect()
+
+    def _resets_after(self, batch):
+        """Return {tp: an expired offset after the batch, which the consumer has since moved past}."""
+        last = {(record.topic, record.partition): record.offset for record in batch}
+        resets = {}
+        for name, tp, expired in sorted(self.world.history.subjects(EXPIRED_POSITION, 0, self.world.now())):
+            if name == self.process.name and tp in last:
+                position = self.consumer.offsets.get(tp[0], {}).get(tp[1])
+                if position is not None and last[tp] < expired < position:
+                    resets[tp] = expired
+        return resets
 
     # Calls from outside the loops, as from an operator's HTTP request
 
