@@ -6,6 +6,8 @@ read the topic, so the first of these applies:
 1. The offset at which this member has started the partition before.
 2. The first record since the GroupStart, which the commits of the topic's other partitions carry.
 3. The end of the log. The group begins to read the topic now.
+
+A member also keeps an out-of-range reset that the application has not committed yet.
 """
 
 import collections
@@ -16,7 +18,7 @@ from tornado import gen
 
 from kiel import escaping, futures
 from kiel.consuming import new_partition_offsets, retriable_errors
-from kiel.consuming.offsets import RESETS
+from kiel.consuming.offsets import RESETS, OffsetAndTimestamp
 from kiel.coordination import group_start
 from kiel.coordination.commits import Committed, is_passing
 from kiel.coordination.group_start import GroupStart
@@ -48,10 +50,15 @@ _Lookup = collections.namedtuple("_Lookup", ("since", "fallback", "doubt"))
 _AT_THE_END = _Lookup(LATEST, LATEST, None)
 
 _OLD_TIMESTAMPS = "the partitions are new to the group, but the records' timestamps precede its start"
+_FUTURE_TIMESTAMPS = "a timestamp in the future hides which records were produced after the group's start"
+_NO_COMMIT = "with autocommit=False, the group's start is not stored until its first commit"
 _UNTAGGED_COMMITS = "the topic's other commits do not show whether the partitions were added after the group started"
 
 # `offset` is None until its lookup has finished. `topic_id` is None before Kafka 2.8.
 _Choice = collections.namedtuple("_Choice", ("offset", "topic_id"))
+
+# Retention deleted the position `expired`, and "latest" replaced it with `offset`, which kiel does not commit.
+_Reset = collections.namedtuple("_Reset", ("expired", "offset", "topic_id"))
 
 
 class StartPositions(object):
@@ -71,6 +78,12 @@ class StartPositions(object):
         self._group_starts = {}  # type: Dict[str, GroupStart]
         self._choices = {}  # type: Dict[TP, _Choice]  # for partitions that had no committed offset when last assigned
         self._looking_up = set()  # type: Set[PartitionReader]
+        self._resets = {}  # type: Dict[TP, _Reset]
+
+    @property
+    def _commits_starts(self):
+        # type: () -> bool
+        return bool(self._consumer.autocommit or self._group.is_processing)
 
     def forget_unused_topics(self):
         # type: () -> None
@@ -78,6 +91,7 @@ class StartPositions(object):
         used = self._assignment.topics.union(self._group.subscription.topics)
         self._group_starts = {topic: start for topic, start in self._group_starts.items() if topic in used}
         self._choices = {tp: choice for tp, choice in self._choices.items() if tp[0] in used}
+        self._resets = {tp: reset for tp, reset in self._resets.items() if tp[0] in used}
 
     # -- choosing
 
@@ -133,6 +147,8 @@ class StartPositions(object):
             fetched.update((yield self._fetch_other_partitions(uncommitted, fetched)))
             errors = yield futures.in_slices(self._note_group_starts(fetched, begun))
             lookups = yield futures.in_slices(self._plan(uncommitted, errors, tenures, begun, failed))
+            if self._commits_starts:
+                lookups = yield self._avoid_future_timestamps(lookups)
             yield [self._look_up(lookup, some, tenures, failed) for lookup, some in lookups.items()]
 
     def _resume(self, tps, fetched, tenures, failed):
@@ -147,10 +163,21 @@ class StartPositions(object):
                 self._offsets.refresh.found(tp, result.offset)
                 self._group.stranded_retries.note_commit(result.metadata)
                 self._assignment.start_at(tp, result.offset, result.leader_epoch)
+                self._restore_reset(tp, result.offset)
             elif not is_passing(result):
                 self._assignment.fail(tp, result)
                 failed.add(tp)
             yield None
+
+    def _restore_reset(self, tp, committed):
+        # type: (TP, int) -> None
+        """If the committed offset has expired, resume at this member's last reset. Another would skip more records."""
+        reset = self._resets.pop(tp, None)
+        if reset is None or committed > reset.expired or reset.topic_id != self._consumer.cluster.topic_ids.get(tp[0]):
+            return
+        self._assignment.assigned_reader(tp).note_reset(reset.expired, reset.offset)
+        self._assignment.start_at(tp, reset.offset)
+        self._assignment.started(tp, reset.offset, None)
 
     def _in_turn(self, tps, tenures):
         # type: (List[TP], Tenures) -> Iterator[TP]
@@ -246,7 +273,33 @@ class StartPositions(object):
             return _added_since(start.time)
         # This partition may have older records, so an allowance for clock skew would replay them.
         since = start.time if has_begun else LATEST
-        return _Lookup(since, LATEST, _UNTAGGED_COMMITS if start.is_takeover else None)
+        if start.is_takeover:
+            return _Lookup(since, LATEST, _UNTAGGED_COMMITS)
+        return _Lookup(since, LATEST, None if has_begun or self._commits_starts else _NO_COMMIT)
+
+    @gen.coroutine
+    def _avoid_future_timestamps(self, lookups):
+        # type: (Dict[_Lookup, List[TP]]) -> Any
+        """Return `lookups`, but start an original partition at its end if its lookup finds a future timestamp.
+
+        That record may be arbitrarily old, and everything after it would be replayed. This is safe only where members
+        commit their starts: a missing commit then shows that no owner has been ready.
+        """
+        wanted = {}  # type: Dict[TP, int]
+        for lookup, tps in lookups.items():
+            if lookup.fallback == LATEST and lookup.since != LATEST:
+                wanted.update(dict.fromkeys(tps, lookup.since))
+        found = (yield new_partition_offsets.ask_leaders(self._consumer, wanted)) if wanted else {}
+        limit = _now() + new_partition_offsets.CLOCK_SKEW_MS
+        revised = collections.defaultdict(list)
+        for lookup, tps in lookups.items():
+            for tp in tps:
+                result = found.get(tp)
+                if isinstance(result, KielError) and retriable_errors.passes(result):
+                    continue  # The next attempt retries it.
+                is_future = isinstance(result, OffsetAndTimestamp) and result.timestamp > limit
+                revised[_Lookup(LATEST, LATEST, _FUTURE_TIMESTAMPS) if is_future else lookup].append(tp)
+        raise gen.Return(revised)
 
     @gen.coroutine
     def _look_up(self, lookup, tps, tenures, failed):
@@ -297,8 +350,14 @@ class StartPositions(object):
     def started(self, tp, offset, timestamp):
         # type: (TP, int, Optional[int]) -> None
         """A lookup of `timestamp` has moved a partition to `offset`. `timestamp` is None for an out-of-range reset."""
+        topic_id = self._consumer.cluster.topic_ids.get(tp[0])
         if tp in self._choices:
-            self._choices[tp] = _Choice(offset, self._consumer.cluster.topic_ids.get(tp[0]))
+            self._choices[tp] = _Choice(offset, topic_id)
+        if timestamp is None and self._consumer.auto_offset_reset == "latest" and not self._commits_starts:
+            expired = self._assignment.assigned_reader(tp).expired_position
+            # Without a topic id, the reset could be applied to a recreated topic.
+            if expired is not None and topic_id is not None:
+                self._resets[tp] = _Reset(expired, offset, topic_id)
         if timestamp == EARLIEST == RESETS.get(self._consumer.auto_offset_reset):
             # The next owner's lookup skips nothing.
             return

@@ -88,4 +88,5 @@ def test_command_reads_a_partition_whose_committed_offset_is_beyond_the_end(kiel
 
     asyncio.run(commit())
     assert kiel_cli(kiel_cluster, *"consume orders --group billing -e".split())[:2] == (0, "1\n")
+    logbook.expect("not stored until its first commit")
     logbook.expect("offset 100 is out of range")

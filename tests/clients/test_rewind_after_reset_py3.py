@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 import kiel
+from kiel.clients import internal_api
 from kiel.consuming.partition import PartitionReader
 from kiel.protocol.list_offsets import EARLIEST
 from tests.support.clients import addresses_of, member_of
@@ -78,6 +79,41 @@ def test_rewind_stops_at_the_reset_offset(rewind, logbook):
 
     asyncio.run(scenario())
     assert len(logbook.expect("out of range")) == 1
+    logbook.expect("not stored until its first commit")
+
+
+@pytest.mark.parametrize("source", ["consume", "first record", "read-ahead"])
+def test_cancelled_gather_rewinds_to_the_reset_offset(source, logbook, monkeypatch):
+    # An iterator reads ahead only within its time slice.
+    monkeypatch.setattr("kiel.constants.SLICE_SECONDS", 3600)
+
+    async def scenario():
+        with scripted_group(brokers=1) as cluster:
+            async with await member_of(cluster, auto_offset_reset="latest", autocommit=False) as consumer:
+                await consumer.wait_until_ready()
+                earlier = [5, 6] if source == "read-ahead" else []
+                append(cluster, 0, *earlier, 7)
+                records = consumer.records("t")
+                for _ in earlier:
+                    await records.__anext__()
+                call = consumer.consume("t", timeout_ms=20000) if source == "consume" else records.__anext__()
+                gathering = asyncio.gather(call, asyncio.Future())
+                await until(call.done)
+                # A reset waits for the fetched data to be consumed, unless the consumer has had to discard it.
+                cluster.log("t", 0).truncate(RESET_TO)
+                internal_api.assignment(consumer).reader(("t", 0)).drop_buffer()
+                await until(lambda: consumer.position("t", 0) == RESET_TO)
+                gathering.cancel()
+                with pytest.raises(asyncio.CancelledError):
+                    await gathering
+                assert call.is_returned
+                assert consumer.position("t", 0) == RESET_TO
+                append(cluster, 0, 8)
+                assert await asyncio.wait_for(next_batch(consumer), 20) == [8]
+
+    asyncio.run(scenario())
+    assert len(logbook.expect("out of range")) == 1
+    logbook.expect("not stored until its first commit")
 
 
 def test_only_offsets_that_a_reset_invalidated_are_replaced():

@@ -1,6 +1,7 @@
 """Once a consumer group is ready for a topic, "latest" skips none of its new records and replays no old ones."""
 
 import asyncio
+import time
 
 import pytest
 
@@ -11,6 +12,7 @@ from tests.support.processing_helpers import CONSUMER_DEFAULTS, until
 from tests.support.zookeeper import LONG_SESSION_MS
 
 TOPIC = "orders"
+NO_COMMIT = "not stored until its first commit"
 WAYS = ["consume", "process", "transactional process"]
 
 
@@ -76,7 +78,7 @@ def test_start_is_committed_before_a_paused_member_is_ready(group, way, in_backg
     assert run(group.run_until_ready(way, connect_in_background=in_background)) == {0: 1, 1: 1}
 
 
-def test_process_commits_a_start_that_was_chosen_before_it_began(group):
+def test_process_commits_a_start_that_was_chosen_before_it_began(group, logbook):
     async def scenario():
         async with group.member(autocommit=False) as consumer:
             consumer.pause(TOPIC)
@@ -88,11 +90,11 @@ def test_process_commits_a_start_that_was_chosen_before_it_began(group):
         await running
 
     run(scenario())
+    logbook.expect(NO_COMMIT)
 
 
 def test_autocommit_stores_the_start_that_a_cancelled_process_has_left(group, logbook):
     group.cluster.push_errors("create_topics", ["NOT_CONTROLLER"] * 10000)
-    logbook.allow("process() cannot start yet")
 
     async def scenario():
         consumer = group.member(connect_in_background=True)
@@ -105,6 +107,7 @@ def test_autocommit_stores_the_start_that_a_cancelled_process_has_left(group, lo
         await consumer.close()
 
     run(scenario())
+    logbook.allow("process() cannot start yet")
 
 
 def test_denied_start_commit_is_raised_and_retried(group, logbook):
@@ -121,7 +124,7 @@ def test_denied_start_commit_is_raised_and_retried(group, logbook):
     logbook.expect("was not committed")
 
 
-def test_member_without_autocommit_keeps_its_start_until_it_unsubscribes(group):
+def test_member_without_autocommit_keeps_its_start_until_it_unsubscribes(group, logbook):
     group.cluster.create_topic("refunds")
 
     async def scenario():
@@ -139,6 +142,45 @@ def test_member_without_autocommit_keeps_its_start_until_it_unsubscribes(group):
             assert await consumer.committed(TOPIC) == {0: None, 1: None}
 
     run(scenario())
+    logbook.expect(NO_COMMIT)
+
+
+def test_member_without_autocommit_warns_until_the_group_has_committed(group, logbook):
+    async def scenario():
+        await group.run_until_ready("consume", autocommit=False)
+        group.produce("new", 0)
+        async with group.member(autocommit=False) as consumer:
+            await consumer.wait_until_ready()
+            await consumer.commit_offsets({TOPIC: {0: 2}})
+        await group.run_until_ready("consume", autocommit=False)
+
+    run(scenario())
+    first, second = logbook.expect(NO_COMMIT)
+    assert "skips 2 records" in first
+    assert "skips 3 records" in second
+
+
+def test_eager_rebalance_does_not_repeat_an_uncommitted_reset(group, logbook):
+    group.cluster.create_topic("refunds")
+
+    async def scenario():
+        await group.run_until_ready("consume")
+        group.produce("expired", 0)
+        group.cluster.delete_records(TOPIC, 0, 2)
+        async with group.member(autocommit=False) as consumer:
+            await consumer.wait_until_ready()
+            while consumer.position(TOPIC, 0) != 2:
+                await consumer.consume(TOPIC)
+            group.produce("new", 0)
+            for topics in [TOPIC, "refunds"], [TOPIC]:
+                await consumer.subscribe(topics)
+                await consumer.wait_until_ready()
+                assert consumer.position(TOPIC, 0) == 2
+            assert await consumer.consume(TOPIC, timeout_ms=20000) == ["new"]
+            assert await consumer.committed(TOPIC) == {0: 1, 1: 1}
+
+    run(scenario())
+    assert len(logbook.expect("out of range")) == 1
 
 
 async def check_added_partition(group, way):
@@ -162,7 +204,7 @@ def test_added_partition_is_new_to_a_later_zookeeper_member(group, zookeeper, wa
 
 
 @pytest.mark.parametrize("is_transactional", [False, True])
-def test_first_manual_commit_covers_the_other_partitions(group, is_transactional):
+def test_first_manual_commit_covers_the_other_partitions(group, is_transactional, logbook):
     async def scenario():
         async with group.member(autocommit=False) as consumer:
             await consumer.wait_until_ready()
@@ -177,6 +219,7 @@ def test_first_manual_commit_covers_the_other_partitions(group, is_transactional
         assert await group.positions_of_next_member() == {0: 1, 1: 1, 2: 0}
 
     run(scenario())
+    logbook.expect(NO_COMMIT)
 
 
 @pytest.mark.parametrize("metadata", ["", "committed by an earlier version", "the application's own"])
@@ -196,10 +239,42 @@ def test_takeover_skips_old_records_with_a_warning(group, logbook, metadata):
         assert await group.positions_of_next_member() == {0: 1, 1: 3}
 
     run(scenario())
+    logbook.expect(NO_COMMIT)
     assert len(logbook.expect("skips 2 records in 1 partitions: orders[1]")) == 2
 
 
-def test_response_handler_override_sees_only_the_starting_partitions(group):
+@pytest.mark.parametrize("way", WAYS)
+def test_future_timestamp_does_not_replay_old_records_in_a_new_group(group, logbook, way):
+    async def scenario():
+        await start_beside_a_future_timestamp(group)
+        assert await group.run_until_ready(way) == {0: 1, 1: 3}
+
+    run(scenario())
+    logbook.expect(NO_COMMIT)
+    assert len(logbook.expect("skips 3 records in 1 partitions: orders[1]")) == 1
+
+
+def test_manual_commits_replay_from_a_future_timestamp_rather_than_skip(group, logbook):
+    async def scenario():
+        await start_beside_a_future_timestamp(group)
+        async with group.member(autocommit=False) as consumer:
+            await consumer.wait_until_ready()
+            assert consumer.offsets[TOPIC] == {0: 1, 1: 1}
+
+    run(scenario())
+    logbook.expect(NO_COMMIT)
+
+
+async def start_beside_a_future_timestamp(group):
+    """Commit the start of partition 0 only, as the faster of a new group's two members does."""
+    group.cluster.produce(TOPIC, "wrong clock", partition=1, timestamp=int(time.time() + 1800) * 1000)
+    group.produce("old", 1)
+    async with group.member(autocommit=False) as consumer:
+        await consumer.wait_until_ready()
+        await consumer.commit_offsets({TOPIC: {0: 1}})
+
+
+def test_response_handler_override_sees_only_the_starting_partitions(group, logbook):
     seen = set()
 
     class Subclass(kiel.ManagedConsumer):
@@ -214,6 +289,7 @@ def test_response_handler_override_sees_only_the_starting_partitions(group):
             await consumer.wait_until_ready()
 
     run(scenario())
+    logbook.expect(NO_COMMIT)
     assert seen == {(TOPIC, 1)}
 
 

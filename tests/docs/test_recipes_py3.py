@@ -242,6 +242,7 @@ def test_job_rereads_partitions_whose_committed_offset_is_beyond_the_end(kiel_cl
     job["export"] = export
     asyncio.run(scenario())
     assert sorted(handled) == [0, 1, 2]
+    logbook.expect("not stored until its first commit")
     logbook.expect("offset 100 is out of range")
 
 
