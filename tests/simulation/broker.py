@@ -87,6 +87,8 @@ class Channel:
             cluster.history.mark(LATE_END_TXN, call.body.transactional_id)
         if call.api == "join_group" and not (self.connection.is_open or call.body.member_id):
             cluster.history.mark(LATE_JOIN, call.body.group_instance_id)
+        for callback in cluster.on_request:
+            callback(self, call)
         error = next(filter(None, (inject(call) for inject in cluster.error_sources)), NO_ERROR)
         if call.api == "produce" and call.body.acks == 0:
             self._handle_without_response(call, error)

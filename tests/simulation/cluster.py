@@ -65,6 +65,7 @@ class Cluster:
         self.history = history
         self.max_request_bytes = settings.socket_request_max_bytes or MAX_REQUEST_BYTES
         self.error_sources = []
+        self.on_request = []  # callbacks that receive the Channel and the Call
         self.on_response = []
         self._settings = settings
         self._incarnations = []

@@ -25,14 +25,19 @@ def observed(world):
             yield
 
 
-def note_member_ids(history, channel, call, response):
+def note_used_member_ids(history, channel, call):
+    """The request counts, because a JoinGroup gets no response if its member crashes while it waits."""
     name = channel.connection.socket.process.name
     if call.api == "leave_group":
         for member in call.body.members or [call.body]:
             history.mark(ID_USED, (name, member.member_id))
     elif call.api == "join_group" and call.body.member_id:
         history.mark(ID_USED, (name, call.body.member_id))
-    elif call.api == "join_group" and response.member_id:
+
+
+def note_issued_member_id(history, channel, call, response):
+    name = channel.connection.socket.process.name
+    if call.api == "join_group" and response.member_id and not call.body.member_id:
         history.mark(ID_ISSUED, (name, response.member_id))
         if response.error_code == codes.MEMBER_ID_REQUIRED:
             history.mark(ID_PENDING, (name, response.member_id))

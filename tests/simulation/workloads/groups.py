@@ -33,7 +33,8 @@ async def run_members(world, writing, main, has_caught_up, counts=(1, 2, 2, 3, 3
     """
     random = world.random("members")
     finished = asyncio.Event()
-    world.cluster.on_response.append(functools.partial(group_sessions.note_member_ids, world.history))
+    world.cluster.on_request.append(functools.partial(group_sessions.note_used_member_ids, world.history))
+    world.cluster.on_response.append(functools.partial(group_sessions.note_issued_member_id, world.history))
 
     async def run_member(name, delay):
         await world.sleep(delay)
