@@ -1,4 +1,4 @@
-"""Share session requests follow the rules under "Share groups" in docs/design.rst."""
+"""Share session requests follow the rules under "Share groups" in docs/invariants.rst."""
 
 import collections
 
