@@ -88,7 +88,7 @@ class Cluster(ConnectionPool):
         self.metadata_source = None  # that broker's Connection, possibly closed, for its versions and features
         self._refreshing = None
         self._refreshes = collections.deque(maxlen=REFRESHES_PER_SECOND)
-        self._aging = None
+        self._aging = clock.Alarm(self._loop, self._refresh_aged)
         self._failure = None  # the error of the latest Metadata request, if no broker responded
         self._first_lookups = LookupQueue(self._look_up, 0, self._sleep)
         self._repeated_lookups = LookupQueue(self._look_up, 1.0 / REFRESHES_PER_SECOND, self._sleep)
@@ -101,8 +101,7 @@ class Cluster(ConnectionPool):
         """Close every connection; whatever waits on one fails. A Future of the end of all that was under way here."""
         self.stopped = True
         self._stopping.ring()
-        if self._aging is not None:
-            self._loop.remove_timeout(self._aging)
+        self._aging.stop()
         under_way = list(self._opening.values()) + [self._first_lookups.running, self._repeated_lookups.running]
         under_way += self._close_connections()
         if self._refreshing is not None:
@@ -258,10 +257,12 @@ class Cluster(ConnectionPool):
 
     def _refreshed(self, _):
         self._refreshing = None
-        if self._aging is not None:
-            self._loop.remove_timeout(self._aging)
         if not self.stopped:
-            self._aging = self._loop.call_later(self._max_age, self.heal)
+            self._aging.set_in(self._max_age)
+
+    def _refresh_aged(self):
+        # Nobody awaits this refresh, so the event loop logs an unexpected error.
+        self._loop.add_future(self.heal(), lambda ended: ended.result())
 
     @gen.coroutine
     def heal(self):

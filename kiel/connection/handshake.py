@@ -192,9 +192,8 @@ class Reauthentication(object):
     """Calls `renew` before the SASL session expires."""
 
     def __init__(self, loop, renew):
-        self._loop, self._renew = loop, renew
+        self._alarm = clock.Alarm(loop, renew)
         self._due, self._began = NEVER, 0
-        self._timer = None
 
     def begin(self, seconds):
         """The client has authenticated, and that holds for so many seconds (0: for good)."""
@@ -203,14 +202,12 @@ class Reauthentication(object):
             self._began = clock.now()
             latest = max(seconds / 2.0, seconds - SPARE_SECONDS)
             self._due = self._began + min(seconds * random.uniform(*PART), latest)
-            self._timer = clock.call_at(self._loop, self._due, self._renew)
+            self._alarm.set(self._due)
 
     def end(self):
         """Renew nothing any more."""
         self._due = NEVER
-        if self._timer is not None:
-            self._loop.remove_timeout(self._timer)
-            self._timer = None
+        self._alarm.stop()
 
     def is_over_at(self, when):
         """Whether a request that the broker reads at `when` has to come after the next authentication."""

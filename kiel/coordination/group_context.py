@@ -95,7 +95,6 @@ class GroupContext(PartitionSource):
         self.ownership = Ownership(self, callback_seconds, commit_seconds)
         self.polling = Polling(
             client.loop,
-            clock.now,
             self.assignment.has_calls,
             self.assignment.has_unacked,
             client.rebalance_drain_ms / 1000.0,
@@ -412,22 +411,20 @@ class Polling(object):
     While one coroutine waits for a batch another one may have a batch in its hands. So a rebalance waits until
     none is, but no longer than `drain_seconds`.
 
-    :param now: a function that tells the time, in seconds
     :param is_waiting: whether any call is under way
     :param is_holding: whether any batch is in the application's hands
     :param came: called when the application waits and has none in its hands
     :param went: called when it doesn't any more, and now and then when calls end one after another
     """
 
-    def __init__(self, loop, now, is_waiting, is_holding, drain_seconds, came, went):
-        # type: (IOLoop, Callable[[], float], Callable[[], bool], Callable[[], bool], float, Callback, Callback) -> None
-        self._loop, self._now = loop, now
+    def __init__(self, loop, is_waiting, is_holding, drain_seconds, came, went):
+        # type: (IOLoop, Callable[[], bool], Callable[[], bool], float, Callback, Callback) -> None
         self._is_waiting, self._is_holding, self._drain_seconds = is_waiting, is_holding, drain_seconds
         self._came, self._went = came, went
         self.is_here = self.is_awaited = False
         self._taking = set()  # type: Set[Optional[str]]
-        self._went_at, self._created_at = float("-inf"), now()
-        self._drain_timer = None  # type: object
+        self._went_at, self._created_at = float("-inf"), clock.now()
+        self._drain_alarm = clock.Alarm(loop, self._overdue)
         self._is_overdue = False
 
     def looks(self, key, takes):
@@ -453,7 +450,7 @@ class Polling(object):
     def absent_seconds(self):
         # type: () -> float
         """How long the application has been busy with a batch, or has not asked for one."""
-        return 0.0 if self.is_here else self._now() - max(self._went_at, self._created_at)
+        return 0.0 if self.is_here else clock.now() - max(self._went_at, self._created_at)
 
     def ended(self, key):
         # type: (Optional[str]) -> None
@@ -471,7 +468,7 @@ class Polling(object):
 
     def _go(self, again=False):
         # type: (bool) -> None
-        now = self._now()
+        now = clock.now()
         if self.is_here or (again and now - self._went_at >= SAY_AGAIN_SECONDS):
             self.is_here, self._went_at = False, now
             self._went()
@@ -480,22 +477,20 @@ class Polling(object):
         # type: (bool) -> None
         """Say whether a rebalance waits for the application; this is said again and again."""
         self.is_awaited = waits
-        if waits and self._drain_timer is None and not self._is_overdue:
-            self._drain_timer = self._loop.call_later(self._drain_seconds, self._overdue)
+        if waits and not self._drain_alarm.is_set and not self._is_overdue:
+            self._drain_alarm.set_in(self._drain_seconds)
         elif not waits:
             self.stop()
 
     def _overdue(self):
         # type: () -> None
-        self._drain_timer, self._is_overdue = None, True
+        self._is_overdue = True
         self.consider()
 
     def stop(self):
         # type: () -> None
         self._is_overdue = False
-        if self._drain_timer is not None:
-            self._loop.remove_timeout(self._drain_timer)
-            self._drain_timer = None
+        self._drain_alarm.stop()
 
 
 class RebalanceWaitMonitor(object):

@@ -46,7 +46,8 @@ class Watchdog(object):
         self._late = "heartbeats of group %s are late; after %.1f s without one the coordinator removes this member" % (
             group, session_seconds,
         )
-        self._turn = self._timer = self._thread_id = self._process = None
+        self._alarm = clock.Alarm(loop, self._end_turn)
+        self._turn = self._thread_id = self._process = None
         self._over = threading.Event()
 
     def start(self):
@@ -58,9 +59,7 @@ class Watchdog(object):
             thread.start()
 
     def stop(self):
-        if self._timer is not None:
-            self._loop.remove_timeout(self._timer)
-            self._timer = None
+        self._alarm.stop()
         # In a forked child there is no thread, and it may have had the Event's lock.
         if self._process == os.getpid():
             self._over.set()
@@ -77,7 +76,7 @@ class Watchdog(object):
     def _begin_turn(self):
         self._turn = _Turn()
         self._thread_id = threading.current_thread().ident
-        self._timer = self._loop.call_later(self._beat, self._end_turn)
+        self._alarm.set_in(self._beat)
 
     def _end_turn(self):
         if self._process != os.getpid():

@@ -73,7 +73,7 @@ class Sender(object):
         # Whether this pump has built a batch. The first one needs no check of the slice.
         self._has_loaded = False
         self._is_scheduled = self._is_refreshing = self._is_asking = False
-        self._timer, self._timer_at = None, None
+        self._alarm = clock.Alarm(lambda: client.loop, self._pump)
         self._refresh_attempt = self._identity_attempt = self._ask_identity_at = 0
 
     def schedule(self):
@@ -101,9 +101,7 @@ class Sender(object):
     def stop(self):
         """Send nothing any more."""
         self.is_over = True
-        if self._timer is not None:
-            self._client.loop.remove_timeout(self._timer)
-            self._timer = None
+        self._alarm.stop()
 
     def _pump(self):
         self._is_scheduled = False
@@ -141,7 +139,7 @@ class Sender(object):
         for due in self._turns.end_expired_turns(now), self._accumulator.wake_at(), self._stalled.check_at:
             if due < wake_at:
                 wake_at = due
-        self._wake(wake_at)
+        self._alarm.set_by(wake_at)
 
     def _close_stalled_connections(self, now):
         in_flight = [batch for _, batches, _, _ in self._requests.values() for batch in batches]
@@ -150,20 +148,6 @@ class Sender(object):
             # send() reports this only after a metadata refresh, which may wait for other dead connections.
             for key in [key for key, each in self._requests.items() if each[3] is connection]:
                 self._end_without_response(key, connection.cause)
-
-    def _wake(self, when):
-        """See to it that the pump runs at `when`, if it isn't to run earlier."""
-        if self._timer is not None:
-            if self._timer_at <= when:
-                return
-            self._client.loop.remove_timeout(self._timer)
-            self._timer = None
-        if when != batching.NEVER:
-            self._timer, self._timer_at = clock.call_at(self._client.loop, when, self._woken), when
-
-    def _woken(self):
-        self._timer = None
-        self._pump()
 
     # -- produce requests
 

@@ -26,7 +26,8 @@ class Link(object):
         self.session, self.is_connected = Session(session_seconds), False
         self._loop, self._hosts, self._on_change = None, hosts, on_change
         self._bridge = Bridge(hosts, session_seconds, options, self._state_changed)
-        self._news, self._timer, self._has_ended = futures.Bell(), None, False
+        self._news, self._has_ended = futures.Bell(), False
+        self._alarm = clock.Alarm(lambda: self._loop, self._look_at_clock)
         self._log_once = LogOnce(log)
         self.stop_deadline = float("inf")  # ``stop`` does not wait beyond this time
         self.call, self.transact = self._bridge.call, self._bridge.transact
@@ -98,7 +99,7 @@ class Link(object):
     def stop(self):
         """End the session: whether that is done, or is still tried when STOP_SECONDS have passed."""
         self._has_ended = True
-        self._stop_timer()
+        self._alarm.stop()
         self._news.ring()
         is_heard = self.is_connected and self.session.state != "silent"
         ended = self._bridge.stop()
@@ -138,14 +139,10 @@ class Link(object):
         self._on_change()
 
     def _set_timer(self):
-        self._stop_timer()
-        if self.session.deadline is not None and not self._has_ended:
-            self._timer = clock.call_at(self._loop, self.session.deadline, self._look_at_clock)
-
-    def _stop_timer(self):
-        if self._timer is not None:
-            self._loop.remove_timeout(self._timer)
-            self._timer = None
+        # The event loop's clock stops while the machine is suspended, so a timer from before that would fire late.
+        self._alarm.stop()
+        if not self._has_ended:
+            self._alarm.set(self.session.deadline)
 
     def _look_at_clock(self):
         before = self.session.state

@@ -30,13 +30,13 @@ class Clock(object):
 class Application(object):
     """It waits and holds as a test says; ``said`` is what the group heard of it."""
 
-    def __init__(self):
+    def __init__(self, monkeypatch):
         self.waits = self.holds = False
         self.said = []
         self.clock = Clock()
+        monkeypatch.setattr("kiel.clock.now", self.clock.now)
         self.polling = Polling(
             self.clock,
-            self.clock.now,
             lambda: self.waits,
             lambda: self.holds,
             DRAIN_SECONDS,
@@ -53,8 +53,8 @@ class Application(object):
         return self
 
 
-def test_it_is_here_when_it_waits_and_holds_nothing():
-    app = Application()
+def test_it_is_here_when_it_waits_and_holds_nothing(monkeypatch):
+    app = Application(monkeypatch)
     app.polling.consider()
     assert app.said == []
     app.waits, app.holds = True, True
@@ -68,15 +68,15 @@ def test_it_is_here_when_it_waits_and_holds_nothing():
     assert app.said == ["came"]
 
 
-def test_it_goes_when_a_call_is_about_to_take_something():
-    app = Application().here()
+def test_it_goes_when_a_call_is_about_to_take_something(monkeypatch):
+    app = Application(monkeypatch).here()
     app.polling.looks("t", True)
     app.polling.looks("t", True)
     assert app.said == ["went"]
 
 
-def test_while_one_call_takes_another_one_that_waits_says_nothing():
-    app = Application().here()
+def test_while_one_call_takes_another_one_that_waits_says_nothing(monkeypatch):
+    app = Application(monkeypatch).here()
     app.polling.looks("t", True)
     app.polling.looks("u", False)
     assert app.said == ["went"]
@@ -85,23 +85,23 @@ def test_while_one_call_takes_another_one_that_waits_says_nothing():
     assert app.said == ["went", "came"]
 
 
-def test_the_end_of_a_call_lets_another_one_that_waits_come_back():
-    app = Application().here()
+def test_the_end_of_a_call_lets_another_one_that_waits_come_back(monkeypatch):
+    app = Application(monkeypatch).here()
     app.polling.looks("t", True)
     app.clock.pass_by(SAY_AGAIN_SECONDS / 2)
     app.polling.ended("t")
     assert app.said == ["went", "came"]
 
 
-def test_the_end_of_the_only_call_is_a_going():
-    app = Application().here()
+def test_the_end_of_the_only_call_is_a_going(monkeypatch):
+    app = Application(monkeypatch).here()
     app.waits = False
     app.polling.ended("t")
     assert app.said == ["went"]
 
 
-def test_calls_that_end_one_after_another_say_so_now_and_then():
-    app = Application()
+def test_calls_that_end_one_after_another_say_so_now_and_then(monkeypatch):
+    app = Application(monkeypatch)
     for _ in range(3):
         app.polling.ended("t")
     assert app.said == ["went"]
@@ -113,14 +113,14 @@ def test_calls_that_end_one_after_another_say_so_now_and_then():
     assert app.said == ["went", "went"]
 
 
-def test_who_is_away_goes_silently():
-    app = Application()
+def test_who_is_away_goes_silently(monkeypatch):
+    app = Application(monkeypatch)
     app.polling.looks("t", True)
     assert app.said == []
 
 
-def test_a_rebalance_waits_no_longer_than_it_is_told_to():
-    app = Application()
+def test_a_rebalance_waits_no_longer_than_it_is_told_to(monkeypatch):
+    app = Application(monkeypatch)
     app.waits = app.holds = True
     app.polling.await_application(True)
     app.clock.pass_by(DRAIN_SECONDS - 1)
@@ -131,8 +131,8 @@ def test_a_rebalance_waits_no_longer_than_it_is_told_to():
     assert app.said == ["came"] and app.clock.timers == {}
 
 
-def test_a_rebalance_that_has_waited_long_enough_takes_the_first_call():
-    app = Application()
+def test_a_rebalance_that_has_waited_long_enough_takes_the_first_call(monkeypatch):
+    app = Application(monkeypatch)
     app.holds = True
     app.polling.await_application(True)
     app.clock.pass_by(DRAIN_SECONDS)
@@ -143,8 +143,8 @@ def test_a_rebalance_that_has_waited_long_enough_takes_the_first_call():
     assert app.said == ["came", "went"]
 
 
-def test_when_nothing_waits_for_it_any_more_what_is_held_counts_again():
-    app = Application()
+def test_when_nothing_waits_for_it_any_more_what_is_held_counts_again(monkeypatch):
+    app = Application(monkeypatch)
     app.holds = True
     app.polling.await_application(True)
     app.clock.pass_by(DRAIN_SECONDS)
@@ -157,8 +157,8 @@ def test_when_nothing_waits_for_it_any_more_what_is_held_counts_again():
     assert app.said == ["came"]
 
 
-def test_a_rebalance_that_is_over_in_time_leaves_no_timer():
-    app = Application()
+def test_a_rebalance_that_is_over_in_time_leaves_no_timer(monkeypatch):
+    app = Application(monkeypatch)
     app.waits = app.holds = True
     app.polling.await_application(True)
     app.polling.await_application(False)
