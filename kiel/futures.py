@@ -234,7 +234,12 @@ def until_set(event, seconds):
 
 
 class Bell(object):
-    """Something to wait for that happens again and again; each ring wakes whoever waits at that time."""
+    """Something to wait for that happens again and again; each ring wakes whoever waits at that time.
+
+    Tornado's Condition cannot replace it. On Tornado 5.1 its constructor creates an IOLoop, but clients are also
+    constructed before a fork and on threads without a loop. It also waits forever if the timeout is zero, and keeps
+    cancelled waiters.
+    """
 
     def __init__(self):
         self._waiting = []
