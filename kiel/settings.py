@@ -1,4 +1,5 @@
 """Declares and validates settings. A check raises ConfigurationError with the setting's name and its valid values."""
+import copy
 import numbers
 import os
 import re
@@ -366,6 +367,18 @@ class Setting(object):
         self.also = tuple(also)
         self.attribute = attribute or name
         DECLARED[name] = self
+
+
+def reuse(name, kind=None, attribute=None):
+    # type: (str, Optional[Kind], Optional[str]) -> Setting
+    """Return a setting that another client has declared, optionally with other limits or another attribute.
+
+    A second Setting of that name would replace the properties and hints of the first.
+    """
+    setting = copy.copy(DECLARED[name])
+    setting.kind = kind or setting.kind
+    setting.attribute = attribute or setting.attribute
+    return setting
 
 
 def apply(client, declared, arguments):

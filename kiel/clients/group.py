@@ -1,13 +1,13 @@
 """What consumers that share partitions with others have in common, however the sharing is done."""
-import collections
 import functools
 
 import six
 from tornado import gen
 
-from kiel import clock, escaping, futures, settings
+from kiel import clock, futures, settings
 from kiel.clients.attribute_snapshots import ReportingSet
 from kiel.clients.consumer import BaseConsumer
+from kiel.clients.process_owner import ProcessOwner
 from kiel.clients.readiness import GroupReadiness
 from kiel.clients.serde_arguments import check_serializer
 from kiel.clients.subscriber import Subscriber, until_departed
@@ -22,10 +22,8 @@ from kiel.coordination.group_overrides import call_response_handler
 from kiel.coordination.subscription import Subscription
 from kiel.coordination.transaction_input import TransactionInput
 from kiel.exc import ConfigurationError, NoOffsetsError, UsageError
-from kiel.metrics.latency_histograms import COMMIT, HANDLER
+from kiel.metrics.latency_histograms import COMMIT
 from kiel.settings import FLAG, FUNCTION, Kind, Number, Setting
-
-log = escaping.logger(__name__)
 
 # So much of the time that close() has is left, where that is possible, for what comes after the last commit.
 PARTING_SECONDS = 3.0
@@ -46,7 +44,7 @@ SETTINGS = (
 )
 
 
-class GroupConsumer(Subscriber, BaseConsumer):
+class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
     """Consumes the partitions that are its share, and commits offsets for its group.
 
     :param group: the group's name
@@ -87,9 +85,6 @@ class GroupConsumer(Subscriber, BaseConsumer):
         super(GroupConsumer, self).__init__(brokers, **options)
         settings.apply(self, SETTINGS, locals())
         self._subscription = Subscription(topics)
-        self._events = collections.Counter()  # what has become of records in earlier calls of process()
-        self._processing = None  # the running process() call
-        self._processing_failed = None  # the error that the last call ended with, and when
         self._source = self._group = GroupContext(
             self, self._tasks, self._assignment, self._subscription, self._find_offsets
         )
@@ -434,11 +429,7 @@ class GroupConsumer(Subscriber, BaseConsumer):
             raise UsageError("process() is already running on this consumer")
         if self._assignment.has_calls():
             raise UsageError("cannot start process() while a consume() is in progress; await or cancel it first")
-        chosen = options.Options(
-            self, concurrency, ordering, timeout_ms, max_attempts, backoff_ms, backoff_max_ms, dont_retry, on_failure,
-            retry_later_ms, batch_size, batch_wait_ms, on_event, executor, max_records_per_second, retry_topic,
-            dead_letter_topic, circuit_breaker_threshold, circuit_breaker_max_open_ms, outage_errors,
-        )  # fmt: skip
+        chosen = options.Options(self.group_name, locals())
         if transactional_id is not None and not self._has_generations:
             raise UsageError(
                 "process() with a transactional_id requires a ManagedConsumer; Kafka cannot "
@@ -450,30 +441,14 @@ class GroupConsumer(Subscriber, BaseConsumer):
                 "broker aborts longer transactions"
             )
             raise ConfigurationError(text % MOST_COMMIT_INTERVAL_MS)
-        self._processing = processing.Processing(
-            self, self._group, self._take_raw, options.check_handler(handler, executor), chosen, transactional_id,
+        call = processing.Processing(
+            self, self._client_settings(), handler, chosen, self._group, self._take_raw, transactional_id,
             check_serializer("serializer", serializer), check_serializer("key_serializer", key_serializer),
         )  # fmt: skip
-        self._processing_failed = None
-        self._group.begin_processing()
-        running = gen.convert_yielded(self._processing.run(self._client_settings()))
-        running.add_done_callback(self._processed)
-        return running
+        return self._start_processing(call)
 
     def _take_raw(self, max_records):
         return self._take(None, None, max_records, as_records, None, Handover())
-
-    def _processed(self, ended):
-        self._events.update(self._processing.health()["events"])
-        self._processing, self._group.is_processing = None, False
-        # (What it hadn't done comes again.)
-        self._assignment.uncommitted.forget()
-        if self._group.starts is not None:
-            self._group.starts.commit_remaining()
-        if not ended.cancelled() and ended.exception() is not None:
-            self._processing_failed = ended.exception(), clock.now()
-            # (Who has started it beside something else may look at it late.)
-            log.error("group %s: process() stopped with an error: %r", self.group_name, ended.exception())
 
     def metrics(self):
         """Return the consumer's metrics, including those of its group and of ``process()``."""
@@ -484,11 +459,7 @@ class GroupConsumer(Subscriber, BaseConsumer):
             "rebalances": group.ownership.rebalances if group.ownership is not None else 0,
             "commits": self._durations.snapshot(COMMIT).get(self.group_name, {}),
         }
-        status = {"running": 0, "events": {}} if self._processing is None else self._processing.metrics(found)
-        events = collections.Counter(self._events)
-        events.update(status["events"])
-        if events:
-            found["processing"] = dict(status, events=dict(events), handlers=self._durations.snapshot(HANDLER))
+        self._add_processing_metrics(found)
         return found
 
     def health(self):

@@ -7,78 +7,59 @@ import inspect
 import random
 import sys
 import time
-from typing import TYPE_CHECKING, Any, Callable, List, Optional, Sequence, TypeVar, Union
+from typing import Any, Callable, List, Mapping, Optional, TypeVar
 
 from tornado import gen
 
 from kiel import backoff, clock, settings
 from kiel.exc import ConfigurationError
-from kiel.processing import events
 from kiel.processing.backoff_scheduler import BackoffScheduler
 from kiel.processing.circuit_breaker import CircuitBreaker
 from kiel.processing.error_classifier import ErrorClassifier
 from kiel.processing.failure_topic_names import FailureTopicNames, check_template
 
-if TYPE_CHECKING:
-    from kiel.processing.client_interfaces import GroupClient
-
 ORDERINGS = ("key", "partition", "unordered")
 DEAD_LETTER = "dead-letter"
 ON_FAILURE = (DEAD_LETTER, "skip", "raise")
 
-N = TypeVar("N", int, float)
+T = TypeVar("T")
 
 
 class Options:
     """The validated arguments of process(). Raises ConfigurationError if one is invalid.
 
+    `arguments` has every parameter of ``GroupConsumer.process``, whose signature holds the defaults.
     Times are in seconds, except ``retry_later``, which is in ms.
     """
 
-    def __init__(
-        self,
-        consumer: GroupClient,
-        concurrency: int,
-        ordering: str,
-        timeout_ms: float,
-        max_attempts: int,
-        backoff_ms: float,
-        backoff_max_ms: float,
-        dont_retry: object,
-        on_failure: Union[str, Callable[..., Any]],
-        retry_later_ms: Union[int, Sequence[int]],
-        batch_size: Optional[int],
-        batch_wait_ms: float,
-        on_event: Optional[Callable[[events.ProcessingEvent], Any]],
-        executor: object,
-        max_records_per_second: Optional[float],
-        retry_topic: Optional[str],
-        dead_letter_topic: Optional[str],
-        circuit_breaker_threshold: Optional[int],
-        circuit_breaker_max_open_ms: Optional[float],
-        outage_errors: object,
-    ) -> None:
-        self._backoff_ms = settings.number("backoff_ms", backoff_ms, 1)
-        self._backoff_max_ms = settings.number("backoff_max_ms", backoff_max_ms, 1)
-        self.classify = ErrorClassifier(dont_retry, outage_errors).classify
-        self.concurrency = settings.whole("concurrency", concurrency, 1)
-        self.ordering = settings.one_of("ordering", ordering, ORDERINGS)
-        self.timeout = settings.number("timeout_ms", timeout_ms, 1) / 1000.0
-        self.max_attempts = settings.whole("max_attempts", max_attempts, 1)
-        self.on_failure = on_failure if callable(on_failure) else settings.one_of("on_failure", on_failure, ON_FAILURE)
-        self.retry_later = _delays(retry_later_ms, ordering)
-        self.batch_size = _optional(settings.whole, "batch_size", batch_size, 1)
-        self.batch_wait = settings.number("batch_wait_ms", batch_wait_ms, 0) / 1000.0
-        self.on_event = settings.function("on_event", on_event)
-        self.executor = _executor(executor)
-        self.rate = _optional(settings.number, "max_records_per_second", max_records_per_second, 0.0001)
+    def __init__(self, group_name: str, arguments: Mapping[str, Any]) -> None:
+        def required(name: str, check: Callable[..., T], *limits: Any) -> T:
+            return check(name, arguments[name], *limits)
+
+        def optional(name: str, check: Callable[..., T], *limits: Any) -> Optional[T]:
+            return None if arguments[name] is None else required(name, check, *limits)
+
+        self._backoff_ms = required("backoff_ms", settings.number, 1)
+        self._backoff_max_ms = required("backoff_max_ms", settings.number, 1)
+        self.classify = ErrorClassifier(arguments["dont_retry"], arguments["outage_errors"]).classify
+        self.concurrency = required("concurrency", settings.whole, 1)
+        self.ordering = required("ordering", settings.one_of, ORDERINGS)
+        self.timeout = required("timeout_ms", settings.number, 1) / 1000.0
+        self.max_attempts = required("max_attempts", settings.whole, 1)
+        self.on_failure = required("on_failure", _failure_action)
+        self.retry_later = _delays(arguments["retry_later_ms"], self.ordering)
+        self.batch_size: Optional[int] = optional("batch_size", settings.whole, 1)
+        self.batch_wait = required("batch_wait_ms", settings.number, 0) / 1000.0
+        self.on_event = optional("on_event", settings.function)
+        self.executor = _executor(arguments["executor"])
+        self.rate: Optional[float] = optional("max_records_per_second", settings.number, 0.0001)
         self.names = FailureTopicNames(
-            consumer.group_name,
-            check_template("retry_topic", retry_topic, has_delay=True),
-            check_template("dead_letter_topic", dead_letter_topic, has_delay=False),
+            group_name,
+            check_template("retry_topic", arguments["retry_topic"], has_delay=True),
+            check_template("dead_letter_topic", arguments["dead_letter_topic"], has_delay=False),
         )
-        self._threshold = _optional(settings.whole, "circuit_breaker_threshold", circuit_breaker_threshold, 1)
-        self._max_open_ms = _optional(settings.number, "circuit_breaker_max_open_ms", circuit_breaker_max_open_ms, 1)
+        self._threshold = optional("circuit_breaker_threshold", settings.whole, 1)
+        self._max_open_ms = optional("circuit_breaker_max_open_ms", settings.number, 1)
 
     def backoff(self, failures: int) -> float:
         """Return the delay after this many failures, from 1."""
@@ -99,8 +80,8 @@ class Options:
         return BackoffScheduler(self.backoff, breaker, self.rate, lambda when: time.time() + when - clock.now())
 
 
-def _optional(check: Callable[[str, Any, Any], N], name: str, value: Optional[N], minimum: N) -> Optional[N]:
-    return None if value is None else check(name, value, minimum)
+def _failure_action(name: str, value: Any) -> Any:
+    return value if callable(value) else settings.one_of(name, value, ON_FAILURE)
 
 
 def check_handler(handler: object, executor: Optional[concurrent.futures.Executor]) -> Callable[..., Any]:

@@ -27,6 +27,14 @@ def test_every_setting_is_declared_once_and_shown():
     assert sorted(shown) == sorted(set().union(*map(settings.names, CLIENTS)))
 
 
+def test_share_consumer_declares_every_setting_without_replacing_those_of_other_clients():
+    names = {setting.name for setting in declared("kiel.clients.share") + declared("kiel.clients.client")}
+    assert names == settings.names(kiel.ShareConsumer)
+    for module_name, _ in TABLES:
+        for setting in declared(module_name):
+            assert settings.DECLARED[setting.name] is setting
+
+
 @pytest.mark.parametrize("module_name, class_name", TABLES)
 def test_java_or_librdkafka_name_suggests_the_kiel_name(module_name, class_name):
     client_class = getattr(kiel, class_name)

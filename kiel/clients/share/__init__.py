@@ -16,17 +16,16 @@ from typing import (
     Optional,
     Sequence,
     Set,
-    Tuple,
     Union,
 )
 
 from tornado import gen
 
-from kiel import clock, constants, escaping, settings
+from kiel import clock, constants, settings
 from kiel.clients.client import Client
 from kiel.clients.group import PARTING_SECONDS
+from kiel.clients.process_owner import ProcessOwner
 from kiel.clients.record_serialization import from_json
-from kiel.clients.serde_arguments import check_deserializer
 from kiel.clients.share import unsupported_settings
 from kiel.clients.share.readiness import ShareReadiness
 from kiel.clients.subscriber import Subscriber, until_departed
@@ -44,6 +43,7 @@ from kiel.protocol.share_acknowledge import ShareAcknowledgeResponse
 from kiel.protocol.share_fetch import ShareFetchResponse
 from kiel.protocol.share_group_describe import ShareGroupDescribeResponse
 from kiel.protocol.share_group_heartbeat import ShareGroupHeartbeatResponse
+from kiel.settings import Integer, Number, Setting
 from kiel.share.batch_delivery import ShareBatchDelivery
 from kiel.share.delivery_limit import read_limit
 from kiel.share.fetcher import ShareFetcher
@@ -60,7 +60,23 @@ if TYPE_CHECKING:
 
 __all__ = ["ShareConsumer", "ShareRecord"]
 
-log = escaping.logger(__name__)
+_RECORD_COUNT = Integer(1, unsupported_settings.MAX_RECORDS)
+
+# ManagedConsumer and its base classes declare the reused settings.
+SETTINGS = (
+    settings.reuse("group", attribute="group_name"),
+    settings.reuse("topics"),
+    settings.reuse("deserializer"),
+    settings.reuse("key_deserializer"),
+    Setting("max_records", _RECORD_COUNT, "Records to acquire at a time"),
+    settings.reuse("max_poll_records", settings.optional(_RECORD_COUNT.check)),
+    settings.reuse("on_error"),
+    settings.reuse("max_wait_time", Number(1)),
+    settings.reuse("max_bytes", Integer(1, constants.MAX_FRAME_BYTES // 2)),
+    settings.reuse("max_poll_interval_ms", Integer(1)),
+    settings.reuse("rack"),
+    settings.reuse("max_decompressed_bytes"),
+)
 
 
 def _check_list(topics: Any) -> Any:
@@ -69,7 +85,7 @@ def _check_list(topics: Any) -> Any:
     return topics
 
 
-class ShareConsumer(Subscriber, Client):
+class ShareConsumer(ProcessOwner, Subscriber, Client):
     """A worker in a share group. Members read the same partitions, and acknowledge each record individually.
 
     Requires Python 3.8 or later, and Kafka 4.2; ``connect()`` raises UnsupportedVersionError on older brokers.
@@ -95,6 +111,19 @@ class ShareConsumer(Subscriber, Client):
     The other arguments are those of :class:`~kiel.clients.client.Client`.
     """
 
+    group_name: str
+    deserializer: Any
+    key_deserializer: Any
+    max_records: int
+    max_poll_records: Optional[int]
+    on_error: Any
+    max_wait_time: float
+    max_bytes: int
+    max_poll_interval_ms: int
+    rack: Optional[str]
+    max_decompressed_bytes: int
+    _processing: Optional[ShareProcessing]
+
     @marks_default_on_error
     @settings.hints_required
     def __init__(
@@ -116,20 +145,9 @@ class ShareConsumer(Subscriber, Client):
     ) -> None:
         unsupported_settings.refuse_consumer_group_settings(client_settings)
         super().__init__(brokers, **client_settings)
-        self.group_name: str = settings.identifier("group", group)
+        settings.apply(self, SETTINGS, locals())
         self._subscription = Subscription(topics if topics is None else _check_list(topics))
-        self.deserializer = check_deserializer("deserializer", deserializer) or from_json
-        self.key_deserializer = check_deserializer("key_deserializer", key_deserializer)
-        self.max_records: int = settings.whole("max_records", max_records, 1, unsupported_settings.MAX_RECORDS)
-        if max_poll_records is not None:
-            settings.whole("max_poll_records", max_poll_records, 1, unsupported_settings.MAX_RECORDS)
-        self.max_poll_records = max_poll_records
-        self.on_error = on_error if callable(on_error) else settings.one_of("on_error", on_error, ("skip", "raise"))
-        self.max_wait_time = settings.number("max_wait_time", max_wait_time, 1)
-        self.max_bytes = settings.whole("max_bytes", max_bytes, 1, constants.MAX_FRAME_BYTES // 2)
-        self.max_poll_interval_ms = settings.whole("max_poll_interval_ms", max_poll_interval_ms, 1)
-        self.rack = None if rack is None else settings.text("rack", rack)
-        self.max_decompressed_bytes = settings.whole("max_decompressed_bytes", max_decompressed_bytes, 1)
+        self.deserializer = self.deserializer or from_json
         self.skipped: Counter[str] = collections.Counter()
         self._fetcher = ShareFetcher(self, self._tasks, self._subscription.covers)
         self._holds = DeserializerHolds(self, self._tasks, None)
@@ -138,9 +156,6 @@ class ShareConsumer(Subscriber, Client):
         self._group = ShareContext(self._fetcher, self._subscription, self._delivery.abandon)
         self._delivery.member = self._group.member
         self._readiness = ShareReadiness(self, self._group, self._fetcher)
-        self._processing: Optional[ShareProcessing] = None
-        self._processing_failed: Optional[Tuple[Optional[BaseException], float]] = None
-        self._events: Counter[str] = collections.Counter()  # of earlier process() calls
         self._has_started = False
         self._close_seconds = 0.0
 
@@ -171,7 +186,8 @@ class ShareConsumer(Subscriber, Client):
         self._group.metadata_changed()
         self._delivery.release_topics(removed)
         if self._processing is not None:
-            self._processing.subscription_changed(removed)
+            self._processing.subscription_changed()
+            self._processing.release_topics(removed)
         # Acknowledgements name their topic by its id, so they need no metadata.
         for topic in self._subscription.release(lambda _: False):
             self._fetcher.forget(topic)
@@ -300,7 +316,7 @@ class ShareConsumer(Subscriber, Client):
             if len(self._subscription.topics) > 1:
                 raise UsageError("a ShareConsumer returns the records of all its topics together; omit the topic")
         if max_records is not None:
-            settings.whole("max_records", max_records, 1, unsupported_settings.MAX_RECORDS)
+            _RECORD_COUNT.check("max_records", max_records)
         if timeout_ms is not None:
             settings.number("timeout_ms", timeout_ms)
         limit = max_records or self.max_poll_records or self.max_records
@@ -366,20 +382,9 @@ class ShareConsumer(Subscriber, Client):
         from kiel.clients.share.processing import ShareProcessing
 
         self._check_idle()
-        self._processing = ShareProcessing(
-            self, self._fetcher, self._holds, handler, dict(options, concurrency=concurrency)
-        )
-        self._processing_failed = None
-        running = asyncio.ensure_future(self._processing.run(self._client_settings()))
-        running.add_done_callback(functools.partial(self._processed, self._processing))
-        return running
-
-    def _processed(self, processing: ShareProcessing, running: asyncio.Future[None]) -> None:
-        self._processing = None
-        self._events.update(processing.health()["events"])
-        if not running.cancelled() and running.exception() is not None:
-            self._processing_failed = running.exception(), clock.now()
-            log.error("share group %s: process() stopped with an error: %r", self.group_name, running.exception())
+        arguments = dict(options, concurrency=concurrency)
+        call = ShareProcessing(self, self._client_settings(), handler, arguments, self._fetcher, self._holds)
+        return self._start_processing(call)
 
     # -- monitoring
 
@@ -406,13 +411,7 @@ class ShareConsumer(Subscriber, Client):
         group = self._group
         is_member = self._group.member.is_assigned
         found["group"] = dict(name=group.name, is_member=is_member, rebalances=group.rebalances, commits={})
-        status: Dict[str, Any] = (
-            {"running": 0, "events": {}} if self._processing is None else self._processing.metrics()
-        )
-        events = self._events.copy()
-        events.update(status["events"])
-        if events:
-            found["processing"] = dict(status, events=dict(events), handlers=self._durations.snapshot(HANDLER))
+        self._add_processing_metrics(found)
         return found
 
     # -- responses

@@ -13,7 +13,7 @@ from kiel import Record, settings
 from kiel.cli.commands import output
 from kiel.cli.commands.records import filters, offset_bounds, schema_registry_options
 from kiel.cli.commands.records.range_reader import BOUNDED_WAIT_MS, open_range
-from kiel.clients import processing
+from kiel.clients.processing.lifecycle import failure_topics
 from kiel.clients.single import SingleConsumer
 from kiel.exc import ConfigurationError, UsageError
 from kiel.processing import dead_letters, retry_topics
@@ -47,7 +47,7 @@ class DeadLetterReplay:
         self._skipped = 0
 
     async def run(self) -> None:
-        self._topics = processing.failure_topics(self._settings)
+        self._topics = failure_topics(self._settings)
         consumer = SingleConsumer(
             deserializer=bytes,
             isolation_level="read_committed",

@@ -1,0 +1,226 @@
+"""The start-up and shutdown of ``process()``, for consumer groups and share groups."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Any, Awaitable, Callable, Dict, Generic, Optional, TypeVar
+
+from kiel import compression, constants, escaping, futures
+from kiel.clients import internal_api
+from kiel.clients.admin import Admin
+from kiel.clients.producer import Producer
+from kiel.coordination import subscription
+from kiel.exc import (
+    BrokerConnectionError,
+    BrokerError,
+    DeadlineError,
+    KielError,
+    NoBrokersError,
+    UncertainError,
+)
+from kiel.processing.base_runner import INITIAL_HEALTH, BaseRunner
+from kiel.processing.consumer_group_runner import wait_or_close
+from kiel.processing.context import ProcessingContext
+from kiel.processing.failure_producer import FailureProducer
+from kiel.processing.options import DEAD_LETTER, Options, check_handler
+from kiel.processing.record_feeder import RETRY_SECONDS
+from kiel.protocol.records import BatchBuilder
+
+if TYPE_CHECKING:
+    from kiel.clients.internal_api import GroupClient
+
+log = escaping.logger(__name__)
+
+Context = TypeVar("Context", bound=ProcessingContext)
+
+
+class OutputProducer(Producer):
+    """Produces retries, dead letters and transactional output, of any size that their topics accept.
+
+    It compresses where it can, because a source record may fit the size limit only when compressed.
+    """
+
+    def __init__(self, transactional_id: Optional[str], **client_settings: Any) -> None:
+        largest = constants.MAX_FRAME_BYTES
+        super().__init__(
+            serializer=bytes,
+            compression="gzip" if transactional_id is None else "lz4",
+            max_request_bytes=largest,
+            buffer_bytes=2 * largest,
+            transactional_id=transactional_id,
+            # Key order needs the offset of each retry, which a pipelined batch may not get after a broker restart.
+            max_in_flight_requests=1,
+            **client_settings,
+        )
+
+    def disable_compression(self) -> None:
+        """Leave new batches uncompressed."""
+        self.compression = None
+        self._prototype = BatchBuilder(compression.number(None), None)
+
+
+def failure_topics(client_settings: Dict[str, Any], transactional_id: Optional[str] = None) -> FailureProducer:
+    """Return a FailureProducer with unconnected clients."""
+    return FailureProducer(OutputProducer(transactional_id, **client_settings), Admin(**client_settings))
+
+
+async def unless_closed(consumer: GroupClient, work: Awaitable[None]) -> None:
+    """Await `work`, but cancel it if the consumer closes: its brokers may be unreachable."""
+    task = futures.keep_quiet(asyncio.ensure_future(work))
+    try:
+        while not (task.done() or consumer.closing):
+            await wait_or_close(internal_api.tasks(consumer), task)
+    finally:
+        task.cancel()
+    if not consumer.closing:
+        task.result()
+
+
+async def with_retries(consumer: GroupClient, topics: FailureProducer, step: Callable[[], Awaitable[Any]]) -> None:
+    """Repeat a start-up step after retriable errors.
+
+    If no broker has ever been reachable, the address may be wrong, so that raises as ``connect()`` does.
+    """
+    while not consumer.closing:
+        try:
+            await step()
+            return
+        except KielError as error:
+            has_connected = topics.has_connected or internal_api.is_connected(consumer)
+            is_unreachable = isinstance(error, NoBrokersError) and has_connected
+            if not (is_unreachable or _is_retriable(error)):
+                raise
+            log.warning("group %s: process() cannot start yet; retrying: %s", consumer.group_name, error)
+        await internal_api.tasks(consumer).sleep_unless_closing(RETRY_SECONDS)
+
+
+def _is_retriable(error: KielError) -> bool:
+    if isinstance(error, BrokerError):
+        return bool(error.retriable)
+    return isinstance(error, (BrokerConnectionError, DeadlineError, UncertainError)) and not error.permanent
+
+
+class Preparation:
+    """Runs the `step` that creates and checks the failure topics: at the start, and after subscription changes."""
+
+    def __init__(self, consumer: GroupClient, context: ProcessingContext, step: Callable[[], Awaitable[Any]]) -> None:
+        self._consumer = consumer
+        self._context = context
+        self._step = step
+        self._is_outdated = False
+        self._is_running = False
+        self._repeating: Optional[asyncio.Future[None]] = None
+
+    async def start(self) -> None:
+        self._is_running = True
+        self._is_outdated = True
+        if self._consumer.connect_in_background:
+            await unless_closed(self._consumer, self._wait_for_connection())
+        while self._is_outdated and not self._consumer.closing:
+            self._is_outdated = False
+            await unless_closed(self._consumer, with_retries(self._consumer, self._context.topics, self._step))
+        self._is_running = False
+
+    async def _wait_for_connection(self) -> None:
+        await self._consumer.connect()
+        await internal_api.first_connection(self._consumer).wait()
+
+    def repeat(self) -> None:
+        """Run the step again in the background. An error ends process(), as it does at the start."""
+        self._is_outdated = True
+        if not self._is_running:
+            self._is_running = True
+            self._repeating = asyncio.ensure_future(self.start())
+            self._repeating.add_done_callback(self._repeated)
+
+    def _repeated(self, job: asyncio.Future[None]) -> None:
+        error = None if job.cancelled() else job.exception()
+        if error is not None and not self._consumer.closing:
+            self._context.stop(error)
+
+    def cancel(self) -> None:
+        if self._repeating is not None:
+            self._repeating.cancel()
+
+
+class BaseProcessing(Generic[Context]):
+    """One call of process(). A subclass creates the runner, and attaches it to its kind of consumer."""
+
+    group_kind: str  # for log messages
+
+    def __init__(
+        self, consumer: GroupClient, client_settings: Dict[str, Any], handler: Callable[..., Any], options: Options
+    ) -> None:
+        self._consumer = consumer
+        self._client_settings = client_settings
+        self._handler = check_handler(handler, options.executor)
+        self._options = options
+        self._runner: Optional[BaseRunner] = None
+        self._preparation: Optional[Preparation] = None
+
+    def before_start(self) -> None:
+        """Runs within the application's call of process(), whereas ``run`` starts in a later event-loop iteration."""
+
+    async def run(self) -> None:
+        """Process records until the consumer closes or a fatal error is raised."""
+        context = self._new_context()
+        self._preparation = Preparation(self._consumer, context, lambda: self._prepare(context))
+        try:
+            await self._run(context, self._preparation)
+        finally:
+            self._preparation.cancel()
+            await context.topics.close()
+        if self._runner is not None:
+            await self._runner.finish_close()
+
+    def after_end(self) -> None:
+        """Runs when the call has ended, even if it was cancelled before ``run`` started."""
+
+    def _new_context(self) -> Context:
+        raise NotImplementedError
+
+    async def _prepare(self, context: Context) -> None:
+        """The step that Preparation runs and retries."""
+        raise NotImplementedError
+
+    async def _run(self, context: Context, preparation: Preparation) -> None:
+        """Await ``preparation.start()``, then run ``_runner`` unless the consumer is closing."""
+        raise NotImplementedError
+
+    def check_topics(self, topics: Any) -> None:
+        """Raise ConfigurationError if the retry or dead-letter topics for this subscription would collide."""
+        options = self._options
+        _, listed = subscription.parse(topics)
+        options.names.check_retry_topics(sorted(listed), options.retry_later)
+        if options.on_failure == DEAD_LETTER:
+            options.names.check_dead_letter_topics(sorted(listed))
+
+    def subscription_changed(self) -> None:
+        if self._preparation is not None:
+            self._preparation.repeat()
+
+    @property
+    def is_caller(self) -> bool:
+        return self._runner is not None and self._runner.is_caller
+
+    def until_closed(self, close: Callable[[], asyncio.Future[None]]) -> asyncio.Future[None]:
+        """Call `close`, and return what its caller may wait for."""
+        return close() if self._runner is None else self._runner.until_closed(close)
+
+    def health(self) -> Dict[str, Any]:
+        """Return the runner's status."""
+        return self._runner.health() if self._runner is not None else dict(INITIAL_HEALTH)
+
+    def metrics(self, consumer_metrics: Dict[str, Any]) -> Dict[str, Any]:
+        """Return the part of ``metrics()["processing"]`` that derives from the status."""
+        return self._metrics_of(self.health(), consumer_metrics)
+
+    def _metrics_of(self, health: Dict[str, Any], consumer_metrics: Dict[str, Any]) -> Dict[str, Any]:
+        partitions = {
+            topic: {
+                number: {"unfinished": status["undone"], "oldest_seconds": status.get("oldest", {}).get("seconds", 0.0)}
+                for number, status in statuses.items()
+            }
+            for topic, statuses in health["partitions"].items()
+        }
+        return dict({name: health[name] for name in ("running", "events", "is_outage")}, partitions=partitions)
