@@ -126,6 +126,8 @@ class RefusalTracker(object):
     def observe(self, response, sent_at):
         # type: (Response, float) -> None
         """Apply the response to a request that was sent at `sent_at`."""
+        if self._operations:
+            self._expire(clock.now())
         if response.api in self._operations or response_codes.has_error(response):
             for _ in self._apply(response, response, sent_at):
                 pass

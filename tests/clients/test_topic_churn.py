@@ -6,6 +6,7 @@ import pytest
 from tornado import gen
 
 from kiel.cluster import cluster as cluster_module
+from kiel.cluster import refusal_tracker
 from kiel.consuming import assignment
 from kiel.coordination import subscription
 from kiel.exc import KielError
@@ -102,6 +103,8 @@ def short_expiry(monkeypatch):
     monkeypatch.setattr(subscription, "LOST_SECONDS", 0.5)
     monkeypatch.setattr(cluster_module, "FORGET_SECONDS", 1.3)
     monkeypatch.setattr(assignment, "DELETION_ERROR_SECONDS", 0.5)
+    monkeypatch.setattr(refusal_tracker, "ABANDONED_SECONDS", 0.1)
+    monkeypatch.setattr(refusal_tracker, "EXPIRY_CHECK_SECONDS", 0.1)
 
 
 @pytest.mark.parametrize("members, by_name", [(1, True), (2, False)], ids=["by name", "any topic"])

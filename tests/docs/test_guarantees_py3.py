@@ -43,6 +43,8 @@ def trial(request, monkeypatch, logbook):
 
         with virtual_time.installed():
             asyncio.run(main())
+        # A killed member's transaction blocks the group's offsets until it times out.
+        logbook.allow("UNSTABLE_OFFSET_COMMIT")
 
     return run
 

@@ -21,6 +21,7 @@ def digests(*arguments):
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(600)
 def test_seed_has_same_history_regardless_of_process_and_earlier_seeds():
     count = 2 * len(WORKLOADS)
     names = [choose(seed).workload for seed in range(2000)]
