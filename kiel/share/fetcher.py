@@ -16,6 +16,7 @@ from kiel.coordination.error_pacing import ErrorPacing
 from kiel.exc import BrokerError, ConfigurationError, CorruptRecordError, DecompressionLimitError, ProtocolError
 from kiel.log_once import INTERVAL_SECONDS, LogOnce
 from kiel.share.delivery_limit import DeliveryLimit
+from kiel.share.fetch_plan import STALLED_SECONDS, FetchPlan
 from kiel.share.lock_tracker import FAILED, HELD, OUTCOMES, RELEASE, Acks, Acquisition, LockTracker, SharePartition
 from kiel.share.record_decoder import RecordSlice, ShareRecordDecoder
 from kiel.share.session import ShareSession
@@ -30,13 +31,6 @@ if TYPE_CHECKING:
 
 log = escaping.logger(__name__)
 
-
-# A fetch blocks its session. close() waits for a long one; acknowledgements and other leaders wait for a brief one.
-LONG_WAIT_SECONDS = 0.5
-BRIEF_WAIT_SECONDS = 0.05
-
-# After this long, the records that an unanswered fetch has requested may be requested from another leader.
-STALLED_SECONDS = 5.0
 
 # A connection error is logged after this many consecutive failures. RefusalTracker reports the brokers' errors.
 QUIET_FAILURES = 8
@@ -171,57 +165,52 @@ class ShareFetcher:
             if link.is_busy or now < link.not_before:
                 continue
             acks = link.locks.due(now)
-            is_needed = bool(link.assigned) and not self._is_closing
-            if link.connection is None:
-                if is_needed:
-                    link.connect()
-            elif is_needed and now >= link.next_fetch and link.session.can_piggyback(acks, link.assigned):
+            if self._can_fetch(link, acks, now):
                 can_fetch.append((link, acks))
-            elif acks:
-                link.acknowledge(acks)
-            elif link.session.is_open and not (link.locks or is_needed):
-                link.close_session()
+            else:
+                self._maintain_session(link, acks)
         if can_fetch:
             self._fetch(can_fetch, now)
         self._set_timer(now)
         self._changed.ring()
 
+    def _is_needed(self, link: ShareSessionHandler) -> bool:
+        return bool(link.assigned) and not self._is_closing
+
+    def _can_fetch(self, link: ShareSessionHandler, acks: Acks, now: float) -> bool:
+        if link.connection is None or not self._is_needed(link):
+            return False
+        return now >= link.next_fetch and link.session.can_piggyback(acks, link.assigned)
+
+    def _maintain_session(self, link: ShareSessionHandler, acks: Acks) -> None:
+        """Connect, acknowledge or close the session, for an idle leader that cannot fetch now."""
+        if link.connection is None:
+            if self._is_needed(link):
+                link.connect()
+        elif acks:
+            link.acknowledge(acks)
+        elif link.session.is_open and not (link.locks or self._is_needed(link)):
+            link.close_session()
+
     def _fetch(self, idle: List[Tuple[ShareSessionHandler, Acks]], now: float) -> None:
-        """Leaders that had records split the demand, and the others get one record each."""
+        """Divide the demand among the idle leaders, starting with the one that has waited longest."""
         demand = self.receiver.demand() if self.may_fetch and self.limit.is_ready else 0
-        recent = now - STALLED_SECONDS
-        longest = self.client.max_wait_time / 2000.0
-        leaders = active = 0
-        left = demand
-        for link in self.links.values():
-            if link.assigned and link.connection is not None and (not link.is_busy or link.sent_at > recent):
-                leaders += 1
-                active += link.had_records
-            if link.fetched_at > recent:
-                left -= link.requested
-        quota = math.ceil((demand - leaders + active) / active if active else demand / leaders)
-        if len(idle) > 1:
-            idle.sort(key=lambda each: each[0].fetched_at)
-        brief = BRIEF_WAIT_SECONDS if BRIEF_WAIT_SECONDS < longest else longest
+        plan = FetchPlan(demand, self.links.values(), self.client.max_wait_time, now)
+        idle.sort(key=lambda each: each[0].fetched_at)
         for link, acks in idle:
-            if left > 0:
-                count = quota if quota > 1 and (link.had_records or not active) else 1
-                if count > left:
-                    count = left
-                left -= count
-                wait = LONG_WAIT_SECONDS if LONG_WAIT_SECONDS < longest else longest
-                if active > link.had_records and (link.had_records or demand < leaders):
-                    wait = 0.0
-                elif demand < leaders or link.locks.has_unacknowledged or (active and leaders > 1):
-                    wait = brief
-                link.fetch(acks, count, wait, brief)
+            if plan.unrequested > 0:
+                link.fetch(acks, plan.take_quota(link), plan.wait_seconds(link), plan.brief_wait)
                 self.has_fetched = True
             elif acks:
                 link.acknowledge(acks)
-            elif not demand and now < self._start_until and self.may_fetch and self.limit.is_ready:
-                unstarted = link.assigned - self.started
-                if unstarted:
-                    link.fetch({}, 1, START_WAIT_SECONDS, 0, unstarted)
+            elif not demand and now < self._start_until:
+                self._fetch_unstarted(link)
+
+    def _fetch_unstarted(self, link: ShareSessionHandler) -> None:
+        if self.may_fetch and self.limit.is_ready:
+            unstarted = link.assigned - self.started
+            if unstarted:
+                link.fetch({}, 1, START_WAIT_SECONDS, 0, unstarted)
 
     @property
     def may_fetch(self) -> bool:
