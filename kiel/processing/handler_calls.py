@@ -140,6 +140,7 @@ class HandlerCalls:
             job.handling = create_task(self._handle(job, is_traced))
 
     async def _handle(self, job: Job, is_traced: bool) -> None:
+        """Deserialize, call the handler and report the outcome. The usual call awaits only the handler."""
         job.has_begun = True
         error = None
         tasks = job.tasks
@@ -153,16 +154,8 @@ class HandlerCalls:
                 await self.deserialization.settle(job, records, obstacle, self._reject)
             if records:
                 now = clock.now()
-                if now - job.since > SLICE_SECONDS:
-                    # An asynchronous deserializer may release many calls at once.
-                    await self._slices.wait()
-                    now = clock.now()
-                if self._executor is None and self._pacer is not None:
-                    job.is_paced = True
-                    await self._pacer.wait(len(tasks))
-                    now = clock.now()
-                if is_traced:
-                    job.span = await self._spans.begin([task.record for task in tasks])
+                if is_traced or self._pacer is not None or now - job.since > SLICE_SECONDS:
+                    now = await self._prepare_call(job, now, is_traced)
                 current_attempt.CURRENT_TASKS.set(tasks)
                 argument = records if self._takes_batches else records[0]
                 if self._executor is None:
@@ -175,20 +168,13 @@ class HandlerCalls:
                     is_final = result is None or not is_work(result)
                 else:
                     is_final = result is None
-                    seconds = clock.now() - now
-                    if seconds > SLICE_SECONDS and self._executor is None:
-                        self._slices.pause(seconds)
+                    self._pause_if_blocked(clock.now() - now)
                 if not is_final:
                     result = await resolve("the handler", result, partial(self._await_uncancellable, job))
                 if result is not None and job.timeout is None:
                     await self._send_result(job, result)
         except (GeneratorExit, KeyboardInterrupt, SystemExit) as end:
-            if job.span is not None:
-                self._spans.end(job.span, end)
-            # An eager task raises before `start` has stored it.
-            self._active.pop(job, None)
-            if not isinstance(end, GeneratorExit):
-                futures.keep_quiet(asyncio.current_task())
+            self._abort(job, end)
             raise
         except BaseException as raised:  # the handler may raise anything
             error = raised
@@ -199,6 +185,34 @@ class HandlerCalls:
         else:
             # A done callback would delay the key's next record by one event-loop iteration.
             self._handled(job, error)
+
+    async def _prepare_call(self, job: Job, now: float, is_traced: bool) -> float:
+        """Wait for a time slice and the rate limiter, and start the span. Return the time after the waits."""
+        if now - job.since > SLICE_SECONDS:
+            # An asynchronous deserializer may release many calls at once.
+            await self._slices.wait()
+            now = clock.now()
+        if self._executor is None and self._pacer is not None:
+            job.is_paced = True
+            await self._pacer.wait(len(job.tasks))
+            now = clock.now()
+        if is_traced:
+            job.span = await self._spans.begin([task.record for task in job.tasks])
+        return now
+
+    def _pause_if_blocked(self, seconds: float) -> None:
+        """Delay further calls after a synchronous handler has blocked the event loop."""
+        if seconds > SLICE_SECONDS and self._executor is None:
+            self._slices.pause(seconds)
+
+    def _abort(self, job: Job, end: BaseException) -> None:
+        """Drop the job without an outcome, because the program is exiting or its coroutine was closed."""
+        if job.span is not None:
+            self._spans.end(job.span, end)
+        # An eager task raises before `start` has stored it.
+        self._active.pop(job, None)
+        if not isinstance(end, GeneratorExit):
+            futures.keep_quiet(asyncio.current_task())
 
     def _call(self, job: Job, argument: Union[Record, List[Record]], now: float) -> Any:
         """Call the handler, unless the gate has closed while the job waited. This is the only place that calls it."""
@@ -353,20 +367,27 @@ class HandlerCalls:
             overdue = [job for job in self._active if job.is_called and job.since < before and not job.has_returned]
             for job in overdue:
                 if job.timeout is None:
-                    text = "the handler took longer than %g s (timeout_ms)%s" % (options.timeout, job.location())
-                    job.timeout = HandlerTimeoutError(text)
-                    job.handling.cancel()
+                    self._time_out(job)
                 elif job.since < before - CANCELLED_SECONDS:
                     self._report_stuck(job)
             self.stuck = [job for job in overdue if job.is_stuck and self._tracker.owned(job.tasks)]
             self._abandoned = [job for job in self._abandoned if job.holds_thread]
-            hung = [job for job in overdue if job.is_stuck and job.holds_thread]
-            hung += [job for job in self._abandoned if job.since < before - CANCELLED_SECONDS]
-            for jobs, limit in (self.stuck, options.concurrency), (hung, options.threads):
-                if len(jobs) >= limit:
-                    text = "all %d handlers exceeded timeout_ms (%g s) and are still running after cancellation%s; "
-                    text += "give the calls they make a timeout, or raise timeout_ms"
-                    raise KielError(text % (len(jobs), options.timeout, jobs[0].location()))
+            self._raise_if_all_stuck(overdue, before - CANCELLED_SECONDS)
+
+    def _time_out(self, job: Job) -> None:
+        text = "the handler took longer than %g s (timeout_ms)%s" % (self._context.options.timeout, job.location())
+        job.timeout = HandlerTimeoutError(text)
+        job.handling.cancel()
+
+    def _raise_if_all_stuck(self, overdue: List[Job], stuck_before: float) -> None:
+        options = self._context.options
+        hung = [job for job in overdue if job.is_stuck and job.holds_thread]
+        hung += [job for job in self._abandoned if job.since < stuck_before]
+        for jobs, limit in (self.stuck, options.concurrency), (hung, options.threads):
+            if len(jobs) >= limit:
+                text = "all %d handlers exceeded timeout_ms (%g s) and are still running after cancellation%s; "
+                text += "give the calls they make a timeout, or raise timeout_ms"
+                raise KielError(text % (len(jobs), options.timeout, jobs[0].location()))
 
     def _report_stuck(self, job: Job) -> None:
         """Report the timeout now, because the call may never return. Its attempt is counted when it does."""

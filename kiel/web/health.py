@@ -82,21 +82,34 @@ def problems(client: Checked, stuck_ms: float = STUCK_MS) -> List[Problem]:
     if permanent is not None:
         return [Problem(permanent, is_fatal=True)]
     if isinstance(client, Table):
-        if internal_api.has_stopped_loading(client):
-            return [Problem("topic %s cannot be loaded; see the log" % client.topic, is_fatal=True)]
-        if not (client.health()["loaded"] or client.client.closing):
-            return [Problem("topic %s is not loaded yet" % client.topic), *_connection_problems(client.client)]
-        # During an outage it serves its last state, so the process stays ready.
-        return [each for each in problems(client.client, stuck_ms) if each.is_fatal or client.client.closing]
+        return _table_problems(client, stuck_ms)
     if isinstance(client, TopicStream):
-        if client.failure is not None:
-            return [Problem(client.failure + "; see the log", is_fatal=True)]
-        if client.problem is not None:
-            return [Problem(client.problem)]
-        found = problems(client.client, stuck_ms)
-        if not found and _deserializer_outages(client.client.health()):
-            return [Problem("the deserializer for topic %s is unavailable; see the log" % client.topic)]
-        return found
+        return _stream_problems(client, stuck_ms)
+    return _unavailability(client, stuck_ms) or _progress_problems(client, stuck_ms)
+
+
+def _table_problems(table: Table[Any, Any], stuck_ms: float) -> List[Problem]:
+    if internal_api.has_stopped_loading(table):
+        return [Problem("topic %s cannot be loaded; see the log" % table.topic, is_fatal=True)]
+    if not (table.health()["loaded"] or table.client.closing):
+        return [Problem("topic %s is not loaded yet" % table.topic), *_connection_problems(table.client)]
+    # During an outage it serves its last state, so the process stays ready.
+    return [each for each in problems(table.client, stuck_ms) if each.is_fatal or table.client.closing]
+
+
+def _stream_problems(stream: TopicStream, stuck_ms: float) -> List[Problem]:
+    if stream.failure is not None:
+        return [Problem(stream.failure + "; see the log", is_fatal=True)]
+    if stream.problem is not None:
+        return [Problem(stream.problem)]
+    found = problems(stream.client, stuck_ms)
+    if not found and _deserializer_outages(stream.client.health()):
+        return [Problem("the deserializer for topic %s is unavailable; see the log" % stream.topic)]
+    return found
+
+
+def _unavailability(client: Client, stuck_ms: float) -> List[Problem]:
+    """Report a client that is closed or disconnected, or whose process() has failed."""
     if client.closing:
         return [Problem("closed")]
     failure = internal_api.processing_failure(client) if isinstance(client, MEMBERS) else None
@@ -111,6 +124,11 @@ def problems(client: Checked, stuck_ms: float = STUCK_MS) -> List[Problem]:
         # The outage must not count as a stall once it is over.
         _stall_trackers.pop(client, None)
         return [Problem("no broker is reachable")]
+    return []
+
+
+def _progress_problems(client: Client, stuck_ms: float) -> List[Problem]:
+    """Report what keeps a connected client from consuming or producing."""
     if isinstance(client, MEMBERS):
         return list(_member_problems(client, stuck_ms)) or _start_up_problems(client)
     if isinstance(client, BaseConsumer):
@@ -159,9 +177,22 @@ def _blocking_problems(health: Dict[str, Any]) -> List[Problem]:
 
 def _member_problems(consumer: Member, stuck_ms: float) -> Iterable[Problem]:
     health = consumer.health()
-    age_ms = health.get("heartbeat_age_ms")
     if not internal_api.has_subscription(consumer):
         return
+    yield from _membership_problems(consumer, health, stuck_ms)
+    processing = health.get("processing")
+    if processing is not None:
+        yield from _processing_problems(processing, stuck_ms)
+        positions = _processing_positions(processing)
+    elif isinstance(consumer, ShareConsumer):
+        positions = _oldest_locks(health)
+    else:
+        positions = _consumer_positions(consumer, health, internal_api.group_context(consumer).member.in_doubt)
+    yield from _stalls(consumer, positions, stuck_ms)
+
+
+def _membership_problems(consumer: Member, health: Dict[str, Any], stuck_ms: float) -> Iterable[Problem]:
+    age_ms = health.get("heartbeat_age_ms")
     if not (health["is_member"] or internal_api.is_rebalancing(consumer)):
         yield Problem("not a member of group %s (state: %s)" % (consumer.group_name, health["state"]))
         # After max_poll_interval_ms a hung consumer leaves its group, and has no partitions left that could stall.
@@ -170,20 +201,15 @@ def _member_problems(consumer: Member, stuck_ms: float) -> Iterable[Problem]:
             yield Problem("stalled: the application has not asked for records for %d s" % absent, is_fatal=True)
     elif age_ms is not None and age_ms > _session_timeout_ms(consumer):
         yield Problem("the coordinator of group %s has not responded for %d s" % (consumer.group_name, age_ms / 1000))
-    processing = health.get("processing")
-    for record in processing["stuck_at"] if processing is not None else ():
+
+
+def _processing_problems(processing: Dict[str, Any], stuck_ms: float) -> Iterable[Problem]:
+    for record in processing["stuck_at"]:
         yield Problem("the handler for %s is still running after cancellation" % record, is_fatal=True)
-    for each in processing["errors"] if processing is not None else ():
+    for each in processing["errors"]:
         if each["seconds"] * 1000 > stuck_ms:
             what = each["step"] + ("" if each["topic"] is None else " for topic %s" % each["topic"])
             yield Problem("%s has been failing for %d s; see the log" % (what, each["seconds"]))
-    if processing is not None:
-        positions = _processing_positions(processing)
-    elif isinstance(consumer, ShareConsumer):
-        positions = _oldest_locks(health)
-    else:
-        positions = _consumer_positions(consumer, health, internal_api.group_context(consumer).member.in_doubt)
-    yield from _stalls(consumer, positions, stuck_ms)
 
 
 def _seconds_since_poll(consumer: Member) -> float:
