@@ -1,0 +1,59 @@
+"""The fetched, still encoded record batches of one partition."""
+
+import collections
+
+from kiel.consuming.leader_epochs import UNKNOWN
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Deque, Optional  # noqa: F401
+
+    from kiel.consuming.partition import Chunk  # noqa: F401
+
+
+class PartitionBuffer(object):
+    """Only its methods change it. Add and remove chunks through the PartitionReader, which notifies its watcher."""
+
+    def __init__(self):
+        # type: () -> None
+        self.size = 0  # in bytes
+        self.fetch_offset = None  # type: Optional[int]  # the next offset to request
+        self.fetched_epoch = UNKNOWN  # the leader epoch of the record before `fetch_offset`
+        self.cut_size = 0  # the bytes of the next batch, if the broker sent only a part of it
+        # Totals for the metrics
+        self.fetched_bytes = 0
+        self.fetched_chunks = 0
+        self._chunks = collections.deque()  # type: Deque[Chunk]
+
+    def append(self, chunk):
+        # type: (Chunk) -> None
+        """Keep a measured chunk, and move the fetch offset past its batches."""
+        self.fetch_offset = chunk.next_offset
+        self.fetched_epoch = chunk.leader_epoch
+        self.size += len(chunk.span)
+        self.fetched_bytes += len(chunk.span)
+        self.fetched_chunks += 1
+        self._chunks.append(chunk)
+
+    def oldest(self):
+        # type: () -> Optional[Chunk]
+        return self._chunks[0] if self._chunks else None
+
+    def drop_oldest(self):
+        # type: () -> None
+        self.size -= len(self._chunks.popleft().span)
+
+    def restart_at(self, offset, epoch):
+        # type: (Optional[int], int) -> None
+        """Discard all chunks. The next fetch starts at `offset`, whose preceding record has `epoch`."""
+        self.fetch_offset = offset
+        self.fetched_epoch = epoch
+        self.size = 0
+        self._chunks.clear()
+
+    def forget_epoch(self):
+        # type: () -> None
+        self.fetched_epoch = UNKNOWN
+
+    def set_cut_size(self, size):
+        # type: (int) -> None
+        self.cut_size = size

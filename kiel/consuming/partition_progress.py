@@ -1,0 +1,125 @@
+"""The position of one partition, and how it got there."""
+
+from kiel.consuming.leader_epochs import LeaderEpochs
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Optional, Tuple  # noqa: F401
+
+    from kiel.consuming.partition import Piece  # noqa: F401
+
+
+class PartitionProgress(object):
+    """Only its methods change it. Seek through the PartitionReader, which also discards the buffer."""
+
+    def __init__(self):
+        # type: () -> None
+        self.position = None  # type: Optional[int]  # the next offset to deliver, once it is known
+        self.origin = None  # type: Optional[int]  # the position after the last seek
+        self.reset = None  # type: Optional[int]  # the timestamp in ms, EARLIEST or LATEST that must be looked up
+        self.reset_from = None  # type: Optional[int]  # the out-of-range offset that `reset` replaces
+        self.is_starting = False  # the application may still choose the position, so nothing is fetched
+        self.moves = 0  # the number of seeks
+        self.taken_records = 0
+        self.moved_at = None  # type: Optional[float]  # the time of the last delivery
+        # (invalid offset, new offset, taken_records at that time)
+        self._last_reset = None  # type: Optional[Tuple[int, int, int]]
+        self._epochs = LeaderEpochs()
+
+    # -- seeks and resets
+
+    def set_starting(self, is_starting):
+        # type: (bool) -> None
+        self.is_starting = is_starting
+
+    def move(self, position, reset, epoch):
+        # type: (Optional[int], Optional[int], Optional[int]) -> None
+        """Seek to `position`, whose preceding record has `epoch`, or to the timestamp `reset`."""
+        if reset is not None:
+            self._last_reset = None
+        self.moves += 1
+        self._epochs.move(self.position, position, epoch)
+        self.position = position
+        self.origin = position
+        self.reset = reset
+        self.reset_from = None
+
+    def note_out_of_range(self, offset):
+        # type: (int) -> None
+        """The pending ``reset`` replaces this offset."""
+        self.reset_from = offset
+
+    def note_reset(self, invalid, offset):
+        # type: (int, int) -> None
+        """An offset reset or a log truncation replaces the position `invalid` with `offset`."""
+        self._last_reset = invalid, offset, self.taken_records
+
+    @property
+    def expired_position(self):
+        # type: () -> Optional[int]
+        """The position that the last reset replaced with a later one, or None."""
+        if self._last_reset is None:
+            return None
+        invalid, new, _ = self._last_reset
+        return invalid if invalid < new else None
+
+    def rewind_offset(self, offset):
+        # type: (int) -> int
+        """Return where a rewind to a delivered `offset` resumes. Every rewind that can follow a reset asks this.
+
+        An offset that the last reset left behind would cause another one, and "latest" would then skip more records.
+        """
+        if self._last_reset is None:
+            return offset
+        invalid, new, taken = self._last_reset
+        has_expired = offset <= invalid < new
+        is_truncated = new < offset <= invalid and self.taken_records == taken
+        return new if has_expired or is_truncated else offset
+
+    # -- delivery
+
+    def take(self, piece, count):
+        # type: (Piece, int) -> None
+        """Move past the next `count` records of the reader's current piece."""
+        piece.start += count
+        self.taken_records += count
+        self.advance(piece.columns.offset(piece.start - 1) + 1, piece.batch.leader_epoch)
+
+    def take_ahead(self, piece):
+        # type: (Piece) -> Any
+        """Return the next Record of ``piece.ahead``, after at least one ``take`` from that piece."""
+        record = piece.ahead.pop()
+        piece.start += 1
+        self.taken_records += 1
+        self.position = record.offset + 1
+        return record
+
+    def advance(self, position, epoch):
+        # type: (int, int) -> None
+        """Move forward to `position`, past records of this leader epoch."""
+        if epoch != self._epochs.last:
+            assert self.position is not None
+            self._epochs.advance(self.position, epoch)
+        self.position = position
+
+    def note_delivery(self, now):
+        # type: (float) -> None
+        self.moved_at = now
+
+    # -- leader epochs
+
+    @property
+    def epoch(self):
+        # type: () -> int
+        """The leader epoch of the record before the position, or UNKNOWN."""
+        return self._epochs.last
+
+    def epoch_before(self, offset):
+        # type: (int) -> int
+        """Return the leader epoch of the record before `offset`, or UNKNOWN if that record was not delivered."""
+        return self._epochs.before(offset, self.position)
+
+    def note_truncation(self, end):
+        # type: (int) -> None
+        """The leader lacks the records that were read from offset `end` on."""
+        assert self.position is not None
+        self._epochs.truncate(self.position, end)
