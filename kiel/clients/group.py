@@ -493,7 +493,7 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
                 partition: {
                     "position": reader.position,
                     "lag": self._fetcher.lag(reader),
-                    "moved_ms": None if reader.moved_at is None else (now - reader.moved_at) * 1000,
+                    "moved_ms": None if reader.progress.moved_at is None else (now - reader.progress.moved_at) * 1000,
                 }
                 for partition, reader in held.items()
             }

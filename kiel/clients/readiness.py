@@ -195,7 +195,7 @@ class PositionReadiness(Readiness):
         """Return a reader of the topic that has no final position. A deleted topic needs none."""
         fetcher = internal_api.assignment(self._consumer).fetcher
         readers = () if topic in fetcher.gone else fetcher.readers.get(topic, {}).values()
-        return next((each for each in readers if each.position is None or each.is_starting), None)
+        return next((each for each in readers if each.position is None or each.progress.is_starting), None)
 
     def _history(self):
         # type: () -> Any

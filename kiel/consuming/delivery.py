@@ -51,7 +51,7 @@ class _Begun(object):
     __slots__ = ("moves", "position", "count")
 
     def __init__(self, reader):
-        self.moves, self.position, self.count = reader.moves, reader.position, 0
+        self.moves, self.position, self.count = reader.progress.moves, reader.position, 0
 
 
 class Delivery(object):
@@ -95,13 +95,13 @@ class Delivery(object):
         return {
             reader.partition: (reader.position, begun.count)
             for reader, begun in self._begun.items()
-            if reader.moves == begun.moves and reader.position != begun.position
+            if reader.progress.moves == begun.moves and reader.position != begun.position
         }
 
     def rewind(self):
         """Put back what was taken, so that it comes again."""
         for reader, begun in self._begun.items():
-            if begun.count and reader.moves == begun.moves:
+            if begun.count and reader.progress.moves == begun.moves:
                 reader.seek(begun.position)
 
     def take_back(self, tps):
@@ -167,11 +167,11 @@ class Delivery(object):
 
     def _has_moved_after_delivery(self, reader):
         begun = self._begun.get(reader)
-        return begun is not None and begun.moves != reader.moves and reader.partition in dict(self.runs)
+        return begun is not None and begun.moves != reader.progress.moves and reader.partition in dict(self.runs)
 
     def _begin(self, reader):
         begun = self._begun.get(reader)
-        if begun is None or begun.moves != reader.moves:
+        if begun is None or begun.moves != reader.progress.moves:
             self._begun[reader] = _Begun(reader)
 
     def _step(self, reader, piece):
@@ -202,7 +202,7 @@ class Delivery(object):
 
     def _deserialize(self, reader, piece, most):
         """Deliver up to `most` records. One that yields an error or an awaitable is left in ``reader.hold``."""
-        start, deserializer, moves = piece.start, self._deserializer, reader.moves
+        start, deserializer, moves = piece.start, self._deserializer, reader.progress.moves
         end = start + min(len(piece), most + self._read_ahead)
         raw_values = piece.columns.values
         if end - start < len(raw_values):
@@ -214,7 +214,7 @@ class Delivery(object):
         else:
             function, inputs = deserializer.for_values(reader.topic, raw_values, piece.columns.headers_from(start, end))
         values, obstacle = deserialize(function, inputs, self._clock, self._slice_end)
-        if values and reader.moves == moves:
+        if values and reader.progress.moves == moves:
             self._accept(reader, piece, values, most)
         if obstacle is not None:
             offset = piece.columns.offset(start + len(values))

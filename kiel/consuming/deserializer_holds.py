@@ -335,10 +335,10 @@ class DeserializerHold(object):
         self._alarm = clock.Alarm(holds.client.loop, callback)
         self._alarm.set_in(seconds)
         reader.held = True
-        if holds.bytes_kept + reader.buffered > self._fetcher.prefetch_bytes // 2:
+        if holds.bytes_kept + reader.buffer.size > self._fetcher.prefetch_bytes // 2:
             # Leave buffer space for the other partitions. These records are fetched again after the wait.
             reader.drop_buffer()
-        self._bytes_kept = reader.buffered
+        self._bytes_kept = reader.buffer.size
         holds.bytes_kept += self._bytes_kept
 
     def _unblock(self):

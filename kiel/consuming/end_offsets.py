@@ -54,7 +54,7 @@ class EndOffsets(object):
     @staticmethod
     def is_fresh(reader):
         # type: (PartitionReader) -> bool
-        return clock.now() < reader.end_known_at + FRESH_SECONDS
+        return clock.now() < reader.leader.end_known_at + FRESH_SECONDS
 
     @gen.coroutine
     def _run(self):
@@ -89,7 +89,8 @@ class EndOffsets(object):
         found = []
         for readers in list(self._fetcher.readers.values()):
             for reader in list(readers.values()):
-                if reader.position is not None and reader.loop is not None and not reader.loop.knows_end(reader):
+                loop = reader.leader.loop
+                if reader.position is not None and loop is not None and not loop.knows_end(reader):
                     found.append(reader)
                 yield None
         yield found
@@ -98,7 +99,7 @@ class EndOffsets(object):
     def _look_up(self, readers):
         # type: (Dict[TP, PartitionReader]) -> Any
         requested_at = clock.now()
-        before = {tp: reader.high_watermark for tp, reader in readers.items()}
+        before = {tp: reader.leader.high_watermark for tp, reader in readers.items()}
         try:
             found, _ = yield offsets.ask(self._client, dict.fromkeys(readers, LATEST))
         except KielError:
@@ -106,9 +107,8 @@ class EndOffsets(object):
             return
         for tp, result in found.items():
             reader = readers[tp]
-            if not isinstance(result, KielError) and reader.loop is not None:
+            if not isinstance(result, KielError) and reader.leader.loop is not None:
                 # The lookup waits for its slowest broker, so a fetch may have reported a newer offset meanwhile.
-                if reader.high_watermark == before[tp]:
-                    reader.high_watermark = result.offset
-                    reader.last_stable_offset = result.offset
-                reader.end_known_at = requested_at
+                if reader.leader.high_watermark == before[tp]:
+                    reader.leader.set_end_offsets(result.offset, result.offset)
+                reader.leader.note_end_lookup(requested_at)

@@ -204,18 +204,20 @@ class FetchRequests(object):
         self.has_more = len(readers) > MAX_PARTITIONS
         self._turn += MAX_PARTITIONS if self.has_more else 1
         for reader in _rotated(list(readers), self._turn)[:MAX_PARTITIONS]:
-            if reader.cut_size > limit:
-                if entries and reader.cut_size > extra:
+            if reader.buffer.cut_size > limit:
+                if entries and reader.buffer.cut_size > extra:
                     # Its large batch is fetched in a later rotation.
                     continue
-                extra -= reader.cut_size
-            entries[reader.topic, reader.partition] = self._entry(reader, max(limit, reader.cut_size))
+                extra -= reader.buffer.cut_size
+            entries[reader.topic, reader.partition] = self._entry(reader, max(limit, reader.buffer.cut_size))
         return entries
 
     def _entry(self, reader, max_bytes=None):
         # type: (PartitionReader, Optional[int]) -> FetchEntry
         max_bytes = max_bytes or self._client.max_bytes
-        return FetchEntry(reader, reader.moves, reader.fetch_offset, reader.leader_epoch, reader.topic_id, max_bytes)
+        return FetchEntry(
+            reader, reader.progress.moves, reader.buffer.fetch_offset, reader.leader.epoch, reader.topic_id, max_bytes
+        )
 
     def _partition_bytes(self, count):
         # type: (int) -> int

@@ -183,8 +183,8 @@ class Fetcher(object):
         if cursor is not None and cursor.reader is reader:
             self.assignment.end_cursor(reader.topic)
         self._ready.look_at(reader)
-        if reader.loop is not None:
-            reader.loop.look_at(reader)
+        if reader.leader.loop is not None:
+            reader.leader.loop.look_at(reader)
 
     def turn(self, topic):
         """The topic's readers that have something to hand out, one after the other: see ReadyPartitions."""
@@ -221,12 +221,12 @@ class Fetcher(object):
 
     def put_off(self, reader):
         """Delay the partition's next request by the retry backoff."""
-        reader.not_before = clock.now() + self._tasks.backoff(reader.failures)
-        reader.failures += 1
+        reader.delay_until(clock.now() + self._tasks.backoff(reader.leader.failures))
+        reader.leader.note_failure()
 
     def has_failed(self, topic):
         """Whether there is an error that may be told about a partition of the topic."""
-        return any(not reader.buffered for reader in self._ready.failed(topic))
+        return any(not reader.buffer.size for reader in self._ready.failed(topic))
 
     def take_error(self, topic):
         """The error that the application has yet to hear of about a partition of the topic, or None.
@@ -235,12 +235,12 @@ class Fetcher(object):
         """
         failed = self._ready.failed(topic)
         for reader in failed:
-            if not reader.buffered:
+            if not reader.buffer.size:
                 error = reader.error
                 for each in failed:
                     if each.error is error or _same(each.error, error):
                         each.error = None
-                        each.not_before = clock.now() + ERROR_PAUSE_SECONDS
+                        each.delay_until(clock.now() + ERROR_PAUSE_SECONDS)
                 self.wake()
                 self.last_error = topic, error
                 return error
@@ -266,7 +266,7 @@ class Fetcher(object):
                 new.append(BrokerLoop(self._client, self._tasks, self, broker_id))
                 self.loops[broker_id] = new[-1]
             epoch = cluster.leader_epoch(reader.topic, reader.partition)
-            if epoch != reader.leader_epoch:
+            if epoch != reader.leader.epoch:
                 reader.follow_leader(epoch)
             reader.topic_id = cluster.current_ids.get(reader.topic, NO_UUID)
             self._give_to(self.loops.get(broker_id), reader)
@@ -278,9 +278,9 @@ class Fetcher(object):
 
     def _source(self, reader):
         cluster = self._client.cluster
-        if reader.replica in cluster.brokers and clock.now() < reader.replica_until:
-            return reader.replica
-        reader.replica = None
+        if reader.leader.replica in cluster.brokers and clock.now() < reader.leader.replica_until:
+            return reader.leader.replica
+        reader.leader.leave_replica()
         return cluster.leader(reader.topic, reader.partition)
 
     @property
@@ -296,7 +296,7 @@ class Fetcher(object):
             self._no_rack_until = clock.now() + NO_RACK_SECONDS
             self.heal()
         for reader, broker_id in nearer.items():
-            reader.replica, reader.replica_until = broker_id, until
+            reader.leader.use_replica(broker_id, until)
         self._share_out(nearer)
 
     def leave_replicas(self, readers):
@@ -307,14 +307,14 @@ class Fetcher(object):
     def use_leaders(self, readers):
         """Fetch these from their leaders, until these name a replica again."""
         for reader in readers:
-            reader.replica = None
+            reader.leader.leave_replica()
         self._share_out(readers)
 
     @staticmethod
     def _give_to(loop, reader):
-        if reader.loop is not loop:
-            if reader.loop is not None:
-                reader.loop.give_up(reader)
+        if reader.leader.loop is not loop:
+            if reader.leader.loop is not None:
+                reader.leader.loop.give_up(reader)
             if loop is not None:
                 loop.take_over(reader)
 
@@ -355,7 +355,7 @@ class Fetcher(object):
         What isn't being fetched (it is paused, or holds enough) is looked up as long as somebody asks.
         """
         self.end_offsets.keep_refreshing()
-        is_known = reader.loop is not None and reader.loop.knows_end(reader)
+        is_known = reader.leader.loop is not None and reader.leader.loop.knows_end(reader)
         return reader.lag if is_known or self.end_offsets.is_fresh(reader) else None
 
     # -- following the metadata
@@ -418,7 +418,7 @@ class Fetcher(object):
         if error is None or error.retriable:
             return
         for reader in self.readers[topic].values():
-            if reader.error is None and reader.not_before <= clock.now():
+            if reader.error is None and reader.leader.not_before <= clock.now():
                 self.fail(reader, error)
 
     def _check_same(self, topic, topic_id):

@@ -41,8 +41,8 @@ class Positions(object):
     @gen.coroutine
     def find(self, readers):
         """Find the positions of these by their ``reset``; what went wrong with a request is returned, a KielError."""
-        moves = {reader: reader.moves for reader in readers}
-        wanted = {(reader.topic, reader.partition): reader.reset for reader in readers}
+        moves = {reader: reader.progress.moves for reader in readers}
+        wanted = {(reader.topic, reader.partition): reader.progress.reset for reader in readers}
         # A timestamp after the last record means the end. A later lookup of that would skip the records in between.
         timed = [tp for tp, timestamp in wanted.items() if timestamp >= 0]
         ends, _ = (yield offsets.ask(self._client, dict.fromkeys(timed, LATEST))) if timed else ({}, None)
@@ -52,7 +52,7 @@ class Positions(object):
         # The oldest retained offset tells how many records a reset to the end skips.
         skipping = [
             (reader.topic, reader.partition) for reader in readers
-            if reader.reset_from is not None and reader.reset == LATEST
+            if reader.progress.reset_from is not None and reader.progress.reset == LATEST
         ]
         oldest, _ = (yield offsets.ask(self._client, dict.fromkeys(skipping, EARLIEST))) if skipping else ({}, None)
         yield futures.in_slices(self._place_all(readers, moves, found, oldest))
@@ -62,7 +62,7 @@ class Positions(object):
 
     def _place_all(self, readers, moves, found, oldest):
         for reader in readers:
-            if reader.moves == moves[reader]:
+            if reader.progress.moves == moves[reader]:
                 tp = reader.topic, reader.partition
                 self._place(reader, found[tp], oldest.get(tp, found[tp]))
             yield
@@ -78,10 +78,10 @@ class Positions(object):
         elif result.offset < 0:
             reader.seek_by(LATEST)
         else:
-            timestamp = reader.reset
-            if reader.reset_from is not None:
+            timestamp = reader.progress.reset
+            if reader.progress.reset_from is not None:
                 _log_reset(reader, result.offset, oldest)
-                reader.note_reset(reader.reset_from, result.offset)
+                reader.progress.note_reset(reader.progress.reset_from, result.offset)
                 timestamp = None
             reader.seek(result.offset, result.leader_epoch)
             self._fetcher.assignment.started((reader.topic, reader.partition), result.offset, timestamp)
@@ -91,7 +91,7 @@ class Positions(object):
         """Find out whether the leaders of these have what was fetched from those before; gives what ``find`` does."""
         client, asked = self._client, []
         for reader in readers:
-            if reader.fetched_epoch > reader.leader_epoch:
+            if reader.buffer.fetched_epoch > reader.leader.epoch:
                 self._await_metadata(reader)
             else:
                 asked.append(reader)
@@ -99,7 +99,7 @@ class Positions(object):
         requests = _epoch_requests(asked, client.cluster)
         results = yield client.send(requests)
         for reader in asked:
-            if reader.in_doubt and stood[reader] == _standing(reader):
+            if reader.leader.in_doubt and stood[reader] == _standing(reader):
                 self._judge(reader, results.get(client.cluster.leader(reader.topic, reader.partition), {}))
         self._fetcher.room.ring()
         self._fetcher.wake_bounded_calls(readers)
@@ -108,18 +108,18 @@ class Positions(object):
     def _await_metadata(self, reader):
         """Who is said to lead was replaced before the last record came: it may lack that, and not know it."""
         now = clock.now()
-        if reader.behind_since is None:
-            reader.behind_since = now
-        if now < reader.behind_since + BEHIND_SECONDS:
+        reader.leader.note_stale_metadata(now)
+        if now < reader.leader.behind_since + BEHIND_SECONDS:
             self._fetcher.put_off(reader)
             self._fetcher.heal()
         else:
-            reader.fetched_epoch, reader.in_doubt = UNKNOWN, False
+            reader.buffer.forget_epoch()
+            reader.trust_leader()
 
     def _judge(self, reader, result):
         """`result` is {(topic, partition): EpochEndOffset} of what the leader answered, or the KielError."""
         if isinstance(result, UnsupportedVersionError):
-            reader.in_doubt = False
+            reader.trust_leader()
             return
         if isinstance(result, KielError):
             if result.permanent:
@@ -138,13 +138,13 @@ class Positions(object):
                 self._fetcher.fail(reader, error)
             else:
                 # Who may read needn't be allowed to ask.
-                reader.in_doubt = False
+                reader.trust_leader()
         elif found.leader_epoch < 0 or found.end_offset < 0:
             self._cut_off(reader, None, UNKNOWN)
-        elif found.end_offset < reader.fetch_offset:
+        elif found.end_offset < reader.buffer.fetch_offset:
             self._cut_off(reader, found.end_offset, found.leader_epoch)
         else:
-            reader.in_doubt = False
+            reader.trust_leader()
 
     def _cut_off(self, reader, end, epoch):
         """The new leader's log has other records from offset `end` on, or none. (None: it can't tell from where on.)
@@ -156,7 +156,7 @@ class Positions(object):
             # The application has seen nothing of what is lost.
             reader.fetch_again()
             return
-        reader.lose(end or 0)
+        reader.progress.note_truncation(end or 0)
         lost = "%s[%d]: the new leader lacks records that were read, %s offset %d (log truncation)" % (
             reader.topic, reader.partition, "up to" if end is None else "from offset %d to" % end, reader.position - 1
         )
@@ -172,29 +172,30 @@ class Positions(object):
     def out_of_range(self, reader):
         """The offset to fetch next isn't there: do what `auto_offset_reset` says."""
         policy = self._client.auto_offset_reset
-        where = "%s[%d]: offset %d is out of range" % (reader.topic, reader.partition, reader.fetch_offset)
-        if reader.buffered:
+        where = "%s[%d]: offset %d is out of range" % (reader.topic, reader.partition, reader.buffer.fetch_offset)
+        if reader.buffer.size:
             # What came before is handed out first; by then the offset is asked for again.
-            reader.not_before = clock.now() + OUT_OF_RANGE_PAUSE_SECONDS
+            reader.delay_until(clock.now() + OUT_OF_RANGE_PAUSE_SECONDS)
         elif policy == "none":
             self._fetcher.fail(reader, NoOffsetsError('%s, and auto_offset_reset is "none"; call seek()' % where))
         else:
-            offset = reader.fetch_offset
+            offset = reader.buffer.fetch_offset
             reader.seek_by(offsets.RESETS[policy])
-            reader.reset_from = offset
+            reader.progress.note_out_of_range(offset)
 
 
 def _log_reset(reader, offset, oldest):
     log.warning(
         "%s[%d]: offset %d is out of range; resetting to the %s offset, %d, which skips %s retained records",
-        reader.topic, reader.partition, reader.reset_from, "latest" if reader.reset == LATEST else "earliest", offset,
+        reader.topic, reader.partition, reader.progress.reset_from,
+        "latest" if reader.progress.reset == LATEST else "earliest", offset,
         "all" if isinstance(oldest, KielError) else max(0, offset - oldest.offset),
     )  # fmt: skip
 
 
 def _standing(reader):
     """What an answer about a reader is about: its position, and who leads the partition."""
-    return reader.moves, reader.fetch_offset, reader.leader_epoch
+    return reader.progress.moves, reader.buffer.fetch_offset, reader.leader.epoch
 
 
 def _epoch_requests(readers, cluster):
@@ -206,8 +207,8 @@ def _epoch_requests(readers, cluster):
             by_broker.setdefault(broker_id, collections.OrderedDict()).setdefault(reader.topic, []).append(
                 OffsetForLeaderPartition(
                     partition=reader.partition,
-                    current_leader_epoch=reader.leader_epoch,
-                    leader_epoch=reader.fetched_epoch,
+                    current_leader_epoch=reader.leader.epoch,
+                    leader_epoch=reader.buffer.fetched_epoch,
                 )
             )
     return {

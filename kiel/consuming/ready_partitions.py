@@ -30,7 +30,7 @@ class OpenBatches(object):
 
     def resize(self, reader, size):
         # type: (Any, int) -> None
-        """Set the size of the reader's open batch; 0 means that it has none."""
+        """The reader's ``open_bytes`` is about to become `size`; 0 means that it has no open batch."""
         if size and not reader.open_bytes:
             self._topics.setdefault(reader.topic, collections.OrderedDict())[reader] = None
         elif reader.open_bytes and not size:
@@ -38,7 +38,6 @@ class OpenBatches(object):
             if not self._topics[reader.topic]:
                 del self._topics[reader.topic]
         self.size += size - reader.open_bytes
-        reader.open_bytes = size
 
     def next_to_finish(self, topic):
         # type: (str) -> Any
@@ -67,7 +66,7 @@ class ReadyPartitions(object):
         self._filled, self._failed = {}, {}
 
     def look_at(self, reader):
-        size = reader.buffered
+        size = reader.buffer.size
         self.bytes_held += size - self._sizes.get(reader, 0)
         _keep(self._sizes, reader, size)
         _keep_by_topic(self._filled, reader, size and not (reader.paused or reader.held))

@@ -190,12 +190,12 @@ class StandaloneAssignment(PartitionSource):
         self.apply_early_seeks(topic)
         readers = [self._fetcher.readers[topic][partition] for partition in new]
         self.assignment.starting.release([each for each in readers if each.position is not None])
-        return [each for each in readers if each.is_starting]
+        return [each for each in readers if each.progress.is_starting]
 
     def _report(self, topic, error):
         # type: (str, Exception) -> None
         for reader in self._fetcher.readers.get(topic, {}).values():
-            if reader.is_starting:
+            if reader.progress.is_starting:
                 self._fetcher.fail(reader, error)
 
     def _metadata_changed(self, updated):

@@ -50,7 +50,7 @@ class StartingPartitions(object):
         # type: () -> Set[TP]
         """Return the starting partitions."""
         readers = itertools.chain.from_iterable(held.values() for held in self._assignment.fetcher.readers.values())
-        return {(each.topic, each.partition) for each in readers if each.is_starting}
+        return {(each.topic, each.partition) for each in readers if each.progress.is_starting}
 
     def live(self, readers):
         # type: (Iterable[PartitionReader]) -> List[PartitionReader]
@@ -60,15 +60,15 @@ class StartingPartitions(object):
     def postpone(self, reader, offset, timestamp):
         # type: (PartitionReader, int, Optional[int]) -> bool
         """Keep a looked-up offset from being committed while an override may replace it. Returns whether it is kept."""
-        if reader.is_starting:
+        if reader.progress.is_starting:
             self._postponed[reader] = offset, timestamp
-        return bool(reader.is_starting)
+        return bool(reader.progress.is_starting)
 
     def release(self, readers):
         # type: (Iterable[PartitionReader]) -> None
         """Let these readers fetch."""
         for reader in readers:
-            reader.is_starting = False
+            reader.progress.set_starting(False)
             if reader.position is not None:
                 self._assignment.fetcher.changed(reader)
             offset, timestamp = self._postponed.pop(reader, (-1, None))

@@ -135,7 +135,7 @@ class StopAtOffsets(StopCondition):
         if partition not in (self._ends or ()):
             return True
         reader = self._reader(partition)
-        if reader is None or reader.position is None or reader.is_starting:
+        if reader is None or reader.position is None or reader.progress.is_starting:
             return False
         # A call must have applied the limit, because that starts the validation.
         limit = self.limit(partition)

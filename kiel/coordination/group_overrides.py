@@ -113,8 +113,8 @@ class CommitOverride(object):
             found[topic] = {}
             for partition, reader in held.items():
                 offset = offsets.get((topic, partition), acknowledged.get(topic, {}).get(partition))
-                if offset is None and not reader.is_starting:
-                    offset = reader.origin
+                if offset is None and not reader.progress.is_starting:
+                    offset = reader.progress.origin
                 if offset is not None:
                     found[topic][partition] = offset
         return found

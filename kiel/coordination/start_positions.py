@@ -175,7 +175,7 @@ class StartPositions(object):
         reset = self._resets.pop(tp, None)
         if reset is None or committed > reset.expired or reset.topic_id != self._consumer.cluster.topic_ids.get(tp[0]):
             return
-        self._assignment.assigned_reader(tp).note_reset(reset.expired, reset.offset)
+        self._assignment.assigned_reader(tp).progress.note_reset(reset.expired, reset.offset)
         self._assignment.start_at(tp, reset.offset)
         self._assignment.started(tp, reset.offset, None)
 
@@ -354,7 +354,7 @@ class StartPositions(object):
         if tp in self._choices:
             self._choices[tp] = _Choice(offset, topic_id)
         if timestamp is None and self._consumer.auto_offset_reset == "latest" and not self._commits_starts:
-            expired = self._assignment.assigned_reader(tp).expired_position
+            expired = self._assignment.assigned_reader(tp).progress.expired_position
             # Without a topic id, the reset could be applied to a recreated topic.
             if expired is not None and topic_id is not None:
                 self._resets[tp] = _Reset(expired, offset, topic_id)

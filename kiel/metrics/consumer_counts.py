@@ -27,7 +27,7 @@ class ConsumerCounts(object):
     def _sums(self, reader):
         # type: (CountedReader) -> Tuple[int, ...]
         before = self._past.get(reader.topic, {}).get(reader.partition, (0, 0, 0))
-        now = reader.taken_records, reader.fetched_bytes, reader.fetched_chunks
+        now = reader.progress.taken_records, reader.buffer.fetched_bytes, reader.buffer.fetched_chunks
         return tuple(past + current for past, current in zip(before, now))
 
     def forget(self, topic):

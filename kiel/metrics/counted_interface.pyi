@@ -2,12 +2,20 @@
 
 from typing import Protocol
 
+class CountedProgress(Protocol):
+    taken_records: int
+
+class CountedBuffer(Protocol):
+    fetched_bytes: int
+    fetched_chunks: int
+
 class CountedReader(Protocol):
     topic: str
     partition: int
-    taken_records: int
-    fetched_bytes: int
-    fetched_chunks: int
+    @property
+    def progress(self) -> CountedProgress: ...
+    @property
+    def buffer(self) -> CountedBuffer: ...
 
 class CountedBatch(Protocol):
     topic: str

@@ -246,7 +246,7 @@ def _consumer_positions(
         for topic in readers
         for partition, lag in consumer.lag(topic).items()
         # With infrequent probes, the lag of a partition with a full prefetch buffer is unknown.
-        if (readers[topic][partition].buffered if lag is None else lag) and (topic, partition) not in excluded
+        if (readers[topic][partition].buffer.size if lag is None else lag) and (topic, partition) not in excluded
     }
 
 

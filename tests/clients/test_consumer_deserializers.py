@@ -240,7 +240,7 @@ def test_held_partitions_leave_buffer_space_for_others(logbook):
         yield consume_until(consumer, lambda values: len(values) == 3 and len(held(consumer)) == 11)
         append(cluster, 1, 6)
         assert (yield take(consumer, 1)) == [6]
-        assert sum(reader.buffered for reader in consumer._fetcher.readers["t"].values() if reader.held) <= 2000
+        assert sum(reader.buffer.size for reader in consumer._fetcher.readers["t"].values() if reader.held) <= 2000
         registry.error = None
         assert sorted((yield take(consumer, 12))) == [2] * 11 + [3]
         yield consumer.close()

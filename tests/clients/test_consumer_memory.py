@@ -39,7 +39,7 @@ def test_partly_delivered_batches_stay_within_prefetch_bytes(pauses):
         consumer = yield single_consumer(cluster, deserializer=bytes, max_bytes=50000, prefetch_bytes=150000)
         readers = list(consumer._fetcher.readers["t"].values())
         seen = []
-        yield until(lambda: all(reader.buffered for reader in readers))
+        yield until(lambda: all(reader.buffer.size for reader in readers))
         while len(seen) < 120:
             (record,) = yield gathered(consumer, "t", 1, start=None, records=True, max_records=1)
             seen.append((record.partition, record.offset))

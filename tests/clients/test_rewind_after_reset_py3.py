@@ -118,11 +118,11 @@ def test_cancelled_gather_rewinds_to_the_reset_offset(source, logbook, monkeypat
 
 def test_only_offsets_that_a_reset_invalidated_are_replaced():
     reader = PartitionReader("t", 0)
-    reader.note_reset(10, 20)
-    assert [reader.rewind_offset(each) for each in (5, 10, 15, 25)] == [20, 20, 15, 25]
+    reader.progress.note_reset(10, 20)
+    assert [reader.progress.rewind_offset(each) for each in (5, 10, 15, 25)] == [20, 20, 15, 25]
     reader.seek_by(EARLIEST)
-    assert reader.rewind_offset(5) == 5
-    reader.note_reset(20, 10)
-    assert [reader.rewind_offset(each) for each in (5, 15)] == [5, 10]
-    reader.taken_records += 6
-    assert reader.rewind_offset(15) == 15
+    assert reader.progress.rewind_offset(5) == 5
+    reader.progress.note_reset(20, 10)
+    assert [reader.progress.rewind_offset(each) for each in (5, 15)] == [5, 10]
+    reader.progress.taken_records += 6
+    assert reader.progress.rewind_offset(15) == 15

@@ -174,7 +174,7 @@ def test_pending_consume_delivers_nothing_while_session_is_in_doubt(zookeeper, g
             values += batch
         assert batch == []
         yield until(lambda: consumer.allocator.link.session.state == "silent")
-        yield until(lambda: sum(reader.buffered for reader in consumer._fetcher.readers["t"].values()) > 0)
+        yield until(lambda: sum(reader.buffer.size for reader in consumer._fetcher.readers["t"].values()) > 0)
         assert (yield consumer.consume_records()) == []
         logbook.expect(SILENT)
         resume_zookeeper(consumer, zookeeper)

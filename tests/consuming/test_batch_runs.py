@@ -75,15 +75,21 @@ def observe(data, start, aborted, limit):
     """Return everything that a consumer can learn from one fetch."""
     reader = PartitionReader("events", 0, max_decompressed_bytes=limit)
     reader.seek(start)
-    seen = [type(fed(reader, data, aborted)), reader.fetch_offset, reader.fetched_epoch]
+    seen = [type(fed(reader, data, aborted)), reader.buffer.fetch_offset, reader.buffer.fetched_epoch]
     for piece in iter(reader.peek, None):
         if piece is not WORKING:
             values = [piece.columns.values[piece.start]]
             (record,) = piece.columns.records("events", 0, piece.timestamp_type, piece.start, values)
             reader.take(1)
-            seen.append((tuple(record), reader.position, reader.epoch_before(reader.position)))
+            seen.append((tuple(record), reader.position, reader.progress.epoch_before(reader.position)))
     error = reader.error and (reader.error.offset, type(reader.error.cause))
-    return seen + [error, reader.position, reader.epoch_before(reader.position), reader.buffered, reader.open_bytes]
+    return seen + [
+        error,
+        reader.position,
+        reader.progress.epoch_before(reader.position),
+        reader.buffer.size,
+        reader.open_bytes,
+    ]
 
 
 @settings(max_examples=300, deadline=None)

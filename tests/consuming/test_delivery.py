@@ -262,8 +262,8 @@ def test_rewind():
     one = delivery(max_records=2)
     yield gather(one, reader, untouched)
     one.rewind()
-    assert reader.position == reader.fetch_offset == 0
-    assert untouched.moves == 1
+    assert reader.position == reader.buffer.fetch_offset == 0
+    assert untouched.progress.moves == 1
 
 
 @on_loop()

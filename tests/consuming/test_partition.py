@@ -83,12 +83,12 @@ def taken(reader, count=None):
 
 def test_records_in_order_and_the_position_behind_them():
     reader = reader_at(0)
-    assert (reader.position, reader.fetch_offset, reader.peek()) == (0, 0, None)
+    assert (reader.position, reader.buffer.fetch_offset, reader.peek()) == (0, 0, None)
     assert fed(reader, batch(0, b"a", b"b") + batch(2, b"c", codec=1)) is None
-    assert (reader.position, reader.fetch_offset) == (0, 3)
-    assert reader.buffered > 0
+    assert (reader.position, reader.buffer.fetch_offset) == (0, 3)
+    assert reader.buffer.size > 0
     assert taken(reader) == [(0, b"a"), (1, b"b"), (2, b"c")]
-    assert (reader.position, reader.fetch_offset, reader.buffered) == (3, 3, 0)
+    assert (reader.position, reader.buffer.fetch_offset, reader.buffer.size) == (3, 3, 0)
 
 
 def test_taking_one_by_one_moves_the_position():
@@ -123,21 +123,21 @@ def test_gaps_that_compaction_left():
     )
     fed(reader, batch(3, b"a") + inside)
     assert [offset for offset, _ in taken(reader)] == [3, 11, 14]
-    assert (reader.position, reader.fetch_offset) == (20, 20)
+    assert (reader.position, reader.buffer.fetch_offset) == (20, 20)
 
 
 def test_the_position_passes_a_batch_of_no_records():
     reader = reader_at(0)
     fed(reader, empty(0, 6) + batch(7, b"a") + empty(8, 9))
     assert taken(reader) == [(7, b"a")]
-    assert (reader.position, reader.buffered) == (10, 0)
+    assert (reader.position, reader.buffer.size) == (10, 0)
 
 
 def test_nothing_but_empty_batches():
     reader = reader_at(0)
     fed(reader, empty(0, 6))
     assert taken(reader) == []
-    assert (reader.position, reader.fetch_offset, reader.buffered) == (7, 7, 0)
+    assert (reader.position, reader.buffer.fetch_offset, reader.buffer.size) == (7, 7, 0)
 
 
 @pytest.mark.parametrize("level", LEVELS)
@@ -154,7 +154,7 @@ def test_a_log_with_nothing_but_an_abort_marker(level, aborted):
     reader = reader_at(0, level)
     fed(reader, marker(0, 7, ABORT), aborted)
     assert taken(reader) == []
-    assert (reader.position, reader.fetch_offset, reader.buffered) == (1, 1, 0)
+    assert (reader.position, reader.buffer.fetch_offset, reader.buffer.size) == (1, 1, 0)
 
 
 ABORTED_THEN_COMMITTED = (
@@ -231,7 +231,7 @@ def test_the_end_is_the_last_stable_offset_with_read_committed():
     for level, end in zip(LEVELS, (9, 5)):
         reader = reader_at(0, level)
         assert reader.end is None
-        reader.high_watermark, reader.last_stable_offset = 9, 5
+        reader.leader.set_end_offsets(9, 5)
         assert reader.end == end
 
 
@@ -249,7 +249,7 @@ def test_a_damaged_batch_behind_good_ones(codec):
     assert (error.topic, error.partition, error.offset) == ("events", 3, 2)
     assert "checksum" in str(error.cause)
     # It stays there, to be fetched again.
-    assert (reader.position, reader.fetch_offset, reader.buffered, reader.peek()) == (2, 2, 0, None)
+    assert (reader.position, reader.buffer.fetch_offset, reader.buffer.size, reader.peek()) == (2, 2, 0, None)
 
 
 def test_what_was_fetched_behind_a_damaged_batch_is_dropped_with_it():
@@ -274,13 +274,13 @@ def test_bytes_that_are_no_batch_behind_good_ones():
     """The good ones are kept, and the error comes when the rest is fetched by itself."""
     reader, nonsense = reader_at(0), craft.batch(base_offset=1, magic=9)
     assert fed(reader, batch(0, b"a") + nonsense) is None
-    assert reader.fetch_offset == 1
+    assert reader.buffer.fetch_offset == 1
     assert taken(reader) == [(0, b"a")]
     error = fed(reader, nonsense)
     assert isinstance(error, CorruptRecordError)
     assert (error.topic, error.partition, error.offset) == ("events", 3, 1)
     assert "magic 9" in str(error)
-    assert (reader.position, reader.buffered) == (1, 0)
+    assert (reader.position, reader.buffer.size) == (1, 0)
 
 
 @pytest.mark.parametrize("magic", [0, 1])
@@ -290,14 +290,14 @@ def test_message_sets_are_read_from_the_position_on(magic):
         builder.append(1000, None, b"%d" % number)
     reader = reader_at(5)
     assert fed(reader, builder.build()) is None
-    assert taken(reader) == [(number, b"%d" % number) for number in range(5, 10)] and reader.fetch_offset == 10
+    assert taken(reader) == [(number, b"%d" % number) for number in range(5, 10)] and reader.buffer.fetch_offset == 10
 
 
 def test_nothing_but_batches_before_the_position():
     reader = reader_at(5)
     error = fed(reader, batch(0, b"a", b"b"))
     assert isinstance(error, CorruptRecordError) and error.offset == 5
-    assert (reader.fetch_offset, reader.buffered) == (5, 0)
+    assert (reader.buffer.fetch_offset, reader.buffer.size) == (5, 0)
 
 
 def test_a_part_of_a_batch():
@@ -308,18 +308,21 @@ def test_a_part_of_a_batch():
         assert part in str(error)
     assert fed(reader, data + batch(1, b"b")[:50]) is None
     assert taken(reader) == [(0, b"a" * 100)]
-    assert reader.fetch_offset == 1
+    assert reader.buffer.fetch_offset == 1
 
 
 def test_seek_drops_what_was_fetched_and_the_error():
     reader = reader_at(0)
     fed(reader, batch(0, b"a", b"b", b"c"))
     taken(reader, 1)
-    reader.error, reader.failures, reader.not_before = ValueError(), 3, 1e12
-    moves = reader.moves
+    reader.error = ValueError()
+    reader.leader.note_failure()
+    reader.delay_until(1e12)
+    moves = reader.progress.moves
     reader.seek(7)
-    assert (reader.position, reader.fetch_offset, reader.buffered, reader.peek()) == (7, 7, 0, None)
-    assert (reader.error, reader.failures, reader.not_before, reader.moves) == (None, 0, 0, moves + 1)
+    assert (reader.position, reader.buffer.fetch_offset, reader.buffer.size, reader.peek()) == (7, 7, 0, None)
+    assert (reader.error, reader.leader.failures, reader.leader.not_before) == (None, 0, 0)
+    assert reader.progress.moves == moves + 1
     fed(reader, batch(6, b"g", b"h"))
     assert taken(reader) == [(7, b"h")]
 
@@ -338,10 +341,11 @@ def test_seek_by_leaves_no_position():
     reader = reader_at(0)
     fed(reader, batch(0, b"a"))
     reader.seek_by(EARLIEST)
-    assert (reader.position, reader.fetch_offset, reader.buffered, reader.reset) == (None, None, 0, EARLIEST)
+    assert (reader.position, reader.buffer.fetch_offset, reader.buffer.size) == (None, None, 0)
+    assert reader.progress.reset == EARLIEST
     assert reader.peek() is None
     reader.seek(3)
-    assert reader.reset is None
+    assert reader.progress.reset is None
 
 
 def test_hidden_batches_are_skipped_in_steps():
@@ -445,12 +449,12 @@ def test_every_visible_record_is_handed_out_once_and_in_order(data):
     start = data.draw(st.integers(0, whole[-1].next_offset))
     reader = reader_at(start, "committed" if read_committed else "uncommitted")
     handed_out = []
-    while reader.fetch_offset < whole[-1].next_offset:
-        first = [each.next_offset > reader.fetch_offset for each in whole].index(True)
+    while reader.buffer.fetch_offset < whole[-1].next_offset:
+        first = [each.next_offset > reader.buffer.fetch_offset for each in whole].index(True)
         rest = batches[first:]
         size = sum(map(len, rest))
         cut = data.draw(st.one_of(st.just(size), st.integers(len(rest[0]), size)), label="bytes that the fetch brings")
-        listed = [(producer, since) for producer, since, end in aborted if end >= reader.fetch_offset]
+        listed = [(producer, since) for producer, since, end in aborted if end >= reader.buffer.fetch_offset]
         assert fed(reader, b"".join(rest)[:cut], listed if read_committed else ()) is None
         handed_out += taken(reader, data.draw(st.integers(0, 10), label="records taken"))
         if data.draw(st.booleans(), label="seek to where it is"):
@@ -458,4 +462,4 @@ def test_every_visible_record_is_handed_out_once_and_in_order(data):
     handed_out += taken(reader)
     assert handed_out == [row for row in seen if row[0] >= start]
     assert reader.position == max(start, whole[-1].next_offset)
-    assert (reader.buffered, reader.error) == (0, None)
+    assert (reader.buffer.size, reader.error) == (0, None)

@@ -4,6 +4,7 @@ import pytest
 
 from kiel.consuming.partition import Gate, PartitionReader
 from kiel.consuming.ready_partitions import ReadyPartitions
+from tests.consuming.test_partition import fed
 from tests.support.batches import batch
 from tests.support.clients import consumer_of
 from tests.support.loop import on_loop
@@ -29,7 +30,8 @@ def test_ready_partitions_rotate_without_scanning_all_on_each_turn():
     for partition in range(100):
         reader = PartitionReader("t", partition, gate=gate)
         reader.watcher = ready.look_at
-        reader.buffered = 1
+        reader.seek(0)
+        fed(reader, batch([b"value"]))
     first = [next(iter(ready.turn("t"))).partition for _ in range(99)]
     assert first == [partition for partition in range(100) if partition != 3]
     assert withheld.count == 100

@@ -85,7 +85,7 @@ async def test_registry_outage_keeps_prefetch_buffer_bounded(kiel_cluster, kiel_
         append(schema_id, *range(60), partition=partition, key=bytes(4000))
     async with member(kiel_cluster, outage, max_bytes=16000, prefetch_bytes=32000) as consumer:
         assert await consume_values(consumer, 60, attempts=3) == list(range(60))
-        assert consumer._fetcher.readers["orders"][0].buffered <= 32000
+        assert consumer._fetcher.readers["orders"][0].buffer.size <= 32000
         kiel_registry.up()
         assert await consume_values(consumer, 60) == list(range(60))
 

@@ -55,7 +55,7 @@ class RetryTopicReader(BaseConsumer):
 
     def end(self, tp: TP) -> Optional[int]:
         """Return the partition's high watermark, or None if it is unknown."""
-        end: Optional[int] = self._assignment.assigned_reader(tp).high_watermark
+        end: Optional[int] = self._assignment.assigned_reader(tp).leader.high_watermark
         return end
 
     def assign(self, tp: TP, offset: int) -> None:
