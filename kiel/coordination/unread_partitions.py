@@ -103,6 +103,9 @@ class UnreadPartitions(object):
     def _note(self, unowned, awaited):
         # type: (Set[TP], FrozenSet[TP]) -> None
         now = clock.now()
+        if not unowned.issuperset(self._unowned_since):
+            # Members are still claiming partitions, as in a large rebalance, so the unreported ones get more time.
+            self._unowned_since = {tp: since for tp, since in self._unowned_since.items() if tp in self.causes}
         self._unowned_since = {tp: self._unowned_since.get(tp, now) for tp in unowned}
         self._awaited_since = {tp: self._awaited_since.get(tp, now) for tp in awaited}
         seconds = claim_seconds(self._allocator.link.session.timeout)
