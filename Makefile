@@ -29,15 +29,15 @@ WITHOUT_COMPILER = $(if $(CI)$(shell find kiel -name 'compiled.*.so'),,KIEL_PURE
 # Many tests wait for sockets or servers, so there are more workers than cores.
 PYTEST = $(WITHOUT_COMPILER) $(VENV)/bin/pytest -n 4 --dist loadgroup --no-loadscope-reorder --durations 25
 test: $(VENV)/test.stamp
-	$(PYTEST) -m "not (slow or example or lengthy or release or soak)"
+	$(PYTEST) -m "not (slow or release or soak)"
 
 test-all:
 	$(MAKE) --jobs 2 lint docs
 	$(MAKE) test-installed test-slow test-pythons
 
 test-slow: $(VENV)/test.stamp
-	KIEL_PURE=1 $(VENV)/bin/pytest -n 2 --durations 10 -m "not (slow or kafka or release or soak)" $(COMPILED)
-	$(PYTEST) -m "(slow or example or lengthy) and not (release or soak)"
+	KIEL_PURE=1 $(VENV)/bin/pytest -n 2 --durations 10 -m "not (kafka or release or soak)" $(COMPILED)
+	$(PYTEST) -m "slow and not (release or soak)"
 
 TOX_OPTIONS := --parallel-no-spinner $(if $(CI),--skip-missing-interpreters=false)
 test-pythons: $(TOOLS)/stamp

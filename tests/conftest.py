@@ -13,13 +13,13 @@ import six
 from tests.support import kafka as kafka_servers
 from tests.support import kerberos, needs, relayed_servers, scheduling, secrets, virtual_time
 from tests.support.clients import GROUP_OPTIONS
-from tests.support.lengthy import is_lengthy
-from tests.support.release import is_release
 from tests.support.zookeeper import ZooKeeperServer
 
 # Files of what only Python 3 has: native coroutines, or confluent-kafka.
 collect_ignore_glob = ["*_py3.py"] if six.PY2 else []
 
+# CI runs Kafka 0.8.2, 0.9 and 4.4. A test that has one of these versions as a parameter is a release test.
+RELEASE_BROKERS = {"0.10.2.2", "1.1.1", "2.8.2", "3.9.2"}
 PROXY_VARIABLES = ("http_proxy", "https_proxy", "all_proxy", "no_proxy")
 WATCHED = ("kiel", "tornado", "asyncio", "concurrent")
 # These directories and modules run on the virtual clock.
@@ -236,6 +236,12 @@ def pytest_configure(config):
         config.pluginmanager.register(scheduling.ServerGroups())
 
 
+def uses_release_broker(item):
+    parameters = item.callspec.params.values() if hasattr(item, "callspec") else ()
+    strings = {each for each in parameters if isinstance(each, str)}
+    return item.get_closest_marker("kafka") and strings & RELEASE_BROKERS
+
+
 def pytest_collection_modifyitems(items):
     for item in items:
         uses_servers = {"kafka", "three_brokers", "running_zookeeper"} & set(item.fixturenames)
@@ -245,11 +251,7 @@ def pytest_collection_modifyitems(items):
             item.add_marker(pytest.mark.slow)
         if "kiel_cluster" in item.fixturenames:
             item.add_marker(pytest.mark.embedded)
-        if item.nodeid.startswith(("tests/docs/", "tests/examples/")):
-            item.add_marker(pytest.mark.example)
-        if is_lengthy(item):
-            item.add_marker(pytest.mark.lengthy)
-        if is_release(item):
+        if uses_release_broker(item):
             item.add_marker(pytest.mark.release)
 
 

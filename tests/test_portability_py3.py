@@ -31,7 +31,7 @@ async def main():
 asyncio.run(main())
 """
 
-pytestmark = pytest.mark.embedded
+pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 stop_signals = pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 
 

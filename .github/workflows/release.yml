@@ -76,7 +76,7 @@ jobs:
           python-version: "3.13"
       - run: python -m pip install --editable . -r tests/requirements.txt
       - run: python -m pip install --no-deps -r examples/requirements.txt
-      - run: python -m pytest -n 4 -m "not (slow or example or lengthy or release or soak or kafka)" ${{ matrix.tests }}
+      - run: python -m pytest -n 4 -m "not (slow or release or soak or kafka)" ${{ matrix.tests }}
 
   release-tests:
     name: make test-release

@@ -10,7 +10,7 @@ import pytest
 from tests.blocking.support_py3 import require, run_script
 from tests.support import certificates
 
-pytestmark = pytest.mark.embedded
+pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 
 PATCHES = {
     "gevent": "from gevent import monkey; monkey.patch_all()\n",

@@ -4,7 +4,7 @@ import pytest
 
 from tests.blocking.support_py3 import run_script
 
-pytestmark = pytest.mark.embedded
+pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 
 
 def test_forked_child_neither_duplicates_nor_loses_parent_records(cluster):

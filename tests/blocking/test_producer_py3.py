@@ -19,7 +19,7 @@ from kiel.clients.blocking import producer_thread
 from kiel.web import check_health, instrument
 from tests.blocking.support_py3 import until
 
-pytestmark = pytest.mark.embedded
+pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 
 
 def own_threads():

@@ -28,6 +28,8 @@ from tests.cancellation.interruptions_py3 import CANCELLATIONS, SteppedLoop
 from tests.cancellation.scenarios_py3 import SCENARIOS, TOPIC
 from tests.support.embedded import embedded_cluster
 
+pytestmark = pytest.mark.slow
+
 EXHAUSTIVE = bool(os.environ.get("KIEL_EXHAUSTIVE"))
 # The methods differ in how they treat a call that has not started, or has just finished. So all of them run at
 # iteration 0, and in the last LAST_ITERATIONS iterations of the calls whose result must not be dropped.
@@ -99,7 +101,7 @@ def stepped_loop():
 def sweeps():
     for each in SCENARIOS:
         name = "%s.%s" % (each.kind, each.name)
-        marks = [pytest.mark.slow, pytest.mark.kafka] if each.servers else [pytest.mark.slow, pytest.mark.release]
+        marks = pytest.mark.kafka if each.servers else pytest.mark.release
         yield pytest.param(each, False, id=name, marks=marks)
         if not each.servers and not EXHAUSTIVE:
             yield pytest.param(each._replace(stride=each.stride * SAMPLE_STRIDES), True, id=name + "-sample")

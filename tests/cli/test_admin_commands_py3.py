@@ -16,6 +16,8 @@ from tests.support.clients import member_of
 from tests.support.commands import eventually
 from tests.support.loop import on_loop
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def run(kafka, kiel_cli):

@@ -38,6 +38,7 @@ async def printed_numbers(command):
     return sorted(int(line) for line in command.log().splitlines() if line.isdigit())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("partitions", [1, 2])
 def test_command_takes_over_the_uncommitted_records_of_another_member(kafka, name, partitions):
     kafka.create_topic(name, partitions)
@@ -55,6 +56,7 @@ def test_command_takes_over_the_uncommitted_records_of_another_member(kafka, nam
     asyncio.run(scenario())
 
 
+@pytest.mark.slow
 def test_command_exits_when_another_member_commits_the_last_record_before_a_marker(kafka, name):
     kafka.create_topic(name)
 

@@ -16,6 +16,8 @@ from kiel import Admin, ManagedConsumer
 from tests.support import commands
 from tests.support.embedded import embedded_cluster
 
+pytestmark = pytest.mark.slow
+
 UNKNOWN_TOPIC_ERROR = "nowhere: UNKNOWN_TOPIC_OR_PARTITION.*kiel topics create nowhere"
 
 EMPTY = "warning: topic orders has no records in the selected range\n"

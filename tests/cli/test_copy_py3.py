@@ -11,6 +11,8 @@ from tests.cli.test_consume_py3 import UNKNOWN_TOPIC_ERROR
 from tests.support import commands
 from tests.support.embedded import embedded_cluster
 
+pytestmark = pytest.mark.slow
+
 ALL = r"{partition}/{offset} {timestamp} {key}={value} {headers}\n"
 
 RECORDS = [

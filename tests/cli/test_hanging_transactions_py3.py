@@ -15,6 +15,8 @@ from tests.support.hanging_transactions import VERIFICATION, without_verificatio
 from tests.testing.scenarios.raw_requests import initialize, repeat
 from tests.testing.wire import Wire, batch_of
 
+pytestmark = pytest.mark.slow
+
 TOPIC = "cli-hanging"
 
 

@@ -6,6 +6,8 @@ import pytest
 
 from tests.support.commands import eventually, produce_raw_records
 
+pytestmark = pytest.mark.slow
+
 confluent_kafka = pytest.importorskip("confluent_kafka")
 
 COMMITTED = "--isolation read_committed"

@@ -18,6 +18,8 @@ from tests.support import commands
 from tests.support.clients import addresses_of
 from tests.support.embedded import embedded_cluster
 
+pytestmark = pytest.mark.slow
+
 JSON_WITH_INVALID_LINE = '{"id": 1}\nno\n{"id": 2}\n'
 
 

@@ -11,6 +11,8 @@ from tests.support import commands
 from tests.support.embedded import embedded_cluster
 from tests.support.processing_helpers import REAL_CONSUMER_DEFAULTS, until
 
+pytestmark = pytest.mark.slow
+
 
 def replay_output(home, cluster, *arguments):
     status, out, err = commands.run(home, commands.command_line(cluster, "replay", "dlq.shop.baskets", *arguments))

@@ -12,6 +12,8 @@ from tests.schemas.test_registry_py3 import failure_after
 from tests.support.certificates import Authority, server_context
 from tests.support.schemas import async_test, framed, record
 
+pytestmark = pytest.mark.slow
+
 ORDER = record("Order", id="int")
 
 rules = test_rules_py3.rules

@@ -60,6 +60,7 @@ def test_secret_in_rejected_argument_is_not_printed(kiel_cluster, check, line, s
     check(kiel_cluster.bootstrap, line, status, hint)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "line",
     [

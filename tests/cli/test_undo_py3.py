@@ -10,6 +10,8 @@ from kiel.exc import AdminError, DeadlineError, UsageError
 from tests.support.commands import eventually, printed_commands, produce_raw_records
 from tests.support.embedded import embedded_cluster
 
+pytestmark = pytest.mark.slow
+
 PROMPTING = {"delete", "delete-password", "reassign", "reset"}
 
 
@@ -142,7 +144,6 @@ def test_irreversible_changes_show_before_and_after(embedded):
         assert status == 0 and change in err and "cannot be undone" in err and not printed_commands(err)
 
 
-@pytest.mark.slow
 def test_reassignment_in_progress_and_its_cancellation_can_be_undone(kafka_cluster, kiel_cli):
     shell = Shell(kafka_cluster, kiel_cli)
     kafka_cluster.place_topic("undo-moving", [[1, 2]])

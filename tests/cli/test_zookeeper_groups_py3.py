@@ -90,6 +90,7 @@ def secured(zookeeper):
     return zookeeper.address + chroot
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "section, stored, variable, is_allowed",
     [
@@ -117,6 +118,7 @@ def test_credentials_come_from_the_config_file_or_the_environment(
         assert found_in(out, err) == []
 
 
+@pytest.mark.slow
 def test_acl_of_one_group_does_not_hide_the_others(kiel_cluster, kiel_cli, secured, monkeypatch):
     kiel_cluster.create_topic("orders", 3)
     monkeypatch.setenv("KIEL_ZOOKEEPER_AUTH", "billing:" + PASSWORD)

@@ -55,6 +55,7 @@ def test_give_back_commits_only_handled_records():
         yield another.close()
 
 
+@pytest.mark.slow
 @on_loop()
 def test_give_back_redelivers_in_zookeeper_group(zookeeper):
     with scripted_group(brokers=1) as cluster:

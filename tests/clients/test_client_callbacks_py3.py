@@ -149,6 +149,7 @@ def test_asynchronous_allocator_is_rejected(wrap):
         finish(shares.share_out(wrap(kiel.naive_allocator), {"a": None}, {"t:0": ("t", 0)}))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wrap", [native, tornado_coroutine, in_executor, undecorated])
 @on_loop()
 def test_allocator_listener_failure_is_logged(wrap, zookeeper, logbook):

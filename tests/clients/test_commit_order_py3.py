@@ -80,6 +80,7 @@ async def test_slow_override_does_not_replace_explicit_commit(passes_offsets):
         assert committed(cluster) == {0: 2}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("awaits_commit", [True, False])
 @async_test
 async def test_zookeeper_revocation_waits_for_manual_commit(zookeeper, awaits_commit):
@@ -111,6 +112,7 @@ async def test_zookeeper_revocation_waits_for_manual_commit(zookeeper, awaits_co
             assert commit.call and at_revocation[0] == {0: 3, 1: 2} and second.values == []
 
 
+@pytest.mark.slow
 @async_test
 async def test_zookeeper_revocation_waits_for_commit_that_follows_the_awaited_one(zookeeper):
     group = "back-to-back-commits"
@@ -187,6 +189,7 @@ async def test_seek_to_the_committed_offset_replaces_explicit_commit_in_flight()
         assert committed(cluster) == {0: 1}
 
 
+@pytest.mark.slow
 @async_test
 async def test_commit_waiting_for_connection_is_not_sent_after_zookeeper_revocation(zookeeper, logbook):
     group = "revoked-while-connecting"

@@ -281,6 +281,7 @@ class LateZooKeeper(object):
         return Relay(self._server.port, self._port)
 
 
+@pytest.mark.slow
 @pytest.mark.real_time
 @on_loop(timeout=60)
 def test_grouped_consumer_starts_before_kafka_and_zookeeper(cluster, zookeeper, logbook):

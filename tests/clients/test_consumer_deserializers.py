@@ -23,7 +23,7 @@ from tests.support.waiting import failure, until
 REFUSED = socket.error(errno.ECONNREFUSED, "registry is down")
 
 
-@pytest.fixture(params=["single", "managed", pytest.param("grouped", marks=pytest.mark.kafka)])
+@pytest.fixture(params=["single", "managed", pytest.param("grouped", marks=[pytest.mark.kafka, pytest.mark.slow])])
 def connect(request):
     group = "deserializers-" + uuid.uuid4().hex
     if request.param == "grouped":

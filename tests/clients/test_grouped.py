@@ -47,6 +47,7 @@ def feed(cluster, numbers):
 # Shares
 
 
+@pytest.mark.slow
 @on_loop()
 def test_members_share_and_take_over(zookeeper, group):
     with scripted_group(brokers=1) as cluster:
@@ -65,6 +66,7 @@ def test_members_share_and_take_over(zookeeper, group):
         assert committed(cluster, group) == {0: 13, 1: 12} and first.told == second.told == []
 
 
+@pytest.mark.slow
 @on_loop()
 def test_who_has_no_partition_waits_quietly_and_one_takes_over(zookeeper, group):
     with scripted_group(brokers=1) as cluster:
@@ -89,6 +91,7 @@ def test_who_has_no_partition_waits_quietly_and_one_takes_over(zookeeper, group)
         yield [app.stop() for app in idle]
 
 
+@pytest.mark.slow
 @on_loop()
 def test_a_batch_in_hand_is_waited_for_and_no_longer_than_told_to(zookeeper, group):
     with scripted_group(brokers=1) as cluster:
@@ -109,6 +112,7 @@ def test_a_batch_in_hand_is_waited_for_and_no_longer_than_told_to(zookeeper, gro
 # Functions that share out
 
 
+@pytest.mark.slow
 @on_loop()
 def test_what_a_function_does_wrong_is_told_until_it_does_right(zookeeper, group):
     wrong = []
@@ -143,6 +147,7 @@ def test_what_a_function_does_wrong_is_told_until_it_does_right(zookeeper, group
         yield [app.stop(), other.stop()]
 
 
+@pytest.mark.slow
 @on_loop()
 def test_a_function_may_leave_members_out(zookeeper, group):
     def first_takes_all(members, partitions):
@@ -162,6 +167,7 @@ def test_a_function_may_leave_members_out(zookeeper, group):
 # Topics
 
 
+@pytest.mark.slow
 @on_loop()
 def test_members_with_different_topics_each_have_theirs(zookeeper, group):
     with scripted_group(brokers=1) as cluster:
@@ -173,6 +179,7 @@ def test_members_with_different_topics_each_have_theirs(zookeeper, group):
         yield [one.stop(), other.stop()]
 
 
+@pytest.mark.slow
 @on_loop()
 def test_without_topics_all_are_shared_also_those_that_come_later(zookeeper, group, logbook):
     with scripted_group(brokers=1) as cluster:
@@ -191,6 +198,7 @@ def test_without_topics_all_are_shared_also_those_that_come_later(zookeeper, gro
         yield app.stop()
 
 
+@pytest.mark.slow
 @on_loop()
 def test_with_latest_a_topic_that_comes_later_is_read_from_its_first_record(zookeeper, group):
     with scripted_group(brokers=1) as cluster:
@@ -203,6 +211,7 @@ def test_with_latest_a_topic_that_comes_later_is_read_from_its_first_record(zook
         yield app.stop()
 
 
+@pytest.mark.slow
 @on_loop()
 def test_a_topic_that_is_made_again_with_fewer_partitions_and_grows_is_read_whole(zookeeper, group, logbook):
     with scripted_group(brokers=1) as cluster:
@@ -224,6 +233,7 @@ def test_a_topic_that_is_made_again_with_fewer_partitions_and_grows_is_read_whol
         logbook.allow("is out of range")
 
 
+@pytest.mark.slow
 @on_loop()
 def test_partitions_that_went_while_nobody_was_there_are_shared_out_no_more(zookeeper, group):
     with scripted_group(brokers=1) as cluster:
@@ -235,6 +245,7 @@ def test_partitions_that_went_while_nobody_was_there_are_shared_out_no_more(zook
         yield app.stop()
 
 
+@pytest.mark.slow
 @on_loop()
 def test_new_partitions_that_another_member_knows_of_first_are_there_to_stay(zookeeper, group):
     """This one's metadata is old, and so is at first that of the broker which it asks for more."""
@@ -255,6 +266,7 @@ def test_new_partitions_that_another_member_knows_of_first_are_there_to_stay(zoo
         yield app.stop()
 
 
+@pytest.mark.slow
 @on_loop()
 def test_what_comes_up_while_it_connects_to_zookeeper_is_read_at_once(zookeeper, group):
     with scripted_group(brokers=1) as cluster:
@@ -288,6 +300,7 @@ def an_app_at_work(cluster, zookeeper, group, **options):
     raise gen.Return(app)
 
 
+@pytest.mark.slow
 @on_loop(timeout=60)
 def test_a_zookeeper_that_stands_still_for_a_moment_changes_nothing(zookeeper, group):
     with scripted_group(brokers=1) as cluster:
@@ -305,6 +318,7 @@ def test_a_zookeeper_that_stands_still_for_a_moment_changes_nothing(zookeeper, g
         assert sorted(app.values) == [1, 2, 3, 4, 5] + list(range(10, 30))
 
 
+@pytest.mark.slow
 @on_loop(timeout=60)
 def test_closing_waits_no_longer_for_zookeeper_than_it_makes_sense(zookeeper, group):
     with scripted_group(brokers=1) as cluster:
@@ -316,6 +330,7 @@ def test_closing_waits_no_longer_for_zookeeper_than_it_makes_sense(zookeeper, gr
         assert committed(cluster, group) == {0: 4, 1: 2}
 
 
+@pytest.mark.slow
 @on_loop(timeout=60)
 def test_a_session_that_another_client_ends(zookeeper, group, logbook):
     with scripted_group(brokers=1) as cluster:
@@ -332,6 +347,7 @@ def test_a_session_that_another_client_ends(zookeeper, group, logbook):
         logbook.expect(OVER)
 
 
+@pytest.mark.slow
 @on_loop(timeout=60)
 def test_a_loop_that_is_held_for_longer_than_the_session_loses_nothing(zookeeper, group, monkeypatch):
     extend_doubt(monkeypatch)
@@ -369,6 +385,7 @@ def hangs(cluster):
         cluster.brokers[0].on(api, Never())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_away", [loads] + [pytest.param(each, marks=pytest.mark.slow) for each in (moves, hangs)])
 @on_loop()
 def test_a_coordinator_that_is_away_costs_nothing_but_a_later_commit(zookeeper, group, is_away, monkeypatch):
@@ -444,6 +461,7 @@ def test_settings_that_can_not_be_right(options, text):
 # Threads
 
 
+@pytest.mark.slow
 @on_loop()
 def test_all_of_the_applications_code_runs_on_the_loops_thread(zookeeper, group):
     threads, loops = set(), set()
@@ -472,6 +490,7 @@ def test_all_of_the_applications_code_runs_on_the_loops_thread(zookeeper, group)
     assert threads == {threading.current_thread().ident} and len(loops) == 1
 
 
+@pytest.mark.slow
 @on_loop()
 def test_a_session_counts_for_as_long_as_zookeeper_grants(zookeeper, group):
     with scripted_group(brokers=1) as cluster:
@@ -498,6 +517,7 @@ def test_who_closes_while_it_connects_is_told_so(group):
         assert isinstance((yield connecting), ClosedError)
 
 
+@pytest.mark.slow
 @on_loop()
 def test_callbacks_tell_each_change(zookeeper, group):
     calls, others = [], []

@@ -10,6 +10,8 @@ import pytest
 from tests.support import process
 from tests.support.group_trial import ROOT
 
+pytestmark = pytest.mark.slow
+
 PROGRAM = """
 import json, os, sys
 from tornado import gen, ioloop

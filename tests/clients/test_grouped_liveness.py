@@ -41,6 +41,7 @@ def reports(consumer, causes):
     return until(lambda: consumer.health()["unread"] == ({"t": causes} if causes else {}))
 
 
+@pytest.mark.slow
 @on_loop()
 def test_member_leaves_after_max_poll_interval_and_rejoins_at_its_next_call(zookeeper, group, logbook):
     with scripted_group(brokers=1) as cluster:
@@ -57,6 +58,7 @@ def test_member_leaves_after_max_poll_interval_and_rejoins_at_its_next_call(zook
     logbook.expect(LEFT)
 
 
+@pytest.mark.slow
 @on_loop()
 def test_member_that_never_polls_leaves(zookeeper, group, logbook):
     with scripted_group(brokers=1) as cluster:
@@ -67,6 +69,7 @@ def test_member_that_never_polls_leaves(zookeeper, group, logbook):
     assert len(logbook.expect(LEFT)) == 1
 
 
+@pytest.mark.slow
 @on_loop()
 def test_member_without_max_poll_interval_only_warns(zookeeper, group, logbook, monkeypatch):
     monkeypatch.setattr(poll_timer, "WARNING_SECONDS", 1)
@@ -87,6 +90,7 @@ def test_invalid_max_poll_interval_is_refused(value):
         GroupedConsumer("localhost", "g", "localhost", max_poll_interval_ms=value)
 
 
+@pytest.mark.slow
 @on_loop()
 def test_partitions_that_another_member_does_not_claim_or_release_are_reported(
     zookeeper, group, logbook, quick_reports
@@ -107,6 +111,7 @@ def test_partitions_that_another_member_does_not_claim_or_release_are_reported(
     logbook.allow(UNREAD)
 
 
+@pytest.mark.slow
 @on_loop()
 def test_partitions_that_a_failing_allocator_leaves_unassigned_are_reported(zookeeper, group, logbook, quick_reports):
     with scripted_group(brokers=1) as cluster:
@@ -116,6 +121,7 @@ def test_partitions_that_a_failing_allocator_leaves_unassigned_are_reported(zook
     assert len(logbook.expect(UNREAD + "t[0, 1]")) == 1
 
 
+@pytest.mark.slow
 @on_loop()
 def test_partitions_without_an_active_subscriber_are_reported(zookeeper, group, logbook, quick_reports):
     with scripted_group(brokers=1) as cluster:
@@ -126,6 +132,7 @@ def test_partitions_without_an_active_subscriber_are_reported(zookeeper, group, 
     logbook.expect(UNREAD)
 
 
+@pytest.mark.slow
 @on_loop()
 def test_every_topic_gets_its_turn_and_stays_reported(zookeeper, group, logbook, quick_reports):
     topics = ["t%d" % number for number in range(2 * unread_partitions.TOPICS_PER_CHECK + 1)]
@@ -137,6 +144,7 @@ def test_every_topic_gets_its_turn_and_stays_reported(zookeeper, group, logbook,
     assert len(logbook.expect(UNREAD)) == 3
 
 
+@pytest.mark.slow
 @on_loop()
 def test_report_ends_as_soon_as_the_member_owns_the_partition(zookeeper, group, logbook, quick_reports, monkeypatch):
     with scripted_group(brokers=1) as cluster:

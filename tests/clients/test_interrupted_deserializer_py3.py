@@ -5,7 +5,7 @@ import pytest
 from kiel.testing import EmbeddedCluster
 from tests.blocking.support_py3 import run_script
 
-pytestmark = [pytest.mark.embedded, pytest.mark.lengthy]
+pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 
 SOURCE = """
     import asyncio

@@ -194,6 +194,7 @@ def dumped(message):
     return json.dumps(message, sort_keys=True).encode("ascii")
 
 
+@pytest.mark.slow
 @given(message=structures)
 def test_any_message_is_written_as_the_standard_library_does(message):
     """Invariant: the bytes are those of json.dumps with sorted keys; so equal messages have equal bytes, everywhere."""

@@ -47,6 +47,7 @@ def expected(logbook):
     logbook.allow("the connection is closed")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "answer",
     [HangUp(), Never(), Body(b"\x00"), Body(b"\xff" * 40), Frame(b"\x00\x00\x00\x08\x00", hang_up=True)],

@@ -10,6 +10,8 @@ from tests.support.loop import on_loop
 from tests.support.scripted import Error
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.slow
+
 T0 = ("t", 0)
 T1 = ("t", 1)
 EXISTING_OFFSETS = {T0: (3, "by another"), T1: (2, "")}

@@ -73,6 +73,7 @@ async def test_pause_lasts_through_rebalances(cluster, protocol, application):
     await check_pause_through_rebalances(cluster, join, application, 2)
 
 
+@pytest.mark.slow
 @async_test
 async def test_pause_lasts_through_zookeeper_rebalances(cluster, zookeeper):
     def join():

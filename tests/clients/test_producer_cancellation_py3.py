@@ -20,6 +20,8 @@ from tests.support.transaction_helpers import (
 )
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.slow
+
 CANCEL_METHODS = ["cancel", "wait_for", "gather"] + (["timeout", "TaskGroup"] if sys.version_info >= (3, 11) else [])
 
 
@@ -82,9 +84,7 @@ async def test_cancelled_call_sends_accepted_records(name, method):
         assert values_in(cluster.log("t")) == accepted
 
 
-@pytest.mark.parametrize(
-    "method", CANCEL_METHODS[:2] + [pytest.param(each, marks=pytest.mark.slow) for each in CANCEL_METHODS[2:]]
-)
+@pytest.mark.parametrize("method", CANCEL_METHODS)
 @pytest.mark.parametrize("style", ["block", "explicit"])
 @on_asyncio
 async def test_cancelled_transactions_process_each_record_once(style, method):

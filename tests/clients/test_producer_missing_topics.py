@@ -236,6 +236,7 @@ def seconds_until_failure(produce):
     raise gen.Return(clock.now() - started)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("linger_ms", [0, 1000])
 @pytest.mark.parametrize("key", [None, b"key"])
 @pytest.mark.parametrize("fault", ["missing topic", "deleted topic", "no leader", "not enough replicas"])

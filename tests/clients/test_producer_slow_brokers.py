@@ -11,6 +11,8 @@ from tests.support.loop import on_loop
 from tests.support.scripted import Late, Never, ScriptedCluster
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.slow
+
 
 @gen.coroutine
 def producer_for(cluster, **options):

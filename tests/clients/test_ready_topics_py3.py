@@ -69,6 +69,7 @@ def test_wait_finds_a_subscribed_topic_that_was_just_created(rooms, logbook):
     logbook.allow("does not exist")
 
 
+@pytest.mark.slow
 @pytest.mark.real_time
 @pytest.mark.parametrize(
     "kind, options", [(kiel.ManagedConsumer, {"group_protocol": "consumer"}), (kiel.ShareConsumer, {})]

@@ -95,6 +95,7 @@ def test_transaction_commits_by_topic_id(kiel_cluster):
     asyncio.run(commit_after_unnoticed_recreation(kiel_cluster.brokers))
 
 
+@pytest.mark.slow
 @pytest.mark.real_time
 def test_transaction_commits_by_topic_id_on_kafka(kafka):
     asyncio.run(commit_after_unnoticed_recreation(kafka.bootstrap))

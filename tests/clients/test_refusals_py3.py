@@ -14,6 +14,8 @@ from kiel.testing import EmbeddedCluster
 from kiel.web.metric_collector import underlying_client
 from tests.docs import blocks
 
+pytestmark = pytest.mark.slow
+
 WARNING = " has been refused for "
 
 

@@ -127,6 +127,7 @@ def test_one_stale_metadata_response_causes_no_rebalance():
         yield app.stop()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("topics", [["t"], None], ids=["a list", "all"])
 @on_loop()
 def test_zookeeper_member_keeps_position_while_topic_is_temporarily_unknown(zookeeper, logbook, topics):
@@ -162,6 +163,7 @@ def test_latest_skips_only_old_records_of_topic_discovered_late(logbook, times):
         yield app.stop()
 
 
+@pytest.mark.slow
 @on_loop()
 def test_latest_skips_only_old_records_of_late_topic_in_zookeeper_group(zookeeper, logbook):
     group = next(test_grouped.groups)

@@ -197,6 +197,7 @@ def test_added_partition_is_new_to_a_member_that_starts_later(group, way):
     run(check_added_partition(group, way))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS[:2])
 def test_added_partition_is_new_to_a_later_zookeeper_member(group, zookeeper, way):
     group.use_zookeeper(zookeeper)

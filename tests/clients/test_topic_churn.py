@@ -18,6 +18,8 @@ from tests.support.loop import on_loop
 from tests.support.scripted import ScriptedCluster
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.slow
+
 TOPICS = re.compile("kept|come-")
 # The number of topics that exist at the same time, besides "kept".
 TOPICS_PER_CYCLE = 10

@@ -19,6 +19,8 @@ from tests.support.waiting import failure, until
 from tests.support.zookeeper import LONG_SESSION_MS
 from tests.zookeeper.test_allocator import SILENT, count_on_less, restore_timeout
 
+pytestmark = pytest.mark.slow
+
 UNKNOWN_TOPIC_OR_PARTITION = 3
 
 groups = ("silent-%d" % number for number in itertools.count())

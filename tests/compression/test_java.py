@@ -9,7 +9,7 @@ from kiel import compression
 from tests.compression import codecs
 from tests.support import java, needs, process
 
-pytestmark = [pytest.mark.kafka, pytest.mark.slow]
+pytestmark = [pytest.mark.release, pytest.mark.kafka]
 
 SOURCE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "Codecs.java")
 LIMIT = 1000000

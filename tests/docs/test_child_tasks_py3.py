@@ -12,6 +12,8 @@ from tests.support.clients import consumer_of
 from tests.support.scripted import ScriptedBroker
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("topics", [["orders"], ["orders", "events"]], ids=["one idle", "both busy"])
 @pytest.mark.parametrize("marker", ["def store_next", "def poll"])

@@ -62,7 +62,7 @@ MAX_LINE_LENGTH = 88
 
 EXPIRED = 10
 
-pytestmark = pytest.mark.embedded
+pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 
 
 def with_blocks(page, *texts):

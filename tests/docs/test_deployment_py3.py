@@ -9,6 +9,8 @@ import pytest
 import kiel
 from tests.docs import blocks
 
+pytestmark = pytest.mark.slow
+
 yaml = pytest.importorskip("yaml")
 
 PAGE = blocks.page("docs/deployment.rst")

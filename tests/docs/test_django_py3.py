@@ -11,7 +11,7 @@ from tests.blocking.support_py3 import require, run_script, until
 from tests.docs import blocks
 from tests.support import process
 
-pytestmark = pytest.mark.embedded
+pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 
 SETTINGS = """
 INSTALLED_APPS = ["shop"]

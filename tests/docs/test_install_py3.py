@@ -19,7 +19,7 @@ OTHER_VERSIONS = [
 PRINT_IMPLEMENTATION = "from kiel.protocol.records import chosen; print(chosen.implementation)"
 URL = "https://example.com/kiel"
 
-pytestmark = [pytest.mark.slow, pytest.mark.embedded, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.release, pytest.mark.embedded, pytest.mark.timeout(900)]
 
 
 def call(*command, **environment):

@@ -15,6 +15,8 @@ from tests.docs import blocks
 from tests.docs.web_application import WebApplication
 from tests.support import process
 
+pytestmark = pytest.mark.slow
+
 DOCS = os.path.join(os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__)))), "docs")
 
 

@@ -16,6 +16,8 @@ from tests.support import process
 from tests.support.embedded import embedded_cluster
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.slow
+
 ORDERS = ["{'number': 0}", "{'number': 1}", "{'number': 2}"]
 
 

@@ -3,10 +3,13 @@
 import asyncio
 import signal
 
+import pytest
 from tornado import httpclient
 
 from tests.docs import blocks
 from tests.docs.web_application import WebApplication
+
+pytestmark = pytest.mark.slow
 
 
 def test_service_bills_orders_and_shuts_down_gracefully(kiel_cluster):

@@ -13,6 +13,8 @@ from tests.support import process
 from tests.support.admin_waits import eventually
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.slow
+
 FILES = blocks.files("docs/recipes.rst")
 
 

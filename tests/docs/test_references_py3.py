@@ -3,7 +3,11 @@
 import pathlib
 import re
 
+import pytest
+
 from tests.docs import blocks
+
+pytestmark = pytest.mark.slow
 
 ROOT = pathlib.Path(blocks.ROOT)
 

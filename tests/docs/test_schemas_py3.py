@@ -1,6 +1,10 @@
 """Runs the examples in docs/schemas.rst."""
 
+import pytest
+
 from tests.docs import blocks
+
+pytestmark = pytest.mark.slow
 
 
 def test_schema_examples_round_trip_their_records(kiel_cluster, kiel_registry, capsys):

@@ -12,6 +12,8 @@ from kiel import settings
 from kiel.clients.share.unsupported_settings import UNSUPPORTED_OPTIONS
 from tests.docs import blocks
 
+pytestmark = pytest.mark.slow
+
 TABLES = re.findall(r"^\.\. settings:: (\S+) kiel\.(\w+)$", blocks.page("docs/settings.rst"), re.M)
 # (name, "‡" or "", default) for each row of the table of process() options
 OPTIONS = re.findall(r"^   \* - ``(\w+)`` ?(‡?)\n     - ``(.+)``$", blocks.page("docs/settings.rst"), re.M)

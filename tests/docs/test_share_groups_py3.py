@@ -6,10 +6,13 @@ import signal
 import subprocess
 import sys
 
+import pytest
 from tornado import httpclient, httpserver, testing, web
 
 import kiel
 from tests.docs import blocks
+
+pytestmark = pytest.mark.slow
 
 PAGE = "docs/share_groups.rst"
 

@@ -8,6 +8,8 @@ import pytest
 
 from tests.docs import blocks
 
+pytestmark = pytest.mark.slow
+
 FAULT_TEST = """
 async def consume(cluster):
     async with kiel.SingleConsumer(cluster.brokers) as consumer:

@@ -20,7 +20,7 @@ from tests.support.waiting import until
 
 FILES = blocks.files("docs/tornado.rst")
 
-pytestmark = [pytest.mark.embedded, pytest.mark.real_time]
+pytestmark = [pytest.mark.slow, pytest.mark.embedded, pytest.mark.real_time]
 
 
 def load(file_name):

@@ -15,7 +15,7 @@ from tests.docs.application import Application, StopConsuming
 from tests.docs.web_application import WebApplication
 from tests.support import process
 
-pytestmark = pytest.mark.embedded
+pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 
 
 def code(text):

@@ -10,7 +10,7 @@ from tests.docs import blocks
 from tests.docs.application import Application
 from tests.support.admin_waits import eventually
 
-pytestmark = pytest.mark.kafka
+pytestmark = [pytest.mark.slow, pytest.mark.kafka]
 
 
 class StoppableApplication(Application):

@@ -6,7 +6,7 @@ import pytest
 
 from tests.docs.reader import follow_page
 
-pytestmark = [pytest.mark.embedded, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.embedded, pytest.mark.timeout(900)]
 
 
 @pytest.mark.parametrize("installs", [False, pytest.param(True, marks=pytest.mark.soak)], ids=["installed", "install"])

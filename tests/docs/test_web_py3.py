@@ -18,7 +18,7 @@ from tests.support.processing_helpers import until
 from tests.support.stream_clients import Page as EventSource
 from tests.support.stream_clients import Site, run
 
-pytestmark = pytest.mark.embedded
+pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 
 
 def code(text):
@@ -67,7 +67,6 @@ def test_topic_stream_example_sends_records_as_server_sent_events(kiel_cluster):
         site.close()
 
 
-@pytest.mark.slow
 def test_page_resumes_from_last_event_id_after_proxy_502():
     """A proxy responds with 502 while the application restarts."""
     last_event_ids = []

@@ -16,6 +16,8 @@ from tests.support import process
 from tests.support.admin_waits import eventually
 from tests.support.flights import EXAMPLES
 
+pytestmark = pytest.mark.slow
+
 COMMAND = [sys.executable, "-u", "-W", "always", os.path.join(EXAMPLES, "billing.py")]
 
 

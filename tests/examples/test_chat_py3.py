@@ -14,7 +14,7 @@ from tests.support.kafka import free_ports
 from tests.support.process import Server
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.embedded
+pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 
 
 @pytest.fixture

@@ -19,6 +19,8 @@ from tests.support.kafka import free_ports
 from tests.support.process import Server
 from tests.support.relay import Relay
 
+pytestmark = pytest.mark.slow
+
 SCRIPT = os.path.join(flights.EXAMPLES, "dashboard", "dashboard.py")
 MARKUP = "</script><img src=x onerror=alert(1)>"
 
@@ -136,7 +138,6 @@ class Page:
         return [line["message"] for line in self.window.get_log("browser") if line["source"] != "network"]
 
 
-@pytest.mark.slow
 @pytest.mark.kiel_cluster(brokers=3)
 def test_browser_shows_flights_through_failover_reconnects_and_form_input(kiel_cluster, start, logbook):
     kiel_cluster.create_topic("flights", 3, 3)
@@ -284,7 +285,6 @@ def test_restarted_server_counts_idle_partitions(kiel_cluster, start):
     asyncio.run(visit())
 
 
-@pytest.mark.slow
 def test_table_is_not_truncated_on_a_320_pixel_screen(kiel_cluster, start):
     kiel_cluster.create_topic("flights")
     dashboard = start("--brokers", kiel_cluster.bootstrap, "--rate", "0")

@@ -12,6 +12,8 @@ from tests.support import flights
 from tests.support.embedded import embedded_cluster
 from tests.support.process import OWN_GROUP, without_stall_warnings
 
+pytestmark = pytest.mark.slow
+
 SCRIPT = os.path.join(flights.EXAMPLES, "flights.py")
 # Whatever is left open then says so on stderr.
 STRICT = ["-W", "always"] if six.PY3 else []
@@ -208,7 +210,6 @@ def test_a_topic_of_one_partition_that_a_real_kafka_makes(environment, kafka):
     ]
 
 
-@pytest.mark.slow
 @pytest.mark.embedded
 def test_brokers_that_create_no_topics(environment):
     with embedded_cluster() as cluster:

@@ -19,7 +19,7 @@ SCRIPT = os.path.join(EXAMPLES, "webapp.py")
 PARTITIONS = 4
 NO_PROXY = request.build_opener(request.ProxyHandler({}))
 
-pytestmark = pytest.mark.embedded
+pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 
 
 class Process(Server):

@@ -15,6 +15,8 @@ from tests.support.flights import EXAMPLES
 from tests.support.loop import on_loop
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.slow
+
 PARTITIONS = 6
 RECORD = re.compile(r"(\S+)\[(\d+)\] (\d+): (\d+)$")
 

@@ -9,7 +9,7 @@ from kiel.groups import CooperativeStickyProtocol, StickyProtocol
 from tests.groups.scenarios import PROTOCOLS, Round, Scenario, unsound
 from tests.support import java, needs, process
 
-pytestmark = [pytest.mark.kafka, pytest.mark.slow]
+pytestmark = [pytest.mark.release, pytest.mark.kafka]
 
 SOURCE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "Assignors.java")
 SEEDS = 150

@@ -4,6 +4,8 @@ import pytest
 from kiel.exc import RebalanceError
 from tests.groups.simulation import World
 
+pytestmark = pytest.mark.slow
+
 
 def befall(world):
     """Something happens to the group."""
@@ -34,9 +36,7 @@ def befall(world):
 
 @pytest.mark.parametrize("cooperative", [False, True], ids=["eager", "cooperative"])
 # (152 and 156 have two owners where a member in doubt believes a coordinator that is loading.)
-@pytest.mark.parametrize(
-    "seed", [0, 1, 152, 156] + [pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 12)]
-)
+@pytest.mark.parametrize("seed", list(range(12)) + [152, 156])
 def test_every_partition_has_at_most_one_owner_and_in_peace_one(seed, cooperative):
     world = World(seed, cooperative)
     world.start()

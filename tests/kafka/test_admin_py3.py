@@ -23,6 +23,8 @@ from tests.support.secured import ONLY_LATEST
 from tests.support.waiting import failure, until
 from tests.testing.wire import Wire
 
+pytestmark = pytest.mark.slow
+
 OLD_VERSIONS = (pytest.param("2.8.2", marks=pytest.mark.soak), "1.1.1")
 TOOLS = "org.apache.kafka.tools."
 # The session timeout of a member whose event loop is blocked while one of these tools runs
@@ -57,7 +59,6 @@ def columns(text, *names):
 # -- Kafka 4.4, three brokers
 
 
-@pytest.mark.slow
 @on_loop(timeout=110)
 def test_created_topics_match_kafka_topics_tool(kafka_cluster):
     admin = yield admin_of(kafka_cluster)
@@ -86,7 +87,6 @@ def test_created_topics_match_kafka_topics_tool(kafka_cluster):
     yield admin.close()
 
 
-@pytest.mark.slow
 @on_loop(timeout=110)
 def test_reassignment_and_preferred_leader_election_change_replicas_and_leader(kafka_cluster):
     kafka_cluster.place_topic("admin-moves", [[1, 2], [2, 3]])
@@ -127,7 +127,6 @@ def test_reassignment_and_preferred_leader_election_change_replicas_and_leader(k
     yield admin.close()
 
 
-@pytest.mark.slow
 @on_loop(timeout=110)
 def test_throttled_reassignment_is_under_replicated(kafka_cluster):
     name = "admin-throttled"
@@ -594,7 +593,6 @@ def old(request, running_zookeeper):
         yield server
 
 
-@pytest.mark.slow
 @on_loop(timeout=120)
 def test_admin_calls_succeed_or_name_required_version_on_older_kafka(old):
     admin = yield admin_of(old)
@@ -649,7 +647,6 @@ def test_admin_calls_succeed_or_name_required_version_on_older_kafka(old):
     yield admin.close()
 
 
-@pytest.mark.slow
 @on_loop(timeout=120)
 def test_groups_are_described_reset_and_deleted_on_older_kafka(old):
     admin = yield admin_of(old)
@@ -694,7 +691,6 @@ def test_groups_are_described_reset_and_deleted_on_older_kafka(old):
     yield admin.close()
 
 
-@pytest.mark.slow
 @on_loop(timeout=120)
 def test_acls_are_created_listed_and_deleted_on_older_kafka(old):
     admin = yield admin_of(old)
@@ -713,7 +709,6 @@ def test_acls_are_created_listed_and_deleted_on_older_kafka(old):
     yield admin.close()
 
 
-@pytest.mark.slow
 def test_admin_commands_succeed_or_name_required_version_on_older_kafka(old, command_runner):
     check_commands(old, command_runner(old))
 
@@ -751,7 +746,6 @@ def test_cli_produces_copies_and_consumes_on_older_kafka(old, tmpdir):
 # -- comparison with Kafka's console producer and consumer
 
 
-@pytest.mark.slow
 def test_cli_matches_kafka_console_producer_and_consumer(kafka, tmpdir):
     kafka.create_topic("admin-console")
     (tmpdir / "lines").write("one\ntwo words\n\u00fcber\n")

@@ -9,6 +9,8 @@ from benchmarks.__main__ import main
 from benchmarks.scenarios import SCENARIOS
 from tests.support import needs
 
+pytestmark = pytest.mark.slow
+
 MACHINE = {
     "date": "2026-12-01", "python": "3.13.0", "cores": 2, "kafka": "4.4.0", "kiel": "1.0", "records": "compiled",
     "others": {"aiokafka": "0.14.0"},
@@ -34,7 +36,7 @@ RESULTS = {
 }  # fmt: skip
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_failed_scenario_keeps_the_other_results(tmpdir, monkeypatch, capsys):
     needs.kafka()
     monkeypatch.setitem(SCENARIOS, "consume-6", SCENARIOS["consume-6"]._replace(job={"work": "missing"}))
@@ -45,7 +47,7 @@ def test_failed_scenario_keeps_the_other_results(tmpdir, monkeypatch, capsys):
     assert [name for name, clients in report.load(path)["results"].items() if clients["kiel"]] == working
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_timeout_is_reported_but_is_no_error(monkeypatch, capsys):
     needs.kafka()
     monkeypatch.setattr(runner, "LIMIT_SECONDS", 0)
@@ -54,7 +56,6 @@ def test_timeout_is_reported_but_is_no_error(monkeypatch, capsys):
     assert capsys.readouterr().out.endswith("no result: import, kiel\nno result: share_group, kiel\n")
 
 
-@pytest.mark.slow
 def test_avro_and_share_group_rows_are_published(tmpdir):
     needs.kafka()
     path = str(tmpdir.join("results.json"))

@@ -11,7 +11,7 @@ from tests.support.loop import on_loop
 from tests.support.relayed_servers import RelayedServers
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.kafka, pytest.mark.slow]
+pytestmark = [pytest.mark.release, pytest.mark.kafka]
 
 SEED, PARTITIONS, TOPIC = 20161, 6, "trial"
 ONE_WAY_SECONDS, WAIT_SECONDS = 0.01, 180

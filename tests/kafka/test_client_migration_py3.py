@@ -12,7 +12,7 @@ from tests.support.processing_helpers import until
 aiokafka = pytest.importorskip("aiokafka")
 confluent_kafka = pytest.importorskip("confluent_kafka")
 kafka_python = pytest.importorskip("kafka")
-pytestmark = [pytest.mark.kafka, pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.release, pytest.mark.kafka, pytest.mark.timeout(300)]
 
 PARTITIONS = 6
 # auto_offset_reset stays "latest", so a member that misses a committed offset loses records and fails the test.

@@ -10,7 +10,7 @@ from kiel.protocol import errors
 from tests.support.clients import consumer_of
 from tests.support.consuming import gathered
 
-pytestmark = pytest.mark.kafka
+pytestmark = [pytest.mark.slow, pytest.mark.kafka]
 
 COUNT = 20
 

@@ -13,6 +13,8 @@ from tests.support import commands, secured
 from tests.support.admin_waits import grant
 from tests.support.processing_helpers import SHORT_BACKOFF, until
 
+pytestmark = pytest.mark.slow
+
 SETTINGS = dict(auto_offset_reset="earliest", max_wait_time=100)
 
 

@@ -17,6 +17,8 @@ from tests.support.loop import on_loop
 from tests.support.waiting import until
 from tests.testing.wire import Wire
 
+pytestmark = pytest.mark.slow
+
 FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH = 70, 71
 
 
@@ -80,7 +82,6 @@ def test_a_session_that_someone_else_ends_or_goes_on_with(kafka, next_epoch, err
     yield [producer.close(), consumer.close(), meddler.close()]
 
 
-@pytest.mark.slow
 @on_loop(timeout=90)
 def test_a_replica_in_the_same_rack_is_read_from_until_it_goes(kafka_cluster, broker_outage):
     kafka_cluster.place_topic("near", [[1, 2, 3]])
@@ -100,7 +101,6 @@ def test_a_replica_in_the_same_rack_is_read_from_until_it_goes(kafka_cluster, br
     yield [producer.close(), consumer.close()] + [each.close() for each in others]
 
 
-@pytest.mark.slow
 @on_loop(timeout=90)
 def test_a_new_leader_is_known_from_the_old_ones_refusal(kafka_cluster):
     """KIP-951."""
@@ -127,7 +127,6 @@ def test_a_new_leader_is_known_from_the_old_ones_refusal(kafka_cluster):
     yield [producer.close(), consumer.close()]
 
 
-@pytest.mark.slow
 @on_loop(timeout=120)
 def test_records_that_came_in_place_of_lost_ones_are_not_missed(kafka_cluster, logbook, broker_outage):
     """Broker 2 has to lead though it wasn't there for the last records, and gets others in their place."""

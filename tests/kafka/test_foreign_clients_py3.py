@@ -13,7 +13,7 @@ from tests.testing.wire import Wire
 
 confluent_kafka = pytest.importorskip("confluent_kafka")
 kafka_python = pytest.importorskip("kafka")
-pytestmark = pytest.mark.kafka
+pytestmark = [pytest.mark.slow, pytest.mark.kafka]
 
 SECONDS = 50
 NOON = 1700000000000

@@ -17,7 +17,12 @@ from tests.support.admin import coordinator_of
 from tests.support.group_trial import PARTITIONS, Trial
 from tests.support.loop import on_loop
 
-pytestmark = [pytest.mark.kafka, pytest.mark.slow, pytest.mark.timeout(200), pytest.mark.usefixtures("broker_outage")]
+pytestmark = [
+    pytest.mark.release,
+    pytest.mark.kafka,
+    pytest.mark.timeout(200),
+    pytest.mark.usefixtures("broker_outage"),
+]
 
 SEED = 40404
 MEMBERS = 3

@@ -18,6 +18,8 @@ from tests.support.managing import App
 from tests.support.process import Server
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.slow
+
 SESSION_MS = 6000
 LONG_SECONDS = 9
 MAX_POLL_MS = 3000
@@ -189,7 +191,6 @@ def check_repeats(events, other, stream, committed, held_at):
     assert all(offset >= (committed[number] or 0) for number, offset in again)
 
 
-@pytest.mark.slow
 @on_loop(timeout=110)
 def test_a_long_batch_and_a_held_loop(kafka):
     yield [a_long_batch(kafka), a_held_loop(kafka)]
@@ -230,7 +231,6 @@ def test_an_application_that_stays_away(kafka, logbook):
     yield other.stop()
 
 
-@pytest.mark.slow
 @on_loop(timeout=110)
 def test_a_loop_that_is_held_for_half_a_second_again_and_again_keeps_its_partitions(kafka, logbook):
     topic = "held-often"

@@ -21,6 +21,8 @@ from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGro
 from kiel.protocol.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
 from tests.testing.wire import Wire
 
+pytestmark = pytest.mark.slow
+
 REQUESTS = (
     GroupCoordinatorRequest, JoinGroupRequest, SyncGroupRequest, HeartbeatRequest, LeaveGroupRequest,
     OffsetCommitRequest, OffsetFetchRequest, DescribeGroupsRequest, ListGroupsRequest,

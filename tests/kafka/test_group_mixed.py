@@ -13,7 +13,7 @@ from tests.support.managing import App
 from tests.support.waiting import until
 
 pytest.importorskip("confluent_kafka")
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.release
 
 PROTOCOLS = {
     "range": kiel.RangeProtocol,

@@ -17,7 +17,7 @@ from tests.support.managing import App
 from tests.support.waiting import until
 from tests.support.zookeeper import LONG_SESSION_MS
 
-pytestmark = pytest.mark.usefixtures("broker_outage")
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("broker_outage")]
 
 log = logging.getLogger(__name__)
 

@@ -77,6 +77,7 @@ def test_members_share_and_take_over(kafka):
     yield second.stop()
 
 
+@pytest.mark.slow
 @on_loop(timeout=60)
 def test_what_was_not_acknowledged_comes_again(kafka, logbook):
     kafka.create_topic("m-again")
@@ -217,6 +218,7 @@ def test_a_static_member_keeps_its_share(kafka):
     yield first.stop()
 
 
+@pytest.mark.slow
 @on_loop(timeout=60)
 def test_two_topics_in_two_coroutines(kafka):
     kafka.create_topic("m-left", partitions=2)

@@ -10,6 +10,8 @@ from tests.support.loop import on_loop
 from tests.support.managing import App, tps
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.slow
+
 PROTOCOLS = [RangeProtocol, RoundRobinProtocol, StickyProtocol, CooperativeStickyProtocol]
 
 

@@ -15,7 +15,7 @@ from tests.support.old_kafka import OldKafka
 from tests.support.own_group import OwnGroupConsumer
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.kafka, pytest.mark.timeout(240), pytest.mark.usefixtures("broker_outage")]
+pytestmark = [pytest.mark.slow, pytest.mark.kafka, pytest.mark.timeout(240), pytest.mark.usefixtures("broker_outage")]
 
 PARTITIONS = 4
 
@@ -120,6 +120,7 @@ def test_loses_nothing_on_current_kafka(kafka_cluster, zookeeper):
     yield run_trial(kafka_cluster.bootstrap, zookeeper, topic, lambda trial: trial.run(kafka_cluster.shut_down))
 
 
+@pytest.mark.release
 @on_loop(timeout=200)
 def test_loses_nothing_with_offsets_in_zookeeper(zookeeper):
     topic = "own-" + uuid.uuid4().hex

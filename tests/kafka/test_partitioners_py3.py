@@ -8,6 +8,8 @@ import pytest
 from kiel import Producer
 from tests.support.loop import on_loop
 
+pytestmark = pytest.mark.slow
+
 confluent_kafka = pytest.importorskip("confluent_kafka")
 
 

@@ -22,6 +22,8 @@ from tests.support.processor_pool import (
 )
 from tests.support.zookeeper import LONG_SESSION_MS
 
+pytestmark = pytest.mark.slow
+
 
 async def committed(brokers, group, topic):
     """Return the sum of the group's committed offsets, which is the number of finished records."""
@@ -124,7 +126,6 @@ def test_process_continues_after_topic_is_recreated(kafka, logbook):
     assert asyncio.run(committed(kafka.bootstrap, "remaking", "remade")) == 1
 
 
-@pytest.mark.slow
 def test_retry_topic_gains_partitions_with_source_and_is_recreated_if_deleted(kafka, logbook, monkeypatch):
     monkeypatch.setattr(retry_consumer, "CHECK_SECONDS", 0.5)
     kafka.create_topic("widening", 1)
@@ -186,7 +187,6 @@ def earlier(request, tmp_path_factory):
     return earlier_version.export(str(tmp_path_factory.mktemp("earlier")), request.param)
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize("count, kills", [(RECORDS, 2), pytest.param(200000, 10, marks=pytest.mark.soak)])
 def test_killed_members_of_two_kiel_versions_lose_no_records(kafka, earlier, tmp_path, record_property, count, kills):

@@ -21,6 +21,8 @@ from tests.support.processor_pool import (
     remaining_records,
 )
 
+pytestmark = pytest.mark.slow
+
 
 async def read_committed_values(brokers, topic):
     """Return the values of all committed records, in order within each partition."""
@@ -108,7 +110,6 @@ async def committed_offsets(consumer):
 
 
 @pytest.mark.parametrize("count, kills", [(10000, 2), pytest.param(100000, 10, marks=pytest.mark.soak)])
-@pytest.mark.slow
 @pytest.mark.timeout(400)
 def test_exactly_once_across_member_kills(kafka, count, kills, tmp_path, record_property):
     name = "exact%d" % count

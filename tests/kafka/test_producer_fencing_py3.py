@@ -1,10 +1,13 @@
 """Delayed requests and a recreated topic on real Kafka. test_versions.py repeats the former on older brokers."""
 
+import pytest
 from tornado import gen
 
 import kiel
 from tests.support import delayed_requests
 from tests.support.loop import on_loop
+
+pytestmark = pytest.mark.slow
 
 
 @on_loop(timeout=100)

@@ -15,6 +15,8 @@ from tests.support.processing_helpers import until
 from tests.testing.scenarios.raw_requests import initialize, repeat
 from tests.testing.wire import Wire
 
+pytestmark = pytest.mark.slow
+
 
 def member(servers, group, topic, **options):
     return kiel.ManagedConsumer(servers.bootstrap, group, [topic], auto_offset_reset="earliest", **options)

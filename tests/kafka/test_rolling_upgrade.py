@@ -16,6 +16,8 @@ from tests.support.group_trial import PARTITIONS, Trial
 from tests.support.kafka import KafkaServers
 from tests.support.loop import on_loop
 
+pytestmark = pytest.mark.release
+
 OLD, NEW = "2.8.2", "3.9.2"
 # The last version of Fetch that NEW speaks; OLD's is 12.
 NEW_FETCH = 17
@@ -93,7 +95,6 @@ def last_fetch(port):
 
 
 @pytest.mark.parametrize("count", [1, pytest.param(len(BROKERS), marks=pytest.mark.soak)])
-@pytest.mark.slow
 @pytest.mark.timeout(400)
 @on_loop(timeout=380)
 def test_rolling_upgrade_loses_nothing(servers, upgrade, count, broker_outage, record_property):

@@ -6,6 +6,8 @@ import pytest
 from tests.support import admin, cache, needs, process
 from tests.support import kafka as kafka_servers
 
+pytestmark = pytest.mark.slow
+
 
 def test_topics_are_created_extended_and_deleted(kafka):
     kafka.create_topic("changing", config={"max.message.bytes": 2000})

@@ -15,7 +15,7 @@ from tests.support import earlier_version, foreign, group_log
 from tests.support.process import Server
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.release
 
 PARTITIONS = 3
 ASSIGNORS = {"range": "RangeProtocol", "cooperative-sticky": "CooperativeStickyProtocol"}

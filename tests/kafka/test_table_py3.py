@@ -16,6 +16,8 @@ from tests.support.embedded import ROOT
 from tests.support.kafka import KafkaServers, free_ports
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.slow
+
 TOPIC = "prices"
 COMPACTED = {"cleanup.policy": "compact", "segment.ms": "100", "min.cleanable.dirty.ratio": "0.01"}
 
@@ -100,7 +102,6 @@ async def scenario(servers, start_site):
         assert site.stop() == 0, site.log()
 
 
-@pytest.mark.slow
 def test_two_processes_read_their_writes_through_compaction_and_restart():
     needs.kafka()
     with KafkaServers() as servers, contextlib.ExitStack() as sites:
@@ -139,7 +140,6 @@ def test_tables_agree_after_added_partitions_and_deleted_records(kafka, logbook)
     logbook.expect("keys in several partitions")
 
 
-@pytest.mark.slow
 def test_table_reloads_after_the_log_cleaner_removes_an_unread_tombstone(kafka, logbook):
     topic = "table-of-expired-tombstones"
     kafka.create_topic(topic, config=dict(COMPACTED, **{"delete.retention.ms": "3000"}))

@@ -12,7 +12,7 @@ pytest.importorskip("confluent_kafka")
 
 from tests.support.foreign_transactions import JavaTransactions, LibrdkafkaTransactions  # noqa: E402
 
-pytestmark = [pytest.mark.kafka, pytest.mark.slow]
+pytestmark = [pytest.mark.release, pytest.mark.kafka]
 
 # Each step is (writer, action or value to write). The two writers' transactions interleave in one partition.
 STEPS = [

@@ -2,7 +2,11 @@
 
 import asyncio
 
+import pytest
+
 import kiel
+
+pytestmark = pytest.mark.slow
 
 
 async def consume_both_partitions(consumer, topic):

@@ -6,8 +6,9 @@ import pytest
 
 from tests.support.stream_load import StreamLoad
 
+pytestmark = pytest.mark.release
 
-@pytest.mark.slow
+
 @pytest.mark.parametrize("per_user", [False, True])
 def test_every_stream_client_receives_its_records_once(kafka, per_user):
     topic = "many-streams-%s" % per_user

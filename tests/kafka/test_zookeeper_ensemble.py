@@ -15,7 +15,7 @@ from tests.support.relay import Relay
 from tests.support.waiting import at_most, until
 from tests.support.zookeeper_ensemble import NUMBERS, ZooKeeperEnsemble
 
-pytestmark = [pytest.mark.kafka, pytest.mark.slow, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.release, pytest.mark.kafka, pytest.mark.timeout(400)]
 
 # The session timeout equals the servers' sync timeout, and both are half of their defaults. The tick is a quarter of
 # its default, because servers expire sessions only at whole ticks, which delays the takeover.

@@ -17,6 +17,8 @@ from tests.support.loop import on_loop
 from tests.support.managing import App
 from tests.support.waiting import failure, until
 
+pytestmark = pytest.mark.slow
+
 GROUPS_TOOL = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"
 EXPORT = "--reset-offsets --all-topics --to-current --dry-run --export"
 IMPORT = "--reset-offsets --execute --from-file "
@@ -123,7 +125,7 @@ def test_grouped_consumer_fails_when_managed_consumer_uses_same_group(kafka, zoo
     logbook.expect("commit failed before partitions were revoked")
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @on_loop(timeout=110)
 def test_managed_consumer_resumes_from_offsets_imported_from_zookeeper(zookeeper, tmpdir):
     needs.kafka("3.9.2")

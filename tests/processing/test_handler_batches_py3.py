@@ -148,6 +148,7 @@ def test_partial_batch_starts_after_batch_wait(brokers):
     asyncio.run(scenario())
 
 
+@pytest.mark.slow
 def test_batch_cancelled_by_rebalance_does_not_count_as_an_attempt(kafka, logbook):
     """A batch contains records of both revoked and retained partitions."""
     kafka.create_topic("listed", 4)

@@ -12,7 +12,7 @@ from kiel.processing.delay_queue import DueTimes
 from kiel.web import health
 from tests.support.processing_helpers import member, until
 
-pytestmark = pytest.mark.embedded
+pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 
 RETRY_TOPIC = "retry.billing.orders.2s"
 RETRY_OPTIONS = dict(max_attempts=1, retry_later_ms=2000)

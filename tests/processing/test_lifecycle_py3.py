@@ -10,7 +10,7 @@ import kiel
 from kiel.processing.record_feeder import RecordFeeder
 from tests.support.processing_helpers import member, produce_orders, until
 
-pytestmark = pytest.mark.embedded
+pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 
 
 async def run_iterations(count):

@@ -214,6 +214,7 @@ def test_on_failure_raise_stops_and_commits_up_to_the_failed_record(brokers):
     asyncio.run(scenario())
 
 
+@pytest.mark.slow
 def test_rebalances_redeliver_no_finished_record(kafka):
     kafka.create_topic("processed", 3)
     brokers = kafka.bootstrap

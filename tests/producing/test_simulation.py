@@ -6,6 +6,8 @@ from kiel.exc import DeadlineError, UncertainError
 from kiel.producing.sequence_numbers import SequenceNumbers
 from tests.producing.simulation import INVALID, OVERSIZED, Simulation, TransactionSimulation
 
+pytestmark = pytest.mark.slow
+
 TRANSIENT = ["disconnect", "restart", "move_leader", "reject", "time_out", "other_producer"]
 
 # {name: (faults, whether valid records may fail)}
@@ -39,7 +41,7 @@ def check(simulation, may_fail, may_lose_state=False):
     assert may_fail or all(value.endswith((OVERSIZED, INVALID)) for value in simulation.failed)
 
 
-@pytest.fixture(params=[12, pytest.param(1000, marks=[pytest.mark.slow, pytest.mark.soak])])
+@pytest.fixture(params=[12, pytest.param(1000, marks=pytest.mark.soak)])
 def seeds(request):
     return range(request.param)
 

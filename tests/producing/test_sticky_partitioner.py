@@ -88,6 +88,7 @@ def is_even(assigned_bytes, tolerance=0):
     return all(abs(size - mean) < 0.1 * mean + tolerance for size in assigned_bytes.values())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pause", [0.0002, 0.003, 0.1])
 @pytest.mark.parametrize(
     "latency",

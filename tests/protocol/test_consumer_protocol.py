@@ -35,6 +35,7 @@ BYTES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.kafka
 @pytest.mark.parametrize("cls, version", AT_VERSIONS)
 def test_every_version_is_as_apache_defines_it(cls, version):

@@ -57,6 +57,7 @@ def test_the_defaults_come_back_at_every_version(cls):
         assert cls.decode(cls().encode(version), version) == cls(), version
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cls", MESSAGES, ids=by_name)
 @given(data=st.data())
 @settings(max_examples=15)

@@ -75,6 +75,7 @@ def test_null_is_a_length_of_minus_one_and_only_where_it_may_be(kind, fixed):
             write(kind, None, compact)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compact", [False, True])
 @pytest.mark.parametrize("kind", sorted(VALUES, key=repr), ids=repr)
 @given(data=st.data())

@@ -11,6 +11,8 @@ from kiel.testing import EmbeddedRegistry
 from tests.support import commands
 from tests.support.schemas import TIMESTAMP, framed, record
 
+pytestmark = pytest.mark.slow
+
 MONEY = {"type": "bytes", "logicalType": "decimal", "precision": 5, "scale": 2}
 SCHEMAS = {
     "order.avsc": record("Order", id="int", at=TIMESTAMP, raw="bytes", price=["null", MONEY]),

@@ -14,10 +14,9 @@ from tests.support import apicurio, needs
 from tests.support.schemas import ORDER, TIMESTAMP, async_test, decode, encode, framed, nested_message, record
 
 pytestmark = [
-    pytest.mark.slow,
+    pytest.mark.release,
     pytest.mark.kafka,
     pytest.mark.skipif(sys.version_info < (3, 10), reason="confluent-kafka's serializers need Python 3.10"),
-    # Its dependencies warn on import.
     pytest.mark.filterwarnings("ignore::DeprecationWarning"),
 ]
 NOON = datetime.datetime(2024, 5, 6, 12, tzinfo=datetime.timezone.utc)

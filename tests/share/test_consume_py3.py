@@ -15,7 +15,7 @@ from tests.share.job_queue_py3 import ALL_BACKENDS, EMBEDDED, JobQueue, collect,
 from tests.support.waiting import until
 
 
-@scenario(EMBEDDED + [pytest.param("kafka", marks=pytest.mark.kafka)])
+@scenario(EMBEDDED + [pytest.param("kafka", marks=[pytest.mark.kafka, pytest.mark.slow])])
 async def test_released_record_is_redelivered_but_accepted_and_rejected_are_not(queue):
     await queue.put(range(3))
     consumer = await queue.consumer()

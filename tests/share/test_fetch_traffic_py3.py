@@ -13,6 +13,8 @@ from kiel.protocol.share_fetch import ShareFetchableTopicResponse, ShareFetchPar
 from tests.share.job_queue_py3 import KAFKA, collect, next_batch, outcomes, scenario
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.slow
+
 
 def failed_fetch(request, consumer, topic, name):
     leader = ShareLeader(leader_id=-1, leader_epoch=-1)

@@ -16,6 +16,8 @@ from kiel.share.delivery_limit import BROKER, BROKER_CONFIG
 from tests.share.job_queue_py3 import ALL_BACKENDS, collect, next_batch, outcomes, scenario
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.slow
+
 
 async def raise_delivery_count(queue, deliveries, count):
     """Acquire and release the first `count` records `deliveries` times."""

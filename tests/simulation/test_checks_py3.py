@@ -216,6 +216,7 @@ def test_committed_transaction_may_lack_only_records_of_a_deleted_topic(is_delet
     assert kinds(history) == ([] if is_deleted else ["committed transaction torn"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kafka, late_id", [("2.4", "writer"), ("2.4", "other"), ("3.9", "writer")])
 def test_late_end_txn_may_break_atomicity_only_before_kip_360(kafka, late_id):
     history = transaction_history(ABORTED, log_of(0), conditions=[(LATE_END_TXN, late_id)], kafka=kafka)

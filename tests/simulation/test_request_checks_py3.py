@@ -112,6 +112,7 @@ def test_end_txn_must_wait_for_requests_in_flight():
     assert kinds(requests.transaction_ends_after_its_requests, trace) == ["EndTxn too early"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kafka, epoch, is_valid", [("3.9", 0, False), ("3.9", 1, True), ("2.4", 0, True)])
 def test_transaction_after_a_lost_request_needs_a_new_epoch(kafka, epoch, is_valid):
     trace = [request("end_txn", 1, is_answered=False), request("end_txn", 2), produce(3, 0, producer=(7, epoch))]

@@ -148,8 +148,8 @@ class RealRig(SocketRig):
 @pytest.fixture(
     params=[
         "simulated",
-        pytest.param("embedded", marks=pytest.mark.lengthy),
-        pytest.param("real", marks=pytest.mark.kafka),
+        pytest.param("embedded", marks=pytest.mark.slow),
+        pytest.param("real", marks=[pytest.mark.kafka, pytest.mark.slow]),
     ]
 )
 def rig(request):

@@ -2,8 +2,6 @@
 
 import pytest
 
-from tests.support.lengthy import QUICK_ON_KAFKA
-
 # These groups take longest. Starting them first keeps all workers busy until the end.
 LONGEST = [
     "three_brokers",
@@ -27,7 +25,7 @@ def group_of(item):
         if fixture in item.fixturenames:
             return fixture
     path = item.nodeid.split("::")[0]
-    if path in QUICK_ON_KAFKA and not any(item.get_closest_marker(name) for name in ("slow", "soak")):
+    if path.startswith("tests/kafka/") and not any(map(item.get_closest_marker, ("slow", "release", "soak"))):
         return "quick_on_kafka"
     return REQUESTED_AT_RUN_TIME.get(path, path)
 

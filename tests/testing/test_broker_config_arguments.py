@@ -14,7 +14,7 @@ from tests.testing.wire import Wire, batch_of
 
 pytest_plugins = "pytester"
 
-pytestmark = pytest.mark.embedded
+pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 
 
 @pytest.mark.parametrize(

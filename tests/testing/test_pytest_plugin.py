@@ -6,7 +6,7 @@ from tests.support.embedded import ROOT
 
 pytest_plugins = "pytester"
 
-pytestmark = pytest.mark.embedded
+pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 
 SUITE = """
     import socket
@@ -47,7 +47,6 @@ def test_the_fixture(testdir):
     result.stdout.fnmatch_lines(["*ConfigurationError: brokers *1000*"])
 
 
-@pytest.mark.slow
 def test_the_fixture_and_its_marker_are_listed(testdir):
     testdir.runpytest_subprocess("--fixtures", "-v").stdout.fnmatch_lines(["kiel_cluster*"])
     testdir.runpytest_subprocess("--markers").stdout.fnmatch_lines(["@pytest.mark.kiel_cluster(brokers=1*"])

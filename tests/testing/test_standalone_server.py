@@ -15,7 +15,7 @@ from tests.support.embedded import ROOT
 from tests.support.kafka import free_ports
 from tests.testing.wire import Wire
 
-pytestmark = pytest.mark.embedded
+pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 
 
 def consecutive_ports():

@@ -382,6 +382,7 @@ def test_consumer_stays_ready_while_rebalance_waits_for_dead_member(on_scripted_
     on_scripted_cluster(scenario)
 
 
+@pytest.mark.slow
 def test_zookeeper_rebalance_keeps_readiness(on_scripted_cluster, zookeeper):
     async def scenario(cluster):
         cluster.topics["orders"][1] = 1

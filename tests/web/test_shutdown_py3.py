@@ -25,6 +25,8 @@ from tests.support.kafka import free_ports
 from tests.support.processing_helpers import member, total_committed, until
 from tests.support.scripted import Never, ScriptedCluster
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def brokers(kiel_cluster):

@@ -21,6 +21,8 @@ from tests.support.relay import Relay
 from tests.support.waiting import failure, until
 from tests.support.zookeeper import LONG_SESSION_MS
 
+pytestmark = pytest.mark.slow
+
 # How long a busy machine may take for what is done in milliseconds otherwise.
 SOON = 30
 # Longer than any test: a call with this timeout must fail without waiting for it.
@@ -683,7 +685,6 @@ def test_a_zookeeper_that_is_killed_and_comes_back_in_time_takes_nothing_from_an
     yield stop(member)
 
 
-@pytest.mark.slow
 @on_loop(60)
 def test_a_loop_that_was_held_for_longer_than_the_session_loses_nothing(zookeeper, group, monkeypatch):
     """Kazoo's thread has kept the session meanwhile."""

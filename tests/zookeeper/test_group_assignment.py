@@ -11,6 +11,8 @@ from tests.support.loop import on_loop
 from tests.support.waiting import until
 from tests.zookeeper.test_allocator import SOON, expire, joined, plain_client, shared, stop
 
+pytestmark = pytest.mark.slow
+
 DISAGREES = "allocator disagrees with that of"
 PATH = "/kiel/groups/%s/assignment"
 # The inputs for one member, a, that subscribes to the topic t with two partitions

@@ -23,6 +23,7 @@ def log():
     return bridge.KazooLogParser(logger, {})
 
 
+@pytest.mark.slow
 @on_loop()
 def test_kazoo_logs_the_negotiated_session_timeout(zookeeper):
     timeouts = []
@@ -33,6 +34,7 @@ def test_kazoo_logs_the_negotiated_session_timeout(zookeeper):
     assert timeouts[0] == 60  # the test server's maxSessionTimeout
 
 
+@pytest.mark.slow
 @on_loop()
 def test_unreported_session_timeout_falls_back_to_zookeepers_minimum(zookeeper, group, monkeypatch, logbook):
     monkeypatch.setattr(bridge, "SESSION_TIMEOUT", "a text that kazoo does not log")

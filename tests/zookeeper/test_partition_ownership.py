@@ -1,8 +1,12 @@
 """Partition ownership transfer: a member never deletes another's owner znode, and transfers are batched."""
 
+import pytest
+
 from tests.support.loop import on_loop
 from tests.support.waiting import until
 from tests.zookeeper.test_allocator import SOON, T0, beside, close_session, joined, plain_client, stop, taken_by
+
+pytestmark = pytest.mark.slow
 
 PARTITIONS = 900
 

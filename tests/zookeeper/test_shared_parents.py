@@ -9,6 +9,8 @@ from tests.support.waiting import failure
 from tests.zookeeper.test_allocator import T0, joined, plain_client, stop, taken_by
 from tests.zookeeper.test_group_assignment import leads
 
+pytestmark = pytest.mark.slow
+
 
 def credentials(user):
     return {"auth_data": [("digest", user + ":secret")], "default_acl": [make_digest_acl(user, "secret", all=True)]}

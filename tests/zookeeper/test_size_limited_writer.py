@@ -1,10 +1,14 @@
 """ZooKeeper closes the connection without an error when a znode is too large, so kiel must report the cause."""
 
+import pytest
+
 from kiel.exc import ZooKeeperError
 from kiel.zookeeper.size_limited_writer import MOST_BYTES, WARNING_FRACTION
 from tests.support.loop import on_loop
 from tests.support.waiting import failure, until
 from tests.zookeeper.test_allocator import SOON, joined, stop
+
+pytestmark = pytest.mark.slow
 
 LONG_TOPIC = "a-topic-whose-name-is-long-" + 160 * "x"
 # This many partitions of the topic exceed the limit, although the topic name alone fits.

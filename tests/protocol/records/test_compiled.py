@@ -20,12 +20,12 @@ def test_checks_run_with_the_compiled_implementation():
     assert (compiled_codec.compiled is not None) == is_wanted
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.timeout(600)
 @pytest.mark.skipif(six.PY2, reason="it is for Python 3")
 @pytest.mark.parametrize("selection", [
-    pytest.param(["-m", "not slow and not soak and not kafka", "--ignore=tests/protocol/test_messages.py"], id="short"),
-    pytest.param(["-m", "not slow"], id="full", marks=pytest.mark.soak),
+    pytest.param(["-m", "not (release or soak or kafka)", "--ignore=tests/protocol/test_messages.py"], id="short"),
+    pytest.param(["-m", "not release"], id="full", marks=pytest.mark.soak),
 ])
 def test_under_address_sanitizer(tmpdir, selection):
     """The tests of what is compiled, with modules that end the process at the first byte that is touched outside."""

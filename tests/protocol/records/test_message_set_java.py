@@ -9,7 +9,7 @@ from kiel.protocol import records
 from tests.protocol.records import craft
 from tests.support import java, needs, process
 
-pytestmark = [pytest.mark.kafka, pytest.mark.slow]
+pytestmark = [pytest.mark.release, pytest.mark.kafka]
 
 KAFKA = "3.9.2"
 SOURCE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "MessageSets.java")

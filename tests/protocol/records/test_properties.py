@@ -2,6 +2,7 @@ import itertools
 import struct
 import zlib
 
+import pytest
 import six
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -10,6 +11,8 @@ from kiel import exc
 from kiel.protocol import records
 from kiel.protocol.records import chosen, crc32c_pure, pure
 from tests.protocol.records import craft
+
+pytestmark = pytest.mark.slow
 
 ALLOWED = (
     exc.ProtocolError, exc.UnsupportedCodecError, exc.UnsupportedVersionError, exc.MissingDependencyError,

@@ -9,7 +9,7 @@ from tests.testing.wire import Wire
 
 BACKENDS = [pytest.param("embedded", marks=pytest.mark.embedded)]
 if six.PY3:
-    BACKENDS.append(pytest.param("kafka", marks=pytest.mark.kafka))
+    BACKENDS.append(pytest.param("kafka", marks=[pytest.mark.kafka, pytest.mark.slow]))
 
 
 @pytest.fixture(autouse=True)

@@ -16,6 +16,8 @@ from tests.testing.scenarios.drivers_py3 import (
 )
 from tests.testing.scenarios.support_py3 import asynchronous, eventually
 
+pytestmark = pytest.mark.slow
+
 DRIVERS = [KielDriver, ConfluentDriver, AiokafkaDriver]
 each_client = pytest.mark.parametrize("driver", DRIVERS)
 each_group_protocol = pytest.mark.parametrize("driver", DRIVERS + [KielKip848Driver, ConfluentKip848Driver])

@@ -12,6 +12,8 @@ from kiel.testing import EmbeddedCluster
 from kiel.testing.state.batch_format import rows
 from tests.testing.scenarios.raw_requests import error_of, initialize, repeat
 
+pytestmark = pytest.mark.slow
+
 SEGMENT_MS = 3600000
 HORIZON = "has a delete horizon"
 

@@ -16,14 +16,17 @@ from tests.support.waiting import until
 from tests.testing.scenarios.support_py3 import asynchronous, eventually
 from tests.testing.wire import Wire
 
-pytestmark = pytest.mark.parametrize(
-    "cluster",
-    [
-        pytest.param("embedded", marks=pytest.mark.embedded),
-        pytest.param("kafka", marks=[pytest.mark.kafka, pytest.mark.slow]),
-    ],
-    indirect=True,
-)
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.parametrize(
+        "cluster",
+        [
+            pytest.param("embedded", marks=pytest.mark.embedded),
+            pytest.param("kafka", marks=[pytest.mark.kafka, pytest.mark.slow]),
+        ],
+        indirect=True,
+    ),
+]
 
 HEARTBEAT = "consumer_group_heartbeat"
 WATCHED = HEARTBEAT, "metadata", "offset_fetch", "offset_commit", "txn_offset_commit", "join_group"

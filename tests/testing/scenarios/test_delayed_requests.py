@@ -192,8 +192,8 @@ def test_embedded_broker_without_kip_890_fences_a_bump_during_a_transaction():
         check_bump_during_a_transaction_fences_its_producer(cluster.brokers[0])
 
 
+@pytest.mark.release
 @pytest.mark.kafka
-@pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_kafka_without_kip_890_fences_a_bump_during_a_transaction(zookeeper):
     with OldKafka("2.8.2", zookeeper.address) as kafka:

@@ -4,8 +4,12 @@ import asyncio
 import contextlib
 import operator
 
+import pytest
+
 import kiel
 from tests.testing.scenarios.support_py3 import asynchronous, eventually
+
+pytestmark = pytest.mark.slow
 
 
 class OrderService:

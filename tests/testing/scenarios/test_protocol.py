@@ -14,6 +14,8 @@ from tests.support.batches import flipped
 from tests.testing.scenarios.raw_requests import describe, error_of, initialize, repeat, sequenced, stable_offset
 from tests.testing.wire import batch_of, values_of
 
+pytestmark = pytest.mark.slow
+
 
 def test_broker_deduplicates_and_validates_producer_sequence_numbers(wire, topic):
     def produce(epoch, sequence, producer_id=7):
