@@ -33,7 +33,8 @@ if sys.version_info >= (3,):
 else:
     _NETWORK_ERRORS = (socket.error,)
 
-_TRANSIENT = _NETWORK_ERRORS + (Retry, StreamClosedError, gen.TimeoutError, concurrent.futures.TimeoutError)
+_EXECUTOR_ERRORS = (concurrent.futures.TimeoutError, concurrent.futures.CancelledError)
+_TRANSIENT = _NETWORK_ERRORS + _EXECUTOR_ERRORS + (Retry, StreamClosedError, gen.TimeoutError)
 
 # Python 3 has no ConnectionError subclass for these. Some platforms lack some of the names.
 _UNREACHABLE_ERRNOS = tuple(
@@ -71,8 +72,21 @@ def deserialize(deserializer, raw_values, clock, slice_end):
     """
     if deserializer is bytes:
         return raw_values, None
-    result = convert(deserializer, raw_values, is_awaitable_result, clock, slice_end)  # type: Tuple[List[Any], Any]
-    return result
+    values, obstacle = convert(deserializer, raw_values, is_awaitable_result, clock, slice_end)
+    if isinstance(obstacle, BaseException):
+        obstacle = deserializer_error(obstacle)
+    return values, obstacle
+
+
+def deserializer_error(raised):
+    # type: (BaseException) -> Exception
+    """Return the error to classify for what a deserializer call raised. Re-raise KeyboardInterrupt and the like."""
+    if isinstance(raised, callback_errors.CANCELLED):
+        # A plain call cannot be cancelled itself, so it has read the result of a cancelled lookup.
+        return cancelled_outcome()[1]
+    if not isinstance(raised, Exception):
+        raise raised
+    return raised
 
 
 def is_awaitable_result(value):

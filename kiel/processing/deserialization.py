@@ -15,6 +15,7 @@ from kiel.consuming.record_deserializer import (
     RecordDeserializer,
     RunningCallback,
     cancelled_outcome,
+    deserializer_error,
     is_awaitable_result,
     is_shared,
 )
@@ -57,8 +58,8 @@ class Deserialization:
                 value: Any = None if data is None else function(data)
                 if type(value) is not dict and is_awaitable_result(value):
                     return value
-            except Exception as error:  # the deserializer may raise anything
-                return error
+            except BaseException as error:  # the deserializer may raise anything
+                return deserializer_error(error)
             if hold is not None:
                 self._release(task)
             records.append(with_content(raw, raw.key, value) if is_plain else value)

@@ -29,7 +29,7 @@ def convert(function, values, is_obstacle, clock, slice_end):
             results.append(value)
             if clock() >= slice_end:
                 break
-    except Exception as error:  # the application's code may raise anything
+    except BaseException as error:  # the caller needs the results before a CancelledError too
         return results, error
     return results, None
 
