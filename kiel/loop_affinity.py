@@ -2,6 +2,7 @@
 
 import functools
 import os
+import re
 import threading
 
 import six
@@ -33,6 +34,12 @@ def original_parent_id():
     # for the parent only once init has adopted this process.
     parent_id = os.getppid()
     return _process_ids[0] if parent_id == 1 else parent_id
+
+
+def name_in_this_process(name, creator_pid):
+    # type: (str, int) -> str
+    """Return a member name CLIENT_ID@HOST:PID-xxxxxxxx with this process's id in place of `creator_pid`."""
+    return re.sub(r":%d(?=-[0-9a-f]{8}$)" % creator_pid, ":%d" % os.getpid(), name)
 
 
 def _cached_process_id():

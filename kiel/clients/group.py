@@ -1,10 +1,11 @@
 """What consumers that share partitions with others have in common, however the sharing is done."""
 import functools
+import os
 
 import six
 from tornado import gen
 
-from kiel import clock, futures, settings
+from kiel import clock, futures, loop_affinity, settings
 from kiel.clients.attribute_snapshots import ReportingSet
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.process_owner import ProcessOwner
@@ -84,6 +85,7 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
     ):
         super(GroupConsumer, self).__init__(brokers, **options)
         settings.apply(self, SETTINGS, locals())
+        self._creator_pid = os.getpid()
         self._subscription = Subscription(topics)
         self._source = self._group = GroupContext(
             self, self._tasks, self._assignment, self._subscription, self._find_offsets
@@ -295,6 +297,8 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
 
     @gen.coroutine
     def _connect(self):
+        # The consumer may have been created before a fork, and an allocator_fn receives its name.
+        self.name = loop_affinity.name_in_this_process(self.name, self._creator_pid)
         yield super(GroupConsumer, self)._connect()
         self._exit_hooks.call_before_reload(self._leave_before_reload)
         # A subclass's own offset requests must use the same store as kiel's.

@@ -142,7 +142,6 @@ class GroupedConsumer(GroupConsumer):
 
     @gen.coroutine
     def _connect(self):
-        self.name = self.allocator._name_in_this_process(self.name)
         yield super(GroupedConsumer, self)._connect()
         self.check_usable()
         self._subscription.update(self.cluster)

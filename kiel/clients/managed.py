@@ -1,7 +1,4 @@
 """ManagedConsumer: a member of a group that one of Kafka's brokers coordinates."""
-import os
-import re
-
 from tornado import gen
 
 from kiel import escaping, settings
@@ -152,8 +149,6 @@ class ManagedConsumer(GroupConsumer):
 
     @gen.coroutine
     def _connect(self):
-        # The consumer may have been created before a fork, and an allocator_fn receives its name.
-        self.name = re.sub(r":\d+(?=-[0-9a-f]{8}$)", ":%d" % os.getpid(), self.name)
         yield super(ManagedConsumer, self)._connect()
         self.check_usable()
         self._subscription.update(self.cluster)

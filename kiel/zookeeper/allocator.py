@@ -1,7 +1,6 @@
 """PartitionAllocator: shares partitions out among the members of a group that ZooKeeper keeps."""
 import functools
 import os
-import re
 import sys
 
 import six
@@ -17,7 +16,7 @@ from kazoo.exceptions import (
 )
 from tornado import gen
 
-from kiel import awaitable_results, callback_errors, clock, escaping, futures, settings
+from kiel import awaitable_results, callback_errors, clock, escaping, futures, loop_affinity, settings
 from kiel.exc import AllocationError, ClosedError, KielError, UsageError, ZooKeeperError
 from kiel.zookeeper import shared_parents, shares
 from kiel.zookeeper.group_assignment import GroupAssignment
@@ -134,10 +133,6 @@ class PartitionAllocator(object):
         self.owners = Owners(link, root + "/owners", self._party.node, name, self._on_rebalance, self._create_parents)
         self._assignment = GroupAssignment(link, root + "/assignment", self.group_name, name, self._bell.ring)
 
-    def _name_in_this_process(self, name):
-        """Return a consumer's CLIENT_ID@HOST:PID-xxxxxxxx with this process's id. Any other name stays as it is."""
-        return re.sub(r":%d(?=-[0-9a-f]{8}$)" % self._creator_pid, ":%d" % os.getpid(), name)
-
     # -- life
 
     @futures.public_coroutine
@@ -182,7 +177,7 @@ class PartitionAllocator(object):
         self._seeds = shares.join(seed_partitions)
         if os.getpid() != self._creator_pid:
             # Each child of a fork is a member of its own.
-            self.consumer_name = self._name_in_this_process(self.consumer_name)
+            self.consumer_name = loop_affinity.name_in_this_process(self.consumer_name, self._creator_pid)
             self._set_identity()
         self.link.start()
         self._running = futures.keep_quiet(self._run())

@@ -55,11 +55,23 @@ def test_invalid_result_raises_an_error_that_shows_the_right_shape(cluster):
 
 @pytest.mark.embedded
 @on_loop()
-def test_name_has_the_id_of_the_process_that_connects(cluster):
-    consumer = kiel.ManagedConsumer(cluster.brokers, "g", allocator_fn=last_member_first)
-    consumer.name = "kiel@web-1:0-0123abcd"  # as inherited from a parent process
+def test_name_has_the_id_of_the_process_that_connects(cluster, monkeypatch):
+    with monkeypatch.context() as parent_process:
+        parent_process.setattr(os, "getpid", lambda: 0)
+        consumer = kiel.ManagedConsumer(cluster.brokers, "g", allocator_fn=last_member_first)
+    prefix, suffix = consumer.name.split(":0-")
     yield consumer.connect()
-    assert consumer.name == "kiel@web-1:%d-0123abcd" % os.getpid()
+    assert consumer.name == "%s:%d-%s" % (prefix, os.getpid(), suffix)
+    yield consumer.close()
+
+
+@pytest.mark.embedded
+@on_loop()
+def test_custom_name_of_the_default_form_is_kept(cluster):
+    consumer = kiel.ManagedConsumer(cluster.brokers, "g", allocator_fn=last_member_first)
+    consumer.name = "shard:0-0123abcd"
+    yield consumer.connect()
+    assert consumer.name == "shard:0-0123abcd"
     yield consumer.close()
 
 
