@@ -114,8 +114,11 @@ class Server:
 
     def stop(self):
         assert self._server.stop() == 0, self.log()
-        assert not re.search("not acknowledged|may be lost|Traceback", self.log()), self.log()
+        self.assert_no_errors()
         self._kill_workers()
+
+    def assert_no_errors(self):
+        assert not re.search("not acknowledged|may be lost|Traceback", self.log()), self.log()
 
     def _kill_workers(self):
         if self._group is not None:
@@ -228,7 +231,8 @@ def test_documented_celery_hook_flushes_when_a_child_is_replaced(cluster):
     with celery_worker(cluster, "--pool=prefork", "--concurrency=1", "--max-tasks-per-child=%d" % COUNT) as server:
         server.start("ORDERS=0 %d" % (2 * COUNT))
         assert len(wait_for_tasks(server, 2 * COUNT)) == 2
-        # With this transport, a shutdown kills replacement children; see docs/blocking.rst.
         server.wait_for(lambda: set(range(2 * COUNT)) <= set(cluster.values("orders")))
-        server.stop()
-    assert_stored_once(cluster, 2 * COUNT, "parent")
+        # With this transport, a warm shutdown kills replacement children; see docs/blocking.rst. Celery then hangs
+        # if a child held the lock of its task queue, so the test kills the worker instead.
+        server.assert_no_errors()
+    assert sorted(each for each in cluster.values("orders") if each != "parent") == list(range(2 * COUNT))
