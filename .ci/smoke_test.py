@@ -11,10 +11,10 @@ import io
 import pathlib
 import re
 import signal
-import socket
 from typing import Any, Generator, List
+from unittest import mock
 
-from tornado import gen, httpclient
+from tornado import gen, httpclient, testing
 
 import kiel
 from kiel.protocol import compiled_codec, records
@@ -36,11 +36,8 @@ def check_installation() -> None:
 async def order_and_stop(port: int, output: io.StringIO) -> None:
     client = httpclient.AsyncHTTPClient()
     try:
-        while True:
-            with contextlib.suppress(ConnectionRefusedError):  # until the application listens
-                await client.fetch(f"http://127.0.0.1:{port}/orders", method="POST", body=f"item={ITEM}")
-                break
-            await asyncio.sleep(0.02)
+        url = f"http://127.0.0.1:{port}/orders"
+        await client.fetch(url, method="POST", body=f"item={ITEM}", request_timeout=TIMEOUT_SECONDS)
         while not output.getvalue():
             await asyncio.sleep(0.02)
     finally:
@@ -53,13 +50,13 @@ def check_readme_program(codec: str) -> None:
     assert PRODUCER in program, "the README's first program has changed"
     if codec != "none":
         program = program.replace(PRODUCER, f"kiel.Producer(brokers, compression={codec!r})")
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        port = listener.getsockname()[1]
-    program = program.replace("listen(8888)", f"listen({port}, '127.0.0.1')")
+    # The program gets this socket. If its port were released, one of the embedded servers could take it.
+    listener, port = testing.bind_unused_port()
     with contextlib.closing(asyncio.new_event_loop()) as loop, contextlib.redirect_stdout(io.StringIO()) as output:
         asyncio.set_event_loop(loop)
         customer = loop.create_task(order_and_stop(port, output))
-        exec(program, {})
+        with mock.patch("tornado.tcpserver.bind_sockets", return_value=[listener]):
+            exec(program, {})
     customer.result()
     assert output.getvalue() == f"billed: {ITEM}\n", codec
 
