@@ -454,7 +454,6 @@ class PartitionAllocator(object):
         members = yield self._party.members()
         yield self._assignment.refresh()
         self.members, self.partitions = frozenset(members), known or frozenset()
-        self._is_ready = self._is_ready or self.consumer_name in members
         try:
             yield self._assignment.compute(self.allocator_fn, members, self._shared_set.tps)
         except AllocationError as error:
@@ -462,6 +461,9 @@ class PartitionAllocator(object):
             if self._assignment.is_known:
                 yield self._apply_assignment(session_id)
             raise error
+        finally:
+            # The computation yields to the event loop, and start() must not return before it has ended.
+            self._is_ready = self._is_ready or self.consumer_name in members
         yield self._apply_assignment(session_id)
 
     @gen.coroutine
