@@ -1,9 +1,14 @@
-"""What tests on an IOLoop wait for."""
+"""How tests wait: until() on an event loop, and block_until() without one."""
+
+import time
 
 from tornado import gen
 
 from kiel import clock
 from tests.support import secrets
+
+TIMEOUT_SECONDS = 60
+POLL_SECONDS = 0.005
 
 
 @gen.coroutine
@@ -17,18 +22,73 @@ def failure(future):
     raise AssertionError("no error, but %r" % (result,))
 
 
-@gen.coroutine
-def until(condition, seconds=60):
-    """Wait until `condition()` is true."""
-    end = clock.now() + seconds
-    while not condition():
-        assert clock.now() < end, "it did not come to that in %s s" % seconds
-        yield gen.sleep(0.005)
+class WaitTimeout(AssertionError):
+    """A condition did not hold in time."""
+
+
+class _Deadline(object):
+    def __init__(self, seconds, describe):
+        self._seconds = seconds
+        self._describe = describe
+        self._end = clock.now() + seconds
+
+    def check(self, result):
+        if clock.now() >= self._end:
+            message = "timed out after %g s; the last result was %r" % (self._seconds, result)
+            if self._describe is not None:
+                message += "\n%s" % (self._describe(),)
+            raise WaitTimeout(message)
+
+
+def until(probe, seconds=TIMEOUT_SECONDS, accept=bool, retry_on=(), interval=POLL_SECONDS, describe=None):
+    """Call `probe` every `interval` seconds, and return a Future of the first result for which `accept` is true.
+
+    An awaitable result is awaited first. Exceptions of the types in `retry_on` are retried, and others propagate.
+    The first unsuccessful probe after `seconds` raises WaitTimeout, which shows its result and that of `describe()`.
+    The wait is not an asyncio task, and cancelling it stops the polling.
+    """
+    deadline = _Deadline(seconds, describe)
+
+    @gen.coroutine
+    def poll():
+        while True:
+            try:
+                result = probe()
+                if gen.is_future(result) or hasattr(type(result), "__await__"):
+                    result = yield result
+            except retry_on as error:
+                result = error
+            else:
+                if accept(result):
+                    raise gen.Return(result)
+            deadline.check(result)
+            yield gen.sleep(interval)
+            if waiting.cancelled():
+                return
+
+    waiting = poll()
+    return waiting
+
+
+def block_until(probe, seconds=TIMEOUT_SECONDS, accept=bool, retry_on=(), interval=POLL_SECONDS, describe=None):
+    """The blocking form of until(), for a synchronous `probe` in a test without an event loop."""
+    deadline = _Deadline(seconds, describe)
+    while True:
+        try:
+            result = probe()
+        except retry_on as error:
+            result = error
+        else:
+            if accept(result):
+                return result
+        deadline.check(result)
+        time.sleep(interval)
 
 
 @gen.coroutine
 def at_most(seconds, condition):
     """Wait until `condition()` is true, or until the seconds have passed: the test says itself what is missing then."""
-    end = clock.now() + seconds
-    while not condition() and clock.now() < end:
-        yield gen.sleep(0.5)
+    try:
+        yield until(condition, seconds, interval=0.5)
+    except WaitTimeout:
+        pass
