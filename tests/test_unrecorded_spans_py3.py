@@ -18,7 +18,8 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 
 import kiel
 from kiel import tracing
-from tests.support.processing_helpers import member, until
+from tests.support.processing_helpers import member
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.embedded
 

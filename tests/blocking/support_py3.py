@@ -7,7 +7,6 @@ import sys
 import tempfile
 import textwrap
 import threading
-import time
 
 from tests.support import needs
 from tests.support.embedded import ROOT
@@ -51,17 +50,6 @@ def run_script(brokers, source, prelude="", cluster=None):
         logged = log.read()
     assert process.returncode == 0, printed + logged
     return printed, logged
-
-
-def until(find, describe=str):
-    """Return the first true result of `find`."""
-    deadline = time.monotonic() + 60
-    while True:
-        found = find()
-        if found:
-            return found
-        assert time.monotonic() < deadline, describe()
-        time.sleep(0.01)
 
 
 def require(*modules):

@@ -12,7 +12,7 @@ import pytest
 
 import kiel
 from kiel.clients.blocking import log_queue, record_future
-from tests.blocking.support_py3 import until
+from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.embedded
 
@@ -117,10 +117,10 @@ def test_logging_handler_that_produces_resumes_after_an_outage(cluster, wait):
         producer.produce("orders", "connected").result()
         cluster.broker_down()
         serving = pool.submit(serve)
-        until(lambda: producer.health()["state"] == "disconnected")
+        block_until(lambda: producer.health()["state"] == "disconnected")
         cluster.broker_up()
         serving.result(60)
-        until(lambda: any("no broker could be reached" in each for each in cluster.values("orders")))
+        block_until(lambda: any("no broker could be reached" in each for each in cluster.values("orders")))
     assert [each for each in cluster.values("orders") if "request" in each] == ["request %d" % n for n in range(5)]
 
 
@@ -175,4 +175,4 @@ def test_logging_handler_may_produce_the_debug_records_of_the_start(cluster, cap
         with handling(lambda record: producer.produce("orders", record.getMessage()).result(60), "asyncio") as handler:
             handler.setLevel(logging.DEBUG)
             producer.produce("orders", "first").result(60)
-            until(lambda: any("selector" in each for each in cluster.values("orders")))
+            block_until(lambda: any("selector" in each for each in cluster.values("orders")))

@@ -7,7 +7,7 @@ import pytest
 
 import kiel
 from kiel.clients.blocking.producer_thread import RECORDS_PER_ITERATION
-from tests.blocking.support_py3 import until
+from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.embedded
 
@@ -35,7 +35,7 @@ def test_close_sends_a_backlog_of_several_iterations(cluster):
             assert is_blocked.wait(60)
             sent += [producer.produce("orders", number) for number in range(1, 4 * RECORDS_PER_ITERATION)]
             closing = executor.submit(producer.close, timeout_ms=60000)
-            until(is_closing)
+            block_until(is_closing)
         finally:
             may_continue.set()
         closing.result()

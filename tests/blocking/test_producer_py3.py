@@ -17,7 +17,7 @@ import kiel
 from kiel.clients import blocking
 from kiel.clients.blocking import producer_thread
 from kiel.web import check_health, instrument
-from tests.blocking.support_py3 import until
+from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 
@@ -89,7 +89,7 @@ def test_signal_handler_may_interrupt_any_line_of_produce_and_result(cluster, lo
                 expected.append("later")
     stored = cluster.values("orders")[:-1]
     assert line > 30 and [each for each in stored if action != "raise" or each in expected] == expected
-    until(lambda: own_threads() == [])
+    block_until(lambda: own_threads() == [])
     if action == "close":
         # The producer's thread logs a record that it receives after close(), unless the caller withdraws it first.
         logbook.allow("cannot be sent: this BlockingProducer is closed")
@@ -147,7 +147,7 @@ def test_unreachable_cluster_fails_records_then_recovers(cluster, logbook):
         error = producer.produce("orders", 1).exception()
         assert isinstance(error.cause, kiel.DeadlineError) and "delivery_timeout_ms" in str(error)
         cluster.broker_up()
-        until(lambda: producer.produce("orders", 2).exception() is None)
+        block_until(lambda: producer.produce("orders", 2).exception() is None)
     # A record that expires in flight may still be written.
     assert set(cluster.values("orders")) == {2}
     logbook.expect("could not connect")
@@ -202,7 +202,7 @@ def test_concurrent_close_neither_loses_nor_sends_a_refused_record(cluster, logb
         senders = [pool.submit(send, name) for name in range(50)]
         try:
             # Every waiting thread gets its turn.
-            until(lambda: len({name for name, _ in cluster.values("orders")}) == 50)
+            block_until(lambda: len({name for name, _ in cluster.values("orders")}) == 50)
         finally:
             producer.close()
     stored = cluster.values("orders")
@@ -236,7 +236,7 @@ def test_record_keeps_its_timestamp_while_it_waits_for_the_first_connection(clus
     with kiel.BlockingProducer(cluster.brokers) as producer:
         sent = producer.produce("orders", 1)
         returned_ms = time.time() * 1000
-        until(lambda: time.time() * 1000 > returned_ms + 5 and producer.health()["state"] == "disconnected")
+        block_until(lambda: time.time() * 1000 > returned_ms + 5 and producer.health()["state"] == "disconnected")
         cluster.broker_up()
         assert sent.result().timestamp <= returned_ms
 
@@ -300,7 +300,7 @@ def test_denied_topic_fails_only_its_own_records(cluster, logbook):
 
 def test_health_follows_an_outage_without_any_record(cluster):
     def wait_for_state(state):
-        until(lambda: producer.health()["state"] == state, producer.health)
+        block_until(lambda: producer.health()["state"] == state, interval=0.01, describe=producer.health)
         assert check_health([producer], "alive") == {"status": "ok", "problems": []}
 
     with kiel.BlockingProducer(cluster.brokers) as producer:

@@ -14,10 +14,11 @@ import sys
 
 import pytest
 
-from tests.blocking.support_py3 import require, until
+from tests.blocking.support_py3 import require
 from tests.docs import blocks
 from tests.support import process
 from tests.support.embedded import ROOT
+from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 
@@ -110,7 +111,7 @@ class Server:
             assert self._server.running, self.log()
             return find()
 
-        return until(find_while_running, self.log)
+        return block_until(find_while_running, interval=0.01, describe=self.log)
 
     def stop(self):
         assert self._server.stop() == 0, self.log()

@@ -5,7 +5,6 @@ import contextlib
 import os
 import stat
 import threading
-import time
 import uuid
 
 import kiel
@@ -14,6 +13,7 @@ from kiel.testing import apis
 from tests.cancellation.interruptions_py3 import CANCELLATIONS
 from tests.support.batches import batch, batch_of
 from tests.support.transaction_helpers import scripted_cluster
+from tests.support.waiting import until
 
 CLOSE = "close"
 INTERRUPTED = object()
@@ -27,14 +27,9 @@ CLIENT = dict(retry_backoff_ms=1, retry_backoff_max_ms=20, reconnect_backoff_ms=
 CONSUMER = dict(CLIENT, auto_offset_reset="earliest", max_wait_time=20)
 
 
-async def until_empty(find, message):
-    """Wait until find() returns a false value. Fail with `message` after HANG_SECONDS."""
-    deadline = time.monotonic() + HANG_SECONDS
-    attempts = 0
-    while find():
-        assert time.monotonic() < deadline, "%s: %r" % (message, find())
-        attempts += 1
-        await asyncio.sleep(0 if attempts < 10 else 0.002)
+def check_none_remain(find, what):
+    """Fail unless find() returns nothing within HANG_SECONDS."""
+    return until(find, HANG_SECONDS, accept=lambda found: not found, interval=0.001, describe=lambda: what + " remain")
 
 
 def open_sockets():
@@ -158,16 +153,16 @@ class CancellationTrial:
             await asyncio.wait([running], timeout=HANG_SECONDS)
             assert running.done(), "a call hangs: %r" % running
             running.result()
-            await until_empty(loop.ready_callbacks, "callbacks remain")
-            await until_empty(lambda: self.cluster.brokers[0].open_connections, "connections remain")
+            await check_none_remain(loop.ready_callbacks, "callbacks")
+            await check_none_remain(lambda: self.cluster.brokers[0].open_connections, "connections")
             assert not self.cluster.group(self.group).members, "a group member remains"
             assert self.cluster.transactional(self.group).state != "ongoing", "a transaction remains open"
         self.cluster.changed.notify_all()  # ends the broker's long polls
-        await until_empty(lambda: asyncio.all_tasks() - tasks, "tasks remain")
-        await until_empty(loop.ready_callbacks, "callbacks remain")
-        await until_empty(loop.pending_timers, "timers remain")
-        await until_empty(new_threads, "threads remain")
-        await until_empty(lambda: open_sockets() - sockets, "sockets remain")
+        await check_none_remain(lambda: asyncio.all_tasks() - tasks, "tasks")
+        await check_none_remain(loop.ready_callbacks, "callbacks")
+        await check_none_remain(loop.pending_timers, "timers")
+        await check_none_remain(new_threads, "threads")
+        await check_none_remain(lambda: open_sockets() - sockets, "sockets")
         if "zookeeper" in self.servers:
             kazoo = self.servers["kazoo"]
             path = "%s/kiel/groups/%s/members" % (self.chroot, self.group)

@@ -15,9 +15,10 @@ import kiel.web
 from kiel.clients.admin import QuotaEntity
 from kiel.protocol.coordinator import GROUP, GroupCoordinatorRequest
 from kiel.protocol.list_offsets import OffsetRequest
-from tests.cancellation.cancellation_trial_py3 import INTERRUPTED, VALUES, until_empty
+from tests.cancellation.cancellation_trial_py3 import HANG_SECONDS, INTERRUPTED, VALUES
 from tests.support.batches import batch_of
 from tests.support.logs import values_in
+from tests.support.waiting import until
 
 # `covers` names public methods of `kind`; `servers` names the real servers that the scenario needs.
 # `stride` is the number of iterations from one interruption to the next.
@@ -145,9 +146,9 @@ async def close(trial):
     if getattr(client, "closing", False):
         trial.clients.clear()
     if trial.kind in GROUP_CONSUMERS + SHARE:
-        await until_empty(lambda: VALUES[trial.committed :], "not committed")
+        await until(lambda: trial.committed >= len(VALUES), HANG_SECONDS)
     elif trial.kind == "Producer":
-        await until_empty(lambda: {0} - set(produced(trial)), "not produced")
+        await until(lambda: 0 in produced(trial), HANG_SECONDS)
 
 
 def send(client):
@@ -547,7 +548,7 @@ async def browse(trial, stream, route, expected):
 
     try:
         await trial.interrupt(stream, request)
-        await until_empty(lambda: stream.spectator_count, "browsers remain")
+        await until(lambda: stream.spectator_count == 0, HANG_SECONDS)
     finally:
         server.stop()
         await server.close_all_connections()

@@ -13,8 +13,8 @@ from kiel import Admin
 from kiel.cli.commands import offset_reset, output
 from tests.support import commands
 from tests.support.clients import member_of
-from tests.support.commands import eventually
 from tests.support.loop import on_loop
+from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.slow
 
@@ -33,7 +33,7 @@ def test_topic_commands_create_describe_configure_and_delete(run):
         0,
         "cli-a: created\ncli-b: created\n",
     )
-    eventually(lambda: {"cli-a", "cli-b"} <= set(run("topics list")[1].split()))
+    block_until(lambda: {"cli-a", "cli-b"} <= set(run("topics list")[1].split()), interval=0.2)
     assert rows(run("topics describe cli-a")[1]) == [
         ["TOPIC", "PARTITION", "LEADER", "REPLICAS", "ISR", "OFFLINE"],
         ["cli-a", "0", "1", "1", "1", "-"],
@@ -47,7 +47,7 @@ def test_topic_commands_create_describe_configure_and_delete(run):
     assert rows(run("configs describe topic cli-a")[1])[-1] == ["retention.ms", "60000", "topic"]
     assert run("configs set topic cli-a retention.ms=1000")[:2] == (0, "retention.ms: set\n")
     assert run("configs unset topic cli-a retention.ms")[:2] == (0, "retention.ms: unset\n")
-    eventually(lambda: "retention.ms" not in run("configs describe topic cli-a")[1])
+    block_until(lambda: "retention.ms" not in run("configs describe topic cli-a")[1], interval=0.2)
     # Standard input is not a terminal, so the command cannot ask for confirmation.
     status, out, err = run("topics delete cli-a cli-b")
     assert (status, out) == (1, "") and "kiel topics: Delete cli-a, cli-b" in err and "--yes" in err
@@ -123,7 +123,7 @@ def test_config_commands_append_subtract_and_unset_values(run, kafka):
     kafka.create_topic("cli-configs")
     for action, item, expected in (("append", "compact", "delete,compact"), ("subtract", "delete", "compact")):
         assert run("configs %s topic cli-configs cleanup.policy=%s" % (action, item))[0] == 0
-        eventually(lambda value=expected: value in run("configs describe topic cli-configs")[1].split())
+        block_until(lambda value=expected: value in run("configs describe topic cli-configs")[1].split(), interval=0.2)
     status, out, err = run("configs unset topic cli-configs cleanup.policy retenton.ms")
     assert (status, out) == (1, "") and "did you mean retention.ms?" in err
     status, _, err = run("configs unset topic cli-configs cleanup.policy retention.ms")
@@ -187,11 +187,13 @@ def test_reset_to_earliest_skips_retry_topics(run, kafka):
 def test_quota_commands_set_list_and_unset(run):
     entity = "--user cli-ann --client-id <default>"
     assert run("quotas set %s producer_byte_rate=1024" % entity)[:2] == (0, "producer_byte_rate: set\n")
-    eventually(lambda: ["cli-ann", "<default>", "-", "producer_byte_rate", "1024"] in rows(run("quotas list")[1]))
+    block_until(
+        lambda: ["cli-ann", "<default>", "-", "producer_byte_rate", "1024"] in rows(run("quotas list")[1]), interval=0.2
+    )
     assert json.loads(run("quotas list --user cli-ann --json")[1])[0]["quotas"] == {"producer_byte_rate": 1024}
     assert "was not set" in run("quotas unset --user cli-ann producer_byte_rate")[2]
     assert run("quotas unset %s producer_byte_rate" % entity)[:2] == (0, "producer_byte_rate: unset\n")
-    eventually(lambda: "cli-ann" not in run("quotas list")[1])
+    block_until(lambda: "cli-ann" not in run("quotas list")[1], interval=0.2)
     assert "requires --user" in run("quotas set producer_byte_rate=1")[2]
     assert "NAME=NUMBER" in run("quotas set --user cli-ann producer_byte_rate=1MB")[2]
 
@@ -213,7 +215,7 @@ def test_acl_commands_report_missing_arguments_and_disabled_authorizer(run):
 def test_set_password_creates_scram_credential_without_printing_it(run, monkeypatch):
     monkeypatch.setenv("KIEL_NEW_PASSWORD", "a long one")
     assert run("users set-password cli-ann")[:2] == (0, "cli-ann: password set\n")
-    eventually(lambda: ["cli-ann", "SCRAM-SHA-256", "8192"] in rows(run("users list")[1]))
+    block_until(lambda: ["cli-ann", "SCRAM-SHA-256", "8192"] in rows(run("users list")[1]), interval=0.2)
     assert run("users delete-password cli-ann --yes")[0] == 0
 
 

@@ -10,8 +10,9 @@ import kiel
 from kiel.protocol.coordinator import TRANSACTION, GroupCoordinatorRequest
 from kiel.protocol.end_txn import EndTxnRequest
 from kiel.testing import EmbeddedCluster
-from tests.support.commands import eventually, printed_commands
+from tests.support.commands import printed_commands
 from tests.support.hanging_transactions import VERIFICATION, without_verification, write_in_transaction
+from tests.support.waiting import block_until
 from tests.testing.scenarios.raw_requests import initialize, repeat
 from tests.testing.wire import Wire, batch_of
 
@@ -93,10 +94,10 @@ def test_abort_of_hanging_transaction_unblocks_consumers_and_spares_a_healthy_on
 
         for offset, words in enumerate(printed_commands(err, "To abort")):
             assert json.loads(run(" ".join(words) + " --yes --json")[1])["aborted"]["start_offset"] == offset
-        eventually(lambda: committed_values(0) == ["blocked"])
+        block_until(lambda: committed_values(0) == ["blocked"], interval=0.2)
         assert call(address, "find_hanging_transactions", max_transaction_timeout_ms=0) == {}
         commit(wire, healthy)
-        eventually(lambda: committed_values(1) == ['"in transaction"'])
+        block_until(lambda: committed_values(1) == ['"in transaction"'], interval=0.2)
 
 
 @pytest.mark.embedded

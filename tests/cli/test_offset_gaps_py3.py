@@ -4,7 +4,8 @@ import json
 
 import pytest
 
-from tests.support.commands import eventually, produce_raw_records
+from tests.support.commands import produce_raw_records
+from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.slow
 
@@ -47,7 +48,7 @@ def test_offset_bounds_and_lag_account_for_markers_and_aborted_records(kafka, ru
     for values, end in (("ab", commit), ("c", commit), ("x" * 1200, abort)):
         begin(producer, "cli-markers", values)
         end(60)
-    eventually(lambda: "CompleteAbort" in run("transactions describe cli-markers"))
+    block_until(lambda: "CompleteAbort" in run("transactions describe cli-markers"), interval=0.2)
     assert run("consume cli-markers -e --from -1") == ["x"]
     assert run("consume cli-markers -e --from -2 " + COMMITTED) == ["b", "c"]
     assert run("consume cli-markers -e --from -9 " + COMMITTED) == ["a", "b", "c"]
@@ -76,7 +77,7 @@ def test_copy_reports_open_transaction_and_resumes(kafka, kiel_cli, run):
     assert run("consume cli-open --from 0 -e") == ["before", "open", "after"]
 
     producer.commit_transaction(60)
-    eventually(lambda: "CompleteCommit" in run("transactions describe cli-open"))
+    block_until(lambda: "CompleteCommit" in run("transactions describe cli-open"), interval=0.2)
     run("copy cli-open cli-open-copy --from 0=1")
     assert run("consume cli-open-copy --from 0 -e") == ["before", "open", "after"]
 
@@ -89,7 +90,7 @@ def test_consume_and_copy_handle_offset_gaps_in_compacted_topic(kafka, run):
     produce_raw_records(kafka, "cli-states", records)
     # A much later timestamp starts a new segment, which lets Kafka compact the first.
     produce_raw_records(kafka, "cli-states", [{"message": b"22", "key": "c"}])
-    eventually(lambda: run("consume cli-states --from earliest -e") == ["1", "21", "22"])
+    block_until(lambda: run("consume cli-states --from earliest -e") == ["1", "21", "22"], interval=0.2)
     assert run("consume cli-states --from -3 -e") == ["1", "21", "22"]
     assert run("consume cli-states --from 5 --until 10") == []
     assert run("consume cli-states --from earliest --until 10 --group cli-states") == ["1"]

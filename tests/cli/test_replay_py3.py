@@ -9,7 +9,8 @@ import kiel
 from kiel.processing import retry_consumer
 from tests.support import commands
 from tests.support.embedded import embedded_cluster
-from tests.support.processing_helpers import REAL_CONSUMER_DEFAULTS, until
+from tests.support.processing_helpers import REAL_CONSUMER_DEFAULTS
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -7,8 +7,9 @@ import pytest
 
 from kiel.cli.commands import changes
 from kiel.exc import AdminError, DeadlineError, UsageError
-from tests.support.commands import eventually, printed_commands, produce_raw_records
+from tests.support.commands import printed_commands, produce_raw_records
 from tests.support.embedded import embedded_cluster
+from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.slow
 
@@ -38,9 +39,9 @@ class Shell:
         before = state()
         status, _, err = self(line)
         assert status == 0, err
-        eventually(lambda: state() != before)
+        block_until(lambda: state() != before, interval=0.2)
         self.run_printed(err)
-        eventually(lambda: state() == before)
+        block_until(lambda: state() == before, interval=0.2)
         return err
 
 
@@ -157,7 +158,7 @@ def test_reassignment_in_progress_and_its_cancellation_can_be_undone(kafka_clust
     line = "cluster reassign undo-moving:0=1,3 --yes"
     assert "1,2 -> 1,3" in shell.check_undo(line, state)
     assert shell(line)[0] == 0
-    eventually(lambda: state() == ([1, 2, 3], [3], [2]))
+    block_until(lambda: state() == ([1, 2, 3], [3], [2]), interval=0.2)
     assert "1,3 -> 1,2" in shell.check_undo("cluster reassign undo-moving:0= --yes", state)
     assert shell("cluster reassign undo-moving:0= --yes")[0] == 0
 
@@ -178,7 +179,7 @@ def test_deleted_topic_can_be_recreated_with_its_settings(real):
     err = real("topics delete undo-deleted --yes")[2]
     assert "cannot be undone" in err
     real.run_printed(err, "To recreate")
-    eventually(lambda: state() == before)
+    block_until(lambda: state() == before, interval=0.2)
 
 
 @pytest.mark.parametrize(
@@ -209,7 +210,7 @@ def test_secret_and_rejected_config_values_are_not_shown(real):
     assert status == 1 and "hunter2" not in err and not printed_commands(err)
     line = "configs set broker 1 listener.name.unused.ssl.key.password=hunter2"
     first = real(line)[2]
-    eventually(lambda: "listener.name.unused" in real("configs describe broker 1")[1])
+    block_until(lambda: "listener.name.unused" in real("configs describe broker 1")[1], interval=0.2)
     second = real(line)[2]
     assert "hunter2" not in first + second and "cannot be undone" in second and not printed_commands(second)
     real.run_printed(first)
@@ -219,7 +220,7 @@ def test_secret_and_rejected_config_values_are_not_shown(real):
 def test_quota_change_can_be_undone(real, change):
     entity = " --user=%s --client-id='<default>'" % shlex.quote("-o'n \x1b\n\\é" + change[:3])
     assert real("quotas set producer_byte_rate=12345678901 request_percentage=0.1" + entity)[0] == 0
-    eventually(lambda: real.state("quotas list" + entity))
+    block_until(lambda: real.state("quotas list" + entity), interval=0.2)
     assert "\x1b" not in real.check_undo("quotas " + change + entity, lambda: real.state("quotas list" + entity))
 
 
@@ -236,7 +237,7 @@ def test_only_a_first_password_can_be_undone(real, monkeypatch):
     line = "users set-password undo-ann --mechanism SCRAM-SHA-512"
     real.check_undo(line, lambda: real.state("users list"))
     assert real(line)[0] == 0
-    eventually(lambda: "undo-ann" in real.state("users list"))
+    block_until(lambda: "undo-ann" in real.state("users list"), interval=0.2)
     for each in line, "users delete-password undo-ann --mechanism SCRAM-SHA-512 --yes":
         status, _, err = real(each)
         assert status == 0 and "cannot be undone" in err and not printed_commands(err)

@@ -8,7 +8,6 @@ import os
 import subprocess
 import sys
 import threading
-import time
 import warnings
 
 import pytest
@@ -21,6 +20,7 @@ from kiel.exc import NoBrokersError, UsageError
 from tests.support.clients import REAL_BROKER_TIMEOUTS
 from tests.support.consuming import open_files
 from tests.support.scripted import Late, Never, ScriptedCluster
+from tests.support.waiting import block_until
 
 TIMEOUTS = {name: value for name, value in REAL_BROKER_TIMEOUTS.items() if name != "max_wait_time"}
 
@@ -47,12 +47,9 @@ async def use(client):
     return await client.consume("events")
 
 
-def files_are_closed(before):
-    """Return whether at most `before` files are open, after waiting for the cluster to close its own sockets."""
-    end = time.time() + 30
-    while open_files() > before and time.time() < end:
-        time.sleep(0.01)
-    return open_files() <= before
+def check_files_closed(before):
+    """Check that at most `before` files are open, after waiting for the cluster to close its own sockets."""
+    block_until(open_files, accept=lambda count: count <= before, interval=0.01)
 
 
 @each_client
@@ -64,7 +61,7 @@ def test_async_with_closes_client_and_its_sockets(cluster, create_client):
 
     before = open_files()
     asyncio.run(main())
-    assert files_are_closed(before)
+    check_files_closed(before)
 
 
 def test_async_with_flushes_lingering_records_on_exit(cluster):
@@ -192,7 +189,7 @@ def test_use_on_another_event_loop_raises_and_close_releases_sockets(cluster, cr
 
     asyncio.run(first())
     asyncio.run(second())
-    assert files_are_closed(before)
+    check_files_closed(before)
 
 
 @each_client

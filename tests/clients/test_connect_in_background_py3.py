@@ -13,9 +13,9 @@ from kiel.web import TopicStream, TopicStreamHandler, check_health
 from tests.clients import test_connect_in_background as base
 from tests.clients.test_connect_in_background import UNREACHABLE
 from tests.support.accounts import Accounts
-from tests.support.processing_helpers import until
 from tests.support.scripted import ScriptedCluster
 from tests.support.secrets import PASSWORD
+from tests.support.waiting import until
 
 cluster = base.cluster
 

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 import kiel
-from tests.support.processing_helpers import until
+from tests.support.waiting import until
 
 
 def member(cluster, **options):

@@ -10,7 +10,8 @@ import kiel
 from kiel import settings
 from kiel.metrics import loop_delay
 from tests.support.clients import SHORT_TIMEOUTS
-from tests.support.processing_helpers import CONSUMER_DEFAULTS, member, until
+from tests.support.processing_helpers import CONSUMER_DEFAULTS, member
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.embedded
 

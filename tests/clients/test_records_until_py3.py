@@ -10,6 +10,7 @@ from tests.clients.test_leader_epochs import lose, put
 from tests.support.batches import batch, empty
 from tests.support.scripted import ScriptedCluster
 from tests.support.transaction_helpers import scripted_cluster
+from tests.support.waiting import until
 
 BEGINNING = kiel.SingleConsumer.BEGINNING
 END = kiel.SingleConsumer.END
@@ -53,13 +54,8 @@ def test_until_finds_a_partition_that_is_newer_than_the_metadata(cluster):
     run(main())
 
 
-async def until_requested(cluster, api, count):
-    while len(cluster.requests(api)) < count:
-        await asyncio.sleep(0.005)
-
-
-@pytest.mark.parametrize("until", [END, {2: 2}])
-def test_new_partition_is_found_after_a_failed_metadata_refresh(cluster, until):
+@pytest.mark.parametrize("end", [END, {2: 2}])
+def test_new_partition_is_found_after_a_failed_metadata_refresh(cluster, end):
     async def main():
         consumer = kiel.SingleConsumer(cluster.brokers, max_wait_time=20, retry_backoff_ms=5)
         async with consumer, kiel.Admin(cluster.brokers) as admin:
@@ -68,8 +64,8 @@ def test_new_partition_is_found_after_a_failed_metadata_refresh(cluster, until):
             cluster.produce_many("parts", [1, 2], partition=2)
             cluster.topic_error("parts", "LEADER_NOT_AVAILABLE")
             cluster.track_requests()
-            reading = asyncio.ensure_future(read(consumer, "parts", until))
-            retrying = asyncio.ensure_future(until_requested(cluster, "metadata", 3))
+            reading = asyncio.ensure_future(read(consumer, "parts", end))
+            retrying = until(lambda: len(cluster.requests("metadata")) >= 3)
             await asyncio.wait([reading, retrying], return_when=asyncio.FIRST_COMPLETED)
             cluster.topic_error("parts", 0)
             assert await reading == [1, 2]

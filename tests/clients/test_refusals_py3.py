@@ -13,6 +13,7 @@ from kiel.protocol import errors, offset_fetch
 from kiel.testing import EmbeddedCluster
 from kiel.web.metric_collector import underlying_client
 from tests.docs import blocks
+from tests.support.waiting import block_until, until
 
 pytestmark = pytest.mark.slow
 
@@ -75,13 +76,6 @@ def admin(brokers):
     return client, lambda: client.create_topics(["new-%d" % next(numbers)])
 
 
-async def until(condition):
-    deadline = clock.now() + 60
-    while not condition():
-        assert clock.now() < deadline
-        await asyncio.sleep(0.2)
-
-
 @contextlib.asynccontextmanager
 async def running(application, cluster):
     client, step = application(cluster.brokers)
@@ -96,7 +90,7 @@ async def running(application, cluster):
 
     task = asyncio.ensure_future(loop())
     # A transactional producer's connect() waits for its coordinator, so wait only for the first metadata.
-    await until(lambda: underlying_client(client).metrics()["brokers"])
+    await until(lambda: underlying_client(client).metrics()["brokers"], interval=0.2)
     yield client
     is_running = False
     await task
@@ -105,13 +99,13 @@ async def running(application, cluster):
 async def check_episode(client, caplog, logbook, repair):
     """Return the health() entry of a refusal that lasts until `repair` is called."""
     began = clock.now()
-    await until(lambda: "refused" in client.health())
+    await until(lambda: "refused" in client.health(), interval=0.2)
     assert 4 < clock.now() - began < 15
     await asyncio.sleep(6)
     (entry,) = client.health()["refused"]
     assert entry["refused_ms"] > 10000
     repair()
-    await until(lambda: "refused" not in client.health())
+    await until(lambda: "refused" not in client.health(), interval=0.2)
     (warning,) = logbook.expect(WARNING)
     operation = "%(request)s for %(resource)s " % entry
     assert warning.startswith(operation) and entry["error"] in warning and warning.endswith(entry["remedy"])
@@ -212,7 +206,7 @@ def test_blocking_producer_lists_refusals(cluster, logbook, monkeypatch):
     cluster.push_errors("produce", ["NOT_ENOUGH_REPLICAS"] * 1000)
     with kiel.BlockingProducer(cluster.brokers) as client:
         client.produce("orders", "book", key="key")
-        asyncio.run(until(lambda: "refused" in client.health() and logbook.records))
+        block_until(lambda: "refused" in client.health() and logbook.records, interval=0.2)
         cluster.clear_errors("produce")
     logbook.expect("Produce for topic orders [0]" + WARNING)
 

@@ -7,7 +7,7 @@ import pytest
 import kiel
 from tests.clients import test_subscribe_py3 as base
 from tests.clients.test_subscribe_py3 import collect
-from tests.support.processing_helpers import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.embedded
 

@@ -10,7 +10,7 @@ from kiel.consuming.partition import PartitionReader
 from kiel.protocol.list_offsets import EARLIEST
 from tests.support.clients import addresses_of, member_of
 from tests.support.group_scripts import append, scripted_group
-from tests.support.processing_helpers import until
+from tests.support.waiting import until
 
 RESET_TO = 20
 

@@ -8,7 +8,8 @@ import pytest
 import kiel
 from kiel.coordination import group_start
 from kiel.processing import commit_metadata
-from tests.support.processing_helpers import CONSUMER_DEFAULTS, until
+from tests.support.processing_helpers import CONSUMER_DEFAULTS
+from tests.support.waiting import until
 from tests.support.zookeeper import LONG_SESSION_MS
 
 TOPIC = "orders"

@@ -4,7 +4,8 @@ import asyncio
 
 import kiel
 from tests.clients.test_consumer_py3 import run
-from tests.support.processing_helpers import CONSUMER_DEFAULTS, until
+from tests.support.processing_helpers import CONSUMER_DEFAULTS
+from tests.support.waiting import until
 
 
 def test_partition_revoked_before_a_static_restart_is_assigned(cluster):

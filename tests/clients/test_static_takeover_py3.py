@@ -9,7 +9,7 @@ from tests.clients.test_consumer_py3 import run
 from tests.support.clients import member_of
 from tests.support.embedded import embedded_cluster
 from tests.support.intercepting_proxy import InterceptingProxy
-from tests.support.processing_helpers import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.embedded
 

@@ -11,7 +11,8 @@ import pytest
 import kiel
 from kiel.web import check_health, health
 from tests.support.container_sizes import container_sizes
-from tests.support.processing_helpers import CONSUMER_DEFAULTS, until
+from tests.support.processing_helpers import CONSUMER_DEFAULTS
+from tests.support.waiting import until
 from tests.support.zookeeper import LONG_SESSION_MS
 
 pytestmark = pytest.mark.embedded
@@ -268,8 +269,7 @@ def test_handler_removes_its_own_topic_and_its_record_is_committed(rooms, kind, 
         await consumer.subscribe(["b"])
         await until(lambda: len(handled) == 2)
         async with kiel.Admin(rooms.cluster.brokers) as admin:
-            while "dlq.%s.b" % rooms.group not in await admin.list_topics():
-                await asyncio.sleep(0.05)
+            await until(admin.list_topics, accept=lambda topics: "dlq.%s.b" % rooms.group in topics, interval=0.05)
         await consumer.subscribe(["a", "b"])
         await until(lambda: len(handled) == 3)
         await consumer.close()

@@ -7,7 +7,8 @@ import pytest
 import kiel
 from kiel.web import check_health
 from tests.support.clients import GROUP_OPTIONS
-from tests.support.processing_helpers import CONSUMER_DEFAULTS, until
+from tests.support.processing_helpers import CONSUMER_DEFAULTS
+from tests.support.waiting import until
 
 RETRIABLE = "OFFSET_NOT_AVAILABLE"
 

@@ -7,11 +7,11 @@ import shlex
 import signal
 import subprocess
 import sys
-import time
 
 from tests.docs import blocks
 from tests.support import needs, process
 from tests.support.kafka import free_ports
+from tests.support.waiting import block_until
 
 INSTALL_COMMANDS = ("git clone ", "python3 -m venv ", "source ", "pip install ")
 SERVICE_COMMANDS = ("python app.py", "uvicorn ")
@@ -26,11 +26,14 @@ def shows(output, expected):
     return all(any(re.fullmatch(pattern, line) for line in lines) for pattern in patterns)
 
 
-def wait_for(read_output, expected):
-    end = time.monotonic() + TIMEOUT_SECONDS
-    while not shows(read_output(), expected):
-        assert time.monotonic() < end, "expected %r in:\n%s" % (expected, read_output())
-        time.sleep(0.05)
+def expect_output(read_output, expected):
+    block_until(
+        read_output,
+        TIMEOUT_SECONDS,
+        accept=lambda output: shows(output, expected),
+        interval=0.05,
+        describe=lambda: "expected %r" % (expected,),
+    )
 
 
 class Reader:
@@ -69,7 +72,7 @@ class Reader:
             path.write_text(path.read_text().replace(old, new))
 
     def _watch_service(self, text):
-        wait_for(lambda: self.service.log()[self._earlier_log_length :], text.splitlines())
+        expect_output(lambda: self.service.log()[self._earlier_log_length :], text.splitlines())
 
     def _type(self, text):
         for entry in re.split(r"(?m)^(?=\$ |\^C)", text.replace("\\\n", ""))[1:]:
@@ -87,14 +90,14 @@ class Reader:
             self._shell_state.append(command)
         elif command.startswith("python -m kiel.testing "):
             self.cluster.start(self._in_shell("exec %s" % command))
-            wait_for(self.cluster.log, output.splitlines())
+            expect_output(self.cluster.log, output.splitlines())
         elif command.startswith(SERVICE_COMMANDS):
             assert not self.service.running
             self._earlier_log_length = len(self.service.log())
             self.service.start(self._in_shell("exec " + command))
             self._watch_service(output)
         elif "/health/ready" in command:
-            wait_for(lambda: self._run(command), output.splitlines())
+            expect_output(lambda: self._run(command), output.splitlines())
         else:
             printed = self._run(command)
             assert shows(printed, output.splitlines()), "%s printed:\n%s" % (command, printed)

@@ -14,6 +14,7 @@ from tornado import iostream
 import kiel
 from tests.docs import blocks
 from tests.support.relay import Relay
+from tests.support.waiting import until
 
 # With one more partition in a second topic, a balanced assignment still gives each of three members one of these.
 PARTITIONS = 6
@@ -42,14 +43,6 @@ def is_in_failed_member():
 def recipe(page, text):
     (block,) = [block for block in blocks.python(page) if text in block]
     return block
-
-
-async def until(condition, description):
-    for _ in range(1200):
-        if condition():
-            return
-        await asyncio.sleep(0.05)
-    raise AssertionError("timed out waiting until " + description)
 
 
 class Link(Relay):
@@ -262,7 +255,7 @@ class RecipeTrial:
             return consumer is not None and len(consumer.offsets.get(self.topic, ())) == PARTITIONS
 
         # Some recipes start at the end of the topic.
-        await until(has_positions, "the first member has its positions")
+        await until(has_positions, interval=0.05, describe=lambda: "waiting until the first member has its positions")
         # With distinct random amounts, a lost record and a duplicate cannot cancel out in a sum.
         amounts = iter(random.Random(0).sample(range(1, 2**40), 20000))
         for partition in itertools.cycle(range(PARTITIONS)):
@@ -289,7 +282,7 @@ class RecipeTrial:
             return condition()
 
         try:
-            await until(supervise, description)
+            await until(supervise, interval=0.05, describe=lambda: "waiting until " + description)
         except AssertionError as error:
             state = {name: each.consumer and each.consumer.allocation for name, each in self._running.items()}
             raise AssertionError("%s; assignments: %r" % (error, state)) from error

@@ -7,9 +7,10 @@ import sys
 
 import pytest
 
-from tests.blocking.support_py3 import require, run_script, until
+from tests.blocking.support_py3 import require, run_script
 from tests.docs import blocks
 from tests.support import process
+from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 
@@ -61,7 +62,11 @@ def test_management_command_stores_every_order_after_a_dropped_connection(kiel_c
             database.execute("create table shop_order (id integer primary key, item text)")
             python = "env", "PYTHONPATH=" + blocks.ROOT, sys.executable
             server.start([*python, "-m", "django", "consume_orders", "--settings=settings"])
-            until(lambda: database.execute("select count(*) from shop_order").fetchall() == [(5,)], server.log)
+            block_until(
+                lambda: database.execute("select count(*) from shop_order").fetchall() == [(5,)],
+                interval=0.01,
+                describe=server.log,
+            )
         assert server.stop() == 0 and "dropped" in server.log(), server.log()
 
 

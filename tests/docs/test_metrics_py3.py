@@ -14,6 +14,7 @@ from kiel.web import metric_collector, prometheus
 from tests.docs import blocks
 from tests.docs.web_application import WebApplication
 from tests.support import process
+from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.slow
 
@@ -38,7 +39,7 @@ def test_prometheus_example_serves_consumer_metrics(kiel_cluster):
         return b'kiel_consumer_member{messaging_client_id="billing"' in response.body
 
     try:
-        asyncio.run(site.until(serves_metrics))
+        block_until(lambda: asyncio.run(serves_metrics()), interval=0.02, describe=site.log)
         assert site.stop() == 0
     finally:
         site.close()

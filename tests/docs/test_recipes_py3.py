@@ -10,7 +10,7 @@ import pytest
 import kiel
 from tests.docs import blocks
 from tests.support import process
-from tests.support.admin_waits import eventually
+from tests.support.admin_waits import until_response
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -149,7 +149,7 @@ def test_job_drains_the_backlog_of_a_crashed_run(kafka, start, name):
 
             shortest_session = setting("session_timeout_ms=6000, heartbeat_interval_ms=500")
             crashing = start(brokers, "job.py", *own_names, shortest_session, hang)
-            await eventually(lambda: admin.committed(name, name), lambda offsets: offsets[name].get(0) == 5)
+            await until_response(lambda: admin.committed(name, name), lambda offsets: offsets[name].get(0) == 5)
             crashing.kill()
 
         for expected in range(5, 11), []:

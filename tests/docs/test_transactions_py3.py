@@ -8,7 +8,7 @@ import pytest
 import kiel
 from tests.docs import blocks
 from tests.docs.application import Application
-from tests.support.admin_waits import eventually
+from tests.support.admin_waits import until_response
 
 pytestmark = [pytest.mark.slow, pytest.mark.kafka]
 
@@ -69,7 +69,7 @@ def test_consume_transform_produce_example_commits_sums_and_offsets(kafka, sums)
     application = StoppableApplication(kafka.bootstrap)
 
     async def stop_when_summed():
-        await eventually(lambda: committed_values(kafka.bootstrap, "sums"), lambda found: sum(found) >= 45)
+        await until_response(lambda: committed_values(kafka.bootstrap, "sums"), lambda found: sum(found) >= 45)
         application.is_serving = False
 
     async def scenario():

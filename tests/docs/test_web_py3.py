@@ -14,9 +14,9 @@ from tests.docs import blocks
 from tests.docs.application import Application
 from tests.docs.web_application import WebApplication
 from tests.support.browser import browser
-from tests.support.processing_helpers import until
 from tests.support.stream_clients import Page as EventSource
 from tests.support.stream_clients import Site, run
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 
@@ -54,7 +54,7 @@ def test_topic_stream_example_sends_records_as_server_sent_events(kiel_cluster):
                     return response
                 await asyncio.sleep(0.02)
 
-        await site.until(is_serving)
+        await until(is_serving, interval=0.02, describe=site.log)
         reading = asyncio.ensure_future(read())
         await asyncio.wait_for(seen.wait(), 60)
         # The stream ends with the application.

@@ -1,6 +1,5 @@
 """Runs a web application from the manual in a separate process."""
 
-import asyncio
 import json
 import sys
 
@@ -23,13 +22,6 @@ class WebApplication(process.Server):
 
     def log(self):
         return process.without_stall_warnings(super().log())
-
-    async def until(self, condition):
-        async def poll():
-            while not await condition():
-                await asyncio.sleep(0.02)
-
-        await asyncio.wait_for(poll(), 60)
 
     async def fetch_json(self, path, body=None):
         """Return the decoded JSON response, or None if the connection is refused."""

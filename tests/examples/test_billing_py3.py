@@ -6,15 +6,15 @@ import re
 import signal
 import subprocess
 import sys
-import time
 import types
 
 import pytest
 
 import kiel
 from tests.support import process
-from tests.support.admin_waits import eventually
+from tests.support.admin_waits import until_response
 from tests.support.flights import EXAMPLES
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 
@@ -86,10 +86,13 @@ class Worker(process.Server):
         return int(re.findall(r"^charged: (\d+)", "charged: 0\n" + self.log(), re.MULTILINE)[-1])
 
     async def until(self, condition):
-        end = time.monotonic() + 60
-        while not condition():
-            assert time.monotonic() < end and self.running, self.log()
-            await asyncio.sleep(0.02)
+        def holds_while_running():
+            if condition():
+                return True
+            assert self.running, self.log()
+            return False
+
+        await until(holds_while_running, interval=0.02, describe=self.log)
 
     def shut_down(self, signum):
         """Shut the worker down gracefully with a signal. Return its log without the progress lines."""
@@ -124,7 +127,7 @@ def test_second_worker_resumes_from_committed_offsets_on_real_kafka(kafka):
             # The worker keeps consuming new records.
             await producer.produce(topic, b'{"number": 300}')
             # Order 150 may still be retrying after all others are charged. Only the commit shows that it is finished.
-            await eventually(
+            await until_response(
                 lambda: admin.committed("billing", topic), lambda found: sum(found.get(topic, {}).values()) == 301
             )
             output += second.shut_down(signal.SIGINT)

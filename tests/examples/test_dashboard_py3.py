@@ -18,6 +18,7 @@ from tests.support.browser import browser
 from tests.support.kafka import free_ports
 from tests.support.process import Server
 from tests.support.relay import Relay
+from tests.support.waiting import block_until, until
 
 pytestmark = pytest.mark.slow
 
@@ -52,23 +53,22 @@ class Dashboard(Server):
         self.start([sys.executable, "-W", "always", SCRIPT, "--port", str(self.port), *arguments])
 
     async def wait_until_serving(self):
-        await until(lambda: not self.running or "is at http://127.0.0.1:%d " % self.port in self.log())
+        await until(lambda: not self.running or "is at http://127.0.0.1:%d " % self.port in self.log(), interval=0.05)
         assert self.running, self.log()
 
     async def wait_until_ready(self):
         await self.wait_until_serving()
         url = "http://127.0.0.1:%d/health/ready" % self.port
-        end = time.monotonic() + 60
-        while (await httpclient.AsyncHTTPClient().fetch(url, raise_error=False)).code != 200:
-            assert time.monotonic() < end, self.log()
-            await asyncio.sleep(0.02)
+        await until(
+            lambda: httpclient.AsyncHTTPClient().fetch(url, raise_error=False),
+            accept=lambda response: response.code == 200,
+            interval=0.02,
+            describe=self.log,
+        )
 
     def failure(self):
         """Wait for the process to exit with status 1, and return its output."""
-        end = time.monotonic() + 60
-        while self.running:
-            assert time.monotonic() < end, self.log()
-            time.sleep(0.02)
+        block_until(lambda: not self.running, describe=self.log)
         assert self._process.returncode == 1
         return self.log()
 
@@ -88,12 +88,9 @@ def start(tmp_path, monkeypatch):
         each.close()
 
 
-async def until(condition, seconds=60):
-    """Wait until `condition()` is true. It runs in a thread, because browser calls block."""
-    end = time.monotonic() + seconds
-    while not await in_thread(condition):
-        assert time.monotonic() < end, "the condition was not met within %s s" % seconds
-        await asyncio.sleep(0.05)
+def until_shown(condition):
+    """Wait for a condition on a page. It runs in a thread, because browser calls block."""
+    return until(lambda: in_thread(condition), interval=0.05)
 
 
 def in_thread(function, *arguments):
@@ -150,7 +147,7 @@ def test_browser_shows_flights_through_failover_reconnects_and_form_input(kiel_c
         relay = Relay(dashboard.port)
         async with kiel.Producer(kiel_cluster.brokers) as producer:
             await in_thread(page.window.get, "http://127.0.0.1:%d/" % relay.port)
-            await until(lambda: page.text("#connection") == "Live" and page.text("#health") == "Kafka healthy")
+            await until_shown(lambda: page.text("#connection") == "Live" and page.text("#health") == "Kafka healthy")
             await check_rendering(page, producer)
             assert page.window.get_log("browser") == []
             await check_broker_failover(page, producer, kiel_cluster)
@@ -177,14 +174,14 @@ async def send(producer, carrier, count=20):
 
 async def check_rendering(page, producer):
     await send(producer, "UA", 18)
-    await until(lambda: page.count == 18)
+    await until_shown(lambda: page.count == 18)
     # Records from different partitions can arrive in any order.
     assert "UA 17 United JFK → SFO 17 min late" in page.rows and page.airlines == {"United": 18}
     # Malformed records and markup are shown as text, and the page keeps updating.
     marked_up = {"carrier": MARKUP, "flight": [1], "dep_delay": float("nan")}
     for malformed in marked_up, ["UA"], None, {"carrier": "", "dep_delay": "soon"}:
         await producer.produce("flights", malformed, partition=0)
-    await until(lambda: page.count == 22)
+    await until_shown(lambda: page.count == 22)
     assert page.airlines == {"United": 18, "unknown": 3, MARKUP: 1}
     assert page.rows[3].startswith(MARKUP + " [1] ") and page.rows[3].endswith("unknown")
     assert not page.window.find_elements("tag name", "img")
@@ -195,26 +192,26 @@ async def check_broker_failover(page, producer, cluster):
     cluster.broker_down(2)
     cluster.set_leader("flights", 1, 3)
     await send(producer, "DL")
-    await until(lambda: page.airlines.get("Delta") == 20)
+    await until_shown(lambda: page.airlines.get("Delta") == 20)
     cluster.broker_up(2)
     cluster.set_leader("flights", 1, 2)
     await send(producer, "AA")
-    await until(lambda: page.airlines.get("American") == 20)
+    await until_shown(lambda: page.airlines.get("American") == 20)
     assert page.count == 62
 
 
 async def check_reconnection(page, producer, relay, port):
     """Close the connection, then drop its traffic silently. Return the new relay."""
     await relay.close()
-    await until(lambda: page.text("#connection") == "Reconnecting")
+    await until_shown(lambda: page.text("#connection") == "Reconnecting")
     await send(producer, "B6")
     relay = Relay(port, relay.port)
-    await until(lambda: page.text("#connection") == "Live" and page.count == 82)
+    await until_shown(lambda: page.text("#connection") == "Live" and page.count == 82)
     relay.cut()
     await send(producer, "WN")
-    await until(lambda: page.text("#connection") == "Reconnecting")
+    await until_shown(lambda: page.text("#connection") == "Reconnecting")
     relay.mend()
-    await until(lambda: page.text("#connection") == "Live" and page.count == 102)
+    await until_shown(lambda: page.text("#connection") == "Live" and page.count == 102)
     # Each flight was delivered exactly once.
     expected = {"United": 18, "Delta": 20, "American": 20, "JetBlue": 20, "Southwest": 20, "unknown": 3, MARKUP: 1}
     assert page.airlines == expected
@@ -228,23 +225,23 @@ async def check_keyboard_form(page, cluster):
     await in_thread(page.press, Keys.TAB, Keys.ENTER)
     assert page.text("#pause") == "Resume"
     await in_thread(page.press, Keys.ENTER, Keys.TAB, Keys.TAB, "12x", Keys.ENTER)
-    await until(lambda: "not added" in page.text("#outcome"))
+    await until_shown(lambda: "not added" in page.text("#outcome"))
     assert page.text("#carrier-error") == "Choose an airline."
     assert "1 to 9999" in page.text("#flight-error")
     # The first invalid field has the focus.
     await in_thread(page.press, "Virgin", Keys.TAB, "1234", Keys.TAB, Keys.TAB, Keys.TAB, "lax", Keys.ENTER)
-    await until(lambda: page.text("#outcome").startswith("VX 1234 added."))
-    await until(lambda: page.rows[0] == "VX 1234 yours Virgin America JFK → LAX on time")
+    await until_shown(lambda: page.text("#outcome").startswith("VX 1234 added."))
+    await until_shown(lambda: page.rows[0] == "VX 1234 yours Virgin America JFK → LAX on time")
     assert not page.window.find_elements("css selector", "[aria-invalid]")
 
     cluster.broker_down()
     await in_thread(page.press, Keys.ENTER)
-    await until(lambda: "Kafka is unavailable" in page.text("#outcome"))
-    await until(lambda: page.text("#health") == "Kafka unhealthy")
+    await until_shown(lambda: "Kafka is unavailable" in page.text("#outcome"))
+    await until_shown(lambda: page.text("#health") == "Kafka unhealthy")
     cluster.broker_up()
-    await until(lambda: page.text("#health") == "Kafka healthy")
+    await until_shown(lambda: page.text("#health") == "Kafka healthy")
     await in_thread(page.press, Keys.ENTER)
-    await until(lambda: page.airlines.get("Virgin America") == 2)
+    await until_shown(lambda: page.airlines.get("Virgin America") == 2)
 
 
 async def wait_for_event(port, count):
@@ -261,11 +258,11 @@ async def check_skipped_flights(page, producer, relay, port):
     """Overflow the server's 10,000-record buffer while the page is disconnected. Return the new relay."""
     before = page.count
     await relay.close()
-    await until(lambda: page.text("#connection") == "Reconnecting")
+    await until_shown(lambda: page.text("#connection") == "Reconnecting")
     await producer.produce_many("flights", [{"carrier": "HA"}] * 11000)
     await wait_for_event(port, before + 11000)
     relay = Relay(port, relay.port)
-    await until(lambda: page.count == before + 11000)
+    await until_shown(lambda: page.count == before + 11000)
     assert page.text("#missed").endswith(": 1,000") and page.airlines == {"Hawaiian": 1000}
     return relay
 
@@ -297,7 +294,7 @@ def test_table_is_not_truncated_on_a_320_pixel_screen(kiel_cluster, start):
             await producer.produce("flights", long)
         await in_thread(page.window.execute_cdp_cmd, "Emulation.setDeviceMetricsOverride", small)
         await in_thread(page.window.get, "http://127.0.0.1:%d/" % dashboard.port)
-        await until(lambda: page.rows[0] == "WN 4516 EWR → MDW 105 min late")
+        await until_shown(lambda: page.rows[0] == "WN 4516 EWR → MDW 105 min late")
         assert await in_thread(page.window.execute_script, TRUNCATED_CELLS) == []
         assert await in_thread(page.window.execute_script, ACCESSIBILITY_PROBLEMS) == []
 
@@ -314,7 +311,7 @@ def test_dashboard_streams_sample_flights_and_exits_on_sigint(start):
         events = []
         url = "http://127.0.0.1:%d/" % dashboard.port
         reading = client.fetch(url + "events", streaming_callback=events.append, request_timeout=0)
-        await until(lambda: b"".join(events).count(b'data: {"') > 100)
+        await until(lambda: b"".join(events).count(b'data: {"') > 100, interval=0.05)
         payloads = [json.loads(line[6:]) for line in b"".join(events).split(b"\n")[:-1] if line.startswith(b'data: {"')]
         assert payloads[99]["count"] == 100 and {"carrier", "flight", "origin", "dest"} <= set(payloads[99]["flight"])
         page = await client.fetch(url)
@@ -338,9 +335,9 @@ def test_startup_reports_unreachable_broker_missing_topic_and_busy_port(kiel_clu
 
     async def watch():
         await dashboard.wait_until_serving()
-        await until(lambda: "no broker could be reached" in dashboard.log())
+        await until(lambda: "no broker could be reached" in dashboard.log(), interval=0.05)
         kiel_cluster.broker_up()
-        await until(lambda: "topic nowhere cannot load" in dashboard.log())
+        await until(lambda: "topic nowhere cannot load" in dashboard.log(), interval=0.05)
 
     asyncio.run(watch())
     assert dashboard.running

@@ -15,12 +15,12 @@ from kiel.clients.admin import DEFAULT_ENTITY, QuotaEntity
 from kiel.protocol.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from tests.support import commands, process
 from tests.support.admin import wait_for_partitions
-from tests.support.admin_waits import eventually
+from tests.support.admin_waits import until_response
 from tests.support.clients import grouped_member_of, member_of
 from tests.support.loop import on_loop
 from tests.support.old_kafka import OldKafka
 from tests.support.secured import ONLY_LATEST
-from tests.support.waiting import failure, until
+from tests.support.waiting import block_until, failure, until
 from tests.testing.wire import Wire
 
 pytestmark = pytest.mark.slow
@@ -108,7 +108,7 @@ def test_reassignment_and_preferred_leader_election_change_replicas_and_leader(k
         for number in (0, 1)
     }
     yield admin.reassign_partitions({"admin-moves": {0: [3, 1]}})
-    yield eventually(admin.reassignments, {})
+    yield until_response(admin.reassignments, {})
     yield until_replicas_and_leaders(admin, "admin-moves", {0: [3, 1], 1: [2, 3]}, None)
     try:
         yield admin.elect_leaders()
@@ -140,7 +140,7 @@ def test_throttled_reassignment_is_under_replicated(kafka_cluster):
     assert (yield admin.describe_topics(name, under_replicated=True)) == {}
     yield admin.alter_configs("broker", {2: {"follower.replication.throttled.rate": 1}})
     yield admin.reassign_partitions({name: {0: [1, 2]}})
-    found = yield eventually(lambda: admin.describe_topics(under_replicated=True), lambda found: name in found)
+    found = yield until_response(lambda: admin.describe_topics(under_replicated=True), lambda found: name in found)
     assert list(found[name].partitions) == [0]
     move = (yield admin.reassignments())[name][0]
     assert move.adding == [2] and 0 <= move.copied < 1
@@ -149,22 +149,25 @@ def test_throttled_reassignment_is_under_replicated(kafka_cluster):
     yield admin.close()
 
 
-@gen.coroutine
 def until_replicas_and_leaders(admin, topic, replicas, leaders):
     """Wait until the partitions have these replicas, and these leaders unless `leaders` is None."""
-    while True:
-        found = (yield admin.describe_topics(topic))[topic].partitions
-        if {number: each.replicas for number, each in found.items()} == replicas:
-            if leaders is None or {number: each.leader for number, each in found.items()} == leaders:
-                return
-        yield gen.sleep(0.05)
+
+    def matches(topics):
+        found = topics[topic].partitions
+        if {number: each.replicas for number, each in found.items()} != replicas:
+            return False
+        return leaders is None or {number: each.leader for number, each in found.items()} == leaders
+
+    return until(lambda: admin.describe_topics(topic), 120, accept=matches, interval=0.05)
 
 
 # -- Kafka 4.4, one broker
 
 
 def until_config(admin, kind, name, key, value):
-    return eventually(lambda: admin.describe_configs(kind, name, key), lambda found: found[name][key].value == value)
+    return until_response(
+        lambda: admin.describe_configs(kind, name, key), lambda found: found[name][key].value == value
+    )
 
 
 @on_loop(timeout=90)
@@ -217,7 +220,7 @@ def test_active_group_and_its_subscribed_offsets_cannot_be_deleted(kafka):
     for name in busy, idle:
         yield admin.reset_offsets(name, [busy, idle], to=0)
     member = yield member_of(kafka, busy, [busy], session_timeout_ms=LONG_SESSION_MS)
-    yield eventually(lambda: admin.list_groups("STABLE"), lambda found: busy in found)
+    yield until_response(lambda: admin.list_groups("STABLE"), lambda found: busy in found)
     assert {busy, idle}.intersection((yield admin.list_groups(["empty"]))) == {idle}
     error = yield failure(admin.delete_offsets(busy, {busy: [0], idle: [0]}))
     assert isinstance(error, kiel.UsageError) and error.results[idle, 0] is None
@@ -238,10 +241,10 @@ def test_quotas_are_set_filtered_and_removed(kafka):
     invalid = QuotaEntity(client_id="admin-quota")
     error = yield failure(admin.alter_quotas({**quotas, invalid: {"speed": 1}}))
     assert error.results[user] is None and error.results[invalid].name == "INVALID_REQUEST"
-    yield eventually(lambda: admin.describe_quotas(user="admin-quota"), quotas)
+    yield until_response(lambda: admin.describe_quotas(user="admin-quota"), quotas)
     assert (yield admin.describe_quotas(*clients)) == {clients: quotas[clients]}
     yield admin.alter_quotas({entity: dict.fromkeys(names) for entity, names in quotas.items()})
-    yield eventually(admin.describe_quotas, lambda found: not set(found) & set(quotas))
+    yield until_response(admin.describe_quotas, lambda found: not set(found) & set(quotas))
     yield admin.close()
 
 
@@ -381,7 +384,7 @@ def test_kip_848_group_is_listed_and_described(kafka):
     admin = yield admin_of(kafka)
     try:
         yield until(lambda: consumer.poll(0.01) is None and len(consumer.assignment()) == 3)
-        yield eventually(lambda: admin.list_groups("Stable"), lambda found: "admin-848" in found)
+        yield until_response(lambda: admin.list_groups("Stable"), lambda found: "admin-848" in found)
         group = (yield admin.describe_groups("admin-848"))["admin-848"]
         assert (group.state, group.kind) == ("Stable", "consumer")
         assert [each.partitions for each in group.members] == [{"admin-848": [0, 1, 2]}]
@@ -400,7 +403,7 @@ def test_static_member_is_removed_by_instance_id(kafka):
     member = yield member_of(
         kafka, "admin-m", ["admin-members"], group_instance_id="one", session_timeout_ms=LONG_SESSION_MS
     )
-    yield eventually(lambda: admin.list_groups("Stable"), lambda found: "admin-m" in found)
+    yield until_response(lambda: admin.list_groups("Stable"), lambda found: "admin-m" in found)
     yield member.close()
     # A static member stays in the group after it closes.
     assert len((yield admin.describe_groups("admin-m"))["admin-m"].members) == 1
@@ -450,7 +453,7 @@ def test_created_acls_match_kafka_acls_tool_and_are_deleted_by_filter(secured_ka
         Acl("User:bob", "describe", "cluster"),
     ]
     yield admin.create_acls(acls)
-    listed = yield eventually(lambda: admin.list_acls(resource="any"), set(acls).issubset)
+    listed = yield until_response(lambda: admin.list_acls(resource="any"), set(acls).issubset)
     output = secured_kafka.tool(TOOLS + "AclCommand", ["--list"]).decode("utf-8")
     found = re.findall(r"\(principal=(\S+), host=(\S+), operation=(\w+), permissionType=(\w+)\)", output)
     assert sorted(found) == sorted(
@@ -461,7 +464,7 @@ def test_created_acls_match_kafka_acls_tool_and_are_deleted_by_filter(secured_ka
     assert (yield admin.delete_acls("User:bob", permission="allow")) == acls[3:]
     for acl in acls[1:3]:
         assert (yield admin.delete_acls(*acl)) == [acl]
-    yield eventually(admin.list_acls, set(acls).isdisjoint)
+    yield until_response(admin.list_acls, set(acls).isdisjoint)
     yield admin.close()
 
 
@@ -472,14 +475,14 @@ def test_scram_passwords_are_set_listed_and_deleted(secured_kafka):
     yield admin.set_scram_password("carl", "a long one", iterations=4096)
     yield admin.set_scram_password("carl", "another", "SCRAM-SHA-512")
     expected = {"SCRAM-SHA-256": 4096, "SCRAM-SHA-512": 8192}
-    yield eventually(admin.scram_users, lambda found: found.get("carl") == expected)
+    yield until_response(admin.scram_users, lambda found: found.get("carl") == expected)
     output = secured_kafka.tool(TOOLS + "ConfigCommand", ["--describe", "--user", "carl"]).decode("utf-8")
     assert sorted(re.findall(r"(SCRAM-SHA-\d+)=iterations=(\d+)", output)) == [
         ("SCRAM-SHA-256", "4096"),
         ("SCRAM-SHA-512", "8192"),
     ]
     yield admin.delete_scram_password("carl", "SCRAM-SHA-512")
-    yield eventually(lambda: admin.scram_users(["carl", "carl"]), {"carl": {"SCRAM-SHA-256": 4096}})
+    yield until_response(lambda: admin.scram_users(["carl", "carl"]), {"carl": {"SCRAM-SHA-256": 4096}})
     error = yield failure(admin.delete_scram_password("dora"))
     assert isinstance(error, kiel.BrokerError) and error.name == "RESOURCE_NOT_FOUND"
     yield admin.close()
@@ -501,11 +504,9 @@ def check_commands(cluster, run):
             rows = [" ".join(row.split()) for row in out.splitlines()]
             assert status == 0 and any(re.fullmatch(output, row) for row in rows), (line, status, rows, stderr)
 
-    def wait_for(query, text, is_present=True):
+    def expect_output(query, text, is_present=True):
         """Brokers apply a change after the controller has acknowledged it."""
-        deadline = time.monotonic() + 60
-        while (text in run(query)[1]) != is_present:
-            assert time.monotonic() < deadline, query
+        block_until(lambda: run(query)[1], accept=lambda output: (text in output) == is_present)
 
     check("topics create typed --partitions 1 --replication 1", "typed: created")
     check("topics add-partitions typed 2", "typed: partitions added")
@@ -537,7 +538,7 @@ def check_commands(cluster, run):
     check("groups delete typists --yes", "typists: deleted")
 
     check("configs set topic typed retention.ms=60000", "retention.ms: set", "2.3")
-    wait_for("configs describe topic typed", "60000", cluster.version != "1.1.1")
+    expect_output("configs describe topic typed", "60000", cluster.version != "1.1.1")
     check("configs unset topic typed retention.ms", "retention.ms: unset", "2.3")
     check("configs describe topic typed --all", "cleanup.policy delete default")
 
@@ -548,14 +549,14 @@ def check_commands(cluster, run):
 
     acl = r"User:ann read topic typed literal \* allow"
     check("acls add --who User:ann --operation read --resource topic --name typed", acl)
-    wait_for("acls list", "User:ann")
+    expect_output("acls list", "User:ann")
     check("acls list --who User:ann", acl)
     check("acls remove --who User:ann --yes", acl)
-    wait_for("acls list", "User:ann", False)
+    expect_output("acls list", "User:ann", False)
     check("acls remove --who User:ann --yes", "no ACLs match.*")
 
     check("users set-password ann", "ann: password set", "2.7")
-    wait_for("users list", "ann", cluster.version != "1.1.1")
+    expect_output("users list", "ann", cluster.version != "1.1.1")
     check("users list", "ann SCRAM-SHA-256 8192", "2.7")
     check("users delete-password ann --yes", "ann: password deleted", "2.7")
     check("topics delete typed --yes", "typed: deleted")
@@ -620,8 +621,7 @@ def test_admin_calls_succeed_or_name_required_version_on_older_kafka(old):
     if old.version == "2.8.2":
         yield admin.alter_configs("topic", {"t": {"retention.ms": None}})
         yield admin.reassign_partitions({"t": {0: [1]}})
-        while (yield admin.reassignments()):
-            yield gen.sleep(0.05)
+        yield until(admin.reassignments, 120, accept=lambda ongoing: not ongoing, interval=0.05)
         assert (yield admin.elect_leaders({"t": [0]})) == {"t": {0: False}}
         yield admin.set_scram_password("carl", "a long one")
         assert (yield admin.scram_users()) == {"carl": {"SCRAM-SHA-256": 8192}}
@@ -696,7 +696,7 @@ def test_acls_are_created_listed_and_deleted_on_older_kafka(old):
     admin = yield admin_of(old)
     acls = [Acl("User:ann", "read", "topic", "orders"), Acl("User:bob", "all", "group", "*", permission="deny")]
     yield admin.create_acls(acls)
-    yield eventually(admin.list_acls, lambda found: sorted(found) == sorted(acls))
+    yield until_response(admin.list_acls, lambda found: sorted(found) == sorted(acls))
     assert (yield admin.list_acls(principal="User:ann")) == acls[:1]
     prefixed = Acl("User:ann", "read", "topic", "orders", pattern="prefixed")
     if old.version == "2.8.2":

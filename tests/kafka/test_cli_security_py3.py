@@ -6,9 +6,10 @@ import pytest
 
 from kiel.protocol.coordinator import TRANSACTION, GroupCoordinatorRequest
 from tests.cli import conftest
-from tests.support.commands import eventually, printed_commands
+from tests.support.commands import printed_commands
 from tests.support.hanging_transactions import without_verification, write_in_transaction
 from tests.support.secrets import PASSWORD
+from tests.support.waiting import block_until
 from tests.testing.scenarios.raw_requests import initialize, repeat
 from tests.testing.wire import Wire
 
@@ -46,7 +47,9 @@ def test_cli_works_with_command_config_and_only_topic_and_group_acls(
     assert superuser("users set-password cli-tenant")[0] == 0
     grant = "acls add --principal User:cli-tenant --name cli-tenant --operation Read "
     assert superuser(grant + "--operation Write --resource topic")[0] == superuser(grant + "--resource group")[0] == 0
-    eventually(lambda: len(json.loads(superuser("acls list --principal User:cli-tenant --json")[1])) == 3)
+    block_until(
+        lambda: len(json.loads(superuser("acls list --principal User:cli-tenant --json")[1])) == 3, interval=0.2
+    )
 
     for line, expected in (
         ("doctor", "All brokers are usable"),
@@ -60,7 +63,7 @@ def test_cli_works_with_command_config_and_only_topic_and_group_acls(
 
     describe = "acls add --principal User:cli-tenant --operation Describe --resource cluster --name kafka-cluster"
     assert superuser(describe)[0] == 0
-    eventually(lambda: kiel_cli(None, "--command-config", path, "acls", "list")[0] == 0)
+    block_until(lambda: kiel_cli(None, "--command-config", path, "acls", "list")[0] == 0, interval=0.2)
     status, _, err = kiel_cli(None, "--command-config", path, "acls", "remove", "--name", "cli-tenant", "--yes")
     assert status == 1 and "CLUSTER_AUTHORIZATION_FAILED" in err and not printed_commands(err)
 
@@ -77,11 +80,11 @@ def test_acl_removal_reports_deny_and_prefixed_rules(superuser):
     rule = "--principal User:cli-bob --operation read --resource topic --name cli-orders"
     for variation in ("", "--permission deny", "--pattern prefixed", "--host 127.0.0.2"):
         assert superuser("acls add %s %s" % (rule, variation))[0] == 0
-    eventually(lambda: len(rules("list")) == 4)
+    block_until(lambda: len(rules("list")) == 4, interval=0.2)
     status, _, err = superuser("acls remove " + rule)
     assert status == 1 and all(text in err for text in ("DENY rule", "prefixed rule", "--exact", "--yes"))
     assert rules("remove --exact --yes") == [("literal", "*", "allow")]
-    eventually(lambda: len(rules("list")) == 3)
+    block_until(lambda: len(rules("list")) == 3, interval=0.2)
     assert len(rules("remove --yes")) == 3
 
 
@@ -92,14 +95,14 @@ def test_printed_undo_commands_restore_acls(secured_kafka, superuser, kiel_cli):
     rule = "--principal User:cli-undo --resource topic --name=-orders* --operation read"
     for variation in ("", "--permission deny --pattern prefixed --host 127.0.0.2"):
         assert superuser("acls add %s %s" % (rule, variation))[0] == 0
-    eventually(lambda: len(rules()) == 2)
+    block_until(lambda: len(rules()) == 2, interval=0.2)
     original = rules()
     for line, count, flags in ("add %s --operation write", 3, ["--yes"]), ("remove %s --yes", 0, []):
         err = superuser("acls " + line % rule)[2]
-        eventually(lambda count=count: len(rules()) == count)
+        block_until(lambda count=count: len(rules()) == count, interval=0.2)
         for words in printed_commands(err):
             assert kiel_cli(secured_kafka, *words, *flags)[0] == 0
-        eventually(lambda: rules() == original)
+        block_until(lambda: rules() == original, interval=0.2)
 
 
 def test_hanging_transaction_commands_need_their_documented_acls(
@@ -124,9 +127,9 @@ def test_hanging_transaction_commands_need_their_documented_acls(
     grant = "acls add --principal User:cli-operator "
     superuser(grant + "--operation read --resource topic --name cli-hanging")
     # The healthy transaction's id is hidden, which must not make it look like a hanging one.
-    eventually(lambda: "Describe on all transactional ids" in abort(1)[2])
+    block_until(lambda: "Describe on all transactional ids" in abort(1)[2], interval=0.2)
     superuser(grant + "--operation describe --resource transactional-id --name *")
-    eventually(lambda: "no hanging transaction" in abort(1)[2])
+    block_until(lambda: "no hanging transaction" in abort(1)[2], interval=0.2)
     assert "CLUSTER_AUTHORIZATION_FAILED" in abort(0)[2]
     superuser(grant + "--operation cluster-action --resource cluster")
-    eventually(lambda: abort(0)[:2] == (0, "cli-hanging[0] at offset 0: transaction aborted\n"))
+    block_until(lambda: abort(0)[:2] == (0, "cli-hanging[0] at offset 0: transaction aborted\n"), interval=0.2)

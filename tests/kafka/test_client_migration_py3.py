@@ -7,7 +7,7 @@ import threading
 import pytest
 
 import kiel
-from tests.support.processing_helpers import until
+from tests.support.waiting import until
 
 aiokafka = pytest.importorskip("aiokafka")
 confluent_kafka = pytest.importorskip("confluent_kafka")

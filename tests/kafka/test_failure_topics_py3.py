@@ -11,7 +11,8 @@ import kiel
 from kiel.processing import retry_consumer
 from tests.support import commands, secured
 from tests.support.admin_waits import grant
-from tests.support.processing_helpers import SHORT_BACKOFF, until
+from tests.support.processing_helpers import SHORT_BACKOFF
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -13,7 +13,7 @@ from kiel import Acl, properties, sasl
 from tests.docs import blocks
 from tests.docs.application import Application
 from tests.support import aws, maven, process, secured
-from tests.support.admin_waits import eventually, grant
+from tests.support.admin_waits import grant, until_response
 from tests.support.certificates import STORE_PASSWORD
 from tests.support.secrets import PASSWORD
 
@@ -84,7 +84,9 @@ def test_clients_work_with_properties_file_and_only_topic_and_group_acls(secured
                 await admin.list_acls()
             async with kiel.ManagedConsumer(topics=[name], **properties.load(path, kiel.ManagedConsumer)) as member:
                 processing = asyncio.ensure_future(member.process(handle))
-                await eventually(lambda: admin.committed(name), lambda now: processing.done() or now == {name: {0: 3}})
+                await until_response(
+                    lambda: admin.committed(name), lambda now: processing.done() or now == {name: {0: 3}}
+                )
             await processing
             assert sorted(handled) == [0, 2] and await admin.lag(name) == {name: {0: (3, 3, 0)}}
             assert (await admin.set_offsets(name, {name: {0: 0}}))[name][0].offset == 3
@@ -120,7 +122,7 @@ def test_cluster_acls_suffice_for_replica_operations(secured_kafka):
         async with kiel.Admin(**options) as admin:
             assert await admin.list_topics() == []
             assert await admin.elect_leaders() == {}
-            await eventually(lambda: admin.partition_sizes(topic), {topic: {0: {1: 0}}})
+            await until_response(lambda: admin.partition_sizes(topic), {topic: {0: {1: 0}}})
 
     run(scenario())
 

@@ -90,15 +90,15 @@ def test_subclass_survives_a_rebalance_and_a_coordinator_move(kafka_cluster, zoo
         )
         apps.append(App((yield connected(consumer)), topic, start=clients.SingleConsumer.BEGINNING))
 
+    def committed_offsets():
+        assert not any(app.ended.done() for app in apps), [app.ended.result() for app in apps if app.ended.done()]
+        return apps[0].consumer.committed(topic)
+
     @gen.coroutine
     def send_and_await_commit():
         sent = yield [producer.produce(topic, next(numbers), partition=each % 4) for each in range(40)]
         ends = {each.partition: each.offset + 1 for each in sent}
-        found = None
-        while found != ends:
-            assert not any(app.ended.done() for app in apps), [app.ended.result() for app in apps if app.ended.done()]
-            found = yield apps[0].consumer.committed(topic)
-            yield gen.sleep(0.1)
+        yield until(committed_offsets, 120, accept=lambda found: found == ends, interval=0.1)
 
     try:
         yield join()

@@ -9,9 +9,9 @@ import pytest
 import kiel
 from kiel.processing import commit_metadata
 from tests.support import java, needs
-from tests.support.admin_waits import eventually
+from tests.support.admin_waits import until_response
 from tests.support.kafka import KafkaServers
-from tests.support.processing_helpers import until
+from tests.support.waiting import until
 
 POLICY = os.path.join(os.path.dirname(java.__file__), "TopicPolicy.java")
 CAPS = {"retention.ms": "86400000", "max.message.bytes": "2000000"}
@@ -56,7 +56,7 @@ def test_process_completes_with_capped_topic_configs_and_commit_metadata(logbook
             processing = consumer.process(handle, concurrency=500, max_attempts=1, retry_later_ms=10)
             await until(lambda: events()["done"] == 999 - len(SLOW))
             await until(lambda: consumer._group.offsets.shortest_refused_text)
-            await eventually(finished_ranges, bool)
+            await until_response(finished_ranges, bool)
             release.set()
             # The bad record is undecided while the slow calls could still open the circuit breaker.
             await until(lambda: events()["done"] == 999 and events()["dead_lettered"])

@@ -20,6 +20,7 @@ from tests.support.processor_pool import (
     out_of_order_values,
     produce_keyed_records,
 )
+from tests.support.waiting import until
 from tests.support.zookeeper import LONG_SESSION_MS
 
 pytestmark = pytest.mark.slow
@@ -67,15 +68,12 @@ def test_zookeeper_group_processes_each_record_once_across_rebalance(kafka, zook
             await producer.produce("tickets", largest)
             await producer.produce_many("tickets", range(200))
             first, first_processing = start_member()
-            while len(handled) < 50:
-                await asyncio.sleep(0.01)
+            await until(lambda: len(handled) >= 50, 120)
             second, second_processing = start_member()
-            while not second.allocation:
-                await asyncio.sleep(0.01)
+            await until(lambda: second.allocation, 120)
             await producer.produce_many("tickets", range(200, 400))
         await asyncio.wait_for(all_done.wait(), 30)
-        while not await dead_letters(kafka.bootstrap, "dlq.processed.tickets", 2):
-            await asyncio.sleep(0.01)
+        await until(lambda: dead_letters(kafka.bootstrap, "dlq.processed.tickets", 2), 120)
         await first.close()
         assert second.subscribed == ["tickets"]
         await second.close()
@@ -101,21 +99,15 @@ def test_process_continues_after_topic_is_recreated(kafka, logbook):
         async with kiel.Producer(kafka.bootstrap) as producer:
             await asyncio.gather(*[producer.produce("remade", value) for value in values])
 
-    async def until_seen(value):
-        deadline = time.monotonic() + 30
-        while value not in seen:
-            assert time.monotonic() < deadline
-            await asyncio.sleep(0.01)
-
     async def scenario():
         await send("first", "old")
         consumer = kiel.ManagedConsumer(kafka.bootstrap, "remaking", ["remade"], auto_offset_reset="earliest")
         processing = consumer.process(handle, max_attempts=1000, backoff_ms=10, backoff_max_ms=10)
-        await until_seen("old")
+        await until(lambda: "old" in seen)
         kafka.delete_topic("remade")
         kafka.create_topic("remade", 1)
         await send("new")
-        await until_seen("new")
+        await until(lambda: "new" in seen)
         await consumer.close()
         await processing
         assert seen.count("first") == seen.count("new") == 1
@@ -137,26 +129,20 @@ def test_retry_topic_gains_partitions_with_source_and_is_recreated_if_deleted(ka
         if seen[record.value] == 1:
             raise ValueError("once")
 
-    async def wait_until(condition):
-        deadline = time.monotonic() + 40
-        while not condition():
-            assert time.monotonic() < deadline, seen
-            await asyncio.sleep(0.05)
-
     async def scenario():
         options = dict(auto_offset_reset="earliest", metadata_max_age_ms=1000, session_timeout_ms=6000)
         consumer = kiel.ManagedConsumer(kafka.bootstrap, "widening", ["widening"], **options)
         processing = consumer.process(handle, max_attempts=1, retry_later_ms=1000)
         async with kiel.Admin(kafka.bootstrap) as admin, kiel.Producer(kafka.bootstrap) as producer:
             await producer.produce("widening", 0)
-            await wait_until(lambda: seen[0] == 2)
+            await until(lambda: seen[0] == 2, interval=0.05, describe=lambda: seen)
             await admin.create_partitions({"widening": 3})
-            await wait_until(lambda: len(consumer.allocation.get("widening", ())) == 3)
+            await until(lambda: len(consumer.allocation.get("widening", ())) == 3, interval=0.05, describe=lambda: seen)
             await producer.produce("widening", 2, partition=2, key="two")
-            await wait_until(lambda: seen[2] == 2)
+            await until(lambda: seen[2] == 2, interval=0.05, describe=lambda: seen)
             await admin.delete_topics(retry)
             await producer.produce("widening", 3, partition=2, key="two")
-            await wait_until(lambda: seen[3] == 2)
+            await until(lambda: seen[3] == 2, interval=0.05, describe=lambda: seen)
         await consumer.close()
         await processing
 

@@ -3,13 +3,11 @@
 import asyncio
 import collections
 import random
-import time
 
 import pytest
 
 import kiel
 from tests.support.clients import GROUP_OPTIONS
-from tests.support.processing_helpers import until
 from tests.support.processor import is_bad
 from tests.support.processor_pool import (
     MEMBERS,
@@ -20,6 +18,7 @@ from tests.support.processor_pool import (
     produce_keyed_records,
     remaining_records,
 )
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 
@@ -65,11 +64,13 @@ def test_exactly_once_despite_oversized_output(kafka, logbook):
     async def scenario():
         await send(kafka.bootstrap, "orders-in", range(200))
         consumer = member(kafka.bootstrap, "once", "orders-in")
-        deadline = time.monotonic() + 60
         processing = consumer.process(handle, max_attempts=1, retry_later_ms=100, transactional_id="once")
-        while await remaining_records(kafka.bootstrap, "once", "orders-in"):
-            assert time.monotonic() < deadline and not processing.done()
-            await asyncio.sleep(0.1)
+        await until(
+            lambda: remaining_records(kafka.bootstrap, "once", "orders-in"),
+            accept=lambda count: not count or processing.done(),
+            interval=0.1,
+        )
+        assert not processing.done(), processing.result()
         await consumer.close()
         await processing
         expected = [value for value in range(200) if value not in (3, 77)]
@@ -89,8 +90,12 @@ def test_new_producer_with_same_transactional_id_fences_process(kafka, logbook):
         first = member(kafka.bootstrap, "taken", "taken-over")
         processing = first.process(lambda record: kiel.Message("taken-out", record.value), transactional_id="taken")
         await send(kafka.bootstrap, "taken-over", range(10))
-        while sum(offset or 0 for offset in (await committed_offsets(first)).values()) < 10:
-            await asyncio.sleep(0.05)
+        await until(
+            lambda: committed_offsets(first),
+            120,
+            accept=lambda offsets: sum(offset or 0 for offset in offsets.values()) >= 10,
+            interval=0.05,
+        )
         async with kiel.Producer(kafka.bootstrap, transactional_id="taken"):
             await send(kafka.bootstrap, "taken-over", range(10, 20))
             with pytest.raises(kiel.FencedError):

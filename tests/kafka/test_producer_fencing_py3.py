@@ -1,11 +1,11 @@
 """Delayed requests and a recreated topic on real Kafka. test_versions.py repeats the former on older brokers."""
 
 import pytest
-from tornado import gen
 
 import kiel
 from tests.support import delayed_requests
 from tests.support.loop import on_loop
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 
@@ -28,8 +28,7 @@ def test_recreated_topic_is_found_before_the_first_batch_after_a_reconnect(kafka
     yield [producer.connect(), admin.connect()]
     yield producer.produce(topic, "before")
     yield admin.delete_topics(topic)
-    while topic in (yield admin.list_topics()):
-        yield gen.sleep(0.01)
+    yield until(admin.list_topics, 120, accept=lambda topics: topic not in topics, interval=0.01)
     yield admin.create_topics(topic, 1, 1)
     delayed_requests.disconnect(producer)
     assert (yield producer.produce(topic, "after")).offset == 0

@@ -11,7 +11,7 @@ from kiel.protocol.coordinator import TRANSACTION, GroupCoordinatorRequest
 from tests.support import needs
 from tests.support.hanging_transactions import without_verification
 from tests.support.kafka import KafkaServers
-from tests.support.processing_helpers import until
+from tests.support.waiting import until
 from tests.testing.scenarios.raw_requests import initialize, repeat
 from tests.testing.wire import Wire
 

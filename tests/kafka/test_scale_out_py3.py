@@ -12,7 +12,7 @@ from tests.support import admin as wire
 from tests.support import earlier_version
 from tests.support.foreign import JavaMember
 from tests.support.group_trial import MemberProcess
-from tests.support.processing_helpers import until
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(400)]
 
@@ -87,18 +87,18 @@ def test_mixed_group_handles_every_record_of_added_partitions(kafka, tmp_path):
             await produce(kafka.bootstrap, group.name, 3)
             await group.add_member()
             group.add_other_clients(str(tmp_path))
-            await until(lambda: group.assignment_sizes() == {1}, WAIT_SECONDS)
+            await until(lambda: group.assignment_sizes() == {1}, WAIT_SECONDS, interval=0.01)
             expected = await produce(kafka.bootstrap, group.name, 3)
-            await until(lambda: group.handled() >= expected, WAIT_SECONDS)
+            await until(lambda: group.handled() >= expected, WAIT_SECONDS, interval=0.01)
             # The earlier version overwrites the tag now, and Java's consumer at the next rebalance.
-            await until(lambda: count_tagged_commits(group.name) < 3, WAIT_SECONDS)
+            await until(lambda: count_tagged_commits(group.name) < 3, WAIT_SECONDS, interval=0.01)
             await admin.create_partitions({group.name: 8})
             expected |= await produce(kafka.bootstrap, group.name, 8)
             await group.add_member()
             # The leader would otherwise notice the partitions only after metadata_max_age_ms.
             await group.consumers[0].cluster.refresh()
-            await until(lambda: group.assignment_sizes() == {2}, WAIT_SECONDS)
-            await until(lambda: group.handled() >= expected, WAIT_SECONDS)
+            await until(lambda: group.assignment_sizes() == {2}, WAIT_SECONDS, interval=0.01)
+            await until(lambda: group.handled() >= expected, WAIT_SECONDS, interval=0.01)
             assert group.handled() == expected
 
     asyncio.run(scenario())

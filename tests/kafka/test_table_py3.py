@@ -45,13 +45,6 @@ class Site(process.Server):
             return await self.get("/health/ready")
 
 
-async def eventually(check):
-    deadline = time.monotonic() + 60
-    while not await check():
-        assert time.monotonic() < deadline
-        await asyncio.sleep(0.1)
-
-
 async def scenario(servers, start_site):
     expected = {}
     first = start_site()
@@ -75,21 +68,21 @@ async def scenario(servers, start_site):
     async def is_stale():
         return (await first.get("/health/ready"))["tables"][0]["stale_ms"] > 2500
 
-    await eventually(first.is_ready)
+    await until(first.is_ready, interval=0.1)
     for number in range(8):
         await write(first, [], "item-%d" % (number % 4), "outdated")
     await write(first, [], "deleted", 1)
     await write(first, [], "deleted", None)
     await write(first, [], "kept", 1)
-    await eventually(is_compacted)
+    await until(is_compacted, interval=0.1)
 
     second = start_site()
-    await eventually(second.is_ready)
+    await until(second.is_ready, interval=0.1)
     assert await second.get("/prices") == expected
     await write(second, [first], "item-0", None)
 
     servers.kill(1)
-    await eventually(is_stale)
+    await until(is_stale, interval=0.1)
     assert await first.get("/prices") == await second.get("/prices") == expected
     servers.start_broker(1)
     for number in range(4):
@@ -162,7 +155,7 @@ def test_table_reloads_after_the_log_cleaner_removes_an_unread_tombstone(kafka, 
             for _ in range(3):
                 await producer.produce(topic, 1, key="other")
             await producer.produce(topic, None, key="revoked")
-            await eventually(is_tombstone_removed)
+            await until(is_tombstone_removed, interval=0.1)
             may_continue.set()
             await table.catch_up()
             assert table == {"other": 1}

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 import kiel
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 
@@ -13,9 +14,7 @@ async def consume_both_partitions(consumer, topic):
     """Consume both partitions without committing, and return {partition: [values]}."""
     deadline = asyncio.get_running_loop().time() + 60
     await consumer.wait_until_ready()
-    while any(lag != 2 for lag in consumer.lag(topic).values()):
-        assert asyncio.get_running_loop().time() < deadline, consumer.lag(topic)
-        await asyncio.sleep(0.05)
+    await until(lambda: consumer.lag(topic), accept=lambda lags: all(lag == 2 for lag in lags.values()))
     found = {}
     while len(found) < 2:
         assert asyncio.get_running_loop().time() < deadline, found

@@ -15,7 +15,7 @@ from tests.docs import blocks
 from tests.support import needs, process
 from tests.support.browser import browser
 from tests.support.kafka import free_ports
-from tests.support.processing_helpers import until
+from tests.support.waiting import until
 
 TOPIC = "rolling-restart"
 
@@ -125,7 +125,7 @@ def test_browser_behind_nginx_shows_every_record_once(kafka, servers):
             await asyncio.gather(*[each.terminate() for each in applications])
             for _ in range(300):
                 produce(producer)
-            await until(lambda: '?last= HTTP/1.1" 502' in nginx.log(), 60)
+            await until(lambda: '?last= HTTP/1.1" 502' in nginx.log(), 60, interval=0.01)
             await asyncio.gather(*[each.listen() for each in applications])
             producing = asyncio.ensure_future(keep_producing(producer))
             for application in applications:

@@ -6,7 +6,8 @@ import pytest
 
 import kiel
 from kiel import clock
-from tests.support.processing_helpers import SHORT_BACKOFF, dead_letters, member, produce_orders, until
+from tests.support.processing_helpers import SHORT_BACKOFF, dead_letters, member, produce_orders
+from tests.support.waiting import until
 
 LEVELS = 7
 SIZE = 2**LEVELS

@@ -6,7 +6,8 @@ import pytest
 
 import kiel
 from kiel.processing import buffer_usage
-from tests.support.processing_helpers import member, produce_orders, until
+from tests.support.processing_helpers import member, produce_orders
+from tests.support.waiting import until
 
 HOUR_MS = 3600000
 COUNT = 3000

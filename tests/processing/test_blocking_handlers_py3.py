@@ -9,7 +9,8 @@ import pytest
 
 import kiel
 from kiel.processing.call_pacing import SLICE_SECONDS
-from tests.support.processing_helpers import SHORT_BACKOFF, member, produce_orders, total_committed, until
+from tests.support.processing_helpers import SHORT_BACKOFF, member, produce_orders, total_committed
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.embedded
 

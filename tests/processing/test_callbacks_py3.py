@@ -10,7 +10,8 @@ from kiel.clients.record_serialization import serialized
 from kiel.processing import events
 from kiel.processing.callback_results import RefusedResultError, resolve
 from kiel.processing.output_records import to_messages
-from tests.support.processing_helpers import SHORT_BACKOFF, member, produce_orders, total_committed, until
+from tests.support.processing_helpers import SHORT_BACKOFF, member, produce_orders, total_committed
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.embedded
 

@@ -5,7 +5,8 @@ import asyncio
 import pytest
 
 import kiel
-from tests.support.processing_helpers import SHORT_BACKOFF, member, until
+from tests.support.processing_helpers import SHORT_BACKOFF, member
+from tests.support.waiting import until
 
 
 def share_member(brokers, **options):

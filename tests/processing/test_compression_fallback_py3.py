@@ -6,9 +6,9 @@ import pytest
 
 import kiel
 from tests.support.clients import SCRIPTED
-from tests.support.processing_helpers import until
 from tests.support.scripted import Error
 from tests.support.transaction_helpers import scripted_cluster
+from tests.support.waiting import until
 
 ATTRIBUTES = 22
 CODEC_MASK = 7

@@ -5,7 +5,8 @@ import asyncio
 import pytest
 
 import kiel
-from tests.support.processing_helpers import member, produce_orders, until
+from tests.support.processing_helpers import member, produce_orders
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.embedded
 

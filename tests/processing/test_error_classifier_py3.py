@@ -8,7 +8,8 @@ import pytest
 
 import kiel
 from kiel.processing.error_classifier import ORDINARY, OUTAGE, PERMANENT, ErrorClassifier, Verdict
-from tests.support.processing_helpers import SHORT_BACKOFF, dead_letters, member, produce_orders, until
+from tests.support.processing_helpers import SHORT_BACKOFF, dead_letters, member, produce_orders
+from tests.support.waiting import until
 
 classify = ErrorClassifier(dont_retry=KeyError, outage_errors=ConnectionError).classify
 

@@ -11,7 +11,8 @@ import pytest
 import kiel
 from kiel.processing.backoff_scheduler import BackoffScheduler
 from kiel.processing.record_tracker import RecordTracker
-from tests.support.processing_helpers import SHORT_BACKOFF, dead_letters, member, produce_orders, total_committed, until
+from tests.support.processing_helpers import SHORT_BACKOFF, dead_letters, member, produce_orders, total_committed
+from tests.support.waiting import until
 
 TP = ("orders", 0)
 

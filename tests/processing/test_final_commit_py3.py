@@ -4,8 +4,8 @@ import asyncio
 
 from tests.support.clients import GROUP, member_of
 from tests.support.group_scripts import append
-from tests.support.processing_helpers import until
 from tests.support.transaction_helpers import scripted_cluster
+from tests.support.waiting import until
 
 
 def test_cancellation_commits_retries_before_the_source_has_started():

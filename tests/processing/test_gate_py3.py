@@ -13,8 +13,9 @@ from kiel.processing.partition_state import MAX_STARTS
 from kiel.processing.record_tracker import RecordTracker
 from kiel.web import health
 from tests.support.clients import grouped_consumer_of
-from tests.support.processing_helpers import SHORT_BACKOFF, member, produce_orders, total_committed, until
+from tests.support.processing_helpers import SHORT_BACKOFF, member, produce_orders, total_committed
 from tests.support.scripted import Never, ScriptedCluster
+from tests.support.waiting import until
 
 TP = ("orders", 0)
 COUNT = 60

@@ -14,8 +14,8 @@ from tests.support.processing_helpers import (
     member,
     produce_orders,
     total_committed,
-    until,
 )
+from tests.support.waiting import until
 
 
 @pytest.fixture

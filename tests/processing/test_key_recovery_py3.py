@@ -10,7 +10,8 @@ from kiel import clock
 from kiel.processing import dead_letters, retry_topics
 from kiel.processing.delay_queue import DueTimes
 from kiel.web import health
-from tests.support.processing_helpers import member, until
+from tests.support.processing_helpers import member
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 

@@ -24,7 +24,8 @@ from tornado.httpclient import AsyncHTTPClient
 
 import kiel
 from kiel.processing.error_classifier import ORDINARY, OUTAGE, PERMANENT, ErrorClassifier
-from tests.support.processing_helpers import SHORT_BACKOFF, dead_letters, member, produce_orders, total_committed, until
+from tests.support.processing_helpers import SHORT_BACKOFF, dead_letters, member, produce_orders, total_committed
+from tests.support.waiting import until
 
 pytestmark = [
     pytest.mark.slow,

@@ -6,7 +6,8 @@ import pytest
 
 import kiel
 from kiel.processing.retry_consumer import DelayQueue
-from tests.support.processing_helpers import member, until
+from tests.support.processing_helpers import member
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.embedded
 

@@ -9,9 +9,9 @@ import pytest
 import kiel
 from kiel.processing import committer, consumer_group_runner
 from tests.support.clients import SCRIPTED
-from tests.support.processing_helpers import until
 from tests.support.scripted import Error
 from tests.support.transaction_helpers import completed_transactions, scripted_cluster
+from tests.support.waiting import until
 
 RECORDS = 300
 OFFSET_METADATA_TOO_LARGE = 12

@@ -11,7 +11,8 @@ import kiel
 from kiel import clock
 from kiel.coordination.subscription import Subscription
 from kiel.processing.failure_topic_names import FailureTopicNames
-from tests.support.processing_helpers import SHORT_BACKOFF, member, produce_orders, total_committed, until
+from tests.support.processing_helpers import SHORT_BACKOFF, member, produce_orders, total_committed
+from tests.support.waiting import until
 
 
 def run_process(brokers, handler, records, done, keys=None, **options):

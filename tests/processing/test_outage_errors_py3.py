@@ -10,7 +10,8 @@ import kiel
 from kiel import clock
 from kiel.processing.backoff_scheduler import BackoffScheduler
 from kiel.processing.record_tracker import RecordTracker
-from tests.support.processing_helpers import SHORT_BACKOFF, dead_letters, member, produce_orders, total_committed, until
+from tests.support.processing_helpers import SHORT_BACKOFF, dead_letters, member, produce_orders, total_committed
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.embedded
 

@@ -8,7 +8,8 @@ import pytest
 import kiel
 from kiel import clock
 from kiel.processing import consumer_group_runner
-from tests.support.processing_helpers import SHORT_BACKOFF, dead_letters, member, produce_orders, total_committed, until
+from tests.support.processing_helpers import SHORT_BACKOFF, dead_letters, member, produce_orders, total_committed
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.embedded
 

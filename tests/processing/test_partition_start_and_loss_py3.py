@@ -6,7 +6,8 @@ import pytest
 
 import kiel
 from kiel.processing import retry_consumer
-from tests.support.processing_helpers import CONSUMER_DEFAULTS, member, total_committed, until
+from tests.support.processing_helpers import CONSUMER_DEFAULTS, member, total_committed
+from tests.support.waiting import until
 
 RETRY_TOPIC = "retry.billing.orders.10ms"
 WITH_RETRY_TOPIC = dict(max_attempts=1, retry_later_ms=10, on_failure="skip")

@@ -19,10 +19,10 @@ from tests.support.processing_helpers import (
     member,
     produce_orders,
     total_committed,
-    until,
     used_partitions,
 )
 from tests.support.transaction_helpers import completed_transactions, scripted_cluster
+from tests.support.waiting import until
 
 # process() logs each handler error, and what it does with the failed record.
 EXPECTED_WARNINGS = ("retry", "failed and was", "require Kafka 0.11", "process()")

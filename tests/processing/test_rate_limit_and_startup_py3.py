@@ -9,7 +9,8 @@ from tornado.testing import bind_unused_port
 
 import kiel
 from kiel import clock
-from tests.support.processing_helpers import member, produce_orders, until
+from tests.support.processing_helpers import member, produce_orders
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.embedded
 

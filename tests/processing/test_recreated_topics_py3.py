@@ -9,9 +9,9 @@ from kiel.processing.retry_consumer import CHECK_SECONDS
 from tests.support.batches import batch_of
 from tests.support.clients import GROUP, member_of
 from tests.support.group_scripts import append, committed
-from tests.support.processing_helpers import until
 from tests.support.scripted import KAFKA_4_4
 from tests.support.transaction_helpers import scripted_cluster
+from tests.support.waiting import until
 
 # Before Kafka 4.1, offset commits identify topics by name. Transactional offset commits always do.
 COMMITS_BY_TOPIC_NAME = [(dict(KAFKA_4_4, offset_commit=(2, 9)), None), (KAFKA_4_4, "id")]

@@ -17,8 +17,8 @@ from tests.support.processing_helpers import (
     produce_orders,
     read_raw_records,
     total_committed,
-    until,
 )
+from tests.support.waiting import until
 
 
 @pytest.fixture

@@ -11,8 +11,9 @@ import kiel
 from kiel import tracing
 from kiel.log_once import LogOnce
 from kiel.processing.dead_letters import for_replay
-from tests.support.processing_helpers import SHORT_BACKOFF, dead_letters, member, produce_orders, until
+from tests.support.processing_helpers import SHORT_BACKOFF, dead_letters, member, produce_orders
 from tests.support.spans import links_of
+from tests.support.waiting import until
 
 
 @pytest.fixture

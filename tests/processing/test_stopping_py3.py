@@ -12,8 +12,9 @@ from kiel import clock
 from kiel.protocol import errors
 from kiel.testing.state.errors import InjectedError
 from kiel.web import health
-from tests.support.processing_helpers import CONSUMER_DEFAULTS, SHORT_BACKOFF, member, total_committed, until
+from tests.support.processing_helpers import CONSUMER_DEFAULTS, SHORT_BACKOFF, member, total_committed
 from tests.support.scripted import ScriptedCluster
+from tests.support.waiting import until
 
 DENIED = errors.named("TOPIC_AUTHORIZATION_FAILED").code
 READS = "fetch", "offset_commit", "txn_offset_commit"

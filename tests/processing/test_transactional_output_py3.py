@@ -19,6 +19,7 @@ from kiel.processing.recurring_errors import RecurringErrors
 from kiel.processing.transactional_output import Outbox
 from kiel.protocol import errors
 from tests.support.fake_transactional_producer import FakeTransactionalProducer
+from tests.support.waiting import until
 
 TPS = ("t", 0), ("t", 1)
 RECORDS = 50
@@ -199,8 +200,7 @@ def test_revocation_cancels_pending_send():
         cluster = Cluster(3)
         member = await new_member(cluster)
         member.start()
-        while not member.outbox._sent:
-            await asyncio.sleep(0.001)
+        await until(lambda: member.outbox._sent, interval=0.001)
         tps = member.tracker.of(TPS)
         member.tracker.close(tps)
         member.tracker.drop(tps)
@@ -218,8 +218,7 @@ def test_fencing_is_reported_once():
         cluster.producer.is_fenced = True
         member = await new_member(cluster)
         member.start()
-        while not cluster.fatal_errors:
-            await asyncio.sleep(0.001)
+        await until(lambda: cluster.fatal_errors, interval=0.001)
         await asyncio.sleep(0.05)
         assert len(cluster.fatal_errors) == 1
         await member.end(is_graceful=True)

@@ -9,9 +9,9 @@ from kiel import clock
 from kiel.processing import committer, rebalance_listener, transactional_output
 from tests.clients.test_transaction_completion import apply_and_disconnect
 from tests.support.clients import SCRIPTED
-from tests.support.processing_helpers import until
 from tests.support.scripted import Never
 from tests.support.transaction_helpers import completed_transactions, scripted_cluster
+from tests.support.waiting import until
 
 
 @pytest.mark.parametrize("is_done", [False, True], ids=["not done", "done"])

@@ -9,10 +9,10 @@ import uuid
 import pytest
 
 import kiel
-from kiel import clock
 from kiel.testing import EmbeddedCluster
 from tests.support.intercepting_proxy import InterceptingProxy
 from tests.support.loop import on_loop
+from tests.support.waiting import until
 
 EMBEDDED = ["embedded"]
 KAFKA = [pytest.param("kafka", marks=[pytest.mark.kafka, pytest.mark.slow])]
@@ -54,13 +54,11 @@ class JobQueue:
         return proxy, await self.consumer(address_map=proxy.address_map, **settings)
 
     async def until_lag(self, expected=0):
-        deadline = clock.now() + 90
-        while True:
-            lags = [each.lag for each in (await self.admin.lag(self.group)).get(self.topic, {}).values()]
-            if lags and None not in lags and sum(lags) == expected:
-                return
-            assert clock.now() < deadline, lags
-            await asyncio.sleep(0.1)
+        def has_expected_lag(topics):
+            lags = [each.lag for each in topics.get(self.topic, {}).values()]
+            return lags and None not in lags and sum(lags) == expected
+
+        await until(lambda: self.admin.lag(self.group), 90, accept=has_expected_lag, interval=0.1)
 
 
 async def next_batch(consumer, max_records=None):

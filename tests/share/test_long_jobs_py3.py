@@ -5,7 +5,7 @@ import asyncio
 import kiel
 from kiel.web import health
 from tests.share.job_queue_py3 import ALL_BACKENDS, outcomes, scenario
-from tests.support.processing_helpers import until
+from tests.support.waiting import until
 
 
 def status(consumer):

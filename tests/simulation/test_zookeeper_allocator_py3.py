@@ -6,7 +6,8 @@ import contextlib
 import pytest
 
 import kiel
-from tests.simulation.test_zookeeper_contract_py3 import SIMULATED_ADDRESS, SimulatedRig, until
+from tests.simulation.test_zookeeper_contract_py3 import SIMULATED_ADDRESS, SimulatedRig
+from tests.support.waiting import until
 
 TPS = [("first", 0), ("second", 0)]
 

@@ -17,17 +17,13 @@ from tests.simulation.virtual_loop import VirtualLoop
 from tests.simulation.zookeeper_client import simulated_kazoo
 from tests.simulation.zookeeper_server import ZooKeeperServer
 from tests.support.relay import Relay
+from tests.support.waiting import until
 from tests.support.zookeeper import LONG_SESSION_MS
 
 LONG_SECONDS = LONG_SESSION_MS / 1000
 SHORT_SECONDS = 4
 TIMEOUT_SECONDS = 100
 SIMULATED_ADDRESS = "192.0.2.200:2181"
-
-
-async def until(condition):
-    while not condition():
-        await asyncio.sleep(0.01)
 
 
 class Client(Bridge):
@@ -43,7 +39,7 @@ class Client(Bridge):
 
     async def reaches(self, *states):
         """Wait for the next states after the first connection, and check them."""
-        await until(lambda: len(self.states) > len(states))
+        await until(lambda: len(self.states) > len(states), TIMEOUT_SECONDS)
         assert [each[0] for each in self.states[: len(states) + 1]] == [KazooState.CONNECTED, *states]
 
 
@@ -197,7 +193,7 @@ class Watches:
         path = f"{self._root}-{uuid.uuid4().hex}"
         await self._client.call("exists", path, watch=self.named("last"))
         await self._client.call("create", path, ephemeral=True)
-        await until(lambda: "last" in self.fired)
+        await until(lambda: "last" in self.fired, TIMEOUT_SECONDS)
         fired = sorted(self.fired[:-1])
         self.fired.clear()
         return fired
@@ -338,7 +334,7 @@ async def test_isolated_client_is_suspended_and_learns_of_expiry_only_when_it_re
     await owner.call("create", path, ephemeral=True)
     with owner.cut_off():
         await other.call("get", path, watch=watches.named("get"))
-        await until(lambda: watches.fired)
+        await until(lambda: watches.fired, TIMEOUT_SECONDS)
         assert rig.loop.time() - sent_at >= SHORT_SECONDS - 0.01
         await owner.reaches(KazooState.SUSPENDED)
         assert len(owner.states) == 2

@@ -4,10 +4,10 @@ import contextlib
 import glob
 import json
 import os
-import time
 import urllib.request
 
 from tests.support import cache, kafka, maven, process
+from tests.support.waiting import block_until
 
 VERSION = "2.6.13.Final"
 JVM = ["-Xmx384m", kafka.HERE, "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
@@ -37,12 +37,11 @@ def running():
     url = "http://127.0.0.1:%d/apis/ccompat/v7" % port
     with contextlib.closing(process.Server("kiel-apicurio-")) as server:
         server.start([maven.java(), *JVM, "-Dquarkus.http.host=127.0.0.1", f"-Dquarkus.http.port={port}", "-jar", jar])
-        deadline = time.monotonic() + START_SECONDS
-        while True:
-            try:
-                request(url + "/subjects")
-                break
-            except OSError:
-                assert server.running and time.monotonic() < deadline, server.log()
-                time.sleep(0.2)
+
+        def is_serving():
+            assert server.running, server.log()
+            request(url + "/subjects")
+            return True
+
+        block_until(is_serving, START_SECONDS, retry_on=OSError, interval=0.2, describe=server.log)
         yield url

@@ -6,6 +6,7 @@ import time
 from tornado import gen, ioloop
 
 from tests.support import admin
+from tests.support.waiting import block_until
 
 IN_SYNC_SECONDS = 60
 
@@ -42,11 +43,9 @@ def _coordinators(port, groups):
 
 def wait_until_in_sync(servers, topic, count):
     """Wait until broker 1 reports `count` in-sync replicas for every partition of the topic."""
-    deadline = time.time() + IN_SYNC_SECONDS
-    while True:
-        metadata = admin.metadata(servers.port(1), [topic])
+
+    def is_in_sync(metadata):
         partitions = metadata.topics[0].partitions if metadata else []
-        if partitions and all(len(each.isr_nodes) == count for each in partitions):
-            return
-        assert time.time() < deadline, "%s isn't in sync after %d s: %r" % (topic, IN_SYNC_SECONDS, metadata)
-        time.sleep(0.2)
+        return partitions and all(len(each.isr_nodes) == count for each in partitions)
+
+    block_until(lambda: admin.metadata(servers.port(1), [topic]), IN_SYNC_SECONDS, accept=is_in_sync, interval=0.2)

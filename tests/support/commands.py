@@ -7,7 +7,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 
 from kiel import Producer, cli
 from tests.support.clients import addresses_of
@@ -83,14 +82,6 @@ def produce_raw_records(cluster, topic, records):
             await asyncio.gather(*[producer.produce(topic, **dict({"partition": 0}, **each)) for each in records])
 
     asyncio.run(main())
-
-
-def eventually(condition):
-    """Poll until `condition` holds. Brokers apply a change shortly after they acknowledge it."""
-    deadline = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline, "the condition did not hold within a minute"
-        time.sleep(0.2)
 
 
 def printed_commands(stderr, purpose="To undo"):

@@ -1,8 +1,5 @@
 """Helpers for tests of process(), in which the consumer group "billing" processes the topic "orders"."""
 
-import asyncio
-import time
-
 import kiel
 from tests.support.clients import GROUP_OPTIONS, REAL_BROKER_TIMEOUTS, REAL_SESSION_MS, SHORT_TIMEOUTS
 
@@ -22,13 +19,6 @@ async def produce_orders(brokers, count, keys=7, first=0):
         for number in range(first, first + count):
             producer.produce("orders", number, key=None if keys is None else str(number % keys))
         await producer.flush()
-
-
-async def until(condition, seconds=60):
-    deadline = time.monotonic() + seconds
-    while not condition():
-        assert time.monotonic() < deadline
-        await asyncio.sleep(0.01)
 
 
 async def total_committed(brokers):

@@ -9,6 +9,7 @@ import time
 
 import kiel
 from tests.support import commands
+from tests.support.waiting import block_until
 
 RECORDS = 15000
 KEYS = 4999
@@ -102,22 +103,22 @@ def kill_until_done(members, brokers, name, seed, count=RECORDS, kills=3):
     started_at = time.monotonic()
     uncommitted = 0
 
-    def wait_for(condition):
-        while not condition():
-            assert time.monotonic() < started_at + 300, members.describe()
-            time.sleep(0.2)
-
     try:
         for _ in range(MEMBERS):
             members.start_member()
         for number in range(kills):
             progress = 0.6 * count * (number + rng.uniform(0.5, 1)) / kills
-            wait_for(lambda: len(members.handled()) >= progress)
+            block_until(lambda: len(members.handled()) >= progress, 300, interval=0.2, describe=members.describe)
             committed = count - asyncio.run(remaining_records(brokers, name, name, count))
             members.kill(rng)
             uncommitted += max(0, len(set(members.handled())) - committed)
             members.start_member()
-        wait_for(lambda: not asyncio.run(remaining_records(brokers, name, name, count)))
+        block_until(
+            lambda: not asyncio.run(remaining_records(brokers, name, name, count)),
+            300,
+            interval=0.2,
+            describe=members.describe,
+        )
     finally:
         members.stop()
     return uncommitted, time.monotonic() - started_at

@@ -5,7 +5,7 @@ import contextlib
 import time
 
 import kiel
-from tests.support.processing_helpers import until
+from tests.support.waiting import until
 
 PARTITIONS = 20
 HEARTBEAT_MS = 3000

@@ -8,7 +8,7 @@ from tornado.httpserver import HTTPServer
 from tornado.testing import bind_unused_port
 
 from kiel.web import TopicStreamHandler
-from tests.support.processing_helpers import until
+from tests.support.waiting import until
 
 # The headers of a WebSocket handshake
 UPGRADE = {

@@ -14,7 +14,7 @@ from tornado import httpclient
 import kiel
 from tests.support import process
 from tests.support.kafka import free_ports
-from tests.support.processing_helpers import until
+from tests.support.waiting import until
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 REQUEST = b"GET /events%s HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n"
@@ -74,7 +74,7 @@ class StreamLoad:
             str(self._port),
         ]
         server.start(["env", "PYTHONPATH=" + ROOT, *command])
-        await until(lambda: "listening" in server.log() or not server.running, 60)
+        await until(lambda: "listening" in server.log() or not server.running, 60, interval=0.01)
         assert server.running, server.log()
 
     async def _connect_clients(self, stack):

@@ -10,6 +10,7 @@ import kiel
 from tests.support import sums
 from tests.support.broker_kills import kill_brokers_in_turn
 from tests.support.group_trial import Flow, MemberProcess
+from tests.support.waiting import until
 
 MEMBERS = 3
 PARTITIONS = 6
@@ -160,14 +161,13 @@ class SummingTrial:
         member.terminate()
 
     async def _until(self, condition, description):
-        deadline = time.monotonic() + STUCK_SECONDS
-        while not condition():
-            if time.monotonic() > deadline:
-                raise AssertionError(
-                    "timed out after %d s waiting until %s\n%s" % (STUCK_SECONDS, description, self.output())
-                )
-            await asyncio.sleep(0.05)
+        def holds():
             self.read_logs()
+            return condition()
+
+        await until(
+            holds, STUCK_SECONDS, interval=0.05, describe=lambda: "waiting until %s\n%s" % (description, self.output())
+        )
 
     def read_logs(self):
         for member in self.processes:

@@ -2,12 +2,12 @@
 
 import os
 import re
-import time
 
 from six.moves.urllib.parse import urlsplit
 
 from tests.support import maven, needs, process
 from tests.support.kafka import free_ports
+from tests.support.waiting import block_until
 
 CONFIG = """\
 Listen 127.0.0.1
@@ -44,10 +44,8 @@ class Tinyproxy(object):
             with open(os.path.join(self._server.directory, name), "w") as target:
                 target.write(text)
         self._server.start(["tinyproxy", "-d", "-c", "config"])
-        deadline = time.time() + 60
-        while "Accepting connections" not in self._server.log():
-            assert self._server.running and time.time() < deadline, self._server.log()
-            time.sleep(0.005)
+        block_until(self._server.log, accept=lambda log: "Accepting connections" in log or not self._server.running)
+        assert self._server.running, self._server.log()
         return self
 
     def __exit__(self, *error):

@@ -5,9 +5,9 @@ import struct
 
 from tornado import gen
 
-from kiel import clock
 from tests.support.kafka import free_ports
 from tests.support.relay import Relay
+from tests.support.waiting import until
 from tests.support.zookeeper import TICK_MS, ZooKeeperServer
 
 NUMBERS = (1, 2, 3)
@@ -145,10 +145,13 @@ class ZooKeeperEnsemble(object):
     @gen.coroutine
     def wait_for_all_peers(self, seconds):
         """Wait until one server is the leader and the other two are followers."""
-        deadline = clock.now() + seconds
-        while sorted(map(str, self.modes.values())) != ["follower", "follower", "leader"]:
-            assert clock.now() < deadline, "after %g s the modes are %r" % (seconds, self.modes)
-            yield gen.sleep(POLL_SECONDS)
+        expected = ["follower", "follower", "leader"]
+        yield until(
+            lambda: self.modes,
+            seconds,
+            accept=lambda modes: sorted(map(str, modes.values())) == expected,
+            interval=POLL_SECONDS,
+        )
 
     def isolate(self, number):
         """Block all traffic between this server and the others."""

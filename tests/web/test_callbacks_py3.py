@@ -10,8 +10,9 @@ from tornado import gen, web
 import kiel
 from kiel.web import TopicStream, TopicStreamHandler
 from kiel.web.health import problems
-from tests.support.processing_helpers import member, produce_orders, until
+from tests.support.processing_helpers import member, produce_orders
 from tests.support.stream_clients import UPGRADE, Page, Site, run
+from tests.support.waiting import until
 
 
 @pytest.fixture

@@ -12,9 +12,9 @@ from kiel.web import TopicStream, TopicStreamHandler
 from kiel.web.health import problems
 from kiel.web.stream import event_ids, fanout, subscriber
 from tests.support import batches
-from tests.support.processing_helpers import until
 from tests.support.scripted import ScriptedCluster
 from tests.support.stream_clients import UPGRADE, Page, Site, WebSocketPage, open_websocket, run
+from tests.support.waiting import until
 
 both_transports = pytest.mark.parametrize("transport", [Page, WebSocketPage])
 

@@ -13,8 +13,9 @@ from kiel.clients import broker_check
 from kiel.web import HealthHandler, MetricsHandler, TopicStream, check_health, health
 from tests.support import batches
 from tests.support.clients import grouped_consumer_of
-from tests.support.processing_helpers import member, produce_orders, until
+from tests.support.processing_helpers import member, produce_orders
 from tests.support.scripted import Never, ScriptedCluster
+from tests.support.waiting import until
 
 
 class HealthProber:
@@ -109,13 +110,11 @@ def test_idle_client_becomes_ready_after_outage(brokers, kiel_cluster, logbook):
             with pytest.raises(kiel.ProduceError):
                 await producer.produce("orders", 1)
             unreachable = ["TopicStream: no broker is reachable", "Producer: no broker is reachable"]
-            while await prober.probe("ready") != (503, unreachable):
-                await asyncio.sleep(0.05)
+            await until(lambda: prober.probe("ready"), accept=lambda found: found == (503, unreachable), interval=0.05)
             assert await prober.probe("alive") == (200, [])
             kiel_cluster.broker_up()
             # The producer must recover without sending another record.
-            while await prober.probe("ready") != (200, []):
-                await asyncio.sleep(0.05)
+            await until(lambda: prober.probe("ready"), accept=lambda found: found == (200, []), interval=0.05)
         assert await prober.probe("ready") == (503, ["TopicStream: closed", "Producer: closed"])
         prober.close()
 
@@ -272,15 +271,13 @@ def test_uncancellable_handler_fails_liveness(brokers, logbook):
 
             processing = consumer.process(ignore_cancellation, timeout_ms=100)
             await produce_orders(brokers, 1)
-            while (await prober.probe("alive"))[0] == 200:
-                await asyncio.sleep(0.05)
+            await until(lambda: prober.probe("alive"), accept=lambda found: found[0] != 200, interval=0.05)
             assert await prober.probe("ready") == (
                 503,
                 ["ManagedConsumer: the handler for orders[0] at 0 is still running after cancellation"],
             )
             may_finish.set()
-            while (await prober.probe("alive"))[0] == 503:
-                await asyncio.sleep(0.05)
+            await until(lambda: prober.probe("alive"), accept=lambda found: found[0] != 503, interval=0.05)
             prober.close()
         await processing
 

@@ -25,8 +25,8 @@ from kiel.consuming import end_offsets
 from kiel.exc import ConfigurationError
 from kiel.web import MetricsHandler, TopicStream, instrument, metric_collector, otel_metrics, prometheus
 from tests.support import batches
-from tests.support.processing_helpers import until
 from tests.support.scripted import ScriptedCluster
+from tests.support.waiting import until
 
 
 async def scrape(**options):
@@ -68,8 +68,7 @@ def test_prometheus_exports_all_clients(kiel_cluster):
             async with kiel.Producer(brokers, client_id="web") as other:
                 await producer.produce_many("orders", range(10))
                 await other.produce("orders", 1)
-                while stream.metrics()["consumed"]["orders"][0]["records"] < 11:
-                    await asyncio.sleep(0.01)
+                await until(lambda: stream.metrics()["consumed"]["orders"][0]["records"] >= 11)
                 found = await scrape(clients=[producer, other, stream], registry=registry)
         assert value(found["votes_total"]) == 3
         sent = found["messaging_client_sent_messages_total"]

@@ -7,7 +7,8 @@ import pytest
 
 import kiel
 from kiel.web import check_health
-from tests.support.processing_helpers import member, until
+from tests.support.processing_helpers import member
+from tests.support.waiting import until
 
 
 @pytest.fixture

@@ -22,8 +22,9 @@ from kiel.shutdown.active_requests import ActiveRequests
 from kiel.web import HealthHandler, RecordsLostError, shutdown
 from tests.support import commands
 from tests.support.kafka import free_ports
-from tests.support.processing_helpers import member, total_committed, until
+from tests.support.processing_helpers import member, total_committed
 from tests.support.scripted import Never, ScriptedCluster
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 
@@ -65,12 +66,11 @@ class Application:
         return response.code
 
     async def wait_until_serving(self):
-        deadline = time.monotonic() + 60
-        while True:
-            with contextlib.suppress(OSError):
-                return await self.get()
-            assert time.monotonic() < deadline and self.process.poll() is None, self.log()
-            await asyncio.sleep(0.05)
+        def get_while_running():
+            assert self.process.poll() is None, self.log()
+            return self.get()
+
+        return await until(get_while_running, retry_on=OSError, interval=0.05, describe=self.log)
 
 
 @contextlib.contextmanager
@@ -95,7 +95,7 @@ def test_shutdown_waits_for_requests_and_handlers(brokers, tmp_path):
             await send(brokers, 20)
             await until(lambda: len(application.lines()) > 1)
             request = asyncio.ensure_future(application.get("?hold=1"))
-            await until(lambda: "holding a request" in application.log())
+            await until(lambda: "holding a request" in application.log(), interval=0.01)
             application.process.send_signal(signal.SIGTERM)
             assert await request == 200
             await until(lambda: application.process.poll() is not None)
@@ -122,9 +122,9 @@ def test_second_signal_exits_immediately(kiel_cluster, brokers, tmp_path, signal
             await until(application.lines)
             kiel_cluster.broker_down()
             request = asyncio.ensure_future(application.get("?hold=1"))
-            await until(lambda: "holding a request" in application.log())
+            await until(lambda: "holding a request" in application.log(), interval=0.01)
             application.process.send_signal(signal_number)
-            await until(lambda: "shutting down with 1 requests" in application.log())
+            await until(lambda: "shutting down with 1 requests" in application.log(), interval=0.01)
             application.process.send_signal(signal_number)
             await until(lambda: application.process.poll() is not None)
             assert application.process.returncode == -signal_number
@@ -138,7 +138,7 @@ def test_child_processes_shut_down_when_parent_is_killed(brokers, tmp_path):
     async def scenario():
         with running(brokers, tmp_path, "fork") as application:
             await application.wait_until_serving()
-            await until(lambda: "waiting for the parent" in application.log())
+            await until(lambda: "waiting for the parent" in application.log(), interval=0.01)
             application.process.kill()
             await until(lambda: application.lines().count("ended") == 2)
             assert application.log().count("the parent process exited") == 2

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from kiel.web import TopicStreamHandler
-from tests.support.processing_helpers import until
 from tests.support.stream_clients import Page, Site, run
+from tests.support.waiting import until
 from tests.web.test_stream_transports_py3 import streaming
 
 

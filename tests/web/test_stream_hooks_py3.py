@@ -10,8 +10,8 @@ from tornado import gen, web, websocket
 import kiel
 from kiel.web import TopicStream, TopicStreamHandler
 from kiel.web.stream import handler as handler_module
-from tests.support.processing_helpers import until
 from tests.support.stream_clients import Page, Site, WebSocketPage, run
+from tests.support.waiting import until
 
 TRANSPORTS = Page, WebSocketPage
 

@@ -15,9 +15,9 @@ from kiel.web import TopicStream, TopicStreamHandler
 from kiel.web.stream import startup_backfill
 from kiel.web.stream import topic_stream as web_stream
 from tests.support import batches
-from tests.support.processing_helpers import until
 from tests.support.scripted import Late, ScriptedCluster
 from tests.support.stream_clients import UPGRADE, Page, Site, WebSocketPage, open_websocket, run
+from tests.support.waiting import until
 
 
 @pytest.fixture
@@ -54,8 +54,7 @@ def test_browser_starts_with_latest_records_and_resumes_from_event_id(brokers):
             third = Page(site, first.last)
             await send(brokers, range(40, 43))
             # Which records are delivered depends on their partitions. The rest are reported as missed.
-            while len(third.data) + third.missed < 13:
-                await asyncio.sleep(0.01)
+            await until(lambda: len(third.data) + third.missed >= 13)
             await asyncio.sleep(0.1)
             assert len(third.data) == len(set(third.data)) and len(third.data) + third.missed == 13
         await third.ended
@@ -180,8 +179,7 @@ def test_missed_count_includes_empty_partition(brokers):
             await page.until(3)
             await page.leave()
             await send(brokers, range(30), partition=1)
-            while stream.window.end < 33:
-                await asyncio.sleep(0.01)
+            await until(lambda: stream.window.end >= 33)
             resumed = Page(site, page.last)
             await resumed.until(10)
             assert (resumed.data, resumed.missed) == ([str(number) for number in range(20, 30)], 20)
@@ -659,16 +657,14 @@ def test_disconnect_during_write_pass_does_not_affect_other_browsers(brokers):
             page = Page(site)
             leaving = [Page(site) for _ in range(6)]
             sockets = [await open_websocket("ws://" + site.address) for _ in range(6)]
-            while stream.spectator_count < 13:
-                await asyncio.sleep(0.01)
+            await until(lambda: stream.spectator_count >= 13)
             for index in range(6):
                 await asyncio.gather(*[producer.produce("flights", number) for number in range(5)])
                 await asyncio.sleep(0.03)
                 await leaving[index].leave()
                 sockets[index].close()
             await page.until(30)
-            while stream.spectator_count > 1:
-                await asyncio.sleep(0.01)
+            await until(lambda: stream.spectator_count <= 1)
 
     run(scenario())
 
@@ -681,15 +677,13 @@ def test_stalled_browser_does_not_delay_others(brokers, slow):
             site = Site(stream)
             connection = connect_without_reading(site)
             page = Page(site)
-            while stream.spectator_count < 2:
-                await asyncio.sleep(0.01)
+            await until(lambda: stream.spectator_count >= 2)
             for number in range(1, 41):
                 await asyncio.gather(*[producer.produce("flights", "x" * 10000) for _ in range(25)])
                 await page.until(25 * number)
             assert not page.missed and len(stream.window) == 50
             if slow == "disconnect":
-                while stream.spectator_count > 1:
-                    await asyncio.sleep(0.01)
+                await until(lambda: stream.spectator_count <= 1)
             else:
                 assert stream.spectator_count == 2
                 missed = await asyncio.get_running_loop().run_in_executor(None, lambda: read_missed_count(connection))

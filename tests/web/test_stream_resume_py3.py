@@ -14,9 +14,9 @@ from kiel.web.stream import topic_stream as web_stream
 from kiel.web.stream.buffer import StreamBuffer
 from kiel.web.stream.subscriber import RecordFilter, Subscriber
 from tests.support import batches
-from tests.support.processing_helpers import until
 from tests.support.scripted import KAFKA_0_10, ScriptedCluster
 from tests.support.stream_clients import Page, Site, WebSocketPage, run
+from tests.support.waiting import until
 
 both_transports = pytest.mark.parametrize("transport", [Page, WebSocketPage])
 

@@ -12,8 +12,8 @@ from tornado import http1connection, httpclient, iostream, web, websocket
 
 from kiel.web import TopicStream, TopicStreamHandler
 from tests.support import certificates
-from tests.support.processing_helpers import until
 from tests.support.stream_clients import Page, Site, WebSocketPage, open_websocket, run
+from tests.support.waiting import until
 from tests.test_library_internals_py3 import hidden_from_kiel
 
 # They cover each length form of a WebSocket frame, a partial write, and a message that is too large for a direct one.

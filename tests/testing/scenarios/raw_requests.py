@@ -5,6 +5,7 @@ import time
 from kiel.protocol import errors, offset_fetch, records
 from kiel.protocol.describe_groups import DescribeGroupsRequest
 from kiel.protocol.init_producer_id import InitProducerIdRequest
+from tests.support.waiting import block_until
 
 TRANSIENT = "COORDINATOR_LOAD_IN_PROGRESS", "COORDINATOR_NOT_AVAILABLE", "NOT_COORDINATOR", "CONCURRENT_TRANSACTIONS"
 
@@ -14,13 +15,7 @@ def error_of(response):
 
 
 def repeat(request, condition=lambda response: error_of(response) not in TRANSIENT):
-    deadline = time.time() + 60
-    while True:
-        response = request()
-        if condition(response):
-            return response
-        assert time.time() < deadline, response
-        time.sleep(0.02)
+    return block_until(request, accept=condition, interval=0.02)
 
 
 def describe(wire, group):

@@ -1,7 +1,8 @@
 import pytest
 
 import kiel
-from tests.testing.scenarios.support_py3 import asynchronous, error_name, eventually
+from tests.support.admin_waits import until_response
+from tests.testing.scenarios.support_py3 import asynchronous, error_name
 
 
 @asynchronous
@@ -34,9 +35,10 @@ async def test_topic_config_can_be_altered_and_reset_to_default(cluster, topic):
     async with kiel.Admin(cluster.brokers) as admin:
         for value, expected in (5000, ("5000", "topic")), (None, ("1048588", "default")):
             await admin.alter_configs("topic", {topic: {"max.message.bytes": value}})
-            await eventually(
+            await until_response(
                 lambda: admin.describe_configs("topic", topic),
                 lambda found: found[topic]["max.message.bytes"][:2] == expected,
+                retry_on=kiel.UnknownTopicError,
             )
 
 
@@ -93,7 +95,9 @@ async def test_recreated_topic_has_a_new_id_and_no_offsets(cluster, topic, group
         cluster.delete_topic(topic)
         cluster.create_topic(topic)
         assert (await admin.describe_topics(topic))[topic].id not in (old, None)
-        await eventually(lambda: admin.committed(group), lambda offsets: not offsets)
+        await until_response(
+            lambda: admin.committed(group), lambda offsets: not offsets, retry_on=kiel.UnknownTopicError
+        )
     assert cluster.values(topic) == []
 
 

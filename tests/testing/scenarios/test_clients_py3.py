@@ -7,6 +7,7 @@ import pytest
 
 import kiel
 from kiel.testing import EmbeddedCluster
+from tests.support.admin_waits import until_response
 from tests.testing.scenarios.drivers_py3 import (
     AiokafkaDriver,
     ConfluentDriver,
@@ -14,7 +15,7 @@ from tests.testing.scenarios.drivers_py3 import (
     KielDriver,
     KielKip848Driver,
 )
-from tests.testing.scenarios.support_py3 import asynchronous, eventually
+from tests.testing.scenarios.support_py3 import asynchronous
 
 pytestmark = pytest.mark.slow
 
@@ -117,12 +118,14 @@ async def test_clients_create_grow_and_delete_a_topic_with_a_size_limit(cluster,
     async with driver(cluster, topic) as client, kiel.Admin(cluster.brokers) as admin:
         await client.create_topic(1, {"max.message.bytes": "1000"})
         await client.grow_topic(3)
-        await eventually(lambda: admin.list_offsets(topic), lambda found: len(found[topic]) == 3)
+        await until_response(
+            lambda: admin.list_offsets(topic), lambda found: len(found[topic]) == 3, retry_on=kiel.UnknownTopicError
+        )
         assert topic in await client.topics()
         async with driver(cluster, topic) as writer:
             await writer.start_producer()
             with pytest.raises(driver.errors, match="(?i)large"):
                 await writer.send(os.urandom(2000))
         await client.delete_topic()
-        await eventually(client.topics, lambda names: topic not in names)
+        await until_response(client.topics, lambda names: topic not in names, retry_on=kiel.UnknownTopicError)
     logbook.allow(topic)

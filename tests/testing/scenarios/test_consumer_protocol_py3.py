@@ -10,10 +10,11 @@ import kiel
 from kiel.protocol.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from kiel.protocol.consumer_protocol import ConsumerProtocolAssignment
 from kiel.testing.state.errors import codes
+from tests.support.admin_waits import until_response
 from tests.support.group_scripts import Bearing
 from tests.support.intercepting_proxy import InterceptingProxy
 from tests.support.waiting import until
-from tests.testing.scenarios.support_py3 import asynchronous, eventually
+from tests.testing.scenarios.support_py3 import asynchronous
 from tests.testing.wire import Wire
 
 pytestmark = [
@@ -190,7 +191,7 @@ async def test_assignment_that_arrives_during_a_callback_is_applied(scenario):
         await until(lambda: any(size(each.topic_partitions or ()) == 2 for each in scenario.heartbeats))
         proceed.set()
         await assigned([app], 2)
-        await eventually(scenario.describe, lambda group: group.state == "Stable")
+        await until_response(scenario.describe, lambda group: group.state == "Stable", retry_on=kiel.UnknownTopicError)
 
 
 @asynchronous
@@ -270,7 +271,9 @@ async def test_commit_that_crosses_an_epoch_change_is_retried(scenario, cluster,
 
     async with scenario:
         consumer = await scenario.consumer(address_map=scenario.proxy.address_map, autocommit=False)
-        (record,) = await eventually(lambda: consumer.consume_records(topic, max_records=1), bool)
+        (record,) = await until_response(
+            lambda: consumer.consume_records(topic, max_records=1), bool, retry_on=kiel.UnknownTopicError
+        )
         scenario.proxy.hooks[api] = raise_epoch
         if api == "offset_commit":
             consumer.acknowledge()

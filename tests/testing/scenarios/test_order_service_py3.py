@@ -1,13 +1,14 @@
 """A small service and its ordinary tests. The clients keep their default timeouts."""
 
-import asyncio
 import contextlib
 import operator
 
 import pytest
 
 import kiel
-from tests.testing.scenarios.support_py3 import asynchronous, eventually
+from tests.support.admin_waits import until_response
+from tests.support.waiting import until
+from tests.testing.scenarios.support_py3 import asynchronous
 
 pytestmark = pytest.mark.slow
 
@@ -26,7 +27,7 @@ class OrderService:
         topics = [self.orders, self.invoices]
         async with kiel.Admin(self.brokers) as admin:
             await admin.create_topics(topics, partitions=2, configs={"retention.ms": 3600000})
-            await eventually(lambda: admin.list_offsets(topics))
+            await until_response(lambda: admin.list_offsets(topics), bool, retry_on=kiel.UnknownTopicError)
 
     async def place(self, orders):
         """Produce the orders atomically."""
@@ -105,7 +106,6 @@ async def test_two_workers_split_partitions_and_invoice_each_order_once(cluster)
     service = OrderService(cluster)
     await service.install()
     async with service.worker("a") as first, service.worker("b") as second:
-        while [len(each.allocation.get(service.orders, ())) for each in (first, second)] != [1, 1]:
-            await asyncio.sleep(0.02)
+        await until(lambda: [len(each.allocation.get(service.orders, ())) for each in (first, second)] == [1, 1], 100)
         await service.place(orders(range(10)))
         await assert_invoiced(cluster, service, range(10))

@@ -5,7 +5,8 @@ import pytest
 import kiel
 from kiel.testing import EmbeddedCluster
 from kiel.testing.external_cluster import ExternalCluster
-from tests.testing.scenarios.support_py3 import asynchronous, eventually
+from tests.support.admin_waits import until_response
+from tests.testing.scenarios.support_py3 import asynchronous
 
 
 @pytest.mark.embedded
@@ -32,8 +33,10 @@ async def check_leader_moves(cluster):
                 partition = found[topic].partitions[0]
                 return (partition.leader, list(partition.replicas)) == (leader, replicas)
 
-            await eventually(admin.reassignments, lambda ongoing: topic not in ongoing)
-            await eventually(lambda: admin.describe_topics(topic), has_arrived)
+            await until_response(
+                admin.reassignments, lambda ongoing: topic not in ongoing, retry_on=kiel.UnknownTopicError
+            )
+            await until_response(lambda: admin.describe_topics(topic), has_arrived, retry_on=kiel.UnknownTopicError)
 
         await admin.create_topics(topic, assignment={0: [1, 2]})
         await reach(1, [1, 2])
