@@ -9,15 +9,18 @@ The output ends with kiel's goals. The exit status is 1 only if kiel raises an e
 goal or a timeout.
 """
 import argparse
+import contextlib
 import sys
 import time
 
-from benchmarks import benchmark_broker, goals, python_build, report, suites
+from benchmarks import benchmark_broker, figures, goals, python_build, report, suites
 from benchmarks.runner import Runner
-from benchmarks.scenarios import ALWAYS_REPEATED, CLIENTS, SCENARIOS
+from benchmarks.scenarios import CLIENTS, GROUPED_LOOP, SCENARIOS
+from tests.support.zookeeper import ZooKeeperServer
 
 NAMES = list(SCENARIOS) + suites.NAMES
 DEFAULT = list(SCENARIOS) + suites.PUBLISHED
+MINUTES_PER_ROUND = 7
 
 
 def main(arguments=None):
@@ -26,9 +29,9 @@ def main(arguments=None):
     )
     parser.add_argument("--only", metavar="NAME,...", type=_scenarios, default=DEFAULT, help="names or prefixes")
     parser.add_argument("--clients", metavar="NAME,...", type=_clients, default=list(CLIENTS), help="clients to run")
-    parser.add_argument("--rounds", type=int, default=3, metavar="N")
-    parser.add_argument("--seconds", type=float, default=0.8, metavar="S", help="time limit per measurement")
-    parser.add_argument("--minutes", type=float, default=9, metavar="M", help="then repeat only the main scenarios")
+    parser.add_argument("--rounds", type=int, default=figures.RUNS, metavar="N")
+    parser.add_argument("--seconds", type=float, default=figures.RUN_SECONDS, metavar="S", help="length of a run")
+    parser.add_argument("--minutes", type=float, metavar="M", help="time limit for repetitions (default: 7 per round)")
     parser.add_argument("--records", type=int, metavar="N", help="maximum number of records per topic")
     parser.add_argument("--smoke", action="store_true", help="one tiny round, to check that the scenarios run")
     parser.add_argument("--port", type=int, help="port of a running local broker; benchmark topics are kept")
@@ -37,11 +40,18 @@ def main(arguments=None):
     options = parser.parse_args(arguments)
     if options.publish and not options.save:
         parser.error("--publish requires --save")
-    deadline = time.monotonic() + 60 * options.minutes
-    if options.port:
-        return measure(options, benchmark_broker.BenchmarkBroker({"plain": options.port}), deadline)
-    with benchmark_broker.start() as started:
-        return measure(options, started, deadline)
+    if options.seconds <= 0:
+        parser.error("--seconds must be positive")
+    if options.publish and (options.smoke or options.seconds < figures.RUN_SECONDS):
+        parser.error("--publish requires runs of at least %d seconds" % figures.RUN_SECONDS)
+    deadline = time.monotonic() + 60 * (options.minutes or MINUTES_PER_ROUND * options.rounds)
+    with contextlib.ExitStack() as servers:
+        if options.port:
+            kafka = benchmark_broker.BenchmarkBroker({"plain": options.port})
+        else:
+            kafka = servers.enter_context(benchmark_broker.start())
+        zookeeper = servers.enter_context(ZooKeeperServer()).address if GROUPED_LOOP.name in options.only else None
+        return measure(options, Runner(kafka, options.seconds, options.records, options.smoke, zookeeper), deadline)
 
 
 def _scenarios(text):
@@ -61,16 +71,19 @@ def _clients(text):
     return text.split(",")
 
 
-def measure(options, kafka, deadline):
+def measure(options, runner, deadline):
     """Run the first round of everything before any repetition, and save after each scenario."""
-    runner, machine = Runner(kafka, options.seconds, options.records, options.smoke), report.machine()
+    machine = report.machine()
     print(report.about(machine), flush=True)
     if not python_build.is_optimized():
         print(python_build.WARNING, file=sys.stderr)
     for number in range(1 if options.smoke else options.rounds):
         for name in options.only:
             began = time.monotonic()
-            if number and (name not in SCENARIOS or began > deadline and name not in ALWAYS_REPEATED):
+            if number and name not in SCENARIOS:
+                continue
+            if number and began > deadline:
+                print("round %d of %s: skipped, because --minutes has passed" % (number + 1, name), file=sys.stderr)
                 continue
             if name in SCENARIOS:
                 runner.run(SCENARIOS[name], options.clients, number)

@@ -1,23 +1,13 @@
 """What kiel is to reach, and whether it did in a run."""
 import collections
-import statistics
 
-from benchmarks import data
+from benchmarks import data, figures
 from benchmarks.scenarios import AIOKAFKA, BARE_LOOP, CONFLUENT, FLOOR, INSTALLED, KAFKA_PYTHON, KIEL, SCENARIOS
 
 ALL = (CONFLUENT, INSTALLED, AIOKAFKA, KAFKA_PYTHON)
 
 # `mine` and each of `theirs` are a (scenario, client); without `theirs` the figure itself is bounded, in `unit`.
 Goal = collections.namedtuple("Goal", ("mine", "theirs", "figure", "least", "most", "unit"))
-
-
-def over_rounds(results, place, figure):
-    """The median of a figure, but the highest of all of what is the longest in a round; None if it wasn't measured."""
-    scenario, client = place
-    rounds = [each[figure] for each in results.get(scenario, {}).get(client, ()) if figure in each]
-    if not rounds:
-        return None
-    return max(rounds) if figure.endswith("_max_ms") else statistics.median(rounds)
 
 
 def _faster(scenario, factor, others):
@@ -65,32 +55,32 @@ FIGURES = {
 }  # fmt: skip
 
 
-def measured(goal, results):
-    """The ratio or the figure that a goal bounds; None if not all of it was measured."""
-    mine = over_rounds(results, goal.mine, goal.figure)
-    if not goal.theirs:
-        return mine
-    theirs = [over_rounds(results, place, goal.figure) for place in goal.theirs]
-    theirs = [each for each in theirs if each is not None]
-    if mine is None or not theirs:
+def _outcome(goal, results):
+    """Return what was measured and the verdict as text, or None if a side was not measured."""
+    mine = figures.of_scenario(results, *goal.mine, goal.figure)
+    if mine is None:
         return None
-    return mine / (max(theirs) if goal.least else min(theirs))
-
-
-def verdict(value, least, most):
-    """Return the bound as text, and "met" or "NOT MET"."""
-    bound, is_met = ("at most %g" % most, value <= most) if least is None else ("at least %g" % least, value >= least)
-    return bound, "met" if is_met else "NOT MET"
+    bound, is_minimum = goal.least or goal.most, goal.least is not None
+    if not goal.theirs:
+        # A limit on a maximum applies to the worst run.
+        judged = figures.Figure.of([mine.high]) if goal.figure.endswith("_max_ms") else mine
+        return "%s: %s" % (mine, figures.verdict(judged, figures.Figure.of([bound]), is_minimum))
+    theirs = list(filter(None, [figures.of_scenario(results, *place, goal.figure) for place in goal.theirs]))
+    if not theirs:
+        return None
+    best = max(theirs) if is_minimum else min(theirs)
+    tie = ", a tie between the two" if mine.ties(best) else ""
+    return "%s%s: %s" % (mine.divided_by(best), tie, figures.verdict(mine, best.times(bound), is_minimum))
 
 
 def lines(results):
-    """Yield a line for each goal that was measured: the goal, what was measured, and whether it is met."""
+    """Yield a line for each goal that was measured. The verdict is "tie" if the measured range includes the bound."""
     for goal in GOALS:
-        value = measured(goal, results)
-        if value is not None:
-            bound, outcome = verdict(value, goal.least, goal.most)
+        outcome = _outcome(goal, results)
+        if outcome is not None:
+            bound = "at most %g" % goal.most if goal.least is None else "at least %g" % goal.least
             subject = "%s, %s" % (SCENARIOS[goal.mine[0]].title, FIGURES[goal.figure])
-            yield "%s: %s%s%s; measured %.2f: %s" % (subject, bound, goal.unit, _whose(goal), value, outcome)
+            yield "%s: %s%s%s; measured %s" % (subject, bound, goal.unit, _whose(goal), outcome)
 
 
 def _whose(goal):

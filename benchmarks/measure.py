@@ -8,6 +8,7 @@ BEGAN = time.perf_counter()
 
 import asyncio  # noqa: E402
 import importlib  # noqa: E402
+import inspect  # noqa: E402
 import json  # noqa: E402
 import os  # noqa: E402
 import sys  # noqa: E402
@@ -29,19 +30,34 @@ def main(job):
     if job.work is None:
         return result
     meter = Meter(job.total, job.seconds, job.value.encode("ascii"), job.warm_up)
-    work = getattr(client, job.work)(job, meter)
+    work = getattr(client, job.work)
     if job.beside_web:
         from benchmarks import web
 
-        work = web.beside(work, result)
-    if work is not None:
-        asyncio.run(work)
+        asyncio.run(web.beside(_await_passes(work, job, meter), result))
+    elif inspect.iscoroutinefunction(work):
+        asyncio.run(_await_passes(work, job, meter))
+    else:
+        for _ in meter.passes():
+            work(_with_new_group(job), meter)
     if meter.first_at is not None:
         result["first_record_ms"] = 1000 * (meter.first_at - BEGAN)
     result.update(meter.result())
     if os.path.exists(STATUS):
         result["peak_mib"] = _peak_mib()
     return {name: round(value, 3) for name, value in result.items()}
+
+
+async def _await_passes(work, job, meter):
+    for _ in meter.passes():
+        await work(_with_new_group(job), meter)
+
+
+def _with_new_group(job):
+    """Return the job with a consumer group that has no committed offsets."""
+    if job.group is None:
+        return job
+    return types.SimpleNamespace(**dict(vars(job), group="%s-%s" % (job.group, os.urandom(8).hex())))
 
 
 def _peak_mib():

@@ -8,22 +8,36 @@ SETTLING_SECONDS = 4
 CHUNK = 100
 # Enough to connect, and to use every kind of request once
 WARM_UP_ROUNDS = 5
+# A consumer's warm-up ends early when it has read this fraction of the topic.
+WARM_UP_FRACTION = 0.2
 
 
 class Meter:
-    """Says when there was enough: after `total` records, or `seconds` after the first of them.
+    """Times one run of at least `seconds`. The topic holds `total` records.
 
-    The first batch isn't counted, nor the share `warm_up` of these seconds or records, whichever ends first.
+    A consumer's first batch and the following `warm_up` seconds are not counted.
 
     Who consumes calls ``add`` for each batch. Who produces takes ``values`` and calls ``stop`` when all is
     acknowledged; ``latencies`` are the seconds of those records that were waited for one by one.
     """
 
-    def __init__(self, total, seconds, value, warm_up):
+    def __init__(self, total, seconds, value=None, warm_up=0):
         self.records, self.latencies, self.first_at = 0, [], None
+        self.took = self.cpu_took = 0
         self._quiet_since = None
-        self._left, self._seconds, self._value, self._warm_up = total, seconds, value, warm_up * seconds
-        self._counted = (1 - warm_up) * total
+        self._total, self._seconds, self._value, self._warm_up = total, seconds, value, warm_up
+
+    def passes(self):
+        """Yield until the run is long enough. Each time, the caller reads the topic from its start with a new client.
+
+        Only a consumer that reaches the end of the topic early needs more than one pass.
+        """
+        while self.took < self._seconds:
+            self._read, self._is_warm = 0, False
+            before = self.took
+            yield
+            if self.took == before:
+                raise ValueError("the warm-up read the whole topic: use more records")
 
     def add(self, count):
         """Count a batch: whether another one is wanted."""
@@ -32,13 +46,15 @@ class Meter:
             return True
         if self.first_at is None:
             self.first_at = now
-        is_warming_up = now < self.first_at + self._warm_up and self._left > self._counted
-        self._left -= count
-        if is_warming_up:
+        if not self._read:
+            self._warm_at = now + self._warm_up
+        self._read += count
+        if not self._is_warm:
+            self._is_warm = now >= self._warm_at or self._read >= WARM_UP_FRACTION * self._total
             self._start()
-            return self._left > 0
+            return self._read < self._total
         self.records += count
-        if self._left > 0 and now < self.first_at + self._seconds:
+        if self._read < self._total and self.took + now - self._began < self._seconds:
             return True
         self.stop()
         return False
@@ -48,10 +64,9 @@ class Meter:
         self._start()
         chunk = [self._value] * CHUNK
         end = self._began + self._seconds
-        while self._left > 0 and time.perf_counter() < end:
+        while time.perf_counter() < end:
             yield chunk
             self.records += CHUNK
-            self._left -= CHUNK
 
     def values(self):
         """The same, one by one."""
@@ -90,19 +105,17 @@ class Meter:
         return True
 
     def _start(self):
-        self.records = 0
         self._began, self._cpu_began = time.perf_counter(), time.process_time()
 
     def stop(self):
-        self.took, self.cpu_took = time.perf_counter() - self._began, time.process_time() - self._cpu_began
+        self.took += time.perf_counter() - self._began
+        self.cpu_took += time.process_time() - self._cpu_began
 
     def result(self):
-        """Records a second, and microseconds of the processor's time a record; milliseconds a second of who waits."""
+        """Return the run's duration, throughput and CPU time. An idle consumer has CPU time per second instead."""
         if self._quiet_since is not None:
-            return {"quiet_ms": 1e3 * self.cpu_took / self.took}
-        if not self.records:
-            raise ValueError("all records came at once: there have to be more of them")
-        result = {"rate": self.records / self.took, "cpu_us": 1e6 * self.cpu_took / self.records}
+            return {"seconds": self.took, "quiet_ms": 1e3 * self.cpu_took / self.took}
+        result = {"seconds": self.took, "rate": self.records / self.took, "cpu_us": 1e6 * self.cpu_took / self.records}
         if self.latencies:
             result["latency_ms"] = 1000 * sorted(self.latencies)[len(self.latencies) // 2]
         return result

@@ -12,13 +12,15 @@ import textwrap
 import time
 
 import kiel
-from benchmarks import goals, python_build, suites
+from benchmarks import figures, python_build, suites
+from benchmarks.footnotes import Footnotes
 from benchmarks.scenarios import (
     AIOKAFKA,
     BULK,
     CONFLUENT,
     CONFLUENT_AIO,
     CONFLUENT_THREAD,
+    CONSUME_LOOPS,
     KAFKA_PYTHON,
     KIEL,
     PURE,
@@ -32,28 +34,26 @@ from tests.support import maven
 DOCS = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "docs")
 README = os.path.join(os.path.dirname(DOCS), "README.md")
 OTHERS = ("confluent-kafka", "aiokafka", "kafka-python", "tornado", "orjson", "fastavro", "pydantic")
-# Follows a published figure that rests on one run
-SINGLE_RUN = "†"
-LEGEND = "%s marks a figure from a single run." % SINGLE_RUN
+FEW_RUNS = "Fewer than %d runs were recorded, so this is an estimate." % figures.RUNS
+SHORT_RUNS = "The runs lasted under %d seconds, or their duration was not recorded." % figures.RUN_SECONDS
 
-# (figure, heading, format)
+# (figure, heading)
 COLUMNS = (
-    ("rate", "records/s", "{:,.0f}"),
-    ("cpu_us", "CPU µs", "{:.2f}"),
-    ("latency_ms", "p50 ms", "{:.2f}"),
-    ("quiet_ms", "CPU ms/s", "{:.2f}"),
-    ("delay_p50_ms", "loop lag p50", "{:.1f}"),
-    ("delay_p99_ms", "p99", "{:.1f}"),
-    ("delay_max_ms", "max ms", "{:.1f}"),
-    ("answer_p50_ms", "HTTP p50", "{:.1f}"),
-    ("answer_p99_ms", "p99", "{:.1f}"),
-    ("answer_max_ms", "max ms", "{:.1f}"),
-    ("import_ms", "import ms", "{:.0f}"),
-    ("first_record_ms", "first record ms", "{:.0f}"),
-    ("peak_mib", "peak MiB", "{:.0f}"),
+    ("seconds", "run s"),
+    ("rate", "records/s"),
+    ("cpu_us", "CPU µs"),
+    ("latency_ms", "p50 ms"),
+    ("quiet_ms", "CPU ms/s"),
+    ("delay_p50_ms", "loop lag p50"),
+    ("delay_p99_ms", "p99"),
+    ("delay_max_ms", "max ms"),
+    ("answer_p50_ms", "HTTP p50"),
+    ("answer_p99_ms", "p99"),
+    ("answer_max_ms", "max ms"),
+    ("import_ms", "import ms"),
+    ("first_record_ms", "first record ms"),
+    ("peak_mib", "peak MiB"),
 )
-
-FORMS = {figure: form for figure, _, form in COLUMNS}
 
 # The columns of the performance page. The other clients are baselines for the goals.
 PUBLISHED_CLIENTS = {
@@ -63,6 +63,8 @@ PUBLISHED_CLIENTS = {
 }  # fmt: skip
 # Its tables: {name of the marker in measured.inc: [(scenario, figure, unit or None)]}
 TABLES = {
+    "consume-loop": [(each.name, "rate", "records/s") for each in CONSUME_LOOPS]
+    + [(each.name, "cpu_us", "CPU µs/record") for each in CONSUME_LOOPS],
     "service-cpu": [(each.name, "cpu_us", None) for each in SERVICE],
     "service-rate": [(each.name, "rate", None) for each in SERVICE],
     "bulk": [(each.name, "rate", None) for each in BULK],
@@ -77,6 +79,15 @@ TABLES = {
         ("partitions-10", "rate", "records/s"), ("partitions-1000", "rate", "records/s"),
         ("trace-unsampled", "cpu_us", "CPU µs/record"), ("trace-sampled", "cpu_us", "CPU µs/record"),
     ],
+}  # fmt: skip
+
+# The README's figures: (subject, scenario, figure, unit)
+HEADLINES = [("p99 event-loop lag while a web server consumes a backlog", "loop", "delay_p99_ms", "ms")] + [
+    ("JSON backlog, `yield consume()` on a " + each.title, each.name, "rate", "records/s") for each in CONSUME_LOOPS
+]
+HEADLINE_CLIENTS = {
+    KIEL: "kiel", AIOKAFKA: "aiokafka", YIELDING: "aiokafka plus a `sleep(0)` after each batch",
+    CONFLUENT_AIO: "confluent-kafka's asyncio consumer",
 }  # fmt: skip
 
 
@@ -102,58 +113,64 @@ def _machine_of(saved, name):
     return saved["earlier"].get(name, saved["machine"])
 
 
-def _provenance(saved, names):
-    """Return ({name: mark for its rows}, sentences that say when and with what these names were measured)."""
-    measured = [_machine_of(saved, name) for name in names]
-    machines = [each for at, each in enumerate(measured) if each not in measured[:at]]
-    marks = [" [%d]" % number if number else "" for number in range(len(machines))]
-    sentences = [
-        "%s on %s with %s." % ("Rows marked%s were measured" % mark if mark else "Measured", each["date"], about(each))
-        for mark, each in zip(marks, machines)
-    ]
-    return {name: marks[machines.index(each)] for name, each in zip(names, measured)}, sentences
+def _provenance(machine):
+    return "Measured on %s with %s." % (machine["date"], about(machine))
+
+
+def _markers(saved, name, footnotes):
+    """Return the footnote markers that apply to all figures of a scenario or suite."""
+    markers = ""
+    if name in saved["earlier"]:
+        markers += footnotes.marker(_provenance(saved["earlier"][name]))
+    timed = [run for runs in saved["results"].get(name, {}).values() for run in runs if "rate" in run]
+    if any(run.get("seconds", 0) < figures.RUN_SECONDS for run in timed):
+        markers += footnotes.marker(SHORT_RUNS)
+    return markers
+
+
+def _cell(figure, footnotes, unit=None):
+    cell = "%s %s" % (figure, unit) if unit else str(figure)
+    return cell + footnotes.marker(FEW_RUNS) if figure.runs < figures.RUNS else cell
 
 
 def text(scenario, clients):
     """All figures of a scenario, and how many times as fast as each client kiel is, in columns that line up."""
     results = {scenario.name: clients}
     there = {figure for rounds in clients.values() for each in rounds for figure in each}
-    columns = [(figure, heading) for figure, heading, _ in COLUMNS if figure in there]
-    rows = list(_by_client(results, scenario.name, columns))
-    rows[0].append("kiel speedup")
-    for row in rows[1:]:
-        kiels, theirs = [goals.over_rounds(results, (scenario.name, client), "rate") for client in (KIEL, row[0])]
-        row.append("%.1f times" % (kiels / theirs) if kiels and theirs and row[0] != KIEL else "")
+    columns = {figure: heading for figure, heading in COLUMNS if figure in there}
+    rows = [[scenario.title, *columns.values(), "kiel speedup"]]
+    for client in clients:
+        cells = [str(figures.of_scenario(results, scenario.name, client, figure) or "") for figure in columns]
+        kiels, theirs = [figures.of_scenario(results, scenario.name, each, "rate") for each in (KIEL, client)]
+        rows.append([client, *cells, figures.comparison(kiels, theirs) if kiels and theirs and client != KIEL else ""])
     return "\n".join(_lines(rows))
 
 
 def suite_text(suite):
-    rows = list(_lines(list(_suite_rows(suite))))
-    return "\n".join([suite["title"], textwrap.fill(suite["description"], 120)] + rows)
-
-
-def _suite_rows(suite):
-    headings = _suite_headings(suite["rows"])
-    yield ["\\", *headings, "goal"]
+    headings, footnotes = _suite_headings(suite["rows"]), Footnotes()
+    rows = [["\\", *headings, "goal"]]
     for row in suite["rows"]:
-        value, bounds = row["value"], (row.get("at_least"), row.get("at_most"))
-        goal = "" if bounds == (None, None) else "%s: %s" % goals.verdict(value, *bounds)
-        yield [row["label"], *(_suite_cells(row) + ["", ""])[:len(headings)], goal]
+        rows.append([row["label"], *(_suite_cells(row, footnotes) + ["", ""])[:len(headings)], _suite_goal(row)])
+    return "\n".join([suite["title"], textwrap.fill(suite["description"], 120), *_lines(rows), *footnotes.notes()])
+
+
+def _suite_goal(row):
+    for key in "at_least", "at_most":
+        if row.get(key) is not None:
+            bound = figures.of_suite(row[key])
+            verdict = figures.verdict(figures.of_suite(row["value"]), bound, key == "at_least")
+            return "%s %s: %s" % (key.replace("_", " "), bound, verdict)
+    return ""
 
 
 def _suite_headings(rows):
     return ["kiel", "baseline", "ratio"] if any("baseline" in row for row in rows) else ["measured"]
 
 
-def _suite_cells(row):
-    values = [row[key] for key in ("value", "baseline") if key in row]
-    cells = [("{:,.0f} {}" if abs(value) >= 100 else "{:.3g} {}").format(value, row["unit"]) for value in values]
-    cells += ["%.2f" % (row["value"] / row["baseline"])] if "baseline" in row else []
-    return [_marked(cell, row.get("runs")) for cell in cells]
-
-
-def _marked(cell, runs):
-    return cell + SINGLE_RUN if runs == 1 else cell
+def _suite_cells(row, footnotes):
+    sides = [figures.of_suite(row[key]) for key in ("value", "baseline") if key in row]
+    cells = [_cell(side, footnotes, row["unit"]) for side in sides]
+    return cells + [figures.comparison(*sides)] if "baseline" in row else cells
 
 
 def _lines(rows):
@@ -163,50 +180,51 @@ def _lines(rows):
         yield "  ".join([row[0].ljust(widths[0])] + cells).rstrip()
 
 
-def _comparison(results, chosen, marks):
-    """Return the rows of an entry of TABLES, without the rows and columns that have no figure."""
-    rows = [["\\"] + list(PUBLISHED_CLIENTS.values())]
+def _by_client(results, scenario, figure, clients):
+    """Yield (client, its Figure, whether it ties with kiel's) for the clients that were measured."""
+    kiels = figures.of_scenario(results, scenario, KIEL, figure)
+    for client in clients:
+        measured = figures.of_scenario(results, scenario, client, figure)
+        if measured:
+            yield client, measured, client != KIEL and kiels is not None and kiels.ties(measured)
+
+
+def _comparison_table(saved, chosen):
+    """Return an entry of TABLES, without the rows and columns that have no figure."""
+    rows, footnotes = [["\\", *PUBLISHED_CLIENTS.values()]], Footnotes()
     for scenario, figure, unit in chosen:
-        cells = _cells(results, [(scenario, client, figure, FORMS[figure]) for client in PUBLISHED_CLIENTS])
-        if any(cells):
-            rows.append([SCENARIOS[scenario].title + (" (%s)" % unit if unit else "") + marks[scenario]] + cells)
+        found = list(_by_client(saved["results"], scenario, figure, PUBLISHED_CLIENTS))
+        if found:
+            label = SCENARIOS[scenario].title + (" (%s)" % unit if unit else "") + _markers(saved, scenario, footnotes)
+            cells = {client: _cell(each, footnotes) + (", tie" if is_tie else "") for client, each, is_tie in found}
+            rows.append([label] + [cells.get(client, "") for client in PUBLISHED_CLIENTS])
     columns = [column for at, column in enumerate(zip(*rows)) if at < 2 or any(column[1:])]
-    return [list(row) for row in zip(*columns)]
+    return _rst_table(list(zip(*columns)), footnotes)
 
 
-def _by_client(results, scenario, columns):
-    """Figures of a scenario that COLUMNS has, a row for each client. `columns` is [(figure, heading)]."""
-    yield [SCENARIOS[scenario].title] + [heading for _, heading in columns]
-    for client in results.get(scenario, ()):
-        yield [client] + _cells(results, [(scenario, client, figure, FORMS[figure]) for figure, _ in columns])
-
-
-def _cells(results, wanted):
-    """The texts of (scenario, client, figure, format) each; "" for what wasn't measured."""
-    cells = []
-    for scenario, client, figure, form in wanted:
-        value = goals.over_rounds(results, (scenario, client), figure)
-        cells.append("" if value is None else _marked(form.format(value), len(results[scenario][client])))
-    return cells
+def _suite_table(saved, name):
+    published = [row for row in (saved["suites"].get(name) or {}).get("rows", ()) if row.get("is_published")]
+    rows, footnotes = [["\\", *_suite_headings(published)]], Footnotes()
+    for row in published:
+        rows.append([row["label"] + _markers(saved, name, footnotes), *_suite_cells(row, footnotes)])
+    return _rst_table(rows, footnotes)
 
 
 def rst(saved):
     """Yield the parts of measured.inc. docs/performance.rst includes each by its markers."""
-    marks, sentences = _provenance(saved, [*saved["results"], *saved["suites"]])
-    parts = {"machine": "\n\n".join(sentences + [LEGEND])}
-    parts.update((name, _rst_table(_comparison(saved["results"], chosen, marks))) for name, chosen in TABLES.items())
-    for name in suites.PUBLISHED:
-        rows = [row for row in (saved["suites"].get(name) or {}).get("rows", ()) if row.get("is_published")]
-        table = [["\\", *_suite_headings(rows)]] + [[row["label"] + marks[name], *_suite_cells(row)] for row in rows]
-        parts[name] = _rst_table(table) if rows else "There is no result."
+    parts = {"machine": _provenance(saved["machine"])}
+    parts.update((name, _comparison_table(saved, chosen)) for name, chosen in TABLES.items())
+    parts.update((name, _suite_table(saved, name)) for name in suites.PUBLISHED)
     for name, part in parts.items():
         yield ".. begin %s\n\n%s\n\n.. end %s\n" % (name, part, name)
 
 
-def _rst_table(rows):
-    lines = list(_lines(rows))
+def _rst_table(rows, footnotes):
+    heading, *lines = _lines(rows)
+    if not lines:
+        return "There is no result."
     rule = "  ".join("=" * max(len(row[at]) for row in rows) for at in range(len(rows[0])))
-    return "\n".join([rule, lines[0], rule] + lines[1:] + [rule])
+    return "\n\n".join(["\n".join([rule, heading, rule, *lines, rule]), *footnotes.notes()])
 
 
 def write(saved, folder=DOCS):
@@ -215,18 +233,17 @@ def write(saved, folder=DOCS):
         target.write("\n".join(rst(saved)))
 
 
-def _lag(results):
-    """The README's sentence on event-loop lag."""
-    clients = {
-        KIEL: "kiel", AIOKAFKA: "aiokafka", YIELDING: "aiokafka plus a `sleep(0)` after each batch",
-        CONFLUENT_AIO: "confluent-kafka's asyncio consumer",
-    }  # fmt: skip
-    cells = _cells(results, [("loop", client, "delay_p99_ms", FORMS["delay_p99_ms"]) for client in clients])
-    lags = ["%s ms with %s" % (cell, name) for cell, name in zip(cells, clients.values()) if cell]
-    if not lags:
-        return ""
-    listed = " and ".join(filter(None, [", ".join(lags[:-1]), lags[-1]]))
-    return "While a web server consumes a backlog at full speed, its p99 lag is %s." % listed
+def _headlines(saved):
+    """Return the README's list of figures, and its footnotes."""
+    items, footnotes = [], Footnotes()
+    for subject, scenario, figure, unit in HEADLINES:
+        cells = [
+            "%s with %s%s" % (_cell(measured, footnotes, unit), HEADLINE_CLIENTS[client], " (a tie)" if is_tie else "")
+            for client, measured, is_tie in _by_client(saved["results"], scenario, figure, HEADLINE_CLIENTS)
+        ]
+        if cells:
+            items.append("- %s: %s.%s" % (subject, "; ".join(cells), _markers(saved, scenario, footnotes)))
+    return "\n%s\n" % "\n\n".join(["\n".join(items), *footnotes.notes()])
 
 
 def publish(path, folder=DOCS, readme=README):
@@ -235,10 +252,10 @@ def publish(path, folder=DOCS, readme=README):
     write(saved, folder)
     with open(readme, encoding="utf-8") as source:
         page = source.read()
-    marked = "(?<=<!-- benchmark lag -->).*(?=<!-- end of benchmark lag -->)"
-    page, count = re.subn(marked, _lag(saved["results"]), page, flags=re.DOTALL)
+    marked = "(?<=<!-- benchmark figures -->).*(?=<!-- end of benchmark figures -->)"
+    page, count = re.subn(marked, _headlines(saved), page, flags=re.DOTALL)
     if not count:
-        raise ValueError("%s lacks the comments that mark the benchmark lag" % readme)
+        raise ValueError("%s lacks the comments that mark the benchmark figures" % readme)
     with open(readme, "w", encoding="utf-8") as target:
         target.write(page)
 

@@ -5,10 +5,10 @@ import os
 import subprocess
 import sys
 import traceback
-import uuid
+from concurrent import futures
 
 from benchmarks import data
-from benchmarks.scenarios import CLIENTS, JOB, KIEL, PURE
+from benchmarks.scenarios import CLIENTS, JOB, KIEL, NEEDS_WARM_BROKER, PURE
 from tests.support import admin
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
@@ -20,18 +20,21 @@ CONFIG = {"max.message.bytes": 10 * 1024 * 1024, "segment.index.bytes": 64 * 102
 
 
 class Runner:
-    """Measures against a BenchmarkBroker, each time for `seconds` at most. `most` bounds the records of a topic.
+    """Measures against a BenchmarkBroker, each time for `seconds`. `most` bounds the records of a topic.
+
+    `zookeeper` is the address of a ZooKeeper server, if a scenario needs one.
 
     ``results`` is {scenario: {client: [result of each round]}}, and ``suites`` is {name: result or None}. ``failures``
     lists the (scenario, client) without a result; they are not repeated. ``is_broken`` means that kiel raised an error
     in a scenario. A slow machine causes the other failures too: timeouts, and suites that cannot sustain their load.
     """
 
-    def __init__(self, broker, seconds, most=None, smoke=False):
+    def __init__(self, broker, seconds, most=None, smoke=False, zookeeper=None):
         self.results, self.suites, self.failures, self.is_broken = {}, {}, [], False
         self._broker, self._port, self._seconds = broker, broker.ports["plain"], seconds
         self._smoke, self._most = smoke, SMOKE_RECORDS if smoke else most
         self._brokers = "127.0.0.1:%d" % self._port
+        self._zookeeper = zookeeper
         self._there = set(admin.topics_of(self._port))
 
     def run(self, scenario, wanted, number):
@@ -50,13 +53,14 @@ class Runner:
             traceback.print_exc()
             self.failures += [(scenario.name, client) for client in clients]
             return
-        for client in clients[number % len(clients):] + clients[:number % len(clients)]:
-            try:
-                results[client].append(self._measure(CLIENTS[client], job))
-            except (subprocess.SubprocessError, ValueError) as error:
-                print(error, file=sys.stderr)
-                self.failures.append((scenario.name, client))
-                self.is_broken |= client in (KIEL, PURE) and not isinstance(error, subprocess.TimeoutExpired)
+        if not number and scenario.name in NEEDS_WARM_BROKER and not self._smoke:
+            self._measure(scenario, clients[0], job)
+        clients = clients[number % len(clients):] + clients[:number % len(clients)]
+        # Idle consumers do not compete for the CPU, so they can run concurrently.
+        with futures.ThreadPoolExecutor(len(clients) if job["work"] == "quiet" else 1) as pool:
+            for client, result in zip(clients, pool.map(lambda each: self._measure(scenario, each, job), clients)):
+                if result is not None:
+                    results[client].append(result)
 
     def run_suite(self, name):
         arguments = ["benchmarks.suites", name, str(self._port)] + (["--smoke"] if self._smoke else [])
@@ -73,11 +77,11 @@ class Runner:
             shape = shape._replace(total=min(shape.total, self._most))
         job = {**JOB, "seconds": self._seconds, **scenario.job}
         if self._smoke:
-            job["seconds"] = SMOKE_SECONDS
+            job.update(seconds=SMOKE_SECONDS, warm_up=0)
         return dict(
             job, brokers="127.0.0.1:%d" % self._broker.ports[job["link"]], topics=self._topics(shape),
             ca_file=self._broker.ca_file if job["link"] == "tls" else None, partitions=shape.partitions,
-            total=shape.records or sys.maxsize,
+            total=shape.records or sys.maxsize, zookeeper=self._zookeeper,
         )  # fmt: skip
 
     def _topics(self, shape):
@@ -103,12 +107,18 @@ class Runner:
             raise
         return names
 
-    def _measure(self, client, job):
-        """Return the result of one process."""
-        job = dict(job, **client.job)
-        if job["group"]:
-            job["group"] += "-" + uuid.uuid4().hex
-        return _run_module(["benchmarks.measure", json.dumps(job)], client.environment, LIMIT_SECONDS)
+    def _measure(self, scenario, name, job):
+        """Return the result of one process, or record its failure and return None."""
+        client = CLIENTS[name]
+        arguments = ["benchmarks.measure", json.dumps(dict(job, **client.job))]
+        try:
+            return _run_module(arguments, client.environment, LIMIT_SECONDS)
+        except (subprocess.SubprocessError, ValueError) as error:
+            print(error, file=sys.stderr)
+            self.failures.append((scenario.name, name))
+            if name in (KIEL, PURE) and not isinstance(error, subprocess.TimeoutExpired):
+                self.is_broken = True
+            return None
 
 
 def _run_module(arguments, variables, seconds):

@@ -1,6 +1,7 @@
 """What is measured: the clients, the topics and the scenarios, as data.
 
 A scenario is measured with each of its ``clients`` in every round, and with those in ``once`` only in the first.
+Those are baselines for the goals, and are not published.
 The job that a process gets (benchmarks/measure.py) is made of JOB, the client's settings and the scenario's, and says:
 
 - ``package``, ``module`` and ``work``: the function that does it, or None to only import the module
@@ -10,7 +11,8 @@ The job that a process gets (benchmarks/measure.py) is made of JOB, the client's
 - ``tuned``: whether confluent-kafka is tuned; ``tasks``: how many tasks await records concurrently
 - ``value``: what is produced; ``beside_web``: whether a web server runs on the same loop
 - ``handler_ms``: how long a handler waits, and ``at_once``: the most of them side by side
-- ``warm_up``: the share of ``seconds`` at the beginning that isn't counted
+- ``warm_up``: how many seconds a consumer reads before its run starts
+- ``grouped``: whether kiel uses a GroupedConsumer; ``zookeeper``: the address of its ZooKeeper server
 - ``transactional_id``: that of whoever writes in transactions, and ``transaction_size``: the records of each
 - ``link``: "plain", "tls" or "delayed"; ``ca_file``: the certificate to trust, or None without TLS
 - ``json``: whether values take the client's usual JSON path; ``sampled``: whether a tracer records spans
@@ -44,12 +46,11 @@ CLIENTS = collections.OrderedDict(
 )
 PAIR = (KIEL, CONFLUENT)
 THREE = PAIR + (AIOKAFKA,)
-OTHERS = (PURE, AIOKAFKA, KAFKA_PYTHON)
-ON_LOOP = (KIEL, PURE, AIOKAFKA, CONFLUENT_AIO)
+ON_LOOP = (KIEL, AIOKAFKA, CONFLUENT_AIO)
 
 JOB = {
     "work": "consume", "group": None, "loads": None, "tasks": 1, "tuned": False, "beside_web": False,
-    "value": "x" * 100, "handler_ms": 0, "at_once": 1000, "warm_up": 0.1,
+    "value": "x" * 100, "handler_ms": 0, "at_once": 1000, "warm_up": 0.15, "grouped": False,
     "transactional_id": "benchmark", "transaction_size": None, "link": "plain", "json": False, "sampled": False,
     "idempotent": False, "isolation_level": "read_uncommitted", "package": "benchmarks.clients", "yields": False,
 }  # fmt: skip
@@ -87,30 +88,36 @@ class Data(collections.namedtuple("Data", "partitions total size batch codec top
 
 OUTPUT = Data(6, 0)
 ONE = Data(1, 0)
-SIX_PARTITIONS = Data(6, 3000000)
+SIX_PARTITIONS = Data(6, 9000000)
 
-ORDERS = Data(6, 180000, batch=5, codec="lz4", orders=True)
+ORDERS = Data(6, 600000, batch=5, codec="lz4", orders=True)
 
 Scenario = collections.namedtuple("Scenario", ("name", "title", "data", "clients", "job", "once"), defaults=((),))
+
+# A consumer fills its prefetch buffer during the warm-up, so the buffer is full at both ends of the run.
+MEMBER = {"package": "benchmarks.clients.service", "group": "service", "warm_up": 0.5}
+MANAGED_LOOP = Scenario("yield-managed", "ManagedConsumer", ORDERS, (KIEL, AIOKAFKA), dict(MEMBER, work="values"))
+GROUPED_LOOP = Scenario(
+    "yield-grouped", "GroupedConsumer", ORDERS, (KIEL, AIOKAFKA), dict(MEMBER, work="values", grouped=True)
+)
+WEB = Scenario("loop", "Consume in a web server", SIX_PARTITIONS, ON_LOOP + (PURE, YIELDING), {"beside_web": True})
 
 
 def _service():
     """Records with a key, two headers and a JSON value, as an application produces and consumes them."""
-    producing = {"package": "benchmarks.clients.service", "seconds": 1}
-    # Reading the whole topic from its first batch counts what a client prefetches exactly once.
-    consuming = dict(producing, group="service", seconds=4, warm_up=0.001)
+    producing = {"package": "benchmarks.clients.service"}
     handling = {"work": "process", "at_once": 100}
     for name, title, clients, job in (
-        ("batches", "Consume batches", ON_LOOP + (CONFLUENT,), {"work": "batches"}),
+        ("batches", "Consume batches", ON_LOOP + (PURE, CONFLUENT), {"work": "batches"}),
         ("iterate", "Consume single records", ON_LOOP + (CONFLUENT,), {"work": "iterate"}),
         ("process", "Run a handler per record", ON_LOOP + (CONFLUENT,), handling),
-        ("io", "Run 100 handlers that each await 1 ms", ON_LOOP, dict(handling, handler_ms=1, seconds=5)),
+        ("io", "Run 100 handlers that each await 1 ms", ON_LOOP, dict(handling, handler_ms=1)),
     ):
-        yield Scenario("service-" + name, title, ORDERS, clients, dict(consuming, **job))
+        yield Scenario("service-" + name, title, ORDERS, clients, dict(MEMBER, **job))
     # confluent-kafka's asyncio producer sends on a flush, a full batch or a timer, which suits no independent tasks.
-    every, concurrent = ON_LOOP + (CONFLUENT_THREAD, CONFLUENT), (KIEL, PURE, AIOKAFKA, CONFLUENT_THREAD)
+    every, concurrent = ON_LOOP + (CONFLUENT_THREAD, CONFLUENT), (KIEL, AIOKAFKA, CONFLUENT_THREAD)
     for name, title, clients, job in (
-        ("produce", "Produce bursts of 1,000", every, {"work": "bursts"}),
+        ("produce", "Produce bursts of 1,000", every + (PURE,), {"work": "bursts"}),
         ("handlers", "Produce from 50 tasks that each await", concurrent, {"work": "awaited", "tasks": 50}),
         ("awaited", "Produce and await one at a time", every, {"work": "awaited"}),
         ("txn", "Produce transactions of ten", ON_LOOP + (CONFLUENT,), {"work": "transactions"}),
@@ -118,56 +125,59 @@ def _service():
         yield Scenario("service-" + name, title, OUTPUT, clients, dict(producing, **job))
 
 
-def _bulk(name, title, data, once=(AIOKAFKA,), **job):
-    return Scenario(name, title, data, PAIR, job, once)
+def _bulk(name, title, data, clients=PAIR, **job):
+    return Scenario(name, title, data, clients, job)
 
 
 def _consuming():
-    yield Scenario("consume-6", "Consume", SIX_PARTITIONS, ON_LOOP + (CONFLUENT,), {}, (KAFKA_PYTHON, INSTALLED))
-    yield _bulk("consume-kib", "Consume 1 KiB values", Data(6, 600000, size=1024))
-    yield _bulk("batch-1", "Consume batches of one", Data(1, 600000, batch=1), (PURE, AIOKAFKA))
-    markers = Data(1, 200000, batch=1, markers=True)
+    yield Scenario("consume-6", "Consume", SIX_PARTITIONS, ON_LOOP + (PURE, CONFLUENT, KAFKA_PYTHON), {}, (INSTALLED,))
+    yield _bulk("consume-kib", "Consume 1 KiB values", Data(6, 900000, size=1024))
+    yield _bulk("batch-1", "Consume batches of one", Data(1, 1500000, batch=1), THREE + (PURE,))
+    markers = Data(1, 500000, batch=1, markers=True)
     yield _bulk("batch-1-markers", "Consume transactions of one", markers, isolation_level="read_committed")
-    yield _bulk("usual-json-consume", "Consume JSON", SIX_PARTITIONS, loads="json", json=True)
+    yield _bulk("usual-json-consume", "Consume JSON", SIX_PARTITIONS, THREE, loads="json", json=True)
     for codec in ("gzip", "snappy", "lz4", "zstd"):
-        yield Scenario("codec-" + codec, "Consume " + codec, Data(6, 1500000, codec=codec), (), {}, PAIR)
+        yield _bulk("codec-" + codec, "Consume " + codec, Data(6, 3000000, codec=codec))
     yield _bulk("tls-consume", "Consume over TLS", SIX_PARTITIONS, link="tls")
     yield _bulk("delayed-consume-6", "Consume over a 20 ms link", SIX_PARTITIONS, link="delayed")
 
 
 def _producing():
-    yield _bulk("produce-many", "Produce", OUTPUT, OTHERS, work="produce_many")
+    yield _bulk("produce-many", "Produce", OUTPUT, THREE + (PURE, KAFKA_PYTHON), work="produce_many")
     yield _bulk("tls-produce", "Produce over TLS", OUTPUT, link="tls", work="produce_many")
     delayed = {"link": "delayed", "idempotent": True, "value": "x" * 1000}
-    yield _bulk("delayed-produce", "Produce 1 kB values over a 20 ms link", ONE, work="produce_many", **delayed)
+    yield _bulk("delayed-produce", "Produce 1 kB values over a 20 ms link", ONE, THREE, work="produce_many", **delayed)
     job = {"work": "transactions", "transaction_size": 10000}
     yield _bulk("transactions-10000", "Produce transactions of 10,000", ONE, **job)
 
 
 def _others():
     job = {"work": "produce_paced", "link": "delayed", "idempotent": True}
-    yield _bulk("delayed-latency", "Produce 500 records/s over a 20 ms link", ONE, **job)
-    baselines, job = (CONFLUENT_AIO, FLOOR), {"work": "echo", "seconds": 1.5, "group": "echo"}
-    yield Scenario("echo", "Produce and consume 200 records/s", ONE, (KIEL, AIOKAFKA), job, baselines)
+    yield _bulk("delayed-latency", "Produce 500 records/s over a 20 ms link", ONE, THREE, **job)
+    job = {"work": "echo", "group": "echo"}
+    yield Scenario("echo", "Produce and consume 200 records/s", ONE, ON_LOOP, job, (FLOOR,))
     job = {"work": "quiet", "seconds": 6, "group": "quiet"}
-    yield Scenario("quiet", "Idle group member", ONE, (), job, (KIEL, AIOKAFKA, CONFLUENT_AIO))
+    yield Scenario("quiet", "Idle group member", ONE, ON_LOOP, job)
     # A blocking client would need 1,000 threads, whose contention for the GIL would decide its figure.
-    job = {"work": "handle", "group": "handlers", "handler_ms": 100, "seconds": 5, "warm_up": 0.6}
-    yield Scenario("handle-waiting", "1,000 handlers of 100 ms", SIX_PARTITIONS, (), job, (KIEL, BARE_LOOP))
+    job = {"work": "handle", "group": "handlers", "handler_ms": 100, "warm_up": 3}
+    yield Scenario("handle-waiting", "1,000 handlers of 100 ms", SIX_PARTITIONS, (KIEL,), job, (BARE_LOOP,))
     # Rare keys run concurrently at first. The hot keys set the pace only after the warm-up.
-    by_zipf, job = Data(6, 600000, batch=10000, keys=10000), dict(job, seconds=3, warm_up=0.5)
-    yield Scenario("zipf-waiting", "1,000 handlers of 100 ms, Zipf keys", by_zipf, (), job, (KIEL,))
-    yield Scenario("loop", "Consume in a web server", SIX_PARTITIONS, ON_LOOP + (YIELDING,), {"beside_web": True})
+    by_zipf, job = Data(6, 600000, batch=10000, keys=10000), dict(job, warm_up=1.5)
+    yield Scenario("zipf-waiting", "1,000 handlers of 100 ms, Zipf keys", by_zipf, (KIEL,), job)
     yield Scenario("import", "Import the client", ONE, THREE, {"work": None})
     for count in (10, 1000):
         title = "Consume {:,} partitions".format(count)
-        yield Scenario("partitions-%d" % count, title, Data(count, 1000000, batch=500), (KIEL,), {})
+        yield Scenario("partitions-%d" % count, title, Data(count, 3000000, batch=500), (KIEL,), {})
     for name, sampled in (("unsampled", False), ("sampled", True)):
         job = {"package": "benchmarks.clients.service", "work": "traced_bursts", "sampled": sampled}
         yield Scenario("trace-" + name, "Produce bursts, %s trace" % name, OUTPUT, (KIEL,), job)
 
 
 SERVICE, BULK = list(_service()), list(_consuming()) + list(_producing())
-SCENARIOS = collections.OrderedDict((scenario.name, scenario) for scenario in SERVICE + BULK + list(_others()))
-# These run in every round, however long that takes: the first round runs on a cold broker.
-ALWAYS_REPEATED = [each.name for each in SERVICE] + ["loop", "trace-unsampled", "trace-sampled"]
+CONSUME_LOOPS = [GROUPED_LOOP, MANAGED_LOOP]
+# The README's scenarios come first, because a time limit skips the end of the last round.
+SCENARIOS = collections.OrderedDict(
+    (scenario.name, scenario) for scenario in CONSUME_LOOPS + [WEB] + SERVICE + BULK + list(_others())
+)
+# These are the first to use some of the broker's code. A discarded run lets its JIT compiler catch up.
+NEEDS_WARM_BROKER = ("yield-grouped", "loop", "service-produce", "service-txn", "tls-consume", "tls-produce")

@@ -23,7 +23,7 @@ def consume(job, meter):
         settings.update(TUNED_CONSUMER)
     consumer = confluent_kafka.Consumer(settings, **_connection(job))
     places = [(topic, partition) for topic in job.topics for partition in range(job.partitions)]
-    consumer.assign([confluent_kafka.TopicPartition(*place, confluent_kafka.OFFSET_BEGINNING) for place in places])
+    consumer.assign([confluent_kafka.TopicPartition(*place, 0) for place in places])
     while meter.add(len(_handled(consumer.consume(BATCH, 1), job))):
         pass
     consumer.close()

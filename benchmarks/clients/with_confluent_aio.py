@@ -2,7 +2,7 @@
 
 import asyncio
 
-from confluent_kafka import OFFSET_BEGINNING, KafkaException, TopicPartition, aio
+from confluent_kafka import KafkaException, TopicPartition, aio
 
 from benchmarks.clients import single_records
 from benchmarks.clients.with_confluent import BATCH, TUNED_CONSUMER
@@ -15,7 +15,7 @@ async def consume(job, meter):
     (topic,) = job.topics
     settings = {"bootstrap.servers": job.brokers, "group.id": "none", "enable.auto.commit": False, **TUNED_CONSUMER}
     async with aio.AIOConsumer(settings) as consumer:
-        await consumer.assign([TopicPartition(topic, number, OFFSET_BEGINNING) for number in range(job.partitions)])
+        await consumer.assign([TopicPartition(topic, number, 0) for number in range(job.partitions)])
         while True:
             messages = await consumer.consume(BATCH, 1)
             for message in messages:

@@ -3,13 +3,31 @@
 A module defines ``TITLE`` and ``DESCRIPTION`` for its output, and ``measure(port, smoke)``. `port` belongs to a local
 Kafka broker, and `smoke` requests the smallest useful size. The function returns a list of dicts with ``label``,
 ``value``, ``unit`` and, as an optional goal, ``at_least`` or ``at_most``. A row that is a comparison
-also has the other side's value as ``baseline``. A published row has the number of its ``runs``.
+also has the other side's value as ``baseline``. A value or goal is a number, or a list with a number per run. A
+published row has lists, and the durations of its runs in ``seconds`` and ``baseline_seconds``.
 
 ``make bench`` runs the PUBLISHED suites, and the performance page shows their rows that have ``is_published``. The
 others take minutes, and run only when ``--only`` names them.
 """
 
 import pkgutil
+from typing import Any, Dict, List
 
 NAMES = [module.name for module in pkgutil.iter_modules(__path__) if not module.name.startswith("_")]
 PUBLISHED = ["avro", "share_group", "browser_streams"]
+
+# {metric: value}, including "seconds"
+Run = Dict[str, float]
+
+
+def published_row(label: str, unit: str, metric: str, ours: List[Run], theirs: List[Run]) -> Dict[str, Any]:
+    """Return the row that compares a metric of kiel's runs with the baseline's."""
+    return {
+        "label": label,
+        "unit": unit,
+        "is_published": True,
+        "value": [run[metric] for run in ours],
+        "baseline": [run[metric] for run in theirs],
+        "seconds": [run["seconds"] for run in ours],
+        "baseline_seconds": [run["seconds"] for run in theirs],
+    }

@@ -2,10 +2,7 @@
 
 import asyncio
 import json
-import statistics
-import time
 import uuid
-from functools import partial
 from typing import Any, Awaitable, Callable, Dict, List
 
 import pydantic
@@ -14,7 +11,10 @@ from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerialize
 from confluent_kafka.serialization import SerializationContext
 
 import kiel
+from benchmarks.figures import RUN_SECONDS, RUNS
+from benchmarks.meter import Meter
 from benchmarks.orders import orders
+from benchmarks.suites import Run, published_row
 from kiel.schemas import Avro, Registry
 from kiel.testing import EmbeddedRegistry
 from tests.support.schemas import record
@@ -57,31 +57,44 @@ class Order(pydantic.BaseModel):
     address: str
 
 
-async def _produce(producer: kiel.Producer, topic: str, values: List[Any], bursts: int) -> None:
-    for _ in range(bursts):
-        await asyncio.gather(*[producer.produce(topic, value) for value in values])
+class AvroBenchmark:
+    """Produces bursts of `values` to a topic, and then consumes them in batches of the same size."""
 
+    def __init__(self, brokers: str, topic: str, values: List[Any], smoke: bool) -> None:
+        self._brokers = brokers
+        self._topic = topic
+        self._values = values
+        self._runs = 1 if smoke else RUNS
+        self._seconds = 0.001 if smoke else RUN_SECONDS
+        self._produced = 0
 
-async def _consume(consumer: "kiel.SingleConsumer[Any, Any]", topic: str, count: int) -> None:
-    while count:
-        count -= len(await consumer.consume(topic, consumer.BEGINNING, min(count, 1000)))
+    async def produce(self, serializer: Any, meter: Meter) -> None:
+        async with kiel.Producer(self._brokers, serializer) as producer:
+            for burst in meter.rounds(self._values):
+                await asyncio.gather(*[producer.produce(self._topic, value) for value in burst])
+                self._produced += len(burst)
 
+    async def consume(self, deserializer: Any, meter: Meter) -> None:
+        async with kiel.SingleConsumer(self._brokers, deserializer=deserializer, on_error="raise") as consumer:
+            while meter.add(len(await consumer.consume(self._topic, consumer.BEGINNING, len(self._values)))):
+                pass
 
-async def _compare(label: str, runs: int, count: int, *sides: Callable[[], Awaitable[None]]) -> Row:
-    """Run kiel and the baseline in turn, `count` records at a time. The first run of each is a warm-up."""
-    times: List[List[float]] = [[], []]
-    for _ in range(1 + runs):
-        for samples, run in zip(times, sides):
-            began = time.process_time()
-            await run()
-            samples.append((time.process_time() - began) / count * 1e6)
-    value, baseline = (statistics.median(samples[1:]) for samples in times)
-    return dict(label=label, value=value, baseline=baseline, unit="µs", runs=runs, at_most=baseline, is_published=True)
+    async def compare(self, label: str, work: Callable[[Any, Meter], Awaitable[None]], *codecs: Any) -> Row:
+        """Run `work` with kiel's codec and the baseline's in turn."""
+        sides: List[List[Run]] = [[], []]
+        for _ in range(self._runs):
+            for runs, codec in zip(sides, codecs):
+                meter = Meter(self._produced, self._seconds)
+                for _ in meter.passes():
+                    await work(codec, meter)
+                runs.append(meter.result())
+        row = published_row(label, "µs", "cpu_us", *sides)
+        return dict(row, at_most=row["baseline"])
 
 
 async def _measure(brokers: str, url: str, with_models: bool, smoke: bool) -> List[Row]:
-    runs, bursts, size = (1, 1, 100) if smoke else (7, 10, 1000)
-    name, count = "pydantic models" if with_models else "dicts", bursts * size
+    size = 20 if smoke else 1000
+    name = "pydantic models" if with_models else "dicts"
     values = [Order(**value) if with_models else value for _, value in orders(size)]
     topic = "avro-" + uuid.uuid4().hex
     async with kiel.Admin(brokers) as admin:
@@ -92,17 +105,11 @@ async def _measure(brokers: str, url: str, with_models: bool, smoke: bool) -> Li
     encode = AvroSerializer(peer, SCHEMA, (lambda value, _: value.model_dump()) if with_models else None)
     decode = AvroDeserializer(peer, SCHEMA, (lambda value, _: Order.model_validate(value)) if with_models else None)
 
-    producers = [kiel.Producer(brokers, each) for each in (avro, lambda value: encode(value, context))]
-    async with producers[0], producers[1]:
-        sides = [partial(_produce, each, topic, values, bursts) for each in producers]
-        producing = await _compare("Produce " + name, runs, count, *sides)
-    consumers: List[Any] = [
-        kiel.SingleConsumer(brokers, deserializer=each, on_error="raise")
-        for each in (avro, lambda data: decode(data, context))
+    bench = AvroBenchmark(brokers, topic, values, smoke)
+    return [
+        await bench.compare("Produce " + name, bench.produce, avro, lambda value: encode(value, context)),
+        await bench.compare("Consume " + name, bench.consume, avro, lambda data: decode(data, context)),
     ]
-    async with consumers[0], consumers[1]:
-        sides = [partial(_consume, each, topic, count) for each in consumers]
-        return [producing, await _compare("Consume " + name, runs, count, *sides)]
 
 
 def measure(port: int, smoke: bool) -> List[Row]:

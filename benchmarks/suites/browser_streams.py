@@ -9,7 +9,6 @@ import json
 import re
 import resource
 import socket
-import statistics
 import sys
 import time
 import uuid
@@ -19,6 +18,8 @@ from tornado import httpclient
 
 import kiel
 from benchmarks import stream_server
+from benchmarks.figures import RUN_SECONDS, RUNS
+from benchmarks.suites import Run, published_row
 from tests.support import admin
 from tests.support.stream_clients import UPGRADE
 
@@ -37,11 +38,7 @@ DELIVERIES_PER_SECOND = 5000
 CROWD = 1000
 LIVE_RECORDS_PER_SECOND = 50
 BUFFERED_RECORDS = 10000
-BROADCAST_SECONDS = 2
 CROWD_SECONDS = 1
-RUNS = 3
-# A comparison has fewer runs if it would otherwise take longer than this.
-COMPARISON_SECONDS = 13
 WAIT_SECONDS = 60
 
 NUMBER = re.compile(rb'number\\?": ?(\d+)\D')
@@ -127,14 +124,15 @@ class Server:
             delays += [at - produced_at[number] for number, at in arrivals]
         return sorted(delays)
 
-    async def measure_broadcast(self, count: int, rate: float) -> Tuple[float, ...]:
+    async def measure_broadcast(self, count: int, rate: float) -> Run:
         """Return the CPU time per event and page in microseconds, and the p99 delay in milliseconds."""
         before = await self._state()
         delays = await self._broadcast(count, rate)
         after = await self._state()
-        return 1e6 * (after["cpu"] - before["cpu"]) / len(delays), 1000 * delays[len(delays) * 99 // 100]
+        cpu_us = 1e6 * (after["cpu"] - before["cpu"]) / len(delays)
+        return {"cpu_us": cpu_us, "delay_ms": 1000 * delays[len(delays) * 99 // 100]}
 
-    async def measure_crowd(self, count: int, size: int, is_resuming: bool) -> Tuple[float, ...]:
+    async def measure_crowd(self, count: int, size: int, is_resuming: bool) -> Run:
         """Return the longest delay of a live event, in milliseconds, while `size` pages connect."""
         request = self._request("/filtered?last=%s" % (self._end if is_resuming else ""))
         with contextlib.ExitStack() as crowd:
@@ -149,7 +147,7 @@ class Server:
             await connecting
             await self._until_connected(len(self._pages) + size)
         await self._until_connected(len(self._pages))
-        return (1000 * delays[-1],)
+        return {"delay_ms": 1000 * delays[-1]}
 
 
 def _value(number: int) -> Dict[str, Any]:
@@ -175,40 +173,33 @@ async def _server(kind: str, port: int, producer: kiel.Producer, transport: str,
         await process.wait()
 
 
-async def _compare(
-    servers: List[Server], runs: int, run: Callable[[Server], Awaitable[Tuple[float, ...]]]
-) -> List[Dict[str, float]]:
-    """Run kiel and the baseline in turn, and return the medians of each figure."""
-    results: List[List[Tuple[float, ...]]] = [[], []]
-    began = time.monotonic()
-    for done in range(runs):
-        if done and (time.monotonic() - began) * (done + 1) / done > COMPARISON_SECONDS:
-            break
-        for server, figures in zip(servers, results):
-            figures.append(await asyncio.wait_for(run(server), WAIT_SECONDS))
-    ours, theirs = [map(statistics.median, zip(*figures)) for figures in results]
-    common = {"runs": len(results[0]), "is_published": True}
-    return [dict(common, value=value, baseline=baseline) for value, baseline in zip(ours, theirs)]
+async def _compare(servers: List[Server], runs: int, run: Callable[[Server], Awaitable[Run]]) -> List[List[Run]]:
+    """Run kiel and the baseline in turn, and return the runs of each."""
+    sides: List[List[Run]] = [[], []]
+    for _ in range(runs):
+        for server, results in zip(servers, sides):
+            began = time.monotonic()
+            result = await asyncio.wait_for(run(server), WAIT_SECONDS)
+            results.append(dict(result, seconds=time.monotonic() - began))
+    return sides
 
 
 async def _broadcast_rows(servers: List[Server], transport: str, pages: int, smoke: bool) -> Rows:
     for server in servers:
         await asyncio.wait_for(server.connect(10 if smoke else pages), WAIT_SECONDS)
     rate = DELIVERIES_PER_SECOND / pages
-    count = 2 if smoke else int(BROADCAST_SECONDS * rate)
-    cpu, delay = await _compare(servers, 1 if smoke else RUNS, lambda server: server.measure_broadcast(count, rate))
+    count = 2 if smoke else 1 + int(RUN_SECONDS * rate)
+    sides = await _compare(servers, 1 if smoke else RUNS, lambda server: server.measure_broadcast(count, rate))
     label = "{}, {:,} pages: ".format(transport, pages)
-    return [
-        dict(cpu, label=label + "CPU time", unit="µs", at_most=cpu["baseline"]),
-        dict(delay, label=label + "p99 delay", unit="ms"),
-    ]
+    cpu = published_row(label + "CPU time", "µs", "cpu_us", *sides)
+    return [dict(cpu, at_most=cpu["baseline"]), published_row(label + "p99 delay", "ms", "delay_ms", *sides)]
 
 
 async def _crowd_row(servers: List[Server], transport: str, is_resuming: bool, smoke: bool) -> Dict[str, Any]:
     runs, count, size = (1, 10, 10) if smoke else (RUNS, CROWD_SECONDS * LIVE_RECORDS_PER_SECOND, CROWD)
-    (delay,) = await _compare(servers, runs, lambda server: server.measure_crowd(count, size, is_resuming))
+    sides = await _compare(servers, runs, lambda server: server.measure_crowd(count, size, is_resuming))
     label = "{}, {:,} {} pages: longest live delay".format(transport, CROWD, "resuming" if is_resuming else "new")
-    return dict(delay, label=label, unit="ms")
+    return published_row(label, "ms", "delay_ms", *sides)
 
 
 async def _measure(port: int, smoke: bool) -> Rows:

@@ -7,11 +7,14 @@ import statistics
 import time
 import tracemalloc
 import uuid
-from typing import Any, Callable, Dict, List, NamedTuple, cast
+from typing import Any, Awaitable, Callable, Dict, List, cast
 
 import confluent_kafka
 
 import kiel
+from benchmarks.figures import RUN_SECONDS, RUNS
+from benchmarks.meter import Meter
+from benchmarks.suites import Run, published_row
 from benchmarks.ticker import Ticker
 from kiel.clients.client import Client
 from kiel.protocol import records
@@ -35,33 +38,12 @@ DEFAULT_LIMIT = 500
 MAX_LIMIT = 2000
 
 # The broker keeps getting faster for about 30,000 requests, while its JIT compiler also competes for the CPU.
-WARM_UP_RUNS = 30
+WARM_UP_REQUESTS = 30000
+# The number of record batches in a topic, and of fetches in a measurement of the broker
+BATCHES = 3000
+PROBE_FETCHES = 300
 
 Row = Dict[str, Any]
-
-
-class ShareRun(NamedTuple):
-    rate: float
-    cpu_us: float
-
-
-class ShareStopwatch:
-    """Times a run from its first batch, which excludes joining the group."""
-
-    def __init__(self, count: int) -> None:
-        self.remaining = count
-        self._count = 0
-
-    def add(self, count: int) -> None:
-        self.remaining -= count
-        if count and not self._count:
-            self._count = self.remaining
-            self._began = time.perf_counter()
-            self._cpu = time.process_time()
-
-    def result(self) -> ShareRun:
-        seconds = time.perf_counter() - self._began
-        return ShareRun(self._count / seconds, 1e6 * (time.process_time() - self._cpu) / self._count)
 
 
 class BareShareClient:
@@ -129,28 +111,31 @@ class DispatchOnlyClient(Client):
             raise RuntimeError("the broker refused a request: %r" % response)
         return [each for each in results if each.acquired_records]
 
-    async def read(self, group: str, partition: SharePartition, limit: int, watch: ShareStopwatch) -> None:
+    async def read(self, group: str, partition: SharePartition, limit: int, meter: Meter) -> None:
         session = ShareSession(group, random_id())
         partitions = frozenset([partition])
         aborted = records.AbortedTransactions([])
         (broker_id,) = cast(Any, self.cluster).brokers
         acks: Acks = {}
-        while watch.remaining > 0:
+        while True:
             results = await self.send({broker_id: session.fetch(partitions, acks, limit, 0.5, 2**20)})
             acks = {}
             for each in results[broker_id]:
                 acks = _acks(partition, each.acquired_records, ACCEPT)
                 batch, _ = records.next_run(each.records, each.records.start, 0, aborted, 2**20, 2**20)
                 for columns in filter(None, batch.columns()):
-                    watch.add(len(columns.values))
+                    if not meter.add(len(columns.values)):
+                        return
 
 
 class ShareBenchmark:
-    def __init__(self, port: int, count: int) -> None:
+    def __init__(self, port: int, count: int, seconds: float) -> None:
         self._address = "127.0.0.1:%d" % port
         self._topic = "jobs-" + uuid.uuid4().hex
         self._count = count
         self._port = port
+        self._seconds = seconds
+        self._unused_groups: List[str] = []
 
     async def fill(self, admin: Any, batch_size: int) -> None:
         self._admin = admin
@@ -161,6 +146,12 @@ class ShareBenchmark:
             self._partition = SharePartition(self._topic, 0, cast(Any, producer).cluster.topic_ids[self._topic])
 
     async def _new_group(self) -> str:
+        # Creating a group mostly waits for the broker, so create several concurrently.
+        if not self._unused_groups:
+            self._unused_groups = await asyncio.gather(*[self._create_group() for _ in range(5)])
+        return self._unused_groups.pop()
+
+    async def _create_group(self) -> str:
         group = uuid.uuid4().hex
         reset = "share.auto.offset.reset"
         configs = {reset: "earliest", "share.assignment.interval.ms": 0}
@@ -173,51 +164,52 @@ class ShareBenchmark:
                 await asyncio.sleep(0.01)
         return group
 
-    async def with_kiel(self, limit: int, after_batch: Callable[[], Any] = lambda: None) -> ShareRun:
-        group = await self._new_group()
-        watch = ShareStopwatch(self._count)
+    async def run(self, client: Callable[..., Awaitable[None]], *arguments: Any) -> Run:
+        """Time a client from its first batch, which excludes joining the group."""
+        meter = Meter(self._count, self._seconds)
+        for _ in meter.passes():
+            await client(await self._new_group(), meter, *arguments)
+        return cast(Run, meter.result())
+
+    async def with_kiel(
+        self, group: str, meter: Meter, limit: int, after_batch: Callable[[], Any] = lambda: None
+    ) -> None:
         async with kiel.ShareConsumer(self._address, group, [self._topic], bytes, limit) as consumer:
-            while watch.remaining > 0:
-                watch.add(len(await consumer.consume()))
+            while meter.add(len(await consumer.consume())):
                 after_batch()
             consumer.acknowledge()
             await consumer.commit()
-            return watch.result()
 
-    async def with_confluent(self, limit: int) -> ShareRun:
-        config = {"bootstrap.servers": self._address, "group.id": await self._new_group(), "max.poll.records": limit}
+    async def with_confluent(self, group: str, meter: Meter, limit: int) -> None:
+        config = {"bootstrap.servers": self._address, "group.id": group, "max.poll.records": limit}
         consumer = confluent_kafka.ShareConsumer(config)
-        watch = ShareStopwatch(self._count)
         try:
             consumer.subscribe([self._topic])
-            while watch.remaining > 0:
-                watch.add(len([message.value() for message in consumer.poll(1.0)]))
+            while meter.add(len([message.value() for message in consumer.poll(1.0)])):
+                pass
             consumer.commit_sync()
-            return watch.result()
         finally:
             consumer.close()
 
-    async def floor(self, limit: int) -> ShareRun:
-        watch = ShareStopwatch(self._count)
+    async def floor(self, group: str, meter: Meter, limit: int) -> None:
         async with cast(Any, DispatchOnlyClient(self._address)) as client:
-            await client.read(await self._new_group(), self._partition, limit, watch)
-            return watch.result()
+            await client.read(group, self._partition, limit, meter)
 
-    async def ceiling(self, limit: int) -> ShareRun:
+    async def ceiling(self, limit: int, fetches: int) -> float:
         with socket.create_connection(("127.0.0.1", self._port), 60) as connection:
             client = BareShareClient(connection, await self._new_group(), self._partition)
-            return ShareRun(client.read(self._count, limit, piggyback=True), 0)
+            return client.read(min(self._count, limit * fetches), limit, piggyback=True)
 
     async def response_ms(self) -> Dict[str, float]:
         with socket.create_connection(("127.0.0.1", self._port), 60) as connection:
             client = BareShareClient(connection, await self._new_group(), self._partition)
-            client.read(self._count, DEFAULT_LIMIT, piggyback=False)
+            client.read(min(self._count, DEFAULT_LIMIT * PROBE_FETCHES), DEFAULT_LIMIT, piggyback=False)
             return {name: 1000 * statistics.median(waits) for name, waits in client.waits.items()}
 
     async def lag_ms(self) -> float:
         ticker = Ticker()
         marks = []
-        await self.with_kiel(DEFAULT_LIMIT, lambda: marks.append(len(ticker.delays)))
+        await self.run(self.with_kiel, DEFAULT_LIMIT, lambda: marks.append(len(ticker.delays)))
         ticker.stop()
         delays = sorted(ticker.delays[marks[0] - 1 : marks[-1]])
         return float(delays[int(0.99 * len(delays))])
@@ -225,45 +217,48 @@ class ShareBenchmark:
     async def growth_mib(self) -> float:
         sizes: List[int] = []
         tracemalloc.start()
-        await self.with_kiel(DEFAULT_LIMIT, lambda: sizes.append(tracemalloc.get_traced_memory()[0]))
+        await self.run(self.with_kiel, DEFAULT_LIMIT, lambda: sizes.append(tracemalloc.get_traced_memory()[0]))
         tracemalloc.stop()
-        quarter = len(sizes) // 4
+        quarter = max(1, len(sizes) // 4)
         return (statistics.median(sizes[-quarter:]) - statistics.median(sizes[:quarter])) / 2**20
 
 
 async def _compare(bench: ShareBenchmark, limit: int, rounds: int) -> List[Row]:
-    clients: List[Any] = [bench.with_kiel, bench.with_confluent, bench.ceiling]
-    clients += [bench.floor] if limit in SMALL_LIMITS else []
-    runs = []
+    ours, theirs, floor = [], [], []
     for _ in range(rounds):
-        runs.append([await client(limit) for client in clients])
-    ours, theirs, ceiling, *floors = (ShareRun(*map(statistics.median, zip(*each))) for each in zip(*runs))
-    published = {"runs": rounds, "is_published": True}
-    goal = {"at_least": 1.5 * theirs.rate} if limit >= DEFAULT_LIMIT else {}
-    rows: List[Row] = [
-        dict(published, label="throughput", value=ours.rate, baseline=theirs.rate, unit="records/s", **goal),
-        dict(published, label="CPU time per record", value=ours.cpu_us, baseline=theirs.cpu_us, unit="µs"),
-        {"label": "broker's ceiling", "value": ceiling.rate, "baseline": theirs.rate, "unit": "records/s"},
+        ours.append(await bench.run(bench.with_kiel, limit))
+        theirs.append(await bench.run(bench.with_confluent, limit))
+        if limit in SMALL_LIMITS:
+            floor.append(await bench.run(bench.floor, limit))
+    throughput = published_row("throughput", "records/s", "rate", ours, theirs)
+    if limit >= DEFAULT_LIMIT:
+        throughput["at_least"] = [1.5 * rate for rate in throughput["baseline"]]
+    ceiling = await bench.ceiling(limit, PROBE_FETCHES)
+    rows = [
+        throughput,
+        published_row("CPU time per record", "µs", "cpu_us", ours, theirs),
+        {"label": "broker's ceiling", "value": ceiling, "baseline": throughput["baseline"], "unit": "records/s"},
     ]
-    for floor in floors:
-        rows.append(dict(published, label="CPU time floor", value=floor.cpu_us, baseline=theirs.cpu_us, unit="µs"))
+    if floor:
+        rows.append(published_row("CPU time floor", "µs", "cpu_us", floor, theirs))
     return [dict(row, label=f"limit {limit:,}: {row['label']}") for row in rows]
 
 
 async def _measure(port: int, smoke: bool) -> List[Row]:
-    bench = ShareBenchmark(port, 4000 if smoke else 500000)
+    batches, rounds, seconds = (12, 1, 0.001) if smoke else (BATCHES, RUNS, RUN_SECONDS)
+    bench = ShareBenchmark(port, DEFAULT_LIMIT * batches, seconds)
     async with kiel.Admin("127.0.0.1:%d" % port) as admin:
         await bench.fill(admin, DEFAULT_LIMIT)
-        for _ in range(0 if smoke else WARM_UP_RUNS):
-            await bench.ceiling(DEFAULT_LIMIT)
+        for _ in range(0 if smoke else WARM_UP_REQUESTS // BATCHES):
+            await bench.ceiling(DEFAULT_LIMIT, BATCHES)
         growth = await bench.growth_mib()
         rows = []
         for limit in SMALL_LIMITS:
-            jobs = ShareBenchmark(port, limit * (8 if smoke else 500))
+            jobs = ShareBenchmark(port, limit * batches, seconds)
             await jobs.fill(admin, limit)
-            rows += await _compare(jobs, limit, 1 if smoke else 5)
-        rows += await _compare(bench, DEFAULT_LIMIT, 1 if smoke else 5)
-        rows += await _compare(bench, MAX_LIMIT, 1 if smoke else 3)
+            rows += await _compare(jobs, limit, rounds)
+        for limit in DEFAULT_LIMIT, MAX_LIMIT:
+            rows += await _compare(bench, limit, rounds)
         response = await bench.response_ms()
         lag = await bench.lag_ms()
     return rows + [

@@ -1,5 +1,6 @@
 """benchmarks/ still measures, and shows what it has measured."""
 
+import re
 import sysconfig
 
 import pytest
@@ -19,7 +20,7 @@ MACHINE = {
 
 def measured(rate, **figures):
     """The results of three rounds: the middle one has these figures."""
-    return [dict(figures, rate=factor * rate, cpu_us=factor * 1e6 / rate) for factor in (3, 1, 0.5)]
+    return [dict(figures, rate=factor * rate, cpu_us=factor * 1e6 / rate, seconds=2) for factor in (1.2, 1, 0.9)]
 
 
 RESULTS = {
@@ -40,7 +41,8 @@ RESULTS = {
 def test_failed_scenario_keeps_the_other_results(tmpdir, monkeypatch, capsys):
     needs.kafka()
     monkeypatch.setitem(SCENARIOS, "consume-6", SCENARIOS["consume-6"]._replace(job={"work": "missing"}))
-    path, working = str(tmpdir.join("results.json")), ["service-io", "service-txn", "produce-many"]
+    path = str(tmpdir.join("results.json"))
+    working = ["yield-grouped", "yield-managed", "service-io", "service-txn", "produce-many"]
     options = ["--smoke", "--clients", "kiel", "--only", ",".join(["consume-6"] + working), "--save", path]
     assert main(options) == 1
     assert capsys.readouterr().out.endswith("no result: consume-6, kiel\n")
@@ -48,18 +50,16 @@ def test_failed_scenario_keeps_the_other_results(tmpdir, monkeypatch, capsys):
 
 
 @pytest.mark.release
-def test_timeout_is_reported_but_is_no_error(monkeypatch, capsys):
-    needs.kafka()
+def test_timeout_is_reported_but_is_no_error(kafka, monkeypatch, capsys):
     monkeypatch.setattr(runner, "LIMIT_SECONDS", 0)
     monkeypatch.setattr(runner, "SUITE_LIMIT_SECONDS", 0)
-    assert main(["--smoke", "--clients", "kiel", "--only", "import,share_group"]) == 0
+    assert main(["--smoke", "--clients", "kiel", "--only", "import,share_group", "--port", str(kafka.port(1))]) == 0
     assert capsys.readouterr().out.endswith("no result: import, kiel\nno result: share_group, kiel\n")
 
 
-def test_avro_and_share_group_rows_are_published(tmpdir):
-    needs.kafka()
+def test_avro_and_share_group_rows_are_published(kafka, tmpdir):
     path = str(tmpdir.join("results.json"))
-    assert main(["--smoke", "--only", "avro,share_group", "--save", path]) == 0
+    assert main(["--smoke", "--only", "avro,share_group", "--save", path, "--port", str(kafka.port(1))]) == 0
     tables = "".join(report.rst(report.load(path)))
     for label in "Produce dicts", "Consume pydantic models", "limit 10: throughput", "limit 100: CPU time per record":
         assert label in tables
@@ -76,7 +76,7 @@ def test_rerun_replaces_only_its_own_results(tmpdir):
 def publish(tmpdir, *runs):
     """Save each (machine, results) and return the published README and tables."""
     path, readme = str(tmpdir.join("results.json")), tmpdir.join("README.md")
-    readme.write("Before <!-- benchmark lag -->stale<!-- end of benchmark lag --> After")
+    readme.write("Before <!-- benchmark figures -->stale<!-- end of benchmark figures --> After")
     for machine, results in runs:
         report.save(path, machine, results, {})
     report.publish(path, str(tmpdir), str(readme))
@@ -87,19 +87,44 @@ def test_publish_rewrites_the_readme_figures(tmpdir):
     results = dict(RESULTS, loop={"kiel": measured(1, delay_p99_ms=4), "aiokafka": [{"delay_p99_ms": 80}]})
     text, tables = publish(tmpdir, (MACHINE, results))
     assert text.startswith("Before") and text.endswith("After") and "stale" not in text
-    assert "p99 lag is 4.0 ms with kiel and 80.0† ms with aiokafka." in text
-    assert "Produce bursts of 1,000 8.00 4.00" in tables and report.LEGEND in tables
+    assert "4.0 (4.0–4.0) ms with kiel; 80 ms [1] with aiokafka.\n\n[1] " + report.FEW_RUNS in text
+    assert "Produce bursts of 1,000 8.0 (7.2–9.6) 4.0 (3.6–4.8)" in tables
+
+
+def test_overlapping_ranges_are_published_as_a_tie(tmpdir):
+    close = {"kiel": measured(100), "aiokafka": measured(120)}
+    distinct = {"kiel": measured(100), "aiokafka": measured(50)}
+    text, tables = publish(tmpdir, (MACHINE, {"yield-grouped": close, "yield-managed": distinct}))
+    assert "GroupedConsumer (records/s) 100 (90–120) 120 (110–140), tie Managed" in tables
+    assert "ManagedConsumer (records/s) 100 (90–120) 50 (45–60) Grouped" in tables
+    assert "120 (110–140) records/s with aiokafka (a tie)." in text and "50 (45–60) records/s with aiokafka." in text
+    assert "[" not in text + tables
+
+
+def test_each_table_has_the_notes_of_its_own_markers(tmpdir):
+    short = {"service-io": {"kiel": [dict(run, seconds=1.9) for run in measured(100)]}}
+    readme, tables = publish(tmpdir, (MACHINE, RESULTS), (dict(MACHINE, date="2026-12-02"), short))
+    assert "1 ms [1] 100 (90–120)" in tables and "[1] " + report.SHORT_RUNS in tables
+    for part in [readme] + tmpdir.join("measured.inc").read_text("utf-8").split(".. begin"):
+        assert set(re.findall(r" \[(\d)\]", part)) == set(re.findall(r"\n\[(\d)\] ", part))
+
+
+@pytest.mark.parametrize("option", ["--smoke", "--seconds=1"])
+def test_short_runs_cannot_be_published(option, capsys):
+    with pytest.raises(SystemExit):
+        main(["--publish", "--save", "unused.json", option])
+    assert "requires runs of at least 2 seconds" in capsys.readouterr().err
 
 
 def test_older_rows_are_not_attributed_to_a_later_run(tmpdir):
     later = dict(MACHINE, date="2026-12-02", python="3.14.0", build="PGO")
     reruns = [(later, {name: {"kiel": measured(100000)}}) for name in ("service-batches", "service-produce")]
     _, tables = publish(tmpdir, (MACHINE, RESULTS), *reruns)
-    new, old = tables.split("Measured on 2026-12-02")[1].split("Rows marked [1] were measured on 2026-12-01")
+    new, old = tables.split("Measured on 2026-12-02")[1].split("[1] Measured on 2026-12-01", 1)
     assert "Python 3.14.0 (PGO)" in new and "Python 3.13.0 (build not recorded)" in old
     assert "Consume [1] 2,000,000" in tables
     # The rerun also removed this row's older confluent-kafka figure.
-    assert "Produce bursts of 1,000 10.00 =" in tables
+    assert "Produce bursts of 1,000 10 (9.0–12) =" in tables
 
 
 @pytest.mark.parametrize(
@@ -114,23 +139,40 @@ def test_python_build_is_recorded(monkeypatch, arguments, ending):
 def test_goals():
     lines = list(goals.lines(RESULTS))
     assert [line.rsplit("; measured ", 1)[1] for line in lines] == [
-        "2.00: NOT MET", "0.80: NOT MET", "4.00: met", "4.00: met", "30.00: NOT MET", "0.56: met", "2.00: NOT MET",
-        "600.00: met",
+        "2.0 (1.5–2.7): tie", "0.80: NOT MET", "4.0 (3.0–5.3): tie", "4.0 (4.0–4.0): met", "30 (30–30): NOT MET",
+        "0.56 (0.56–0.56): met", "2.0 (1.5–2.7): tie", "600 (540–720): met",
     ]  # fmt: skip
     assert lines[1].startswith("Idle group member, CPU") and "at most 0.5 times that of aiokafka" in lines[1]
 
 
+@pytest.mark.parametrize(
+    "rate, outcome",
+    [
+        (200, "2.0 (1.5–2.7): met"),
+        (110, "1.1 (0.82–1.5), a tie between the two: tie"),
+        (50, "0.50 (0.38–0.67): NOT MET"),
+    ],
+)
+def test_goal_is_decided_only_by_distinct_ranges(rate, outcome):
+    results = {"produce-many": {"kiel": measured(rate), "confluent-kafka": measured(100), "aiokafka": measured(10)}}
+    (line,) = goals.lines(results)
+    assert line.endswith("measured " + outcome)
+
+
 def test_suite_marks_rows_from_a_single_run():
     rows = [
-        {"label": "once", "value": 1, "baseline": 2, "unit": "s", "runs": 1},
-        {"label": "twice", "value": 1, "baseline": 2, "unit": "s", "runs": 2},
+        {"label": "once", "value": [1], "baseline": [2], "unit": "s"},
+        {"label": "distinct", "value": [1, 2, 3], "baseline": [4, 4, 5], "unit": "s"},
+        {"label": "close", "value": [1, 2, 3], "baseline": [3, 4, 5], "unit": "s", "at_most": [3, 4, 5]},
         {"label": "alone", "value": 1, "unit": "s", "at_most": 1},
     ]
-    lines = report.suite_text({"title": "Stalls", "description": "", "rows": rows}).splitlines()[-3:]
+    lines = report.suite_text({"title": "Stalls", "description": "", "rows": rows}).splitlines()[-5:]
     assert [" ".join(line.split()) for line in lines] == [
-        "once 1 s† 2 s† 0.50†",
-        "twice 1 s 2 s 0.50",
-        "alone 1 s at most 1: met",
+        "once 1.0 s [1] 2.0 s [1] 0.50",
+        "distinct 2.0 (1.0–3.0) s 4.0 (4.0–5.0) s 0.50 (0.20–0.75)",
+        "close 2.0 (1.0–3.0) s 4.0 (3.0–5.0) s tie at most 4.0 (3.0–5.0): tie",
+        "alone 1.0 s [1] at most 1.0: met",
+        "[1] " + report.FEW_RUNS,
     ]
 
 
@@ -141,8 +183,8 @@ def test_tables_have_figures_but_no_goals(tmpdir):
     report.write(saved, str(tmpdir))
     text = tmpdir.join("measured.inc").read_text("utf-8")
     rows = [" ".join(line.split()) for line in text.splitlines()]
-    assert "Consume 2,000,000 600,000 200,000 500,000" in rows
-    assert "Produce bursts of 1,000 8.00 4.00" in rows
-    assert "Idle group member (CPU ms/s) 2.00† 2.50†" in rows
-    assert "join 2 s" in rows and "internal" not in text and "MET" not in text
-    assert "at most 1: NOT MET" in report.suite_text(suite)
+    assert "Consume 2,000,000 600,000 200,000 500,000" in [re.sub(r" \(.*?\)", "", row) for row in rows]
+    assert "Produce bursts of 1,000 8.0 (7.2–9.6) 4.0 (3.6–4.8)" in rows
+    assert "Idle group member (CPU ms/s) 2.0 [1] 2.5 [1]" in rows
+    assert "join 2.0 s [1]" in rows and "internal" not in text and "MET" not in text
+    assert "at most 1.0: NOT MET" in report.suite_text(suite)

@@ -23,6 +23,17 @@ def _member(job: Any) -> Any:
     )
 
 
+async def values(job: Any, meter: Meter) -> None:
+    async with _member(job) as consumer:
+        while True:
+            by_partition = await consumer.getmany(timeout_ms=1000, max_records=BATCH)
+            for records in by_partition.values():
+                for record in records:
+                    record.value["id"]
+            if not meter.add(sum(map(len, by_partition.values()))):
+                return
+
+
 async def batches(job: Any, meter: Meter) -> None:
     async with _member(job) as consumer:
         while True:

@@ -1,9 +1,10 @@
 """The service scenarios with kiel."""
 
 import asyncio
-from typing import Any
+from typing import Any, Generator
 
 import orjson
+from tornado import gen
 
 import kiel
 from benchmarks.clients import service
@@ -15,6 +16,29 @@ def _member(job: Any) -> Any:
     return kiel.ManagedConsumer(
         job.brokers, job.group, job.topics, deserializer=orjson.loads, auto_offset_reset="earliest"
     )
+
+
+@gen.coroutine
+def _consume_loop(consumer: Any, topic: str, meter: Meter) -> Generator[Any, Any, None]:
+    while True:
+        orders = yield consumer.consume(topic)
+        for order in orders:
+            order["id"]
+        if not meter.add(len(orders)):
+            return
+
+
+async def values(job: Any, meter: Meter) -> None:
+    """A Tornado application's consume loop. All settings are defaults, except that it starts at the backlog."""
+    consumer: Any
+    if job.grouped:
+        consumer = kiel.GroupedConsumer(
+            job.brokers, job.group, [job.zookeeper], topics=job.topics, auto_offset_reset="earliest"
+        )
+    else:
+        consumer = kiel.ManagedConsumer(job.brokers, job.group, job.topics, auto_offset_reset="earliest")
+    async with consumer:
+        await _consume_loop(consumer, job.topics[0], meter)
 
 
 async def batches(job: Any, meter: Meter) -> None:

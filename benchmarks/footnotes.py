@@ -1,0 +1,17 @@
+"""Footnotes for published figures."""
+
+from typing import Dict, List
+
+
+class Footnotes:
+    """The notes of one table or paragraph. Only ``marker()`` creates a marker, so each one has its note."""
+
+    def __init__(self) -> None:
+        self._markers: Dict[str, str] = {}
+
+    def marker(self, note: str) -> str:
+        """Return the text to append to a figure or label."""
+        return " " + self._markers.setdefault(note, "[%d]" % (len(self._markers) + 1))
+
+    def notes(self) -> List[str]:
+        return ["%s %s" % (marker, note) for note, marker in self._markers.items()]
