@@ -15,7 +15,7 @@ def convert(function, values, is_obstacle, clock, double slice_end):
             results.append(value)
             if <double>clock() >= slice_end:
                 break
-    except Exception as error:
+    except BaseException as error:
         return results, error
     return results, None
 
