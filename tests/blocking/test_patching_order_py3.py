@@ -36,6 +36,7 @@ secured = BlockingProducer({broker!r}, delivery_timeout_ms=40000, **options)
 """
 INSPECT = "secured.metrics()\n"
 PRODUCE = 'secured.produce("t", 1).result()\n'
+PRODUCE_AND_FLUSH = 'later = secured.produce("t", 1)\nassert called\nsecured.flush()\nlater.result()'
 STEPS = {"import": IMPORT, "create": CREATE, "inspect": INSPECT, "produce": PRODUCE}
 
 WSGI = """
@@ -96,7 +97,12 @@ def test_records_are_delivered_in_any_order_of_patching(tmp_path, logbook, libra
 
 @pytest.mark.parametrize(
     "library, wait",
-    [("gevent", "pending.result()"), ("gevent", PRODUCE), ("eventlet", "secured.flush()"), ("eventlet", PRODUCE)],
+    [
+        ("gevent", "pending.result()"),
+        ("gevent", PRODUCE_AND_FLUSH),
+        ("eventlet", "secured.flush()"),
+        ("eventlet", PRODUCE_AND_FLUSH),
+    ],
     ids=["gevent-result", "gevent-produce", "eventlet-flush", "eventlet-produce"],
 )
 @on_loop(90)
@@ -104,7 +110,7 @@ def test_record_that_is_pending_during_patching_is_delivered(tmp_path, logbook, 
     """The record needs a new connection and token. Like a fork, patching gives later records new threads."""
     require(library)
     pending = """
-secured = BlockingProducer({broker!r}, linger_ms=500, **options)
+secured = BlockingProducer({broker!r}, linger_ms=100000, **options)
 pending = secured.produce("t", 1)
 called = []
 pending.add_done_callback(called.append)
