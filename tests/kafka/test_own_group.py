@@ -23,6 +23,7 @@ PARTITIONS = 4
 @pytest.fixture(autouse=True)
 def slow_servers(logbook):
     """Allow the warnings about a slow allocation, a coordinator that moves and a ZooKeeper that stalls."""
+    yield
     logbook.allow("check_topic() failed")
     logbook.allow("the coordinator has not accepted")
     logbook.allow("has not returned after")
