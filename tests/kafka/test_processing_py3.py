@@ -130,7 +130,7 @@ def test_retry_topic_gains_partitions_with_source_and_is_recreated_if_deleted(ka
             raise ValueError("once")
 
     async def scenario():
-        options = dict(auto_offset_reset="earliest", metadata_max_age_ms=1000, session_timeout_ms=6000)
+        options = dict(auto_offset_reset="earliest", metadata_max_age_ms=1000)
         consumer = kiel.ManagedConsumer(kafka.bootstrap, "widening", ["widening"], **options)
         processing = consumer.process(handle, max_attempts=1, retry_later_ms=1000)
         async with kiel.Admin(kafka.bootstrap) as admin, kiel.Producer(kafka.bootstrap) as producer:

@@ -12,6 +12,7 @@ from tests.support.loop import on_loop
 from tests.support.managing import App
 from tests.support.secured import ONLY_LATEST, mechanism_of
 from tests.support.waiting import until
+from tests.support.zookeeper import LONG_SESSION_MS
 
 VERSIONS = ["4.4.0", pytest.param("2.8.2", marks=pytest.mark.soak), pytest.param("0.10.2.2", marks=pytest.mark.slow)]
 
@@ -30,10 +31,11 @@ def ways_into(kafka):
 def apps_of(topic, zookeeper, options):
     """An application for each kind of consumer, with one of the `options` each, that reads the topic from the start."""
     group = dict(REAL_BROKER_TIMEOUTS, topics=[topic], auto_offset_reset="earliest")
+    grouped = dict(group, zk_hosts=zookeeper.address, zk_session_timeout_ms=LONG_SESSION_MS)
     consumers = [
         SingleConsumer(**dict(REAL_BROKER_TIMEOUTS, **options[0])),
         ManagedConsumer(group="managed-" + topic, **dict(group, **options[1])),
-        GroupedConsumer(group="grouped-" + topic, zk_hosts=zookeeper.address, **dict(group, **options[2])),
+        GroupedConsumer(group="grouped-" + topic, **dict(grouped, **options[2])),
     ]
     yield [consumer.connect() for consumer in consumers]
     starts = SingleConsumer.BEGINNING, None, None

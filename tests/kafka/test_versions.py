@@ -19,6 +19,7 @@ from kiel import CooperativeStickyProtocol, GroupedConsumer, ManagedConsumer, Pr
 from kiel.exc import UnsupportedVersionError
 from tests.kafka.test_foreign_tools import check_console_consumers
 from tests.support import maven, needs
+from tests.support.clients import REAL_SESSION_MS
 from tests.support.consoles import kafka_with_consoles, number_of
 from tests.support.consulting import doctor
 from tests.support.consuming import Noting, gathered
@@ -28,6 +29,7 @@ from tests.support.managing import App
 from tests.support.old_kafka import PARTITIONS
 from tests.support.own_group import OwnOffsetsConsumer
 from tests.support.waiting import failure, until
+from tests.support.zookeeper import LONG_SESSION_MS
 
 pytestmark = pytest.mark.slow
 
@@ -96,6 +98,10 @@ def producer_of(kafka, **options):
     producer = Producer(kafka.bootstrap, **options)
     yield producer.connect()
     raise gen.Return(producer)
+
+
+def grouped_consumer(kafka, group, zookeeper, **options):
+    return GroupedConsumer(kafka.bootstrap, group, zookeeper.address, zk_session_timeout_ms=LONG_SESSION_MS, **options)
 
 
 @gen.coroutine
@@ -223,14 +229,14 @@ def test_groups(kafka, running_zookeeper, note):
 
     def managed(number):
         protocols = (None, CooperativeStickyProtocol)
-        options = dict(QUICK, session_timeout_ms=6000, auto_offset_reset="earliest")
+        options = dict(QUICK, session_timeout_ms=REAL_SESSION_MS, auto_offset_reset="earliest")
         if protocols[number]:
             options["membership_protocol"] = protocols[number]
         return ManagedConsumer(kafka.bootstrap, "managed-%d" % number, ["groups"], **options)
 
     def grouped(number):
         options = dict(QUICK, auto_offset_reset="earliest", topics=["groups"])
-        return GroupedConsumer(kafka.bootstrap, "grouped-%s" % kafka.version, running_zookeeper.address, **options)
+        return grouped_consumer(kafka, "grouped-%s" % kafka.version, running_zookeeper, **options)
 
     produced = 0
     for make, number in ((managed, 0), (managed, 1), (grouped, 0)):
@@ -281,16 +287,16 @@ def test_a_handler_for_each_record(kafka, running_zookeeper, note, logbook):
     common = dict(QUICK, auto_offset_reset="earliest", topics=["processed"])
 
     def eager():
-        return ManagedConsumer(kafka.bootstrap, "eager", session_timeout_ms=6000, **common)
+        return ManagedConsumer(kafka.bootstrap, "eager", session_timeout_ms=REAL_SESSION_MS, **common)
 
     def cooperative():
         protocol = CooperativeStickyProtocol
         return ManagedConsumer(
-            kafka.bootstrap, "cooperative", session_timeout_ms=6000, membership_protocol=protocol, **common
+            kafka.bootstrap, "cooperative", session_timeout_ms=REAL_SESSION_MS, membership_protocol=protocol, **common
         )  # fmt: skip
 
     def grouped():
-        return GroupedConsumer(kafka.bootstrap, "by-" + kafka.version, running_zookeeper.address, **common)
+        return grouped_consumer(kafka, "by-" + kafka.version, running_zookeeper, **common)
 
     for make in (eager, cooperative, grouped) if kafka.number >= (0, 9) else (grouped,):
         tries, consumer = collections.Counter(), make()
@@ -356,7 +362,7 @@ def test_offsets_in_zookeeper(kafka_of_zookeeper, running_zookeeper, note):
     yield [producer.produce("stored", number, partition=0) for number in range(5)]
     yield producer.close()
     options = dict(QUICK, topics=["stored"], auto_offset_reset="earliest", offset_storage="zookeeper")
-    consumer = GroupedConsumer(kafka.bootstrap, "stored-%s" % kafka.version, running_zookeeper.address, **options)
+    consumer = grouped_consumer(kafka, "stored-%s" % kafka.version, running_zookeeper, **options)
     yield consumer.connect()
     if number_of(kafka.version) < (4,):
         values = []
