@@ -5,7 +5,6 @@ import concurrent.futures
 import threading
 
 import pytest
-from tornado.testing import bind_unused_port
 
 import kiel
 from kiel import clock
@@ -83,16 +82,14 @@ def test_startup_retries_during_a_broker_outage(kiel_cluster, orders, logbook):
     assert len(handled) == 1
 
 
-def test_startup_raises_if_no_broker_was_ever_reachable(logbook):
-    async def scenario(port):
-        consumer = member(["127.0.0.1:%d" % port], api_timeout_ms=300)
+def test_startup_raises_if_no_broker_was_ever_reachable(refusing_address, logbook):
+    async def scenario():
+        consumer = member([refusing_address], api_timeout_ms=300)
         with pytest.raises(kiel.NoBrokersError):
             await consumer.process(print)
         await consumer.close()
 
-    listener, port = bind_unused_port()
-    listener.close()
-    asyncio.run(scenario(port))
+    asyncio.run(scenario())
     logbook.expect("no broker could be reached")
 
 
