@@ -38,7 +38,8 @@ DEFAULT_LIMIT = 500
 MAX_LIMIT = 2000
 
 # The broker keeps getting faster for about 30,000 requests, while its JIT compiler also competes for the CPU.
-WARM_UP_REQUESTS = 30000
+# The warm-up is timed, so that the suite has a predictable duration.
+WARM_UP_SECONDS = 25
 # The number of record batches in a topic, and of fetches in a measurement of the broker
 BATCHES = 3000
 PROBE_FETCHES = 300
@@ -249,7 +250,8 @@ async def _measure(port: int, smoke: bool) -> List[Row]:
     bench = ShareBenchmark(port, DEFAULT_LIMIT * batches, seconds)
     async with kiel.Admin("127.0.0.1:%d" % port) as admin:
         await bench.fill(admin, DEFAULT_LIMIT)
-        for _ in range(0 if smoke else WARM_UP_REQUESTS // BATCHES):
+        warm_at = time.monotonic() + (0 if smoke else WARM_UP_SECONDS)
+        while time.monotonic() < warm_at:
             await bench.ceiling(DEFAULT_LIMIT, BATCHES)
         growth = await bench.growth_mib()
         rows = []
