@@ -9,6 +9,7 @@ import ssl
 import hypothesis
 import pytest
 import six
+from kazoo.handlers.threading import SequentialThreadingHandler
 
 from tests.support import kafka as kafka_servers
 from tests.support import kerberos, needs, relayed_servers, scheduling, secrets, virtual_time
@@ -103,6 +104,18 @@ def virtual_clock(request):
             yield virtual
     else:
         yield None
+
+
+@pytest.fixture
+def real_time_for_kazoo(virtual_clock, monkeypatch):
+    """Switch to real time when kazoo starts its threads, so that a short timeout cannot fail the steps before that."""
+    start = SequentialThreadingHandler.start
+
+    def start_in_real_time(handler):
+        virtual_clock.use_real_time()
+        start(handler)
+
+    monkeypatch.setattr(SequentialThreadingHandler, "start", start_in_real_time)
 
 
 @pytest.fixture(autouse=True)

@@ -146,7 +146,10 @@ class CancellationTrial:
         def new_threads():
             # The loop's executor, which resolves host names, keeps its threads.
             started = set(threading.enumerate()) - threads
-            return [each for each in started if not each.name.startswith(("asyncio", "ThreadPoolExecutor"))]
+            remaining = [each for each in started if not each.name.startswith(("asyncio", "ThreadPoolExecutor"))]
+            for thread in filter(threading.Thread.is_alive, remaining):
+                thread.join(0.002)  # A thread needs real time to exit.
+            return remaining
 
         with self.cluster:
             running = asyncio.ensure_future(self._run_and_close(scenario))

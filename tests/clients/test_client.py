@@ -257,7 +257,8 @@ def test_a_client_that_was_never_connected_can_be_closed():
 
 
 @on_loop()
-def test_a_forked_child_is_told_not_to_use_its_parents_client():
+def test_a_forked_child_is_told_not_to_use_its_parents_client(virtual_clock):
+    virtual_clock.allow_threads_and_processes()
     with ScriptedBroker() as broker:
         broker.topics = {"t": {0: 1}}
         client = yield connected(broker)

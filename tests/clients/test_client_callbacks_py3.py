@@ -48,7 +48,6 @@ def in_executor(function):
             except Exception as error:
                 future.set_exception(error)
 
-        # Unlike a new pool, the default executor keeps the clock virtual.
         asyncio.get_running_loop().run_in_executor(None, run)
         return future
 

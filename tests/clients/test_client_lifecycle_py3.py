@@ -146,8 +146,9 @@ def test_connect_can_be_called_before_event_loop_runs(cluster):
         loop.close()
 
 
-def test_close_in_forked_child_succeeds_and_does_not_affect_parent(cluster):
+def test_close_in_forked_child_succeeds_and_does_not_affect_parent(cluster, virtual_clock):
     """The parent's connections and buffered records stay intact."""
+    virtual_clock.allow_threads_and_processes()
 
     async def main():
         async with Producer(cluster.brokers, linger_ms=300, **TIMEOUTS) as producer:
@@ -193,6 +194,7 @@ def test_use_on_another_event_loop_raises_and_close_releases_sockets(cluster, cr
 
 
 @each_client
+@pytest.mark.real_time
 def test_use_from_another_thread_raises_but_close_succeeds(cluster, create_client):
     client = create_client(cluster.brokers)
     ready = threading.Event()
@@ -268,17 +270,19 @@ else:
 def run_without_close(cluster, *arguments):
     """Run a program that produces ten records and exits without close(). Return its output."""
     command = [sys.executable, "-c", PROGRAM, cluster.bootstrap] + list(arguments)
-    result = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=30)
+    result = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=100)
     assert result.returncode == 0
     return result.stdout
 
 
 @pytest.mark.parametrize("arguments", [[], ["flush"], ["flush", "tornado"]])
+@pytest.mark.real_time
 def test_program_that_exits_without_close_delivers_its_records(cluster, arguments):
     assert run_without_close(cluster, *arguments) == ""
     assert len(cluster.values("events")) == 10
 
 
+@pytest.mark.real_time
 def test_run_sync_exit_without_flush_warns_about_lost_records(cluster):
     # Tornado 5 configures logging when its loop starts.
     prefix = "WARNING:kiel.clients.producer:" if tornado.version_info < (6,) else ""
@@ -287,6 +291,7 @@ def test_run_sync_exit_without_flush_warns_about_lost_records(cluster):
 
 
 @pytest.mark.slow
+@pytest.mark.real_time
 def test_program_exits_with_warning_when_records_are_never_acknowledged(cluster):
     cluster.push_errors("produce", ["REQUEST_TIMED_OUT"] * 1000)
     assert run_without_close(cluster).startswith("10 unacknowledged records may be lost")

@@ -430,7 +430,7 @@ def silent_port():
 
 
 @on_loop()
-def test_a_port_that_never_answers(group):
+def test_a_port_that_never_answers(group, real_time_for_kazoo):
     with silent_port() as silent, scripted_group(brokers=1) as cluster:
         error = yield failure(grouped_member_of(cluster, silent, group, api_timeout_ms=1500))
         assert isinstance(error, ZooKeeperError) and silent.address in str(error)
@@ -500,7 +500,7 @@ def test_a_session_counts_for_as_long_as_zookeeper_grants(zookeeper, group):
 
 
 @on_loop()
-def test_a_zookeeper_that_is_not_there_is_told_at_once(group, refusing_address):
+def test_a_zookeeper_that_is_not_there_is_told_at_once(group, refusing_address, real_time_for_kazoo):
     with scripted_group(brokers=1) as cluster:
         nowhere = Address(",".join([refusing_address] * 2))
         error = yield failure(grouped_member_of(cluster, nowhere, group, api_timeout_ms=600000))
@@ -508,7 +508,7 @@ def test_a_zookeeper_that_is_not_there_is_told_at_once(group, refusing_address):
 
 
 @on_loop()
-def test_who_closes_while_it_connects_is_told_so(group):
+def test_who_closes_while_it_connects_is_told_so(group, real_time_for_kazoo):
     with silent_port() as silent, scripted_group(brokers=1) as cluster:
         consumer = grouped_consumer_of(cluster, silent, group)
         connecting = failure(consumer.connect())

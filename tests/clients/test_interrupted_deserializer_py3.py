@@ -43,6 +43,7 @@ SOURCE = """
 
 @pytest.mark.parametrize("error", ["SystemExit", "KeyboardInterrupt"])
 @pytest.mark.parametrize("consumer", ["ManagedConsumer", "ShareConsumer"])
+@pytest.mark.real_time
 def test_consumer_closes_after_an_interrupted_deserializer(consumer, error):
     with EmbeddedCluster() as cluster:
         cluster.create_topic("t", 1)

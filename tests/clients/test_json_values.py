@@ -139,6 +139,7 @@ def texts(draw):
     ],
     ids=["as installed", "without orjson", "an orjson that can crash"],
 )
+@pytest.mark.real_time
 def test_consumers_read_with_what_is_installed(before, chosen):
     code = before + "import kiel; print(kiel.SingleConsumer('localhost').deserializer.__name__)"
     assert subprocess.check_output([sys.executable, "-c", code]).decode().strip() == chosen

@@ -304,7 +304,8 @@ def test_batches_are_compressed():
 
 
 @on_loop(timeout=20)
-def test_compressing_does_not_hold_the_loop():
+def test_compressing_does_not_hold_the_loop(virtual_clock):
+    virtual_clock.reading_seconds = 0.0005
     with one_topic() as cluster:
         producer = yield connected(cluster, compression="gzip", compression_level=9)
         yield producer.produce("t", b"")

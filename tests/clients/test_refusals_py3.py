@@ -201,6 +201,7 @@ def test_routed_offset_request_is_reported(cluster, caplog, logbook):
     asyncio.run(scenario())
 
 
+@pytest.mark.real_time
 def test_blocking_producer_lists_refusals(cluster, logbook, monkeypatch):
     monkeypatch.setattr("kiel.cluster.refusal_tracker.WARN_AFTER_SECONDS", 0)
     cluster.push_errors("produce", ["NOT_ENOUGH_REPLICAS"] * 1000)

@@ -100,6 +100,7 @@ def test_views_have_the_set_operators_of_a_dict(name, other):
     assert function(set(other), proxy.keys()) == function(set(other), values.keys())
 
 
+@pytest.mark.real_time
 def test_copies_are_atomic_while_another_thread_updates():
     values = dict.fromkeys(range(50), 1)
     proxy = proxy_of(values)

@@ -200,7 +200,8 @@ def test_a_long_response_lets_the_loop_go_on(monkeypatch):
 
 
 @on_loop()
-def test_a_response_that_is_being_read_is_not_overdue():
+def test_a_response_that_is_being_read_is_not_overdue(virtual_clock):
+    virtual_clock.reading_seconds = 0.0005
     with ScriptedBroker() as broker:
         opened = yield connect_to_many_partitions(broker)
         short, long = opened.send(ask("short")), opened.send(ask("long"), timeout_ms=700)
@@ -215,7 +216,8 @@ def test_a_response_that_is_being_read_is_not_overdue():
 
 
 @on_loop()
-def test_closing_while_a_long_response_is_read():
+def test_closing_while_a_long_response_is_read(virtual_clock):
+    virtual_clock.reading_seconds = 0.0005
     with ScriptedBroker() as broker:
         opened = yield connect_to_many_partitions(broker)
         short, long = opened.send(ask("short")), opened.send(ask("long"))

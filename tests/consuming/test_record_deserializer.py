@@ -45,6 +45,7 @@ def test_http_404_and_file_errors_are_not_transient(error):
     assert not is_transient(error)
 
 
+@pytest.mark.real_time
 def test_classification_does_not_import_the_http_client():
     program = (
         "import sys; from kiel.consuming.record_deserializer import is_transient; "

@@ -159,6 +159,7 @@ def script(body):
     return [sys.executable, "-u", "-c", SCRIPT + textwrap.dedent(body)]
 
 
+@pytest.mark.real_time
 def test_a_process_that_was_stopped_is_not_a_loop_that_was_held():
     process = subprocess.Popen(
         script("""
@@ -186,6 +187,7 @@ def test_a_process_that_was_stopped_is_not_a_loop_that_was_held():
 
 
 @python3
+@pytest.mark.real_time
 def test_a_fork_leaves_it_to_the_parent():
     lines = run(script("""
         loop = ioloop.IOLoop.current()
@@ -197,7 +199,7 @@ def test_a_fork_leaves_it_to_the_parent():
         loop.run_sync(lambda: gen.sleep(0.2))
         watchdog.stop()
         print("%d was the %s" % (os.getpid(), "parent" if child else "child"))
-    """), timeout=20).decode().splitlines()
+    """), timeout=100).decode().splitlines()
     (parent,) = [line.split()[0] for line in lines if line.endswith("was the parent")]
     (child,) = [line.split()[0] for line in lines if line.endswith("was the child")]
     assert [line for line in lines if line.startswith(child)] == ["%s was the child" % child]

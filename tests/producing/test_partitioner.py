@@ -39,6 +39,7 @@ def test_a_key_goes_where_java_sends_it_whatever_type_it_has(key, count, partiti
 
 
 @pytest.mark.parametrize("seed", ["0", "1", "4711"])
+@pytest.mark.real_time
 def test_the_place_of_a_key_does_not_depend_on_the_hash_seed(seed):
     code = "from kiel.producing.partitioner import keyed; print([keyed(k, list(range(n))) for k, n in %r])" % (
         [(key, count) for key, count, _ in PLACES],

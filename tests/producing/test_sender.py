@@ -86,7 +86,8 @@ def test_an_answer_that_is_overdue_is_not_waited_for():
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="Windows has no fork")
 @on_loop(timeout=10)
-def test_a_forked_child_sends_nothing_of_what_its_parent_has_produced():
+def test_a_forked_child_sends_nothing_of_what_its_parent_has_produced(virtual_clock):
+    virtual_clock.allow_threads_and_processes()
     with one_topic() as cluster:
         producer = yield connected(cluster)
         yield producer.produce("t", b"x")

@@ -52,6 +52,7 @@ def client(kdc, monkeypatch):
     return GSSAPI(principal="clerk", keytab=kdc.keytab("clerk"))
 
 
+@pytest.mark.real_time
 @on_loop()
 def test_both_ends_are_known_and_messages_stay_as_they_are(kdc, client):
     broker = Broker(kdc)
@@ -64,12 +65,14 @@ def test_both_ends_are_known_and_messages_stay_as_they_are(kdc, client):
     "layers, reason",
     [(b"\x06\0\xff\xff", "security layer"), (b"\x01", "security layer"), (None, "Kerberos: ")],
 )
+@pytest.mark.real_time
 @on_loop()
 def test_a_broker_that_wants_something_else(kdc, client, layers, reason):
     error = yield failure(run(client.exchange("localhost"), Broker(kdc, layers)))
     assert isinstance(error, AuthenticationError) and reason in error.reason
 
 
+@pytest.mark.real_time
 @on_loop()
 def test_a_broker_that_does_not_know_the_key_of_its_service(client):
     error = yield failure(run(client.exchange("localhost"), lambda number, message: b"something"))

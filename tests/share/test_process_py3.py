@@ -152,7 +152,6 @@ async def test_failing_records_do_not_delay_other_records(queue, logbook):
     logbook.expect("bad job")
 
 
-@pytest.mark.real_time
 @scenario()
 async def test_executor_thread_count_limits_acquired_records(queue):
     await queue.put(range(20))

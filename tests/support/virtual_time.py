@@ -1,155 +1,126 @@
 """A virtual clock for tests against the scripted broker or the embedded cluster.
 
-Time passes while the test computes, and jumps ahead while the event loop is idle. Timeouts and backoff therefore take
-little real time, and a busy machine cannot make a timer fire before a response arrives. A slow machine or
-interpreter is charged only the CPU time that a fast one would need.
+Time advances by a fixed step per reading and per event-loop iteration, and jumps to the next timer while the loop is
+idle. Computing takes no time, so a test calls time.sleep() to represent slow code.
 
-The test's event loop waits for the embedded cluster's before each iteration, and the clock slows down while the default
-executor has a job. Other threads and processes run in real time, so the clock switches to it when a test starts one.
+Before each iteration, the test's loop waits until the embedded cluster is idle, and until each ThreadPoolExecutor job
+has finished or is blocked in Event.wait() or Future.result(). A job that waits for the loop in any other way, such as
+on a socket, requires real time. The clock cannot wait for other threads or processes, so a test that starts one fails.
 """
 
-import collections
 import contextlib
 import functools
 import os
+import random
 import subprocess
+import sys
 import threading
 import time
+from concurrent.futures.thread import ThreadPoolExecutor, _WorkItem
 
 import six
 from _pytest.monkeypatch import MonkeyPatch  # pytest 4.6 does not export it.
-from tornado import ioloop
+from six.moves._thread import get_ident
+from tornado import ioloop, iostream
 
 from kiel import clock
 from kiel.clients.consumer import BaseConsumer
+from tests.support.background_work import FOREVER, BackgroundLoops, ExecutorJobs, SocketWrites
 
-# At most this much CPU time counts between two readings, which hides imports and garbage collections.
-MAX_STEP_SECONDS = 0.003
-# The CPU time of _time_sample() on a fast machine with Python 3.11
-REFERENCE_SECONDS = 0.00025
-# After skipping this much time, the loop really waits for a moment, because the kernel may still be moving data.
+READING_SECONDS = 5e-6
+ITERATION_SECONDS = 5e-5
+# A shorter step would be lost to rounding when it is added to time.time().
+RESOLUTION_SECONDS = 1e-6
+# While the kernel may be moving data, the clock skips at most this much time per real wait.
 SKIP_SECONDS = 0.02
-SETTLE_SECONDS = 0.001
+REAL_WAIT_SECONDS = 0.001
+JOB_POLL_SECONDS = 0.0005
 # Windows reports socket events asynchronously, so there the loop waits before every skip.
 IS_WINDOWS = os.name == "nt"
-# While the default executor has a job, the clock advances one step per real wait.
-JOB_STEP_SECONDS = 0.001
-JOB_WAIT_SECONDS = 0.005
-# A background loop checks this often whether the clock has switched to real time.
-BACKGROUND_WAIT_SECONDS = 0.05
-# A shorter timeout would be lost to rounding when it is added to time.time().
-RESOLUTION_SECONDS = 1e-6
-FOREVER = float("inf")
 # These threads only observe the test. pytest-timeout uses one on Windows, which has no SIGALRM.
 OBSERVERS = ("kiel-watchdog", "pytest_timeout")
 CLUSTER_THREAD = "kiel-testing"
+# These modules run a program, such as ldconfig, and wait for it, in whichever test first needs its output.
+SYSTEM_QUERIES = {"ctypes.util", "platform", "uuid"}
+REFUSAL = (
+    "The test started %s, which the virtual clock cannot wait for. Use a ThreadPoolExecutor, mark the test with "
+    "@pytest.mark.real_time, or call virtual_clock.use_real_time() first. If the test blocks until the thread or "
+    "process has finished its work, call virtual_clock.allow_threads_and_processes() instead."
+)
 
 _real_time = clock.now
 _real_sleep = time.sleep
-_cpu_time = getattr(time, "process_time", None) or time.clock
-
-Poll = collections.namedtuple("Poll", "loop function deadline")
 
 
-def _time_sample():
-    start = _cpu_time()
-    sorted(range(1000), key=lambda number: {"text": str(number)}.get("text"))
-    return _cpu_time() - start
-
-
-class BackgroundLoops(object):
-    """The event loops of embedded clusters, each in one of ``threads``."""
-
-    def __init__(self):
-        self.threads = []
-        self._polls = {}
-        self._changed = threading.Condition(threading.Lock())
-
-    def poll(self, real_poll, deadline):
-        """Wait for I/O events in a background thread whose next timer is due at `deadline`."""
-        thread = threading.current_thread()
-        with self._changed:
-            self._polls[thread] = Poll(ioloop.IOLoop.current(), real_poll, deadline)
-            self._changed.notify()
-        try:
-            return real_poll(BACKGROUND_WAIT_SECONDS)
-        finally:
-            with self._changed:
-                del self._polls[thread]
-
-    def run_until_idle(self, now):
-        """Wait until no loop has an I/O event or a due timer, and return the seconds until the next timer."""
-        if not self.threads:
-            return FOREVER
-        with self._changed:
-            while any(self._has_work(thread, now) for thread in self.threads):
-                self._changed.wait()
-            return min([FOREVER] + [each.deadline - now for each in self._polls.values()])
-
-    def _has_work(self, thread, now):
-        poll = self._polls.get(thread)
-        if poll is None:
-            return thread.is_alive()
-        if poll.deadline <= now:
-            poll.loop.add_callback(lambda: None)  # wakes the loop
-            return True
-        # Polling is level-triggered, so this takes no event from the loop.
-        return bool(poll.function(0))
+def _callers():
+    """Return the names of the modules and functions on the stack."""
+    names = set()
+    frame = sys._getframe()
+    while frame is not None:
+        names.update([frame.f_globals.get("__name__"), frame.f_code.co_name])
+        frame = frame.f_back
+    return names
 
 
 class VirtualClock(object):
+    """A test can raise ``reading_seconds``, so that work in time slices is interrupted after fewer steps."""
+
     def __init__(self):
-        self._thread = threading.current_thread()
-        self._elapsed = 0.0
-        self._ticks = 0.0
-        self._skipped = 0.0
-        self._slowdown = max(1.0, min(_time_sample() for _ in range(3)) / REFERENCE_SECONDS)
-        self._cpu_time = _cpu_time()
-        self._real_origin = None
+        self.reading_seconds = READING_SECONDS
+        self.jobs = ExecutorJobs()
+        self.writes = SocketWrites()
+        self.refusal = None
         self._background = BackgroundLoops()
-        self._jobs = set()
-        self._is_submitting = False
+        self._thread_id = get_ident()
+        self._elapsed = 0.0
+        self._background_steps = 0.0
+        self._skipped = 0.0
+        self._real_origin = None
+        self._allows_threads_and_processes = False
+
+    def use_real_time(self):
+        """Run the rest of the test in real time."""
+        self._real_origin = _real_time() - self.read()
+        self.allow_threads_and_processes()
+
+    def allow_threads_and_processes(self):
+        """Keep virtual time, which ignores them. The test must wait for them by blocking, as os.waitpid() does."""
+        self._allows_threads_and_processes = True
 
     def read(self, origin=0.0):
         """Return `origin` plus the seconds since the clock was created."""
         if self._real_origin is not None:
             return origin + (_real_time() - self._real_origin)
-        if self._is_virtual():
-            before = self._cpu_time
-            self._cpu_time = _cpu_time()
-            self._elapsed += min((self._cpu_time - before) / self._slowdown, MAX_STEP_SECONDS)
-        else:
-            # Another thread may spin until a deadline that is less than a microsecond away.
-            self._ticks += RESOLUTION_SECONDS
-        return origin + self._elapsed + self._ticks
-
-    def use_real_time(self):
-        self._real_origin = _real_time() - self.read()
+        if get_ident() == self._thread_id:
+            self._elapsed += self.reading_seconds
+        return origin + self._elapsed + self._background_steps
 
     def start_thread(self, real_start, thread):
+        # asyncio.run() calls shutdown_default_executor(), and a ThreadPoolExecutor calls _adjust_thread_count().
+        callers = _callers()
         if thread.name == CLUSTER_THREAD:
             self._background.threads.append(thread)
-        elif not thread.name.startswith(OBSERVERS) and not self._is_submitting:
-            self.use_real_time()
+        elif "shutdown_default_executor" in callers:
+            self.jobs.shutdown_threads.append(thread)
+        elif not thread.name.startswith(OBSERVERS) and "_adjust_thread_count" not in callers:
+            self._check_allowed("the thread %s" % thread.name)
         return real_start(thread)
 
-    def run_in_executor(self, real_run, loop, executor, *args):
-        if executor is not None or not self._is_virtual():
-            return real_run(loop, executor, *args)
-        self._is_submitting = True
-        try:
-            job = real_run(loop, None, *args)
-        finally:
-            self._is_submitting = False
-        self._jobs.add(job)
-        job.add_done_callback(self._jobs.discard)
-        return job
+    def start_process(self, real_start, *args, **kwargs):
+        if not SYSTEM_QUERIES & _callers():
+            self._check_allowed("a process")
+        return real_start(*args, **kwargs)
+
+    def _check_allowed(self, what):
+        if not self._allows_threads_and_processes:
+            self.refusal = REFUSAL % what
+            raise AssertionError(self.refusal)
 
     def sleep(self, seconds):
         if not self._is_virtual():
             return _real_sleep(seconds)
         while seconds > 0:
-            step = min(seconds, self._background.run_until_idle(self._elapsed))
+            step = min(seconds, self._finish_background_work())
             self._elapsed += step
             seconds -= step
 
@@ -157,28 +128,47 @@ class VirtualClock(object):
         """Return the I/O events of `real_poll`, advancing by up to `timeout` seconds while there are none."""
         seconds = FOREVER if timeout is None else timeout
         if self._is_virtual():
-            return self._skip(real_poll, min(seconds, self._background.run_until_idle(self._elapsed)))
-        if seconds and self._real_origin is None and threading.current_thread() in self._background.threads:
-            return self._background.poll(real_poll, self._elapsed + max(seconds, RESOLUTION_SECONDS))
+            deadline = self._elapsed + seconds
+            self._elapsed += ITERATION_SECONDS
+            return self._poll_until(real_poll, deadline)
+        if self._real_origin is None and threading.current_thread() in self._background.threads:
+            if seconds:
+                return self._background.poll(real_poll, self._elapsed + max(seconds, RESOLUTION_SECONDS))
+            # The loop may be spinning until a deadline that is less than a microsecond away.
+            self._background_steps += RESOLUTION_SECONDS
         return real_poll(timeout)
 
-    def _skip(self, real_poll, timeout):
-        if timeout <= 0:
-            return real_poll(0)
-        if self._jobs:
-            events = real_poll(JOB_WAIT_SECONDS)
-            self._elapsed += 0 if events else min(timeout, JOB_STEP_SECONDS)
-            return events
-        must_settle = IS_WINDOWS or self._skipped >= SKIP_SECONDS
-        events = real_poll(SETTLE_SECONDS if must_settle else 0)
+    def _poll_until(self, real_poll, deadline):
+        while True:
+            next_timer = min(deadline, self._elapsed + self._finish_background_work())
+            if deadline <= self._elapsed:
+                return real_poll(0)
+            events = real_poll(REAL_WAIT_SECONDS) if next_timer == FOREVER else self._skip(real_poll, next_timer)
+            if events:
+                return events
+
+    def _finish_background_work(self):
+        """Wait until the other threads are idle, and return the seconds until their next timer."""
+        while self.jobs.are_busy():
+            _real_sleep(JOB_POLL_SECONDS)
+        return self._background.run_until_idle(self._elapsed)
+
+    def _skip(self, real_poll, target):
+        """Return the I/O events. If there are none, advance towards `target`."""
+        real_wait = 0
+        if self.writes.may_be_in_flight():
+            target = min(target, self._elapsed + SKIP_SECONDS)
+            if IS_WINDOWS or self._skipped >= SKIP_SECONDS:
+                real_wait = REAL_WAIT_SECONDS
+        events = real_poll(real_wait)
         if not events:
-            step = min(timeout, SKIP_SECONDS)
-            self._elapsed += step
-            self._skipped = step if must_settle else self._skipped + step
+            step = target - self._elapsed
+            self._skipped = step if real_wait else self._skipped + step
+            self._elapsed = target
         return events
 
     def _is_virtual(self):
-        return self._real_origin is None and threading.current_thread() is self._thread
+        return self._real_origin is None and get_ident() == self._thread_id
 
 
 class VirtualPoller(object):
@@ -202,10 +192,6 @@ def installed():
         original = getattr(owner, name)
         patches.setattr(owner, name, lambda *args, **kwargs: wrapper(original, *args, **kwargs))
 
-    def start_process(start, *args, **kwargs):
-        virtual.use_real_time()
-        return start(*args, **kwargs)
-
     def initialize_loop(initialize, loop, impl, **kwargs):
         initialize(loop, VirtualPoller(virtual, impl), **kwargs)
 
@@ -220,29 +206,37 @@ def installed():
     patches.setattr(time, "time", functools.partial(virtual.read, time.time()))
     patches.setattr(BaseConsumer, "_slice_clock", staticmethod(virtual.read))
     patches.setattr(time, "sleep", virtual.sleep)
+    wrap(ThreadPoolExecutor, "submit", virtual.jobs.submit)
+    wrap(_WorkItem, "run", virtual.jobs.run)
+    wrap(iostream.IOStream, "write_to_fd", virtual.writes.write)
+    wrap(iostream.SSLIOStream, "write_to_fd", virtual.writes.write)
     wrap(threading.Thread, "start", virtual.start_thread)
-    wrap(subprocess.Popen, "__init__", start_process)
+    wrap(subprocess.Popen, "__init__", virtual.start_process)
     if hasattr(os, "fork"):
-        wrap(os, "fork", start_process)
+        wrap(os, "fork", virtual.start_process)
     if six.PY2:
         wrap(ioloop.PollIOLoop, "initialize", initialize_loop)
         # Closing a loop fails while another thread wakes it. Tornado sleeps and retries, which takes no real time here.
         wrap(ioloop.Waker, "wake", exclusively)
         wrap(ioloop.Waker, "close", exclusively)
-        wrap(ioloop.IOLoop, "run_in_executor", virtual.run_in_executor)
     else:
         import asyncio
         import selectors
 
         patches.setattr(time, "monotonic", functools.partial(virtual.read, time.monotonic()))
-        # Windows' default event loop has no selector, so Tornado would add a thread, which ends virtual time.
+        # Windows' default event loop has no selector, so Tornado would add a thread.
         for module in (asyncio, asyncio.events) if IS_WINDOWS else ():
             patches.setattr(module, "new_event_loop", asyncio.SelectorEventLoop)
         wrap(selectors.DefaultSelector, "select", select)
-        wrap(asyncio.BaseEventLoop, "run_in_executor", virtual.run_in_executor)
+    # Backoff has the same jitter on every run.
+    random_state = random.getstate()
+    random.seed(0)
     try:
         yield virtual
     finally:
         # A module that was first imported during the test may have kept one of the replacements.
         virtual.use_real_time()
         patches.undo()
+        random.setstate(random_state)
+    # The code under test may have caught the first AssertionError.
+    assert virtual.refusal is None, virtual.refusal

@@ -424,6 +424,7 @@ def test_stuck_ms_may_be_none_or_a_numeric_string(stuck_ms, limit):
     assert handler._stuck_ms == limit
 
 
+@pytest.mark.real_time
 def test_check_health_returns_the_handlers_verdicts(brokers, logbook):
     async def scenario():
         producer = kiel.Producer(brokers)

@@ -183,8 +183,11 @@ def exporter():
 
 
 @pytest.fixture
-def provider(exporter):
+def provider(exporter, virtual_clock, monkeypatch):
     """A MeterProvider that exports only on force_flush() and, from its own thread, on shutdown."""
+    virtual_clock.allow_threads_and_processes()
+    # An exporting thread waits for the event loop in real time.
+    monkeypatch.setattr(otel_metrics, "COLLECT_SECONDS", 30)
     reader = PeriodicExportingMetricReader(exporter, export_interval_millis=3600000)
     meter_provider = MeterProvider([reader], shutdown_on_exit=False)
     yield meter_provider
@@ -377,7 +380,6 @@ def test_every_export_has_lag_of_paused_partition(monkeypatch, exporter, provide
     monkeypatch.setattr(end_offsets, "KEEP_SECONDS", -1)
     monkeypatch.setattr(end_offsets, "FRESH_SECONDS", 30)
     monkeypatch.setattr(metric_collector, "LAG_SECONDS", 30)
-    monkeypatch.setattr(otel_metrics, "COLLECT_SECONDS", 30)
 
     async def lag(consumer):
         if library == "prometheus":

@@ -72,7 +72,7 @@ def test_share_consumer_that_stopped_fetching_fails(brokers):
     asyncio.run(scenario())
 
 
-def test_grouped_consumer_that_closed_itself_fails(brokers, refusing_address):
+def test_grouped_consumer_that_closed_itself_fails(brokers, refusing_address, real_time_for_kazoo):
     async def scenario():
         consumer = kiel.GroupedConsumer(brokers, "billing", [refusing_address], api_timeout_ms=200)
         with pytest.raises(kiel.ZooKeeperError):
@@ -112,7 +112,9 @@ def test_client_of_an_ended_event_loop_fails(brokers):
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="requires fork()")
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
-def test_client_connected_before_a_fork_fails_only_in_the_child(brokers):
+def test_client_connected_before_a_fork_fails_only_in_the_child(brokers, virtual_clock):
+    virtual_clock.allow_threads_and_processes()
+
     async def scenario():
         unconnected = kiel.Producer(brokers)
         async with kiel.Producer(brokers) as connected:

@@ -104,6 +104,7 @@ def series_of(scrapes):
 
 
 @pytest.mark.slow
+@pytest.mark.real_time
 def test_alert_rules_fire_only_during_trouble(kiel_cluster, logbook, tmp_path):
     if shutil.which("promtool") is None:
         needs.missing("promtool (from Prometheus) is not installed")

@@ -88,6 +88,7 @@ async def send(brokers, count):
         await producer.produce_many("orders", range(count))
 
 
+@pytest.mark.real_time
 def test_shutdown_waits_for_requests_and_handlers(brokers, tmp_path):
     async def scenario():
         with running(brokers, tmp_path) as application:
@@ -114,6 +115,7 @@ def test_shutdown_waits_for_requests_and_handlers(brokers, tmp_path):
 
 
 @pytest.mark.parametrize("signal_number", [signal.SIGTERM, signal.SIGINT])
+@pytest.mark.real_time
 def test_second_signal_exits_immediately(kiel_cluster, brokers, tmp_path, signal_number):
     async def scenario():
         with running(brokers, tmp_path) as application:
@@ -134,6 +136,7 @@ def test_second_signal_exits_immediately(kiel_cluster, brokers, tmp_path, signal
     asyncio.run(scenario())
 
 
+@pytest.mark.real_time
 def test_child_processes_shut_down_when_parent_is_killed(brokers, tmp_path):
     async def scenario():
         with running(brokers, tmp_path, "fork") as application:
@@ -419,6 +422,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.real_time
 def test_lost_records_cause_nonzero_exit_status(tmp_path):
     command = [sys.executable, "-c", LOSING_APPLICATION]
     result = subprocess.run(command, env=commands.environment(str(tmp_path)), capture_output=True, text=True)

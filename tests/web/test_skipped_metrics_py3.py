@@ -67,6 +67,7 @@ def test_table_counts_invalid_keys_and_values(kiel_cluster, logbook):
 
 
 @pytest.mark.slow
+@pytest.mark.real_time
 def test_alert_fires_for_each_skip_even_before_first_scrape(kiel_cluster, tmp_path):
     if shutil.which("promtool") is None:
         needs.missing("promtool (from Prometheus) is not installed")

@@ -670,7 +670,7 @@ def test_disconnect_during_write_pass_does_not_affect_other_browsers(brokers):
 
 
 @pytest.mark.parametrize("slow", ["skip", "disconnect"])
-def test_stalled_browser_does_not_delay_others(brokers, slow):
+def test_stalled_browser_does_not_delay_others(brokers, slow, virtual_clock):
     async def scenario():
         options = dict(render=lambda record: record.value, kept=50, slow=slow, max_wait_time=20)
         async with TopicStream(brokers, "flights", **options) as stream, kiel.Producer(brokers) as producer:
@@ -686,6 +686,8 @@ def test_stalled_browser_does_not_delay_others(brokers, slow):
                 await until(lambda: stream.spectator_count <= 1)
             else:
                 assert stream.spectator_count == 2
+                # The job blocks on a socket that the event loop writes to.
+                virtual_clock.use_real_time()
                 missed = await asyncio.get_running_loop().run_in_executor(None, lambda: read_missed_count(connection))
                 assert 0 < missed < 1000
             connection.close()
