@@ -155,13 +155,13 @@ def test_error_that_keeps_recurring_fails_readiness_until_it_ends(logbook, api, 
             def problems():
                 return [each for each in health.problems(consumer, stuck_ms=2000) if "failing" in each.text]
 
-            await until(problems)
+            await until(problems, interval=0.25)
             (problem,) = problems()
             assert problem.text.startswith(step + " has been failing for ") and not problem.is_fatal
             assert (name or "the disk is full") in status(consumer)["errors"][0]["error"]
             is_broken = False
             inject(cluster, [api] if api else [], 0, ())
-            await until(lambda: not status(consumer)["errors"])
+            await until(lambda: not status(consumer)["errors"], interval=0.25)
             await consumer.close()
             await processing
 
@@ -262,10 +262,10 @@ def test_one_recovered_record_does_not_reset_the_age_of_another_records_error(lo
             started_at = clock.now()
             await until(lambda: calls.count(1) == 3)
             recovered_at, count = clock.now(), calls.count(0)
-            await until(lambda: calls.count(0) > count + 1)
+            await until(lambda: calls.count(0) > count + 1, interval=0.25)
             assert status(consumer)["errors"][0]["seconds"] >= recovered_at - started_at > 0
             repaired.append(True)
-            await until(lambda: not status(consumer)["errors"])
+            await until(lambda: not status(consumer)["errors"], interval=0.25)
             await consumer.close()
             await processing
 
