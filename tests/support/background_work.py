@@ -132,13 +132,13 @@ class SocketWrites(object):
         if not IS_LOOPBACK_SYNCHRONOUS:
             return True
         for stream in list(self._streams):
-            if stream.socket is None or not _has_unsent_data(stream.socket):
+            if not _has_unsent_data(stream.socket):
                 self._streams.discard(stream)
         return bool(self._streams)
 
 
 def _has_unsent_data(sock):
     try:
-        return fcntl.ioctl(sock, SIOCOUTQNSD, ZERO) != ZERO
+        return sock is not None and fcntl.ioctl(sock, SIOCOUTQNSD, ZERO) != ZERO
     except (EnvironmentError, ValueError):  # The socket was closed with its event loop, or does not use TCP.
         return False

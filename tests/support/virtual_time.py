@@ -72,6 +72,7 @@ class VirtualClock(object):
         self.refusal = None
         self._background = BackgroundLoops()
         self._thread_id = get_ident()
+        self._earlier_threads = set(threading.enumerate()) - {threading.current_thread()}
         self._elapsed = 0.0
         self._background_steps = 0.0
         self._skipped = 0.0
@@ -112,7 +113,7 @@ class VirtualClock(object):
         return real_start(*args, **kwargs)
 
     def _check_allowed(self, what):
-        if not self._allows_threads_and_processes:
+        if not self._allows_threads_and_processes and threading.current_thread() not in self._earlier_threads:
             self.refusal = REFUSAL % what
             raise AssertionError(self.refusal)
 
