@@ -6,8 +6,8 @@ from typing_extensions import TypeVar, Unpack
 from kiel.clients.argument_types import Brokers, ByTopic, GroupedSettings, Topics, TPs
 from kiel.clients.group import GroupConsumer
 from kiel.settings import Setting
-from kiel.zookeeper import PartitionAllocator, _Allocator
 from kiel.zookeeper import naive_allocator as naive_allocator
+from kiel.zookeeper.allocator import PartitionAllocator, _Allocator
 
 _V = TypeVar("_V", default=Any)
 _K = TypeVar("_K", default=bytes)

@@ -7,7 +7,7 @@ from kiel.clients.argument_types import Brokers, ByTopic, MemberSettings, Topics
 from kiel.clients.group import GroupConsumer
 from kiel.groups import GroupMembershipProtocol
 from kiel.settings import Setting
-from kiel.zookeeper import _Allocator
+from kiel.zookeeper.allocator import _Allocator
 
 _V = TypeVar("_V", default=Any)
 _K = TypeVar("_K", default=bytes)

@@ -11,6 +11,11 @@ from kiel import libraries, settings
 from kiel.exc import AuthenticationError, ConfigurationError
 from kiel.sasl.mechanism import LastToken, Mechanism
 
+if False:  # Python 2.7 has no typing module.
+    from typing import Optional  # noqa: F401
+
+    from kiel.sasl.mechanism import Exchange  # noqa: F401
+
 # Of RFC 4752, section 3.3: messages that are neither signed nor encrypted, which is all that Kafka has.
 NO_LAYER = 1
 
@@ -33,6 +38,7 @@ class GSSAPI(Mechanism):
     name = "GSSAPI"
 
     def __init__(self, service="kafka", principal=None, keytab=None):
+        # type: (str, Optional[str], Optional[str]) -> None
         self.service = settings.text("service", service)
         self.principal = None if principal is None else settings.text("principal", principal)
         self._store = None
@@ -49,6 +55,7 @@ class GSSAPI(Mechanism):
         self._library = gssapi
 
     def exchange(self, host):
+        # type: (str) -> Exchange
         talk = _Talk(self._library, self, host)
         answer = yield talk.later(talk.begin)
         while not talk.is_authenticated:

@@ -1,6 +1,11 @@
 """What every SASL mechanism is to the connection that uses it."""
 from tornado.concurrent import Future
 
+if False:  # Python 2.7 has no typing module.
+    from typing import Awaitable, Generator, Optional, Union  # noqa: F401
+
+    Exchange = Generator[Union[bytes, Awaitable[bytes]], bytes, None]
+
 
 class LastToken(bytes):
     """What a client ends an exchange with if the broker has nothing to say to that.
@@ -26,12 +31,13 @@ class Mechanism(object):
     """
 
     #: The mechanism's name as brokers list it, like "PLAIN".
-    name = None
+    name = None  # type: Optional[str]
 
     #: A fallback Mechanism that encodes the same credentials differently, tried if the broker rejects this one.
-    otherwise = None
+    otherwise = None  # type: Optional[Mechanism]
 
     def exchange(self, host):
+        # type: (str) -> Exchange
         """Return a generator that authenticates once with the broker at `host` (as advertised or configured).
 
         It yields each client token (bytes, or an awaitable of bytes), receives the broker's reply (bytes), and returns
@@ -40,6 +46,7 @@ class Mechanism(object):
         raise NotImplementedError("%s has no exchange()" % type(self).__name__)
 
     def may_pass(self, reason):
+        # type: (str) -> bool
         """Return whether a retry may succeed after the broker rejected an exchange with `reason`."""
         return False
 

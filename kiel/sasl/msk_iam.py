@@ -28,7 +28,7 @@ class MskIam(OAuthBearer):
 
     def __init__(self, region=None, profile=None, role_arn=None, session_name="kiel"):
         # type: (Optional[str], Optional[str], Optional[str], str) -> None
-        super(MskIam, self).__init__(self._sign)
+        super(MskIam, self).__init__(self._sign)  # type: ignore[arg-type]  # _request_token passes the region
         if profile is not None and role_arn is not None:
             raise ConfigurationError("cannot combine an AWS profile with a role; set role_arn in the profile instead")
         self.region = None if region is None else settings.text("region", region)

@@ -12,7 +12,9 @@ from kiel.sasl.token_provider import TokenLease, describe_proxy
 from kiel.sasl.token_sources import TOKEN_SYNTAX, TokenError
 
 if False:  # Python 2.7 has no typing module.
-    from typing import List, Optional  # noqa: F401
+    from typing import Awaitable, Callable, Dict, List, Optional, Union  # noqa: F401
+
+    from kiel.sasl.mechanism import Exchange  # noqa: F401
 
 # What Kafka reads, of which some is stricter than RFC 7628.
 _EXTENSION_NAME = re.compile(r"[A-Za-z]+\Z")
@@ -38,6 +40,7 @@ class OAuthBearer(Mechanism):
     name = "OAUTHBEARER"
 
     def __init__(self, token_provider, extensions=None):
+        # type: (Callable[[], Union[str, Awaitable[str]]], Optional[Dict[str, str]]) -> None
         if not callable(token_provider):
             raise ConfigurationError("token_provider must be callable, not a %s" % type(token_provider).__name__)
         self._token_provider = token_provider
@@ -45,6 +48,7 @@ class OAuthBearer(Mechanism):
         self._was_accepted = False
 
     def exchange(self, host):
+        # type: (str) -> Exchange
         message = LeasedToken()
         self._credentials(host, message).add_done_callback(lambda ended: futures.pass_on(ended, message))
         refusal = yield message
@@ -58,6 +62,7 @@ class OAuthBearer(Mechanism):
         self._was_accepted = True
 
     def may_pass(self, reason):
+        # type: (str) -> bool
         """Each exchange has a new token, which helps unless none was ever taken, or the provider's lack a scope."""
         return self._was_accepted and NO_SCOPE not in reason
 

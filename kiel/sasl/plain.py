@@ -4,6 +4,9 @@ import six
 from kiel import settings
 from kiel.sasl.mechanism import Mechanism
 
+if False:  # Python 2.7 has no typing module.
+    from kiel.sasl.mechanism import Exchange  # noqa: F401
+
 
 class Plain(Mechanism):
     """SASL/PLAIN authentication with `username` and `password`.
@@ -15,8 +18,10 @@ class Plain(Mechanism):
     name = "PLAIN"
 
     def __init__(self, username, password):
+        # type: (str, str) -> None
         self.username = settings.secret("username", username)
         self._password = settings.secret("password", password)
 
     def exchange(self, host):
+        # type: (str) -> Exchange
         yield b"\0".join([b"", six.ensure_binary(self.username), six.ensure_binary(self._password)])

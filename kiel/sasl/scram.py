@@ -15,6 +15,11 @@ from kiel.exc import AuthenticationError
 from kiel.sasl.mechanism import Mechanism
 from kiel.sasl.saslprep import prepare
 
+if False:  # Python 2.7 has no typing module.
+    from typing import Literal  # noqa: F401
+
+    from kiel.sasl.mechanism import Exchange  # noqa: F401
+
 HASHES = {"SCRAM-SHA-256": hashlib.sha256, "SCRAM-SHA-512": hashlib.sha512}
 
 # How often a broker may have a password hashed. If seldom, whoever listens could guess it fast: this is the least that
@@ -43,6 +48,7 @@ class Scram(Mechanism):
     """
 
     def __init__(self, username, password, mechanism="SCRAM-SHA-256"):
+        # type: (str, str, Literal["SCRAM-SHA-256", "SCRAM-SHA-512"]) -> None
         self.name = settings.one_of("mechanism", mechanism, sorted(HASHES))
         self.username = settings.secret("username", username)
         self._password = settings.secret("password", password)
@@ -54,6 +60,7 @@ class Scram(Mechanism):
             self.otherwise = Scram(prepared[0], prepared[1], mechanism)
 
     def exchange(self, host):
+        # type: (str) -> Exchange
         return self.exchange_with(host, base64.b64encode(os.urandom(24)))
 
     def exchange_with(self, host, nonce):

@@ -23,6 +23,7 @@ from kiel.testing.cluster_loop import InlineExecutor, LoopThread
 from kiel.testing.state.errors import ApiError
 
 if False:  # Python 2.7 has no typing module.
+    from datetime import datetime
     from typing import (  # noqa: F401
         Any,
         Callable,
@@ -31,17 +32,28 @@ if False:  # Python 2.7 has no typing module.
         Iterable,
         Iterator,
         List,
+        Literal,
+        Mapping,
         Optional,
+        Sequence,
         Tuple,
         Union,
     )
 
+    from typing_extensions import Self  # noqa: F401
+
+    import kiel  # noqa: F401
     from kiel.protocol.records import Record  # noqa: F401
     from kiel.testing.embedded import MemoryStore  # noqa: F401
     from kiel.testing.external_cluster import KafkaStore  # noqa: F401
 
     Row = Tuple[int, Optional[bytes], Optional[bytes], Any]  # timestamp, key, value, headers
     Store = Union[MemoryStore, KafkaStore]
+    Serializer = Union[Callable[[Any], Any], Mapping[str, Optional[Callable[[Any], Any]]]]
+    Deserializer = Union[Callable[[bytes], Any], Mapping[str, Optional[Callable[[bytes], Any]]]]
+    Isolation = Literal["read_committed", "read_uncommitted"]
+    KeyFunction = Callable[[Any], Any]
+    Timestamp = Union[int, datetime]
 
 REGISTRY_TIMEOUT_MS = 30000
 POLL_SECONDS = 0.02
@@ -66,7 +78,7 @@ class ClusterHelpers(object):
         self.bootstrap = ""
 
     def __enter__(self):
-        # type: () -> Any
+        # type: () -> Self
         return self
 
     def __exit__(self, *exception):
@@ -156,7 +168,7 @@ class ClusterHelpers(object):
         serializer=to_json,
         key_serializer=None,
     ):
-        # type: (str, Any, Any, Optional[int], Any, Any, Callable[[Any], Any], Any) -> None
+        # type: (str, Any, Any, Optional[int], Optional[Timestamp], Any, Serializer, Optional[Serializer]) -> None
         """Append a record. The arguments are those of :meth:`kiel.Producer.produce`.
 
         A missing topic is created with ``num.partitions`` partitions, four by default. A record without a key or
@@ -166,7 +178,7 @@ class ClusterHelpers(object):
         self._append(topic, partition, [_encode(topic, message, key, timestamp, headers, serializer, key_serializer)])
 
     def produce_many(self, topic, messages, key=None, partition=None, serializer=to_json, key_serializer=None):
-        # type: (str, Iterable[Any], Optional[Callable[[Any], Any]], Optional[int], Callable[[Any], Any], Any) -> None
+        # type: (str, Iterable[Any], Optional[KeyFunction], Optional[int], Serializer, Optional[Serializer]) -> None
         """Append a record for each message, as ``produce()`` does. ``key(message)`` returns its key."""
         serializer, key_serializer = _serializers(topic, serializer, key_serializer)
         if key is not None:
@@ -189,7 +201,7 @@ class ClusterHelpers(object):
         self._call(lambda store: store.append(topic, by_partition))
 
     def records(self, topic, deserializer=from_json, isolation_level="read_committed", key_deserializer=None):
-        # type: (str, Callable[[bytes], Any], str, Any) -> List[Any]
+        # type: (str, Deserializer, Isolation, Optional[Deserializer]) -> List[kiel.Record[Any, Any]]
         """Return every :class:`~kiel.Record` of a topic, ordered by partition and offset.
 
         :param deserializer: decodes each value; JSON by default, and ``bytes`` for raw values
@@ -208,7 +220,7 @@ class ClusterHelpers(object):
         return self._read(topic, isolation_level, convert, deserializer, key_deserializer)
 
     def values(self, topic, deserializer=from_json, isolation_level="read_committed"):
-        # type: (str, Callable[[bytes], Any], str) -> List[Any]
+        # type: (str, Deserializer, Isolation) -> List[Any]
         """Return the values of ``records()``."""
         deserializer = _value_deserializer(topic, deserializer)
         return self._read(topic, isolation_level, _decoder(deserializer, False), deserializer, None)
@@ -233,7 +245,7 @@ class ClusterHelpers(object):
     # Consumer groups
 
     def caught_up(self, group, topics, timeout_ms=30000):
-        # type: (str, Any, float) -> Future[None]
+        # type: (str, Union[str, Sequence[str]], float) -> Future[None]
         """Return a Future that resolves once a consumer group has committed all ``records()`` of some topics.
 
         :param topics: a name or a list. Topics are checked in order, so list retry topics after their source
@@ -252,7 +264,7 @@ class ClusterHelpers(object):
         return result
 
     def wait_until_caught_up(self, group, topics, timeout_ms=30000):
-        # type: (str, Any, float) -> None
+        # type: (str, Union[str, Sequence[str]], float) -> None
         """Block until ``caught_up()`` would resolve. Use it for consumers in another thread or process."""
         if isinstance(self._executor, InlineExecutor):
             raise UsageError("wait_until_caught_up() would block a cluster with threaded=False; await caught_up()")

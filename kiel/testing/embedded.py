@@ -19,7 +19,10 @@ from kiel.testing.state.cluster import DEFAULT_MAX_BYTES, ClusterState
 from kiel.testing.state.errors import ApiError
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, Iterator, List, Optional, Set, Tuple  # noqa: F401
+    from typing import Any, Callable, Dict, Iterator, List, Literal, Optional, Sequence, Set, Tuple, Union  # noqa: F401
+
+    Api = Union[type, str, int]  # a request class, an API name or an API key
+    Error = Union[int, str, Tuple[Any, ...]]  # a code, a name or a row of kiel.protocol.errors
 
 __all__ = ["EmbeddedCluster", "SeenRequest"]
 
@@ -147,7 +150,7 @@ class EmbeddedCluster(ClusterHelpers):
     :raises UsageError: a method is called after ``close()`` or in a forked child
     """
 
-    DISCONNECT = names.DISCONNECT
+    DISCONNECT = names.DISCONNECT  # type: Any
 
     def __init__(
         self, brokers=1, group_rebalance_delay_ms=0, max_bytes=DEFAULT_MAX_BYTES, threaded=True, configs=None, port=0
@@ -198,7 +201,7 @@ class EmbeddedCluster(ClusterHelpers):
         self._call(lambda store: store.state.compact(topic))
 
     def topic_error(self, topic, error):
-        # type: (str, Any) -> None
+        # type: (str, Error) -> None
         """Report `error` for the topic in every Metadata response; 0 clears the error.
 
         Creates the topic if it does not exist. `error` is a code, a name or an entry of ``kiel.protocol.errors``.
@@ -238,7 +241,7 @@ class EmbeddedCluster(ClusterHelpers):
         self._for_brokers(broker_id, lambda broker: broker.set_rtt(ms))
 
     def set_coordinator(self, kind, key, broker_id):
-        # type: (str, str, int) -> None
+        # type: (Literal["group", "transaction"], str, int) -> None
         """Make a broker a group or transaction coordinator.
 
         `kind` is "group" or "transaction". `key` is the group id or transactional id.
@@ -261,7 +264,7 @@ class EmbeddedCluster(ClusterHelpers):
     # Responses
 
     def push_errors(self, api, errors, broker_id=None):
-        # type: (Any, List[Any], Optional[int]) -> None
+        # type: (Api, Sequence[Error], Optional[int]) -> None
         """Fail the next requests of an API, with one of `errors` per request.
 
         A failed request has no effect, except that UNKNOWN_MEMBER_ID removes the member from its group.
@@ -279,7 +282,7 @@ class EmbeddedCluster(ClusterHelpers):
         self._call(lambda _: self._faults.errors[key, broker_id].extend(codes))
 
     def clear_errors(self, api):
-        # type: (Any) -> None
+        # type: (Api) -> None
         """Discard the API's pending cluster-wide errors. Errors pushed for a single broker remain."""
         key = names.api_key(api)
         self._call(lambda _: self._faults.errors[key, None].clear())
@@ -291,7 +294,7 @@ class EmbeddedCluster(ClusterHelpers):
         return {names.KEYS[api]: versions for api, versions in self._versions.items()}
 
     def set_api_versions(self, api, lowest, highest):
-        # type: (Any, Any, Any) -> None
+        # type: (Api, Optional[int], Optional[int]) -> None
         """Advertise only these versions of an API. None for both removes the API, as on an older broker.
 
         A request with another version closes its connection, even if that version was negotiated earlier.
@@ -323,7 +326,7 @@ class EmbeddedCluster(ClusterHelpers):
             self._faults.seen = []
 
     def requests(self, api=None):
-        # type: (Any) -> List[SeenRequest]
+        # type: (Optional[Api]) -> List[SeenRequest]
         """Return the recorded requests in arrival order as :class:`SeenRequest`, optionally for one API."""
         self._check_usable()
         if self._faults.seen is None:

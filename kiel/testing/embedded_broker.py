@@ -32,6 +32,12 @@ class SeenRequest(collections.namedtuple("SeenRequest", "broker_id api_key api t
 
     __slots__ = ()
 
+    if False:  # The types of the fields; Python 2.7 has no typing.NamedTuple.
+        broker_id = 0  # type: int
+        api_key = 0  # type: int
+        api = ""  # type: str
+        timestamp = 0.0  # type: float
+
 
 class FaultPlan(object):
     """``errors`` is {(API key, broker id or None): pending codes}. ``seen`` is None unless requests are tracked."""

@@ -6,7 +6,7 @@ import zlib
 from kiel.zookeeper.shares import split
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Dict, List, Text, Tuple  # noqa: F401
+    from typing import Dict, List, Sequence, Text, Tuple  # noqa: F401
 
 # Points per member on the hash ring. More points balance the ring better, but take longer to compute.
 POINTS = 32
@@ -15,7 +15,7 @@ HASH_MULTIPLIER = 0x9E3779B1
 
 
 def steady_allocator(members, partitions):
-    # type: (List[Text], List[Text]) -> Dict[Text, Dict[Text, List[int]]]
+    # type: (Sequence[Text], Sequence[Text]) -> Dict[Text, Dict[Text, List[int]]]
     """An `allocator_fn` that moves few partitions when members or partitions are added or removed.
 
     The members' partition counts differ by at most one.

@@ -7,11 +7,15 @@ from six.moves import reprlib
 from kiel import awaitable_results, callback_errors
 from kiel.exc import AllocationError
 
+if False:  # Python 2.7 has no typing module.
+    from typing import Dict, List, Sequence  # noqa: F401
+
 # An error names no more partitions than this.
 MOST_NAMED = 20
 
 
 def naive_allocator(members, partitions):
+    # type: (Sequence[str], Sequence[str]) -> Dict[str, Dict[str, List[int]]]
     """The default `allocator_fn`: assigns partitions round-robin.
 
     :param members: the names of the members, sorted

@@ -2,12 +2,13 @@ from asyncio import Future
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any
 
+from kiel.zookeeper.group_assignment import GroupAssignment
+from kiel.zookeeper.link import Link
+from kiel.zookeeper.owners import Owners
+
 _Partitions = Mapping[str, Collection[int]]
 _Allocator = Callable[[list[str], list[str]], Mapping[str, _Partitions]]
 _TPs = Collection[tuple[str, int]]
-
-def naive_allocator(members: Sequence[str], partitions: Sequence[str]) -> dict[str, dict[str, list[int]]]: ...
-def steady_allocator(members: Sequence[str], partitions: Sequence[str]) -> dict[str, dict[str, list[int]]]: ...
 
 class PartitionAllocator:
     hosts: str
@@ -39,3 +40,10 @@ class PartitionAllocator:
     def add_partitions(self, partitions: _Partitions) -> Future[None]: ...
     def remove_partitions(self, partitions: _Partitions) -> Future[None]: ...
     def remove_topic(self, topic: str) -> Future[None]: ...
+
+    # For kiel.coordination, not for applications
+    link: Link
+    owners: Owners
+    _assignment: GroupAssignment
+    @property
+    def shared(self) -> dict[str, set[int]]: ...
