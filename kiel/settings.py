@@ -366,6 +366,7 @@ class Setting(object):
         self.properties = tuple(properties)
         self.also = tuple(also)
         self.attribute = attribute or name
+        self.is_reused = False
         DECLARED[name] = self
 
 
@@ -373,9 +374,11 @@ def reuse(name, kind=None, attribute=None):
     # type: (str, Optional[Kind], Optional[str]) -> Setting
     """Return a setting that another client has declared, optionally with other limits or another attribute.
 
-    A second Setting of that name would replace the properties and hints of the first.
+    A second Setting of that name would replace the properties and hints of the first. Only the first has a row in
+    the manual.
     """
     setting = copy.copy(DECLARED[name])
+    setting.is_reused = True
     setting.kind = kind or setting.kind
     setting.attribute = attribute or setting.attribute
     return setting

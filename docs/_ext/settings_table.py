@@ -44,6 +44,8 @@ def format_default(name: str, value: Any) -> str:
 def rows(module_name: str, class_name: str) -> Iterator[List[str]]:
     defaults = defaults_of(getattr(kiel, class_name.rpartition(".")[2]))
     for setting in importlib.import_module(module_name).SETTINGS:
+        if setting.is_reused:
+            continue
         names = ["``%s``" % each for each in setting.properties]
         names += ["``%s`` †" % each for each in setting.also]
         default = format_default(setting.name, defaults[setting.name])

@@ -25,6 +25,7 @@ SETTINGS = (
     Setting("zk_session_timeout_ms", Number(100), "ZooKeeper session timeout"),
     Setting("zk_options", None, "Arguments for kazoo"),
     Setting("offset_storage", settings.choice("kafka", "zookeeper"), "Where offsets are committed"),
+    settings.reuse("max_poll_interval_ms", settings.optional(Number(1).check)),
 )
 
 
@@ -109,10 +110,6 @@ class GroupedConsumer(GroupConsumer):
             **options
         )
         settings.apply(self, SETTINGS, locals())
-        # ManagedConsumer declares this setting, but does not accept None.
-        self.max_poll_interval_ms = max_poll_interval_ms
-        if max_poll_interval_ms is not None:
-            settings.number("max_poll_interval_ms", max_poll_interval_ms, 1)
         self._allocator = PartitionAllocator(
             zk_hosts,
             self.group_name,

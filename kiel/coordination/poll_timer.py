@@ -1,4 +1,8 @@
-"""Enforces a GroupedConsumer's max_poll_interval_ms."""
+"""Enforces a GroupedConsumer's max_poll_interval_ms.
+
+The state machines in ``groups/`` keep their own poll deadline. They have no timers, and their deadline applies only in
+some states of a broker's group protocol.
+"""
 
 from kiel import clock, escaping
 

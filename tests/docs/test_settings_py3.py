@@ -25,7 +25,7 @@ def declared(module_name):
 
 
 def test_every_setting_is_declared_once_and_shown():
-    shown = [setting.name for module_name, _ in TABLES for setting in declared(module_name)]
+    shown = [setting.name for module_name, _ in TABLES for setting in declared(module_name) if not setting.is_reused]
     assert sorted(shown) == sorted(set().union(*map(settings.names, CLIENTS)))
 
 
@@ -34,7 +34,7 @@ def test_share_consumer_declares_every_setting_without_replacing_those_of_other_
     assert names == settings.names(kiel.ShareConsumer)
     for module_name, _ in TABLES:
         for setting in declared(module_name):
-            assert settings.DECLARED[setting.name] is setting
+            assert setting.is_reused or settings.DECLARED[setting.name] is setting
 
 
 @pytest.mark.parametrize("module_name, class_name", TABLES)
