@@ -95,7 +95,7 @@ def test_rebalance_callback_failure_does_not_end_iteration(cluster, logbook, sig
     logbook.expect("rebalance callback")
 
 
-def test_cancelled_error_from_deserializer_loses_no_records(cluster):
+def test_cancelled_error_from_deserializer_loses_no_records(cluster, logbook):
     fail = failing_once(asyncio.CancelledError())
 
     def deserializer(data):
@@ -108,14 +108,12 @@ def test_cancelled_error_from_deserializer_loses_no_records(cluster):
             cluster.produce("events", value)
         received = []
         async with kiel.SingleConsumer(cluster.brokers, deserializer=deserializer) as consumer:
-            with pytest.raises(RuntimeError, match="CancelledError"):
-                while True:
-                    received += await consumer.consume("events", BEGINNING)
             while len(received) < 3:
-                received += await consumer.consume("events")
+                received += await consumer.consume("events", BEGINNING)
         assert received == [0, 1, 2]
 
     run(main())
+    logbook.expect("is held at offset 2")
 
 
 def test_stop_iteration_after_async_key_deserializer_fails_the_record(cluster):

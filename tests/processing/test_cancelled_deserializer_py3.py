@@ -1,10 +1,12 @@
 """Every way of consuming treats the cancellation of a deserializer or of on_error alike."""
 
 import asyncio
+import concurrent.futures
 
 import pytest
 
 import kiel
+from kiel.consuming import record_deserializer
 from tests.support.processing_helpers import SHORT_BACKOFF, member
 from tests.support.waiting import until
 
@@ -45,6 +47,57 @@ def test_cancelled_lookup_holds_the_record(kiel_cluster, orders, create, uses_pr
     asyncio.run(scenario())
     assert values == [7]
     logbook.expect("its result was cancelled")
+
+
+def plain_deserializer(error):
+    """Return a synchronous deserializer of integers that raises `error` twice for the value 1."""
+    errors = [error, error]
+
+    def deserialize(data):
+        if data == b"1" and errors:
+            raise errors.pop()
+        return int(data)
+
+    return deserialize
+
+
+@pytest.mark.parametrize("error", [asyncio.CancelledError, concurrent.futures.CancelledError])
+@pytest.mark.parametrize("create", [member, share_member])
+@pytest.mark.parametrize("uses_process", [True, False])
+def test_cancelled_error_of_a_plain_call_holds_the_record(kiel_cluster, orders, create, uses_process, error, logbook):
+    values = []
+
+    async def scenario():
+        async with create(orders, deserializer=plain_deserializer(error)) as consumer:
+            await consumer.wait_until_ready()
+            kiel_cluster.produce_many("orders", range(3))
+            if uses_process:
+                consumer.process(lambda record: values.append(record.value), max_attempts=1, **SHORT_BACKOFF)
+                await until(lambda: len(values) == 3 or kiel_cluster.values("dlq.billing.orders"))
+            else:
+                while 2 not in values:
+                    values.extend(await consumer.consume("orders"))
+
+    asyncio.run(scenario())
+    assert sorted(values) == [0, 1, 2]
+    logbook.expect("is held at offset 1")
+
+
+@pytest.mark.parametrize("error", [asyncio.CancelledError, concurrent.futures.CancelledError])
+def test_table_loads_after_cancelled_error_of_a_plain_call(kiel_cluster, orders, error, logbook):
+    async def scenario():
+        kiel_cluster.produce_many("orders", range(3), key=str, partition=0)
+        async with kiel.Table(orders, "orders", deserializer=plain_deserializer(error)) as table:
+            assert dict(table) == {"0": 0, "1": 1, "2": 2}
+
+    asyncio.run(scenario())
+    logbook.expect("is held at offset 1")
+
+
+@pytest.mark.parametrize("error", [KeyboardInterrupt, SystemExit])
+def test_exit_request_in_a_deserializer_propagates(error):
+    with pytest.raises(error):
+        record_deserializer.deserialize(plain_deserializer(error), [b"0", b"1"], lambda: 0.0, 1.0)
 
 
 @pytest.mark.parametrize("create", [member, share_member])
