@@ -94,8 +94,8 @@ class DeserializingBuffer:
         """Remove and return up to `count` deserialized records."""
         taken = []
         while self.ready and count:
-            taken.append(self.ready.popleft() if len(self.ready[0].values) <= count else self.ready[0].take(count))
-            count -= len(taken[-1].values)
+            taken.append(self.ready.popleft() if len(self.ready[0]) <= count else self.ready[0].take(count))
+            count -= len(taken[-1])
         return taken
 
     def clear(self) -> List[RecordSlice]:
@@ -119,11 +119,11 @@ class DeserializingBuffer:
     @property
     def is_working(self) -> bool:
         """Whether more records are about to become ready."""
-        return bool(self._raw) and any(each.hold is None for each in self._raw)
+        return any(each.hold is None for each in self._raw)
 
     def held(self) -> Set[TP]:
         """Return the partitions whose records are held for a deserializer outage."""
-        return {each.records.acquisition.tp[:2] for each in self._raw if each.is_held} if self._raw else set()
+        return {each.records.acquisition.tp[:2] for each in self._raw if each.is_held}
 
     def demand(self, limit: int) -> int:
         """Return how many records to acquire for a batch of `limit`: none if some are ready, or are about to be."""
@@ -137,21 +137,20 @@ class DeserializingBuffer:
         """Deserialize for one time slice, and return when to continue. Raises what `on_error` calls for."""
         now = clock.now()
         slice_end = time.monotonic() + constants.SLICE_SECONDS
-        if self.ready:
-            self.ready = collections.deque(each for each in self.ready if not each.acquisition.is_lost)
+        self.ready = collections.deque(each for each in self.ready if not each.acquisition.is_lost)
         has_time = True
         for raw in self._raw:
             if raw.records.acquisition.is_lost:
                 raw.take(len(raw.records))
-            while has_time and raw.records.values and raw.due <= now:
+            while has_time and raw.records and raw.due <= now:
                 self._step(raw, slice_end)
                 has_time = time.monotonic() < slice_end
-        self._raw = [each for each in self._raw if each.records.values]
+        self._raw = [each for each in self._raw if each.records]
         if self._schema_error is not None and not self.ready:
             error = self._schema_error
             self._schema_error = None
             raise error
-        return min(each.due for each in self._raw) if self._raw else math.inf
+        return min((each.due for each in self._raw), default=math.inf)
 
     def _step(self, raw: RawSlice, slice_end: float) -> None:
         decoder = self._deserializer

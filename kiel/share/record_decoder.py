@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import functools
 import struct
 from itertools import repeat
-from typing import TYPE_CHECKING, Any, Callable, Iterator, List, NamedTuple, Optional, Tuple, Union
+from typing import TYPE_CHECKING, Any, Iterator, List, NamedTuple, Optional, Tuple, Union
 
 from kiel.consuming.partition import TIMESTAMP_TYPES, UNREADABLE
 from kiel.exc import CorruptRecordError
@@ -40,9 +39,6 @@ class ShareRecord(NamedTuple):
     delivery_count: int
 
 
-_new_record: Callable[[Tuple[Any, ...]], ShareRecord] = functools.partial(tuple.__new__, ShareRecord)
-
-
 class RecordSlice:
     """The records of one Acquisition in `columns`, from index `start`. ``values`` are raw until they are replaced."""
 
@@ -66,7 +62,7 @@ class RecordSlice:
     def take(self, count: int) -> RecordSlice:
         """Remove and return the first `count` records."""
         head = RecordSlice(self.acquisition, self.columns, self.timestamp_type, self.start, self.values[:count])
-        self.start = self.start + len(head.values)
+        self.start = self.start + len(head)
         self.values = self.values[count:]
         head.keys = self.keys[:count]
         self.keys = self.keys[count:]
@@ -78,8 +74,7 @@ class RecordSlice:
 
     def acknowledge(self, kind: int) -> None:
         if self.values:
-            offset = self.columns.offset
-            self.acquisition.acknowledge(kind, offset(self.start), offset(self.start + len(self.values) - 1))
+            self.acquisition.acknowledge(kind, self.offset(0), self.offset(len(self) - 1))
 
     def records(self) -> Iterator[ShareRecord]:
         columns = self.columns
@@ -96,7 +91,7 @@ class RecordSlice:
             map(list, columns.headers[span]) if columns.headers else map(list, repeat(())),
             repeat(self.acquisition.delivery_count),
         )
-        return map(_new_record, rows)
+        return map(ShareRecord._make, rows)
 
 
 class ShareRecordDecoder:
@@ -120,9 +115,8 @@ class ShareRecordDecoder:
 
     def steps(self) -> Iterator[None]:
         span = self._span
-        size = acquired = 0
-        for each in self._remaining:
-            acquired += len(each.states)
+        size = 0
+        acquired = sum(len(each.states) for each in self._remaining)
         try:
             for size, next_offset, _ in records.ends(span):
                 fetched = next_offset - _BASE_OFFSET.unpack_from(span.data, span.start)[0]
@@ -171,7 +165,7 @@ class ShareRecordDecoder:
                 for before, after in zip(offsets, offsets[1:]):
                     acquisition.acknowledge(GAP, before + 1, after - 1)
             self.slices.append(RecordSlice(acquisition, columns, timestamp_type, start, columns.values[start:stop]))
-            self._advance((last if last > self._offset else self._offset) + 1, None)
+            self._advance(max(last, self._offset) + 1, None)
 
     def _advance(self, end: int, kind: Optional[int]) -> None:
         """Move to the first acquired offset from `end` on, and acknowledge those on the way as `kind`."""

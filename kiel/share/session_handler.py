@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextvars
 import functools
 import math
-from typing import TYPE_CHECKING, Any, Callable, Dict, FrozenSet, Iterator, List, Optional, Tuple, Union
+from typing import TYPE_CHECKING, Any, Dict, FrozenSet, Iterator, List, Optional, Union
 
 from tornado import gen
 
@@ -37,8 +37,6 @@ MAX_ACQUIRED_OFFSETS = 2**26
 # Kafka's default quota.window.num times quota.window.size.seconds. A fetch within this time of a throttled one is
 # measured against the same traffic, and is likely to be throttled too.
 QUOTA_WINDOW_SECONDS = 11.0
-
-_new_partition: Callable[[Tuple[Any, ...]], SharePartition] = functools.partial(tuple.__new__, SharePartition)
 
 
 class ShareSessionHandler:
@@ -177,14 +175,12 @@ class ShareSessionHandler:
         if response.acquisition_lock_timeout_ms > 0:
             self.locks.lock_seconds = response.acquisition_lock_timeout_ms / 1000.0
         # These may belong to a deleted topic, which the metadata no longer names.
-        acknowledged = {}
-        for tp in self._acks:
-            acknowledged[tp.topic_id] = tp.topic
+        acknowledged = {tp.topic_id: tp.topic for tp in self._acks}
         results: Dict[SharePartition, PartitionData] = {}
         for topic in response.responses:
             name = acknowledged.get(topic.topic_id) or self._client.cluster.topic_names.get(topic.topic_id)
             for each in topic.partitions if name else ():
-                results[_new_partition((name, each.partition_index, topic.topic_id))] = each
+                results[SharePartition(name, each.partition_index, topic.topic_id)] = each
         is_fetch = response.api == "share_fetch"
         failures = self._failures
         # Confirmations go first, because a failure also expires the old locks of other partitions.
@@ -239,10 +235,7 @@ class ShareSessionHandler:
             self.locks.lose({each.acquisition for each in ranges}, str(error))
 
     def _acquired(self, tp: SharePartition, result: PartitionData, wait: float) -> None:
-        ranges = []
-        for each in result.acquired_records:
-            ranges.append((each.first_offset, each.last_offset, each.delivery_count))
-        ranges.sort()
+        ranges = sorted((each.first_offset, each.last_offset, each.delivery_count) for each in result.acquired_records)
         end = ranges[0][0]
         count = 0
         for first, last, _ in ranges:
