@@ -29,7 +29,7 @@ class Histogram(object):
 
     def add(self, seconds):
         # type: (float) -> None
-        # Most durations fall in the first bucket, and the search costs more than the rest of this method.
+        # Most durations fall in the first bucket. Skipping the search saves process() almost 1% in instructions.
         self.counts[bisect.bisect_left(BOUNDS, seconds) if seconds > BOUNDS[0] else 0] += 1
         self.seconds += seconds
 

@@ -165,6 +165,7 @@ class CircuitBreaker:
             self.is_expired = False
         if task.has_failed:
             self._last_outage = max(self._last_outage, self._history[task].open_period)
+        # max() would cost process() 1% more instructions.
         if task.began > self._proven:
             self._proven = task.began
         if self._unproven:

@@ -163,7 +163,7 @@ class GroupProcessingContext(ProcessingContext):
         """A consumer group's partition must also be assigned and not paused, and the member's session valid."""
         group = self.group
         return (
-            ProcessingContext.is_open(self, source)  # super() would cost as much as the call
+            super().is_open(source)
             and source in group.ownership.tps
             and group.assignment.fetcher.may_deliver(source)
             and group.member.is_session_valid(clock.now())

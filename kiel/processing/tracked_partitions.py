@@ -100,8 +100,7 @@ class TrackedPartitions:
 
     def may_start(self, task: Task) -> bool:
         """Whether the record's handler may be called now. An executor's thread may ask."""
-        partition, is_open = task.partition, self.is_open
-        return not partition.is_closing and is_open(partition.source)
+        return self._is_runnable(task.partition)
 
     def _is_runnable(self, partition: PartitionState) -> bool:
         return not partition.is_closing and self.is_open(partition.source)
