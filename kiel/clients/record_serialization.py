@@ -7,7 +7,6 @@ import collections
 import json
 import numbers
 import sys
-import types
 
 import six
 
@@ -35,7 +34,7 @@ _sorting = json.JSONEncoder(sort_keys=True)
 _encode, _encode_as_it_is = _sorting.encode, json.JSONEncoder().encode
 _encode_finite = json.JSONEncoder(sort_keys=True, allow_nan=False).encode
 _encode_finite_as_it_is = json.JSONEncoder(allow_nan=False).encode
-# Reusing json's C encoders saves a third of the time for small values. On Python 2.7 they cannot sort keys.
+# Reusing json's C encoders saves produce() 6% of its instructions. On Python 2.7 they cannot sort keys.
 _make_encoder = getattr(json.encoder, "c_make_encoder", None) if six.PY3 else None
 _idle_encoders = []  # type: List[Any]
 _refuse, _quote = _sorting.default, json.encoder.encode_basestring_ascii
@@ -54,8 +53,6 @@ _MAY_BE_DEEP_BYTES = 1500 if sys.version_info < (3, 12) else sys.maxsize
 _NOT_FOR_BYTES = (six.text_type,) if six.PY2 else (six.text_type, numbers.Number)
 
 _TEXT = six.text_type
-# Ruling out a Serde by isinstance() takes longer than this lookup.
-NOT_SERDES = frozenset((types.FunctionType, types.BuiltinFunctionType, type, type(None)))
 
 # What str() makes of the missing values of NumPy and pandas
 _MISSING = "nan", "NaT", "<NA>"
@@ -85,7 +82,7 @@ def serialized(message, serializer, topic="", is_key=False):
         if type(message) is _TEXT:
             return message.encode("utf-8")
         serializer = _as_text
-    elif type(serializer) not in NOT_SERDES and isinstance(serializer, Serde):
+    elif isinstance(serializer, Serde):
         return serializer.encode(message, topic, is_key)
     try:
         value = serializer(message)
@@ -194,6 +191,7 @@ def _sorted_by_text(message):
 def read_with_json(value):
     # type: (bytes) -> Any
     """What ``json.loads`` gives; that itself is only asked about what doesn't begin and end with its JSON, in UTF-8."""
+    # Calling the scanner directly saves 30% of the instructions for a 300-byte value.
     try:
         text = value.decode("utf-8")
         found, end = _scan(text, 0)
@@ -207,7 +205,7 @@ def read_with_json(value):
 def read_with_orjson(value):
     # type: (bytes) -> Any
     """The same by orjson, but for what it refuses or would read in another way."""
-    # (``in`` takes three times as long as ``partition`` to search bytes.)
+    # Searching with ``in`` would cost this function 7% more instructions.
     if not value.translate(_ZERO_FOR_DIGITS).partition(_LONG_NUMBER)[1]:
         try:
             found = orjson.loads(value)

@@ -74,8 +74,7 @@ class PendingRequests(object):
         if hasattr(pending.request, "max_wait_ms"):
             # A broker reads a connection's next request only after it has answered the previous one.
             answered_by = clock.now() + pending.request.max_wait_ms / 1000.0
-            if answered_by > self.unread_until:
-                self.unread_until = answered_by
+            self.unread_until = max(self.unread_until, answered_by)
 
     def hold(self, pending):
         # type: (PendingRequest) -> None

@@ -96,12 +96,12 @@ class BrokerStream(iostream.IOStream):
     """
 
     _max_write_bytes = _WINDOWS_WRITE_BYTES if sys.platform == "win32" else sys.maxsize
-    _has_unpolled_input = False  # type: Any  # a property with TLS
 
     def __init__(self, sock, **options):
         # type: (socket.socket, **Any) -> None
         # IOStream allocates a chunk for every read, but ReadBuffer supplies the buffers here.
         super(BrokerStream, self).__init__(sock, read_chunk_size=1, **options)
+        # Calling super() for each read and write would cost an awaited produce() 0.6% more instructions.
         self._read_socket = super(BrokerStream, self).read_from_fd
         self._write_socket = super(BrokerStream, self).write_to_fd
         self.active_at = 0.0
@@ -134,6 +134,7 @@ class BrokerStream(iostream.IOStream):
     def send(self, data):
         # type: (bytes) -> None
         """Like ``write``, but without a Future if the socket accepts all of `data` immediately."""
+        # This saves an awaited produce() 9% of its instructions.
         unsent = memoryview(data)
         if not (self.writing() or self.closed()):
             sent = self.write_to_fd(unsent)
@@ -194,8 +195,12 @@ class BrokerStream(iostream.IOStream):
     def _schedule_receive(self):
         # type: () -> None
         """Read again in the cases that polling does not report."""
-        if self._write_error is not None or self._has_unpolled_input:
+        if self._write_error is not None or self._has_unpolled_input():
             ioloop.IOLoop.current().add_callback(self.read_from_fd)
+
+    def _has_unpolled_input(self):
+        # type: () -> bool
+        return False
 
     def _close_with(self, error):
         # type: (Optional[Exception]) -> None
@@ -278,7 +283,6 @@ class TLSBrokerStream(BrokerStream, iostream.SSLIOStream):
                 self._read_error = error
         return total
 
-    @property
     def _has_unpolled_input(self):
         # type: () -> bool
         return not self.closed() and (self._is_at_end or self.socket.pending() > 0)

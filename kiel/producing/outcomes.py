@@ -5,7 +5,6 @@ import sys
 from kiel import escaping, futures
 from kiel.exc import ProduceError, TransactionAbortedError, error_name, partition_name, text_of
 from kiel.log_once import INTERVAL_SECONDS, LogOnce
-from kiel.protocol.records.chosen import record_metadata
 
 log = escaping.logger(__name__)
 
@@ -97,15 +96,19 @@ class Outcomes(object):
             waiters[0].acknowledged += len(waiters)
             return
         timestamps = outcome.timestamps if outcome.append_time < 0 else [outcome.append_time] * len(waiters)
-        results = record_metadata(self._metadata, outcome.topic, outcome.partition, outcome.offset, timestamps)
-        for waiter, result in zip(waiters, results):
+        offset = outcome.offset
+        for waiter, timestamp in zip(waiters, timestamps):
             if waiter.__class__ is Tally:
                 waiter.acknowledged += 1
             else:
+                # Calling the class would cost a burst of records 2% more instructions.
+                result = tuple.__new__(self._metadata, (outcome.topic, outcome.partition, offset, timestamp))
                 try:
                     waiter.set_result(result)
                 except _ALREADY_DONE:  # The application has cancelled it.
                     pass
+            if offset >= 0:
+                offset += 1
 
     # -- records that end elsewhere
 

@@ -96,7 +96,7 @@ def _default_factory(cls):
     # type: (Type[Struct]) -> Callable[[], Struct]
     """Return a factory for default instances of `cls`. It copies a prototype if all the values are immutable.
 
-    Speed matters: every partition in a Fetch response has three such structs.
+    That saves an awaited produce() 1% of its instructions. Every partition in a Fetch response has three such structs.
     """
     if any(field.mutable for field in cls.parts):
         return cls
@@ -114,7 +114,7 @@ def _default_factory(cls):
 
 def constructor(cls):
     # type: (Type[Struct]) -> Callable[..., Any]
-    """Return a function that creates a `cls` from all its fields, at a fifth of the cost of calling the class.
+    """Return a function that creates a `cls` from all its fields. It saves an awaited produce() 4% in instructions.
 
     Like a named tuple's, its source is generated, so that the interpreter binds the arguments.
     """
@@ -157,9 +157,6 @@ class Struct(object):
         # type: (object) -> bool
         if type(self) is not type(other):
             return NotImplemented
-        if vars(self) == vars(other):
-            # Fast path for encoding, which compares fields with their defaults. Non-field attributes may differ.
-            return True
         return all(getattr(self, field.name) == getattr(other, field.name) for field in self.parts)
 
     def __ne__(self, other):

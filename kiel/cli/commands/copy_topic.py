@@ -186,11 +186,9 @@ class CopyTopicCommand:
         reader.warn_if_empty()
 
     def _send(self, records: Sequence[Record]) -> _Sent:
-        produce = self._producer.produce
-        topic = self._target
         return records, [
-            produce(
-                topic,
+            self._producer.produce(
+                self._target,
                 each.value,
                 # A record without a timestamp gets the current time.
                 timestamp=each.timestamp if each.timestamp >= 0 else None,

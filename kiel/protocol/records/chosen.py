@@ -24,7 +24,6 @@ if os.environ.get("KIEL_PURE", "0") in ("", "0"):
             keyed,
             measure_run,
             murmur2,
-            record_metadata,
             record_size,
             to_headers,
             with_content,
@@ -38,7 +37,7 @@ else:
     implementation = "pure"
 
 if implementation == "pure":
-    from kiel.protocol.records.contents import content_size, convert, record_metadata, with_content
+    from kiel.protocol.records.contents import content_size, convert, with_content
     from kiel.protocol.records.conversion import to_headers
     from kiel.protocol.records.pure import STEP, Blank, Encoder, Record, decode, keyed, murmur2, record_size
 
@@ -56,7 +55,7 @@ if implementation == "pure" and sys.version_info >= (3,):
 __all__ = (
     "STEP", "Blank", "Encoder", "Record", "decode", "decode_run", "hardware_crc32c", "hint", "implementation",
     "measure_run", "murmur2", "record", "record_size", "content_size", "convert", "with_content", "to_headers",
-    "is_fallback", "keyed", "record_metadata",
+    "is_fallback", "keyed",
 )  # fmt: skip
 
 

@@ -6,9 +6,7 @@ import json
 import pytest
 import six
 
-import kiel
 from kiel.protocol import primitives, records
-from kiel.protocol.records import chosen
 from tests.protocol.records import craft
 
 HEADERS = [("trace", b"abc"), (six.u("gr\xf6\xdfe"), None), ("long", b"x" * 20000)]
@@ -77,11 +75,3 @@ def test_convert_keeps_tombstones_and_stops_at_flagged_value_or_error():
     assert convert(json.loads, ["1", "[2]", "3"], lambda value: isinstance(value, list)) == ([1], [2])
     values, error = convert(int, ["1", "x", "3"])
     assert values == [1] and isinstance(error, ValueError)
-
-
-@pytest.mark.parametrize("first, offsets", [(2**40, [2**40, 2**40 + 1]), (0, [0, 1]), (-1, [-1, -1])])
-def test_record_metadata_counts_only_known_offsets(first, offsets):
-    made = chosen.record_metadata(kiel.RecordMetadata, "t", 3, first, [7, 5])
-    expected = [kiel.RecordMetadata("t", 3, *each) for each in zip(offsets, [7, 5])]
-    assert made == expected
-    assert [(type(each), hash(each)) for each in made] == [(type(each), hash(each)) for each in expected]
