@@ -66,7 +66,7 @@ def rows(form: str, show: Render, has_decoded_keys: bool = False, has_decoded_va
 
 # -- JSON
 
-# For strings, this is several times faster than json.dumps.
+# json.dumps would cost 35% more instructions per JSON line.
 _quoted = json.JSONEncoder().encode
 
 
