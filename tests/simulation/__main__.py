@@ -14,7 +14,7 @@ from tests.simulation import report, situations
 from tests.simulation.checks import CHECKS
 from tests.simulation.command import HASH_SEED
 from tests.simulation.runner import simulate
-from tests.simulation.seeds import QUICK_SEEDS, current_commit, soak_seeds
+from tests.simulation.seeds import current_commit, quick_seeds, soak_seeds
 from tests.simulation.settings import choose
 from tests.simulation.workloads import WORKLOADS
 
@@ -25,11 +25,13 @@ Result = collections.namedtuple("Result", "seed workload kinds applied_checks si
 
 def seed_range(text):
     if text == "quick":
-        return QUICK_SEEDS
+        return quick_seeds()
     if text == "soak":
         seeds = soak_seeds(current_commit())
         print(f"The soak seeds of this commit are {seeds[0]}..{seeds[-1]}")
         return seeds
+    if "," in text:
+        return [int(each) for each in text.split(",")]
     first, _, last = text.partition("..")
     seeds = range(int(first), int(last or first) + 1)
     if not seeds:
@@ -40,7 +42,7 @@ def seed_range(text):
 def parse_arguments():
     parser = argparse.ArgumentParser(prog="python -m tests.simulation", description="Run the fault simulation.")
     parser.add_argument(
-        "seeds", type=seed_range, metavar="FIRST[..LAST]|quick|soak", help="one seed prints its history"
+        "seeds", type=seed_range, metavar="FIRST[..LAST]|A,B,...|quick|soak", help="one seed prints its history"
     )
     parser.add_argument("-j", "--jobs", type=int, default=1, help="number of processes")
     parser.add_argument("-v", "--verbose", action="store_true", help="show routine requests, or each failing seed")

@@ -1,10 +1,12 @@
 """The sets of seeds that the tests run."""
 
+import itertools
 import subprocess
 
 import kiel
 from tests.simulation.command import ROOT
 from tests.simulation.settings import choose
+from tests.simulation.workloads import WORKLOADS
 
 # Add each seed that fails in a soak run, once its cause is fixed.
 ONCE_FAILED = """
@@ -21,11 +23,25 @@ ONCE_FAILED = """
 # Cheap workloads get more seeds, and expensive ones fewer: {workload: the end of its range of seeds}.
 _ENDS = {"table": 850, "transactions": 500, "share": 380, "process": 400}
 _DEFAULT_END = 421
-QUICK_SEEDS = (
-    *(seed for seed in range(1, max(_ENDS.values())) if seed < _ENDS.get(choose(seed).workload, _DEFAULT_END)),
-    *map(int, ONCE_FAILED.split()),
-)
 SOAK_SEED_COUNT = 10000
+
+
+def quick_seeds():
+    first = [seed for seed in range(1, max(_ENDS.values())) if seed < _ENDS.get(choose(seed).workload, _DEFAULT_END)]
+    return first + [int(each) for each in ONCE_FAILED.split()]
+
+
+def sample_seeds(count):
+    """Return the first `count` seeds of each workload."""
+    missing = dict.fromkeys(WORKLOADS, count)
+    seeds = []
+    for seed in itertools.count(1):
+        workload = choose(seed).workload
+        if missing[workload]:
+            missing[workload] -= 1
+            seeds.append(seed)
+        if not any(missing.values()):
+            return seeds
 
 
 def soak_seeds(commit):

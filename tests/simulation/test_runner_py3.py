@@ -12,6 +12,7 @@ import pytest
 from tests.simulation import report, runner, situations, virtual_loop
 from tests.simulation.command import run_simulation
 from tests.simulation.process import supervise
+from tests.simulation.seeds import sample_seeds
 from tests.simulation.settings import choose
 from tests.simulation.workloads import WORKLOADS, Workload
 
@@ -23,13 +24,10 @@ def digests(*arguments):
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_seed_has_same_history_regardless_of_process_and_earlier_seeds():
-    count = 2 * len(WORKLOADS)
-    names = [choose(seed).workload for seed in range(2000)]
-    start = next(seed for seed in range(4, len(names)) if set(names[seed : seed + count]) == set(WORKLOADS))
-    first = digests(f"{start - 3}..{start + count - 1}")
-    second = digests(f"{start}..{start + count - 1}")
-    assert (len(set(first.values())), len(second)) == (count + 3, count)
-    assert second.items() < first.items()
+    seeds = [str(seed) for seed in sample_seeds(1)]
+    first = digests(",".join(seeds))
+    assert len(set(first.values())) == len(WORKLOADS)
+    assert digests(",".join(reversed(seeds))) == first
 
 
 def test_run_fails_if_no_seed_reaches_a_check_or_a_situation():

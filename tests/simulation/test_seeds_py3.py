@@ -5,26 +5,32 @@ import os
 import pytest
 
 from tests.simulation.command import run_simulation
-from tests.simulation.seeds import QUICK_SEEDS, SOAK_SEED_COUNT, current_commit, soak_seeds
+from tests.simulation.seeds import SOAK_SEED_COUNT, current_commit, quick_seeds, sample_seeds, soak_seeds
 
 SEEDS_PER_TEST = 1000
 
 
 def check_seeds(*arguments):
-    finished = run_simulation("--first-history", "--require-all-checks", *arguments)
+    finished = run_simulation("--first-history", *arguments)
     if finished.returncode:
         pytest.fail(finished.stdout, pytrace=False)
 
 
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(600)
+def test_delivery_guarantees_hold_for_a_few_seeds_of_each_workload():
+    check_seeds(",".join(map(str, sample_seeds(2))))
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(2400)
 def test_delivery_guarantees_hold_under_random_faults():
-    check_seeds("quick", "--jobs", 2)
+    check_seeds("quick", "--require-all-checks", "--jobs", 2)
 
 
 def test_each_commit_has_its_own_soak_seeds():
     ranges = [soak_seeds(commit) for commit in ("0" * 40, "00001" + "0" * 35, "f" * 40)]
     assert len(set().union(*ranges)) == len(ranges) * SOAK_SEED_COUNT
-    assert ranges[0].start > len(QUICK_SEEDS)
+    assert ranges[0].start > len(quick_seeds())
     assert soak_seeds(current_commit()) == soak_seeds(current_commit())
 
 
@@ -42,4 +48,4 @@ def test_delivery_guarantees_hold_for_the_new_seeds_of_this_commit(part, capsys)
     text = f"{seeds[0]}..{seeds[-1]}"
     with capsys.disabled():
         print(f"\npython -m tests.simulation {text}")
-    check_seeds(text, "--jobs", os.cpu_count())
+    check_seeds(text, "--require-all-checks", "--jobs", os.cpu_count())
