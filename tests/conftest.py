@@ -39,6 +39,8 @@ hypothesis.settings.register_profile(
     suppress_health_check=[hypothesis.HealthCheck.too_slow],
 )
 hypothesis.settings.register_profile("soak", hypothesis.settings.get_profile("seeded"), max_examples=500)
+# tox.ini uses this profile where the same examples would otherwise run again on another Python 3.
+hypothesis.settings.register_profile("brief", hypothesis.settings.get_profile("seeded"), max_examples=10)
 hypothesis.settings.load_profile("seeded")
 
 

@@ -92,7 +92,7 @@ def observe(data, start, aborted, limit):
     ]
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=6 * settings.default.max_examples, deadline=None)
 @given(st.integers(0, 2**32))
 def test_compiled_batch_runs_match_the_python_decoder(seed):
     rng = random.Random(seed)

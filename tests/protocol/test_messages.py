@@ -60,7 +60,7 @@ def test_the_defaults_come_back_at_every_version(cls):
 @pytest.mark.slow
 @pytest.mark.parametrize("cls", MESSAGES, ids=by_name)
 @given(data=st.data())
-@settings(max_examples=15)
+@settings(max_examples=3 * settings.default.max_examples // 10)
 def test_what_is_encoded_is_decoded_again(cls, data):
     """Invariant: at each of its versions, every message with any values for that version's fields comes back
     equal, from any place in the data, and with nothing left over."""

@@ -45,7 +45,7 @@ def encode(encoder, key, value, headers):
     return encoder.encoded(), encoder.size
 
 
-@settings(deadline=None, max_examples=300)
+@settings(deadline=None, max_examples=6 * settings.default.max_examples)
 @given(VALUES, VALUES, HEADERS)
 def test_compiled_and_pure_python_header_encoding_agree(key, value, headers):
     converted = outcome(conversion.to_headers, headers)

@@ -179,7 +179,7 @@ def read_by(implementation, data, step):
 
 
 # Invariant: both implementations read the same of any bytes.
-@settings(max_examples=300)
+@settings(max_examples=6 * settings.default.max_examples)
 @given(appended, changes, steps, st.integers(-(2**63), 2**63 - 1), st.booleans())
 def test_both_read_the_same(records_in, changed, step, base_timestamp, by_broker):
     payload = bytearray(built(0, records_in)[61:])
