@@ -55,16 +55,12 @@ class Hello(web.RequestHandler):
         self.finish("hello")
 
 
-@pytest.mark.parametrize("running", ["running", "_running_by_public_api"])
-def test_running_loop_is_found_with_and_without_asyncios_private_function(running):
-    assert loop_affinity.running is asyncio._get_running_loop
-    find = getattr(loop_affinity, running)
-
+def test_running_loop_is_none_outside_an_event_loop():
     async def main():
-        assert find() is asyncio.get_running_loop()
+        assert loop_affinity.running() is asyncio.get_running_loop()
 
     asyncio.run(main())
-    assert find() is None
+    assert loop_affinity.running() is None
 
 
 @pytest.mark.parametrize("is_hidden", [False, True])

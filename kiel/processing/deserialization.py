@@ -45,7 +45,6 @@ class Deserialization:
         """
         index = len(records)
         is_plain = self._deserializer.is_plain
-        function = self._function
         while index < len(tasks):
             task = tasks[index]
             raw = task.record
@@ -55,8 +54,8 @@ class Deserialization:
                 continue
             data = raw.value if is_plain else raw
             try:
-                value: Any = None if data is None else function(data)
-                if type(value) is not dict and is_awaitable_result(value):
+                value: Any = None if data is None else self._function(data)
+                if is_awaitable_result(value):
                     return value
             except BaseException as error:  # the deserializer may raise anything
                 return deserializer_error(error)

@@ -1,7 +1,5 @@
 """Per-record work on keys, values and headers, in pure Python. ``contents.pxi`` has the same functions, compiled."""
 
-import itertools
-
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Iterable, List, Tuple  # noqa: F401
 
@@ -47,11 +45,3 @@ def content_size(raw):
     for name, value in raw.headers:
         size += len(name.encode("utf-8")) + len(value or b"")
     return size
-
-
-def record_metadata(kind, topic, partition, offset, timestamps):
-    # type: (Any, str, int, int, Iterable[int]) -> List[Any]
-    """Return a named tuple of class `kind` for each record of a produced batch. A negative offset applies to all."""
-    offsets = itertools.count(offset, 1 if offset >= 0 else 0)
-    new = tuple.__new__
-    return [new(kind, (topic, partition, next(offsets), timestamp)) for timestamp in timestamps]
