@@ -24,7 +24,7 @@ def test_delivery_guarantees_hold_for_a_few_seeds_of_each_workload():
 @pytest.mark.slow
 @pytest.mark.timeout(2400)
 def test_delivery_guarantees_hold_under_random_faults():
-    check_seeds("quick", "--require-all-checks", "--jobs", 2)
+    check_seeds("quick", "--require-all-checks")
 
 
 def test_each_commit_has_its_own_soak_seeds():

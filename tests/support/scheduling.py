@@ -4,6 +4,7 @@ import pytest
 
 # These groups take longest. Starting them first keeps all workers busy until the end.
 LONGEST = [
+    "tests/simulation/test_seeds_py3.py",
     "three_brokers",
     "tests/kafka/test_versions.py",
     "secured_kafka",
@@ -11,7 +12,6 @@ LONGEST = [
     "tests/docs/test_install_py3.py",
     "tests/protocol/records/test_compiled.py",
     "tests/cancellation/test_cancellation_py3.py",
-    "tests/simulation/test_seeds_py3.py",
     "tests/zookeeper/test_allocator.py",
     "tests/kafka/test_zookeeper_ensemble.py",
     "tests/kafka/test_exactly_once_faults_py3.py",
