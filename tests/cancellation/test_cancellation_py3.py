@@ -169,6 +169,17 @@ def stub_return_types():
     return found
 
 
+def declared_return_types(name, function, stubs):
+    """Return the types from the function's annotation, its stubs or its type comment, in that order."""
+    annotation = function.__annotations__.get("return")
+    if annotation:
+        return [str(annotation)]
+    if name in stubs:
+        return stubs[name]
+    comment = re.search(r"# type: \(.*\) -> (.*)", inspect.getsource(function))
+    return [comment.group(1) if comment else "Any"]
+
+
 def public_functions():
     """Yield (class name or "kiel", function name, function) for everything that kiel and kiel.web export."""
     for module in kiel, kiel.web:
@@ -187,8 +198,7 @@ def test_every_public_awaitable_has_a_cancellation_scenario():
     stubs = stub_return_types()
     awaitables = set()
     for kind, name, function in public_functions():
-        annotation = function.__annotations__.get("return")
-        declared = [str(annotation)] if annotation else stubs.get(name, ["Any"])
+        declared = declared_return_types(name, function, stubs)
         is_coroutine = inspect.iscoroutinefunction(function) or gen.is_coroutine_function(function)
         if is_coroutine or any(re.search(r"^Any$|Future|Task|Awaitable|Coroutine|Async", each) for each in declared):
             awaitables.add((kind, name))

@@ -22,6 +22,7 @@ from tests.support.admin import wait_for_partitions
 from tests.support.certificates import STORE_PASSWORD, Authority
 from tests.support.secrets import PASSWORD
 from tests.support.token_issuer import TokenIssuer
+from tests.support.waiting import until
 
 PAGES = ["README.md"] + sorted(
     "docs/" + name for name in os.listdir(os.path.join(blocks.ROOT, "docs")) if name.endswith(".rst")
@@ -444,7 +445,7 @@ def test_web_application_with_worker_bills_order_and_exits_on_sigterm(kiel_clust
         kiel_cluster.create_topic(topic)
 
     async def scenario(application):
-        await application.until(lambda: application.fetch_json("/health/alive"))
+        await until(lambda: application.fetch_json("/health/alive"), interval=0.02, describe=application.log)
         assert await application.fetch_json("/orders", "item=book") == {"partition": 0, "offset": 0}
 
         async def has_started():
@@ -453,7 +454,7 @@ def test_web_application_with_worker_bills_order_and_exits_on_sigterm(kiel_clust
             ]  # empty until the consumer connects
             return any(each["processing"]["running"] for each in consumers) or "billed" in application.log()
 
-        await application.until(has_started)
+        await until(has_started, interval=0.02, describe=application.log)
 
     application = WebApplication(code[0], kiel_cluster.brokers[0])
     try:
@@ -476,11 +477,11 @@ def test_web_application_exits_when_its_worker_fails(kiel_cluster, code):
         async def has_billed():
             return "billed" in application.log()
 
-        await application.until(lambda: application.fetch_json("/health/alive"))
+        await until(lambda: application.fetch_json("/health/alive"), interval=0.02, describe=application.log)
         await application.fetch_json("/orders", "item=book")
-        await application.until(has_billed)
+        await until(has_billed, interval=0.02, describe=application.log)
         kiel_cluster.push_errors("fetch", ["TOPIC_AUTHORIZATION_FAILED"] * 10)
-        await application.until(has_exited)
+        await until(has_exited, interval=0.02, describe=application.log)
 
     application = WebApplication(code[0], kiel_cluster.brokers[0])
     try:

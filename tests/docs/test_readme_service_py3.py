@@ -8,6 +8,7 @@ from tornado import httpclient
 
 from tests.docs import blocks
 from tests.docs.web_application import WebApplication
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 
@@ -29,10 +30,10 @@ def test_service_bills_orders_and_shuts_down_gracefully(kiel_cluster):
         return "billed" in application.log()
 
     async def scenario():
-        await application.until(is_ready)
+        await until(is_ready, interval=0.02, describe=application.log)
         assert await application.fetch_json("/health/alive") is not None
         assert await application.fetch_json("/orders", "item=book") == {"item": "book"}
-        await application.until(has_billed)
+        await until(has_billed, interval=0.02, describe=application.log)
 
     try:
         asyncio.run(scenario())

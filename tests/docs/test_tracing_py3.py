@@ -14,6 +14,7 @@ from tests.docs import blocks
 from tests.docs.application import Application, StopConsuming
 from tests.docs.web_application import WebApplication
 from tests.support import process
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 
@@ -66,7 +67,7 @@ def test_trace_propagates_from_http_request_to_handler_in_another_process(kiel_c
             return "charge" in exported(worker.log())
 
         # The group starts at the end of the topic, so keep ordering until its member has joined.
-        await shop.until(has_billed)
+        await until(has_billed, interval=0.02, describe=shop.log)
 
     try:
         program = code("async def bill").replace("localhost:9092", kiel_cluster.brokers[0])
