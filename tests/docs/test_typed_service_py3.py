@@ -18,6 +18,12 @@ pytestmark = [
 ]
 
 
+@pytest.fixture(autouse=True)
+def shared_mypy_cache(tmp_path_factory, monkeypatch):
+    """Analyze kiel and the other libraries only once."""
+    monkeypatch.setenv("MYPY_CACHE_DIR", str(tmp_path_factory.getbasetemp() / "typed-service-mypy"))
+
+
 @pytest.mark.parametrize("installs", [False, pytest.param(True, marks=pytest.mark.soak)], ids=["installed", "install"])
 def test_every_step_of_the_guide_runs(tmp_path, installs):
     log = follow_page(PAGE, tmp_path, installs)

@@ -77,9 +77,11 @@ def copy_jars(directory, artifacts):
 
 def _maven(args):
     """Run Maven, and again if the network let it down."""
+    # Maven exits before the optimizing compiler repays its cost.
+    options = "MAVEN_OPTS=-XX:TieredStopAtLevel=1 " + os.environ.get("MAVEN_OPTS", "")
     for left in reversed(range(TRIES)):
         try:
-            return process.run(["mvn", "--batch-mode", "--quiet"] + args, timeout=TRY_SECONDS)
+            return process.run(["env", options, "mvn", "--batch-mode", "--quiet"] + args, timeout=TRY_SECONDS)
         except process.ProcessError:
             if not left:
                 raise
