@@ -5,6 +5,7 @@ import logging
 import os
 import socket
 import ssl
+import sys
 
 import hypothesis
 import pytest
@@ -13,6 +14,7 @@ from kazoo.handlers.threading import SequentialThreadingHandler
 
 from tests.support import kafka as kafka_servers
 from tests.support import kerberos, needs, relayed_servers, scheduling, secrets, virtual_time
+from tests.support.case_sampling import OneCasePerTest
 from tests.support.clients import GROUP_OPTIONS
 from tests.support.zookeeper import ZooKeeperServer
 
@@ -39,7 +41,7 @@ hypothesis.settings.register_profile(
     suppress_health_check=[hypothesis.HealthCheck.too_slow],
 )
 hypothesis.settings.register_profile("soak", hypothesis.settings.get_profile("seeded"), max_examples=500)
-# tox.ini uses this profile where the same examples would otherwise run again on another Python 3.
+# tox.ini uses this profile where the same examples would otherwise run again on another Python version.
 hypothesis.settings.register_profile("brief", hypothesis.settings.get_profile("seeded"), max_examples=10)
 hypothesis.settings.load_profile("seeded")
 
@@ -246,7 +248,13 @@ def spans(provided_spans):
         yield provided_spans
 
 
+def pytest_addoption(parser):
+    parser.addoption("--one-case", action="store_true", help="run one case per test, chosen by the Python version")
+
+
 def pytest_configure(config):
+    if config.getoption("one_case", False):
+        config.pluginmanager.register(OneCasePerTest(sys.version_info.minor))
     if config.getoption("loadgroup", False):
         config.pluginmanager.register(scheduling.ServerGroups())
 
