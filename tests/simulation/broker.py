@@ -9,7 +9,7 @@ from kiel.testing import apis, framing
 from kiel.testing.state.cluster import BrokerNode
 from kiel.testing.state.errors import NO_ERROR
 from tests.simulation import request_log
-from tests.simulation.history import LATE_END_TXN, LATE_JOIN
+from tests.simulation.history import LATE_END_TXN, LATE_HEARTBEAT_JOIN, LATE_JOIN
 from tests.simulation.network import END
 
 PORT = 9092
@@ -87,6 +87,8 @@ class Channel:
             cluster.history.mark(LATE_END_TXN, call.body.transactional_id)
         if call.api == "join_group" and not (self.connection.is_open or call.body.member_id):
             cluster.history.mark(LATE_JOIN, call.body.group_instance_id)
+        if call.api == "consumer_group_heartbeat" and call.body.member_epoch == 0 and not self.connection.is_open:
+            cluster.history.mark(LATE_HEARTBEAT_JOIN, self.connection.socket.process.name)
         for callback in cluster.on_request:
             callback(self, call)
         error = next(filter(None, (inject(call) for inject in cluster.error_sources)), NO_ERROR)

@@ -32,6 +32,7 @@ KEY_REQUIRED = "compacted"  # the topic
 STATE_LOST = "producer state lost"  # the topic, which was recreated alone or with its cluster
 LATE_END_TXN = "late EndTxn"  # the transactional id; the client had already closed the request's connection
 LATE_JOIN = "late JoinGroup"  # the group instance id; the request had no member id, and its connection was closed
+LATE_HEARTBEAT_JOIN = "late KIP-848 join"  # the process; it had already closed the request's connection
 DISCOVERED = "has the metadata"  # the process and the topic
 UNLISTED = "unlisted"  # a stale metadata response omitted the partition with this index
 OLD_TOPIC_ID = "old topic id"  # the process that received it in a stale metadata response

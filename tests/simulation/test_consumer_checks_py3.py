@@ -12,6 +12,7 @@ from tests.simulation.history import (
     COMMITTED,
     DISTURBED,
     FAULT,
+    LATE_HEARTBEAT_JOIN,
     Condition,
     Entry,
     History,
@@ -266,6 +267,13 @@ def test_start_commit_must_be_retried_after_its_backoff(rejected, steps, is_vali
     history.settings.consumer["auto_offset_reset"] = "latest"
     history.settings.client["retry_backoff_ms"] = 200
     assert kinds(commits.latest_start_is_committed, history) == ["start position not committed"] * (not is_valid)
+
+
+@pytest.mark.parametrize("process, time, is_exempt", [("a", 0.15, True), ("b", 0.15, False), ("a", -4, False)])
+def test_late_join_exempts_only_its_member_for_one_session(process, time, is_exempt):
+    late_join = Condition(LATE_HEARTBEAT_JOIN, process, time, time)
+    history = history_of("a granted, b granted, a delivered 0", conditions=[late_join])
+    assert kinds(deliveries.only_the_owner_delivers, history) == ([] if is_exempt else ["former owner delivered"])
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ import math
 from tests.simulation import consumer_events as events
 from tests.simulation.checks.commits import IMMEDIATE_SECONDS, is_undisturbed
 from tests.simulation.checks.partition_history import BEGINNING, partitions
-from tests.simulation.history import ABORTED, APPLIED, REMOVED, Violation
+from tests.simulation.history import ABORTED, APPLIED, LATE_HEARTBEAT_JOIN, REMOVED, Violation
 
 _COMMITS = (events.STORED, events.STORED_LATE, events.SAVED)
 
@@ -191,6 +191,7 @@ def only_the_owner_delivers(history):
 
     A member that an operator removes may deliver until its session would have expired.
     Manual: "Partitions are lost only when the coordinator reports an unknown member or an outdated generation".
+    So may one whose KIP-848 join arrives late: "the coordinator may reassign the member's partitions without waiting".
     """
     session_seconds = history.settings.consumer["session_timeout_ms"] / 1000
     for partition in partitions(history):
@@ -202,7 +203,8 @@ def only_the_owner_delivers(history):
                 if len(replaced_at) > 1:
                     yield APPLIED
             elif event.kind == events.DELIVERED and event.since > replaced_at.get(event.process, math.inf):
-                if event.process in history.subjects(REMOVED, event.since - session_seconds, event.time):
+                period = event.since - session_seconds, event.time
+                if any(event.process in history.subjects(kind, *period) for kind in (REMOVED, LATE_HEARTBEAT_JOIN)):
                     continue
                 text = f"{_describe(partition, event)}, which was reassigned at {replaced_at[event.process]:.3f}"
                 yield Violation("former owner delivered", text)

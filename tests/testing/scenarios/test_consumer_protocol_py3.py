@@ -251,6 +251,34 @@ async def test_evicted_member_rejoins_with_the_same_id(scenario, cluster, topic,
     logbook.expect("UNKNOWN_MEMBER_ID")
 
 
+@asynchronous
+async def test_late_copy_of_a_join_reassigns_a_partition_and_fences_the_member(scenario, cluster, topic, logbook):
+    is_held = asyncio.Event()
+    proceed = asyncio.Event()
+
+    async def hold(request, forward):
+        is_held.set()
+        await proceed.wait()
+        return await forward()
+
+    async with scenario:
+        app = await scenario.observed()
+        await assigned([app], 2)
+        scenario.proxy.hooks[HEARTBEAT] = hold
+        await is_held.wait()
+        other = await scenario.member()
+        await assigned([app, other], 2, 0)
+        with Wire(cluster.brokers[0]) as wire:
+            assert wire.ask(scenario.heartbeats[0], 1).error_code == 0
+        await assigned([app, other], 2, 1)
+        proceed.set()
+        await assigned([app, other], 1, 1)
+        cluster.produce(topic, 2, partition=0)
+        cluster.produce(topic, 3, partition=1)
+        await until(lambda: {*app.values, *other.values} == {0, 1, 2, 3})
+    logbook.expect("FENCED_MEMBER_EPOCH")
+
+
 @pytest.mark.parametrize("api", ["offset_commit", "txn_offset_commit"])
 @asynchronous
 async def test_commit_that_crosses_an_epoch_change_is_retried(scenario, cluster, topic, group, api):
