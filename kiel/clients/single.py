@@ -187,8 +187,14 @@ class SingleConsumer(Subscriber, BaseConsumer):
         except UnknownTopicError:
             source.since[topic] = since
             raise
-        partitions = source.wanted(topic)
-        found = yield self._look_up([(topic, partition) for partition in partitions], timestamp)
+        while True:
+            topic_id = self.cluster.topic_ids.get(topic)
+            partitions = source.wanted(topic)
+            found = yield self._look_up([(topic, partition) for partition in partitions], timestamp)
+            if self.cluster.topic_ids.get(topic) == topic_id:
+                break
+            # These may be the partitions and offsets of a deleted topic. Start as for a topic that is created later.
+            timestamp = since
         if is_cancelled():
             # Seeking now would skip records that the application still expects.
             return
