@@ -2,6 +2,7 @@ import pytest
 from tornado import gen
 
 from kiel import clock
+from tests.support import virtual_time
 from tests.support.loop import on_loop
 from tests.support.waiting import WaitTimeout, at_most, block_until, until
 
@@ -66,6 +67,14 @@ def test_sleeps_for_interval_between_probes(wait):
     started = clock.now()
     yield wait(probe_of(False, True), interval=0.05)
     assert clock.now() - started > 0.025
+
+
+def test_long_wait_polls_less_often():
+    times = []
+    with virtual_time.installed(), pytest.raises(WaitTimeout):
+        block_until(lambda: times.append(clock.now()), 10)
+    assert times[1] - times[0] == pytest.approx(0.005, rel=0.01)
+    assert times[-1] - times[-2] == pytest.approx(0.05, rel=0.01)
 
 
 @on_loop()

@@ -9,6 +9,9 @@ from tests.support import secrets
 
 TIMEOUT_SECONDS = 60
 POLL_SECONDS = 0.005
+# A long wait polls less often. It notices its condition at most this fraction of its duration late.
+POLL_FRACTION = 0.05
+MAX_POLL_SECONDS = 0.05
 
 
 @gen.coroutine
@@ -30,19 +33,25 @@ class _Deadline(object):
     def __init__(self, seconds, describe):
         self._seconds = seconds
         self._describe = describe
-        self._end = clock.now() + seconds
+        self._start = clock.now()
 
-    def check(self, result):
-        if clock.now() >= self._end:
+    def next_delay(self, result, interval):
+        """Return the seconds until the next probe, or raise WaitTimeout."""
+        elapsed = clock.now() - self._start
+        if elapsed >= self._seconds:
             message = "timed out after %g s; the last result was %r" % (self._seconds, result)
             if self._describe is not None:
                 message += "\n%s" % (self._describe(),)
             raise WaitTimeout(message)
+        if interval is None:
+            return min(max(POLL_SECONDS, elapsed * POLL_FRACTION), MAX_POLL_SECONDS)
+        return interval
 
 
-def until(probe, seconds=TIMEOUT_SECONDS, accept=bool, retry_on=(), interval=POLL_SECONDS, describe=None):
-    """Call `probe` every `interval` seconds, and return a Future of the first result for which `accept` is true.
+def until(probe, seconds=TIMEOUT_SECONDS, accept=bool, retry_on=(), interval=None, describe=None):
+    """Call `probe` repeatedly, and return a Future of the first result for which `accept` is true.
 
+    The delay between calls grows from POLL_SECONDS to MAX_POLL_SECONDS, unless `interval` sets it.
     An awaitable result is awaited first. Exceptions of the types in `retry_on` are retried, and others propagate.
     The first unsuccessful probe after `seconds` raises WaitTimeout, which shows its result and that of `describe()`.
     The wait is not an asyncio task, and cancelling it stops the polling.
@@ -61,8 +70,7 @@ def until(probe, seconds=TIMEOUT_SECONDS, accept=bool, retry_on=(), interval=POL
             else:
                 if accept(result):
                     raise gen.Return(result)
-            deadline.check(result)
-            yield gen.sleep(interval)
+            yield gen.sleep(deadline.next_delay(result, interval))
             if waiting.cancelled():
                 return
 
@@ -70,7 +78,7 @@ def until(probe, seconds=TIMEOUT_SECONDS, accept=bool, retry_on=(), interval=POL
     return waiting
 
 
-def block_until(probe, seconds=TIMEOUT_SECONDS, accept=bool, retry_on=(), interval=POLL_SECONDS, describe=None):
+def block_until(probe, seconds=TIMEOUT_SECONDS, accept=bool, retry_on=(), interval=None, describe=None):
     """The blocking form of until(), for a synchronous `probe` in a test without an event loop."""
     deadline = _Deadline(seconds, describe)
     while True:
@@ -81,8 +89,7 @@ def block_until(probe, seconds=TIMEOUT_SECONDS, accept=bool, retry_on=(), interv
         else:
             if accept(result):
                 return result
-        deadline.check(result)
-        time.sleep(interval)
+        time.sleep(deadline.next_delay(result, interval))
 
 
 @gen.coroutine
