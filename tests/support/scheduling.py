@@ -2,10 +2,14 @@
 
 import pytest
 
+from tests.support.kafka import KafkaServers
+
 # These groups take longest. Starting them first keeps all workers busy until the end.
 LONGEST = [
     "tests/simulation/test_seeds_py3.py",
     "three_brokers",
+    "slow_on_kafka",
+    "others_on_kafka",
     "tests/kafka/test_versions.py",
     "secured_kafka",
     "quick_on_kafka",
@@ -16,7 +20,17 @@ LONGEST = [
     "tests/kafka/test_zookeeper_ensemble.py",
     "tests/kafka/test_exactly_once_faults_py3.py",
 ]
-REQUESTED_AT_RUN_TIME = {"tests/kafka/test_share_faults_py3.py": "three_brokers"}
+REQUESTED_AT_RUN_TIME = {
+    "tests/kafka/test_share_faults_py3.py": "three_brokers",
+    "tests/cancellation/test_cancellation_py3.py": "others_on_kafka",
+}
+
+
+def uses_shared_broker(item):
+    """Return whether the test requests conftest.py's ``kafka``, directly or through a backend parameter."""
+    if hasattr(item.module, "kafka"):
+        return False
+    return "kafka" in item.fixturenames or (item.get_closest_marker("kafka") and "kafka" in item.name.partition("[")[2])
 
 
 def group_of(item):
@@ -25,9 +39,16 @@ def group_of(item):
         if fixture in item.fixturenames:
             return fixture
     path = item.nodeid.split("::")[0]
-    if path.startswith("tests/kafka/") and not any(map(item.get_closest_marker, ("slow", "release", "soak"))):
+    if path in REQUESTED_AT_RUN_TIME and item.get_closest_marker("kafka"):
+        return REQUESTED_AT_RUN_TIME[path]
+    if item.get_closest_marker("release") or item.get_closest_marker("soak"):
+        return path
+    if path.startswith("tests/kafka/") and not item.get_closest_marker("slow"):
         return "quick_on_kafka"
-    return REQUESTED_AT_RUN_TIME.get(path, path)
+    if uses_shared_broker(item):
+        # One worker would need longer for these tests than the others for all the rest.
+        return "slow_on_kafka" if path.startswith("tests/kafka/") else "others_on_kafka"
+    return path
 
 
 class ServerGroups(object):
@@ -43,7 +64,10 @@ class ServerGroups(object):
     @pytest.hookimpl(hookwrapper=True)
     def pytest_runtest_teardown(self, item, nextitem):
         cluster = item.funcargs.get("three_brokers")
+        secured = item.funcargs.get("secured_kafka")
         yield
+        if isinstance(secured, KafkaServers) and nextitem and group_of(nextitem) != "secured_kafka":
+            secured.stop()
         if cluster and nextitem and group_of(nextitem) != "three_brokers":
             # Idle brokers keep polling each other. The kafka_cluster fixture restarts them if needed.
             for broker_id in 1, 2, 3:
