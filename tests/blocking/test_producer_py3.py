@@ -42,13 +42,14 @@ def test_threads_start_on_first_produce_and_stop_on_close(cluster):
 def produce_with_interrupt(producer, line, handler):
     """Produce a record and wait for it. Simulate a signal by calling `handler` before the package's `line`-th line.
 
-    Return whether it executed that many lines.
+    Return whether it executed that many lines. A loop, such as the one over all loggers, counts for three iterations.
     """
     lines = []
 
     def trace(frame, event, _):
-        if event == "line":
-            lines.append(frame.f_lineno)
+        place = frame.f_code, frame.f_lineno, frame.f_back.f_lineno
+        if event == "line" and lines.count(place) < 3:
+            lines.append(place)
             # A tracer, unlike a signal, could also raise between a with block and the release of its lock.
             if len(lines) == line and "with " not in linecache.getline(frame.f_code.co_filename, frame.f_lineno):
                 handler()
