@@ -32,7 +32,7 @@ def java():
 def earlier(tmp_path):
     """An unstarted process, which is stopped after the test."""
     member = Server("earlier-")
-    member.source = earlier_version.export(str(tmp_path), earlier_version.COMMITS[-1])
+    member.source = earlier_version.export(str(tmp_path), earlier_version.WITHOUT_SUBSCRIBE)
     yield member
     member.close()
 

@@ -6,10 +6,11 @@ import pytest
 
 from tests.support import commands, process
 
-COMMITS = "7f657d3", "92f1678", "7a6a3ee", "fbe42f62"
-FORMAT_2, FORMAT_3, FORMAT_4 = COMMITS[:3]
+COMMITS = "7f657d3", "92f1678", "7a6a3ee", "1454756a"
+FORMAT_2, FORMAT_3, FORMAT_4, FORMAT_5 = COMMITS
+WITHOUT_SUBSCRIBE = "fbe42f62"
 # A version whose commit metadata lacks the group's start
-WITHOUT_GROUP_START = "1454756a"
+WITHOUT_GROUP_START = FORMAT_5
 
 
 def export(directory, commit):
