@@ -13,6 +13,8 @@ def _whole(low, high):
     return st.integers(low, high)
 
 
+# st.text() has the same default, but finds it by encoding every code point, which takes seconds in a new environment.
+CHARACTERS = st.characters(blacklist_categories=("Cs",))
 VALUES = {
     primitives.Boolean: st.booleans(),
     primitives.Int8: _whole(-0x80, 0x7F),
@@ -23,7 +25,7 @@ VALUES = {
     primitives.Int64: _whole(-0x8000000000000000, 0x7FFFFFFFFFFFFFFF),
     primitives.Float64: st.floats(allow_nan=False),
     primitives.Uuid: st.binary(min_size=16, max_size=16),
-    primitives.String: st.text(max_size=150),
+    primitives.String: st.text(CHARACTERS, max_size=150),
     primitives.Bytes: st.binary(max_size=150),
     primitives.Records: st.binary(max_size=150),
 }

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from kiel.protocol import records
 from kiel.protocol.records import conversion, pure
+from tests.support.messages import CHARACTERS
 
 
 class Text(six.text_type):
@@ -19,11 +20,11 @@ class Data(bytes):
 
 
 UNUSUAL = [six.u("\ud800"), b"\xff", Text(six.u("\xe9")), Data(b"data"), None, 7, (1, 2)]
-NAMES = st.text(max_size=70) | st.sampled_from(UNUSUAL + [b"name"])
-VALUES = st.binary(max_size=70) | st.text(max_size=3) | st.sampled_from(UNUSUAL + [bytearray(b"array")])
+NAMES = st.text(CHARACTERS, max_size=70) | st.sampled_from(UNUSUAL + [b"name"])
+VALUES = st.binary(max_size=70) | st.text(CHARACTERS, max_size=3) | st.sampled_from(UNUSUAL + [bytearray(b"array")])
 PAIRS = st.lists(st.tuples(NAMES, VALUES), max_size=3)
 HEADERS = st.one_of(
-    st.lists(st.tuples(st.text(max_size=70), st.binary(max_size=70) | st.none()), max_size=70),
+    st.lists(st.tuples(st.text(CHARACTERS, max_size=70), st.binary(max_size=70) | st.none()), max_size=70),
     PAIRS,
     PAIRS.map(tuple),
     PAIRS.map(dict),
