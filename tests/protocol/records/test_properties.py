@@ -11,6 +11,7 @@ from kiel import exc
 from kiel.protocol import records
 from kiel.protocol.records import chosen, crc32c_pure, pure
 from tests.protocol.records import craft
+from tests.support.messages import CHARACTERS
 
 pytestmark = pytest.mark.slow
 
@@ -21,7 +22,7 @@ ALLOWED = (
 contents = st.one_of(st.none(), st.just(b""), st.just(b"x"), st.binary(max_size=300))
 # Those of a batch are told by how far they are from its first, which has to fit into 64 bits.
 timestamps = st.one_of(st.integers(-1, 10000), st.integers(-1, 2**63 - 2))
-names = st.text(st.characters(blacklist_categories=("Cs",)), max_size=10)
+names = st.text(CHARACTERS, max_size=10)
 headers = st.one_of(st.none(), st.lists(st.tuples(names, contents), max_size=3))
 appended = st.lists(st.tuples(timestamps, contents, contents, headers), min_size=1, max_size=20)
 # Before magic 2 there were no headers.
