@@ -45,7 +45,9 @@ def resolved(result):
 
 def pass_on(ended, future, change=lambda result: result):
     """Have `future` end as `ended` did, unless it has already; its result is what `change` makes of that one's."""
-    if ended.exception() is not None:
+    if ended.cancelled():
+        future.cancel()
+    elif ended.exception() is not None:
         reject(future, ended.exception())
     else:
         resolve(future, change(ended.result()))
@@ -63,15 +65,7 @@ def shielded(future):
     if future.done():
         return future
     outer = Future()
-
-    def copy(inner):
-        # type: (Any) -> None
-        if inner.cancelled():
-            outer.cancel()
-        else:
-            pass_on(inner, outer)
-
-    future.add_done_callback(copy)
+    future.add_done_callback(lambda inner: pass_on(inner, outer))
     return outer
 
 

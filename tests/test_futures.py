@@ -3,7 +3,9 @@
 import time
 
 import pytest
+import six
 from tornado import gen, ioloop
+from tornado.concurrent import Future
 
 from kiel import futures
 from tests.support.loop import on_loop
@@ -45,3 +47,13 @@ def test_in_slices_propagates_the_exception_of_a_step():
 
     with pytest.raises(ValueError, match="mine"):
         yield futures.in_slices(failing())
+
+
+@pytest.mark.skipif(six.PY2, reason="Tornado's own Futures cannot be cancelled")
+@on_loop()
+def test_pass_on_propagates_cancellation():
+    source = Future()
+    target = Future()
+    source.cancel()
+    futures.pass_on(source, target)
+    assert target.cancelled()

@@ -53,7 +53,7 @@ TRANSITIONS = {
 }
 
 # The stages that errors name, by state
-STAGES = {"securing": "tls", "handshaking": "handshake", "authenticating": "sasl"}
+STAGES = {"resolving": "resolve", "securing": "tls", "handshaking": "handshake", "authenticating": "sasl"}
 
 
 class Settings(object):
@@ -229,9 +229,18 @@ class Connection(object):
 
     def _unless_it_fails(self, future):
         """`future`, or the cause as soon as the connection fails: a resolver or a KDC can't be told to stop."""
-        self._awaited = Future()
-        _pass_on(future, self._awaited)
-        return self._awaited
+        awaited = Future()
+
+        def settle(ended):
+            if ended.cancelled():
+                # DNS lookups and token providers run as tasks, which asyncio.run() and shutdown code cancel.
+                self._fail(BrokerConnectionError(self.address, self._stage, "the connection attempt was cancelled"))
+            else:
+                futures.pass_on(ended, awaited)
+
+        self._awaited = awaited
+        future.add_done_callback(settle)
+        return awaited
 
     def _connected(self, connecting):
         """Have the socket at once, whoever is to go on with it, so that nothing can end the connection without it."""
@@ -552,14 +561,3 @@ class Connection(object):
         self._check_unbroken()
         self.state = TRANSITIONS[self.state, event]
         self.since[self.state] = clock.now()
-
-
-def _pass_on(source, target):
-    def settle(ended):
-        error = ended.exception()
-        if error is not None:
-            futures.reject(target, error)
-        else:
-            futures.resolve(target, ended.result())
-
-    source.add_done_callback(settle)
