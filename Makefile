@@ -107,9 +107,12 @@ $(VENV)/demo.stamp: $(SOURCES) examples/requirements.txt | $(VENV)/stamp
 	$(INSTALL) --no-deps -r examples/requirements.txt
 	touch $@
 
+# Collecting the tests once caches their bytecode, which each worker would otherwise compile at the same time.
+# The test run reports any collection error.
 $(VENV)/test.stamp: $(SOURCES) tests/requirements.txt examples/requirements.txt | $(VENV)/stamp
 	$(INSTALL) --editable ".$(if $(shell command -v krb5-config),[gssapi])" -r tests/requirements.txt
 	$(INSTALL) --no-deps -r examples/requirements.txt
+	-$(VENV)/bin/pytest --collect-only -qq >/dev/null
 	touch $@
 
 # Sphinx does not need the compiled extensions. Those that are already built stay in place.
