@@ -7,12 +7,26 @@ from tornado.concurrent import is_future
 from kiel.exc import ProtocolError
 from kiel.testing import apis, framing
 from kiel.testing.state.cluster import BrokerNode
-from kiel.testing.state.errors import NO_ERROR
+from kiel.testing.state.errors import NO_ERROR, codes
 from tests.simulation import request_log
 from tests.simulation.history import LATE_END_TXN, LATE_HEARTBEAT_JOIN, LATE_JOIN
 from tests.simulation.network import END
 
 PORT = 9092
+
+
+def restart_session(state, request):
+    """Restart the session of a member that is told COORDINATOR_LOAD_IN_PROGRESS.
+
+    Kafka starts every session anew once it has loaded a group, and kiel relies on that.
+    """
+    group = state.group(request.group_id, create=False)
+    if request.member_id not in group.members:
+        return
+    if group.group_type == "classic":
+        group._renew_session(request.member_id)
+    else:
+        group._expire_after(request.member_id, "session", group._config("consumer.session.timeout.ms"))
 
 
 class Broker(BrokerNode):
@@ -92,6 +106,8 @@ class Channel:
         for callback in cluster.on_request:
             callback(self, call)
         error = next(filter(None, (inject(call) for inject in cluster.error_sources)), NO_ERROR)
+        if error.code == codes.COORDINATOR_LOAD_IN_PROGRESS and call.api in ("join_group", "consumer_group_heartbeat"):
+            restart_session(self.broker.cluster, call.body)
         if call.api == "produce" and call.body.acks == 0:
             self._handle_without_response(call, error)
             return
