@@ -38,5 +38,10 @@ def test_every_public_client_attribute_is_documented(client):
     assert public(client) - settings.names(type(client)) - documented() == set()
 
 
+@pytest.mark.parametrize("name", ["Admin", "BlockingProducer", "GroupedConsumer", "ShareConsumer", "Table"])
+def test_optional_client_is_available_from_kiel_clients(name):
+    assert getattr(kiel.clients, name) is getattr(kiel, name)
+
+
 def test_api_page_parser_finds_known_members():
     assert {"consume", "produce", "allocation", "closing"} <= documented()

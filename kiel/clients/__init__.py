@@ -7,14 +7,24 @@ from kiel.clients.single import SingleConsumer
 
 if six.PY2:
     from kiel.clients.grouped import GroupedConsumer
+    from kiel.clients.python3 import Admin, BlockingProducer, ShareConsumer, Table  # noqa: F401
 
+# Adding Table or Admin would make "import *" replace an application's own classes of those names.
 __all__ = ["GroupedConsumer", "ManagedConsumer", "Producer", "SingleConsumer"]
 
 
 def __getattr__(name):
-    """Load GroupedConsumer, and with it kazoo, on first use (Python 3)."""
-    if name not in ("GroupedConsumer", "grouped"):
+    """Load the optional clients on first use (Python 3). GroupedConsumer, for example, imports kazoo."""
+    if name in ("GroupedConsumer", "grouped"):
+        import kiel.clients.grouped as module
+    elif name == "Admin":
+        import kiel.clients.admin as module
+    elif name == "BlockingProducer":
+        import kiel.clients.blocking as module
+    elif name == "ShareConsumer":
+        import kiel.clients.share as module
+    elif name == "Table":
+        import kiel.clients.table as module
+    else:
         raise AttributeError("module %r has no attribute %r" % (__name__, name))
-    import kiel.clients.grouped as grouped
-
-    return grouped if name == "grouped" else grouped.GroupedConsumer
+    return module if name == "grouped" else getattr(module, name)
