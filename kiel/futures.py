@@ -9,6 +9,7 @@ from tornado import gen, ioloop
 from tornado.concurrent import Future
 
 from kiel import clock, constants
+from kiel.exc import UsageError
 
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Callable, Deque, Generator, Iterable, List, Optional, TypeVar  # noqa: F401
@@ -17,6 +18,18 @@ if False:  # for type checkers alone: Python 2.7 has no such module
 
     Arguments = ParamSpec("Arguments")
     Asked = TypeVar("Asked")
+
+
+def require_event_loop():
+    # type: () -> None
+    """Raise UsageError in a thread that has no event loop, where creating a call's Future would raise RuntimeError."""
+    try:
+        Future()
+    except RuntimeError:
+        raise UsageError(
+            "this thread has no event loop; call the client on the event loop where it connected, for example "
+            "through IOLoop.add_callback(), or produce from threads with a BlockingProducer"
+        )
 
 
 def resolve(future, result):
@@ -83,6 +96,7 @@ def public_coroutine(function):
     @functools.wraps(coroutine)
     def call(*args, **kwargs):
         # type: (*Any, **Any) -> Any
+        require_event_loop()
         return shielded(coroutine(*args, **kwargs))
 
     return call

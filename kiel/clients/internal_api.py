@@ -43,6 +43,12 @@ if False:  # Python 2.7 has no typing module.
 # -- all clients
 
 
+def check_event_loop(client):
+    # type: (Client) -> None
+    """Raise UsageError if the client was connected on another event loop or in another process."""
+    client._check_process()
+
+
 def is_connected(client):
     # type: (Client) -> bool
     """Whether the client's first connection has succeeded. It stays true after close()."""

@@ -54,7 +54,12 @@ class Dispatch(object):
 
     def __init__(self, client, tasks, durations, requests, lane):
         # type: (Client, BackgroundTasks, LatencyHistograms, Dict[int, Request], Optional[str]) -> None
-        self.ended = Future()  # type: Future[Dict[int, Any]]
+        try:
+            self.ended = Future()  # type: Future[Dict[int, Any]]
+        except RuntimeError:
+            # Checking first would create a second Future for every request.
+            futures.require_event_loop()
+            raise
         self.client = client
         self.tasks = tasks
         self.durations = durations

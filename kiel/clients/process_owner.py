@@ -4,7 +4,7 @@ import collections
 
 from tornado import gen
 
-from kiel import clock, escaping
+from kiel import clock, escaping, futures
 from kiel.metrics.latency_histograms import HANDLER
 
 if False:  # Python 2.7 has no typing module.
@@ -28,6 +28,7 @@ class ProcessOwner(object):
 
     def _start_processing(self, processing):
         # type: (BaseProcessing[Any]) -> Future[None]
+        futures.require_event_loop()
         self._processing = processing
         self._processing_failed = None
         processing.before_start()

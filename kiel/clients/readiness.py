@@ -110,6 +110,7 @@ class Readiness(object):
     def wait(self):
         # type: () -> Future[None]
         """Return a Future that resolves when the consumer is ready. Cancelling it ends the polling."""
+        internal_api.check_event_loop(self._consumer)
         loop_affinity.ensure_current()
         ready = Future()  # type: Future[None]
         internal_api.tasks(self._consumer).when_ended(self._poll(ready), lambda ended: futures.pass_on(ended, ready))
