@@ -9,6 +9,7 @@ import socket
 import sys
 
 import pytest
+import six
 from tornado import gen, httpclient, httpserver, testing, web
 
 import kiel
@@ -39,11 +40,27 @@ def fetch(port, path, body=None):
     return httpclient.AsyncHTTPClient().fetch(url, method="POST" if body else "GET", body=body, request_timeout=60)
 
 
+def with_async_def(code):
+    """Convert a file to native coroutines, as the guide's introduction says."""
+    code = re.sub(r"@gen.coroutine\n *def", "async def", code)
+    return re.sub(r"raise gen.Return\((.*)\)", r"return \1", code).replace("yield ", "await ")
+
+
 @pytest.fixture
-def program():
+def files(request):
+    if getattr(request, "param", None) == "await":
+        return {name: with_async_def(code) for name, code in FILES.items()}
+    return FILES
+
+
+each_style = pytest.mark.parametrize("files", ["yield", "await"] if six.PY3 else ["yield"], indirect=True)
+
+
+@pytest.fixture
+def program(files):
     """A process whose directory has the guide's files."""
     with contextlib.closing(process.Server("guide-")) as server:
-        for name, code in FILES.items():
+        for name, code in files.items():
             with open(os.path.join(server.directory, name), "w") as target:
                 target.write(code)
         yield server
@@ -63,12 +80,13 @@ def test_readme_application_bills_an_order_and_exits_on_ctrl_c(program):
     assert process.without_stall_warnings(program.log()) == "billed: book\n"
 
 
+@each_style
 @on_loop(90)
-def test_application_that_keeps_ioloop_start_exits_on_ctrl_c(program, kiel_cluster, kiel_zookeeper):
+def test_application_that_keeps_ioloop_start_exits_on_ctrl_c(program, files, kiel_cluster, kiel_zookeeper):
     for topic in "orders", "invoices":
         kiel_cluster.create_topic(topic)
     (port,) = free_ports(1)
-    code = FILES["serve.py"].replace("8888", str(port)).replace("start(2)", "start(1)")
+    code = files["serve.py"].replace("8888", str(port)).replace("start(2)", "start(1)")
     code = code.replace("localhost:9092", kiel_cluster.brokers[0]).replace("localhost:2181", kiel_zookeeper.hosts[0])
     lines = code.strip().splitlines()[:-1] + ["from runner import run", "run(main)"]
     program.start([sys.executable, "-c", "\n".join(lines)])
@@ -79,12 +97,13 @@ def test_application_that_keeps_ioloop_start_exits_on_ctrl_c(program, kiel_clust
     assert "shutdown finished" in program.log()
 
 
+@each_style
 @on_loop(90)
-def test_forked_workers_bill_each_order_once_and_commit_at_shutdown(program, kiel_cluster, kiel_zookeeper):
+def test_forked_workers_bill_each_order_once_and_commit_at_shutdown(program, files, kiel_cluster, kiel_zookeeper):
     for topic in "orders", "invoices":
         kiel_cluster.create_topic(topic, partitions=4)
     (port,) = free_ports(1)
-    code = FILES["serve.py"].replace("8888", str(port))
+    code = files["serve.py"].replace("8888", str(port))
     code = code.replace("localhost:9092", kiel_cluster.brokers[0]).replace("localhost:2181", kiel_zookeeper.hosts[0])
     program.start([sys.executable, "-c", code])
     yield until(lambda: is_listening(port) or not program.running)
@@ -104,6 +123,7 @@ def test_forked_workers_bill_each_order_once_and_commit_at_shutdown(program, kie
     assert "Traceback" not in program.log()
 
 
+@each_style
 def test_example_test_passes(program, monkeypatch):
     monkeypatch.setenv("ASYNC_TEST_TIMEOUT", "60")
     process.run([sys.executable, "-m", "unittest", "test_shop.ShopTest.test_order_is_billed"], cwd=program.directory)
