@@ -1,4 +1,4 @@
-"""``.. transitions:: module.NAME`` shows a table of {(state, event): next state}, read from the code itself.
+"""``.. transitions:: module.NAME`` links to the source of a table of {(state, event): next state}.
 
 With ``:picture:`` it is drawn as well, where the output is HTML: the states from top to bottom, as the table has
 them; ways down on the right, ways up on the left, each with its events as a hint. Events that leave the state as it is
@@ -21,8 +21,10 @@ class Transitions(Directive):
     def run(self):
         module, _, name = self.arguments[0].rpartition(".")
         table = getattr(importlib.import_module(module), name)
-        rows = [(state, event, after) for (state, event), after in table.items()]
-        shown = [_table(("in state", "on event", "goes to"), rows)]
+        path = module.replace(".", "/") + ".py"
+        text = "The transition table is in :download:`%s </../%s>`." % (path, path)
+        link, _ = self.state.inline_text(text, self.lineno)
+        shown = [nodes.paragraph("", "", *link)]
         if "picture" in self.options:
             shown.insert(0, nodes.raw("", picture(table), format="html"))
         return shown
@@ -68,18 +70,6 @@ def _box(state, row):
         '<text x="%d" y="%d" text-anchor="middle">%s</text>'
         % (left, row - 15, BOX, COLORS[row // ROW % len(COLORS)], WIDTH / 2, row + 5, xml.escape(state))
     )
-
-
-def _table(header, rows):
-    group = nodes.tgroup(cols=len(header))
-    group += [nodes.colspec(colwidth=1) for _ in header]
-    group += nodes.thead("", _row(header))
-    group += nodes.tbody("", *[_row(row) for row in rows])
-    return nodes.table("", group)
-
-
-def _row(texts):
-    return nodes.row("", *[nodes.entry("", nodes.paragraph(text=text)) for text in texts])
 
 
 def setup(app):
