@@ -4,12 +4,11 @@ import pytest
 from tornado import gen
 from tornado.concurrent import Future
 
-from kiel import exc
+from kiel import ManagedConsumer, exc
 from kiel.clients.client import Client
 from kiel.protocol import errors, offset_commit, offset_fetch
 from kiel.testing import EmbeddedCluster
 from tests.clients.test_standalone_overrides import Store
-from tests.docs import blocks
 from tests.support import admin
 from tests.support.clients import connected
 from tests.support.loop import on_loop
@@ -276,14 +275,30 @@ def test_commit_request_omits_unknown_positions(offset):
     assert offset_commit.OffsetCommitV0Request("g", [offset_commit.TopicRequest("t", partitions)]).topics == []
 
 
+class StoredOffsetsConsumer(ManagedConsumer):
+    def __init__(self, brokers, group, topics, store, **options):
+        super(StoredOffsetsConsumer, self).__init__(brokers, group, topics, **options)
+        self.store = store
+
+    @gen.coroutine
+    def determine_offsets(self, topic, start=None):
+        for partition in self.allocation[topic]:
+            self.offsets[topic][partition] = yield self.store.load(topic, partition)
+
+    @gen.coroutine
+    def commit_offsets(self, offsets=None, metadata=None):
+        for topic, partitions in (offsets or self.committable_offsets).items():
+            for partition, offset in partitions.items():
+                yield self.store.save(topic, partition, offset)
+
+
 @pytest.mark.parametrize("autocommit", [False, True])
 @on_loop()
-def test_documented_commit_override_stores_only_acknowledged_records(cluster, autocommit):
-    kind = blocks.namespace("docs/extending.rst")["StoredOffsetsConsumer"]
+def test_commit_override_stores_only_acknowledged_records(cluster, autocommit):
     store = Store()
     for expected in [0, 1], [1, 2]:
         options = dict(autocommit=autocommit, auto_offset_reset="earliest", max_wait_time=50)
-        consumer = kind(cluster.brokers, "g", ["t"], store, **options)
+        consumer = StoredOffsetsConsumer(cluster.brokers, "g", ["t"], store, **options)
         assert consumer.committable_offsets == {}
         yield consumer.connect()
         consumer.pause("t", [1])

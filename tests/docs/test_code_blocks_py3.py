@@ -2,10 +2,8 @@
 
 import asyncio
 import datetime
-import json
 import os
 import shutil
-import signal
 import ssl
 import subprocess
 import sys
@@ -17,18 +15,16 @@ import kiel
 from kiel import sasl
 from tests.docs import blocks
 from tests.docs.application import Application, StopConsuming
-from tests.docs.web_application import WebApplication
 from tests.support.admin import wait_for_partitions
 from tests.support.certificates import STORE_PASSWORD, Authority
 from tests.support.secrets import PASSWORD
 from tests.support.token_issuer import TokenIssuer
-from tests.support.waiting import until
 
 PAGES = ["README.md"] + sorted(
     "docs/" + name for name in os.listdir(os.path.join(blocks.ROOT, "docs")) if name.endswith(".rst")
 )
 # (page, identifying string) for each code block that a test runs.
-COVERED = {("docs/quickstart.rst", "asyncio.run")}  # by test_quickstart_py3.py
+COVERED = {("docs/quickstart.rst", "run_sync")}  # by test_quickstart_py3.py
 COVERED.update(("docs/transactions.rst", text) for text in blocks.TRANSACTIONS)  # by test_transactions_py3.py
 COVERED.add(("docs/transaction_reference.rst", "async def add_up"))  # by test_transactions_py3.py
 COVERED.update(("docs/web.rst", text) for text in blocks.WEB)  # by test_web_py3.py
@@ -49,9 +45,8 @@ COVERED.add(("docs/index.rst", "EmbeddedCluster"))  # by test_quickstart_py3.py
 COVERED.add(("docs/recipes.rst", ""))  # every block, by test_recipes_py3.py
 
 # Run by tests/kafka/test_kiel_0_9_api.py and tests/clients/test_kiel_0_9_arguments.py
-COVERED.update(("docs/extending.rst", text) for text in ("Locating", "ThrottleAware", "copartition", "Failover"))
+COVERED.update(("docs/extending.rst", text) for text in ("Locating", "ThrottleAware", "Failover"))
 COVERED.add(("docs/extending.rst", "ShardConsumer"))  # by tests/clients/test_standalone_overrides.py
-COVERED.add(("docs/extending.rst", "StoredOffsetsConsumer"))  # by tests/clients/test_own_group.py
 COVERED.add(("docs/migration.rst", "def make_consumer"))  # by tests/kafka/test_own_group.py
 
 # Run by tests/kafka/test_hosted_clusters_py3.py
@@ -275,28 +270,6 @@ def test_manual_commit_includes_last_batch(trimmed_application, code):
     asyncio.run(scenario())
 
 
-@with_blocks("docs/integration.rst", "FastAPI(")
-def test_fastapi_example_produces_processes_and_reports_health(application, kiel_cluster, code):
-    kiel_cluster.create_topic("dlq.billing.orders")
-
-    async def request(app, method, path, query=b""):
-        sent = asyncio.Queue()
-        scope = {"type": "http", "method": method, "path": path, "query_string": query, "headers": []}
-        await app(scope, asyncio.Queue().get, sent.put)
-        return (await sent.get())["status"], json.loads((await sent.get())["body"])
-
-    async def scenario():
-        billed = asyncio.Queue()
-        app = (await application.run_block(code[0], print=lambda _, order: billed.put_nowait(order)))["app"]
-        async with app.router.lifespan_context(app):
-            assert await request(app, "POST", "/orders", b"item=book") == (200, {"partition": 0, "offset": 0})
-            assert await billed.get() == {"item": "book"}
-            assert await request(app, "GET", "/health") == (200, {"status": "ok", "problems": []})
-        assert (await request(app, "GET", "/health"))[0] == 503
-
-    asyncio.run(scenario())
-
-
 @with_blocks("docs/tables.rst", "kiel.Table(", "until=consumer.END")
 def test_table_and_read_to_end_examples_print_the_latest_value(application, kiel_cluster, code):
     kiel_cluster.create_topic("prices")
@@ -420,12 +393,6 @@ def test_pkcs12_and_token_provider_examples_run_without_errors(application, code
     asyncio.run(scenario())
 
 
-@with_blocks("docs/security.rst", "proxy=")
-def test_proxy_example_creates_a_token_provider(application, code):
-    names = asyncio.run(application.run_block(code[0], sasl=sasl, client_secret=PASSWORD))
-    assert isinstance(names["tokens"], sasl.TokenProvider)
-
-
 @with_blocks("docs/security.rst", "sasl.GSSAPI")
 def test_kerberos_example_runs_without_errors(application, code):
     pytest.importorskip("gssapi")
@@ -437,59 +404,6 @@ def test_logging_example_prints_kiel_info_messages(code, tmp_path):
     program = "%s\nlogging.getLogger('kiel.clients').info('joined')\n" % code[0]
     result = subprocess.run([sys.executable, "-c", program], cwd=tmp_path, capture_output=True, text=True)
     assert result.stderr.endswith(" INFO kiel.clients: joined\n")
-
-
-@with_blocks("docs/integration.rst", "web.Application")
-def test_web_application_with_worker_bills_order_and_exits_on_sigterm(kiel_cluster, code):
-    for topic in "orders", "dlq.billing.orders":
-        kiel_cluster.create_topic(topic)
-
-    async def scenario(application):
-        await until(lambda: application.fetch_json("/health/alive"), interval=0.02, describe=application.log)
-        assert await application.fetch_json("/orders", "item=book") == {"partition": 0, "offset": 0}
-
-        async def has_started():
-            consumers = (await application.fetch_json("/health/alive"))[
-                "consumers"
-            ]  # empty until the consumer connects
-            return any(each["processing"]["running"] for each in consumers) or "billed" in application.log()
-
-        await until(has_started, interval=0.02, describe=application.log)
-
-    application = WebApplication(code[0], kiel_cluster.brokers[0])
-    try:
-        asyncio.run(scenario(application))
-        assert application.stop(signal.SIGTERM) == 0
-        assert application.log() == "billed: {'item': 'book'}\n"
-    finally:
-        application.close()
-
-
-@with_blocks("docs/integration.rst", "web.Application")
-def test_web_application_exits_when_its_worker_fails(kiel_cluster, code):
-    for topic in "orders", "dlq.billing.orders":
-        kiel_cluster.create_topic(topic)
-
-    async def scenario(application):
-        async def has_exited():
-            return not application.running
-
-        async def has_billed():
-            return "billed" in application.log()
-
-        await until(lambda: application.fetch_json("/health/alive"), interval=0.02, describe=application.log)
-        await application.fetch_json("/orders", "item=book")
-        await until(has_billed, interval=0.02, describe=application.log)
-        kiel_cluster.push_errors("fetch", ["TOPIC_AUTHORIZATION_FAILED"] * 10)
-        await until(has_exited, interval=0.02, describe=application.log)
-
-    application = WebApplication(code[0], kiel_cluster.brokers[0])
-    try:
-        asyncio.run(scenario(application))
-        assert application.stop() == 1
-        assert application.log().splitlines()[-1].startswith("kiel.exc.AuthorizationError: ")
-    finally:
-        application.close()
 
 
 @with_blocks("docs/admin.rst", "async with kiel.Admin", "except kiel.AdminError", "reset_offsets")

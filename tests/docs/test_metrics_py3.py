@@ -5,6 +5,7 @@ import json
 import os
 import re
 import sys
+import textwrap
 
 import pytest
 from tornado import httpclient
@@ -20,6 +21,20 @@ pytestmark = pytest.mark.slow
 
 DOCS = os.path.join(os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__)))), "docs")
 
+APPLICATION = """
+import asyncio
+from tornado import web
+import kiel
+
+async def main(brokers):
+    consumer = kiel.ManagedConsumer(brokers, "billing", ["orders"], client_id="billing")
+    async with kiel.Producer(brokers) as producer, consumer:
+%s
+        await kiel.run_until_stopped(web.Application(routes).listen(8888), consumer, producer)
+
+asyncio.run(main(["localhost:9092"]))
+"""
+
 
 def code(text):
     (found,) = [block for block in blocks.python("docs/metrics.rst") if text in block]
@@ -29,7 +44,7 @@ def code(text):
 @pytest.mark.embedded
 def test_prometheus_example_serves_consumer_metrics(kiel_cluster):
     kiel_cluster.create_topic("orders")
-    site = WebApplication(code(blocks.METRICS[0]), kiel_cluster.brokers[0])
+    site = WebApplication(APPLICATION % textwrap.indent(code(blocks.METRICS[0]), " " * 8), kiel_cluster.brokers[0])
 
     async def serves_metrics():
         try:

@@ -10,14 +10,15 @@ from tests.docs import blocks
 from tests.docs.web_application import WebApplication
 from tests.support.waiting import until
 
+(SERVICE,) = [block for block in blocks.python("README.md") if "consumer.process(" in block]
+
 pytestmark = pytest.mark.slow
 
 
 def test_service_bills_orders_and_shuts_down_gracefully(kiel_cluster):
-    (code,) = [block for block in blocks.python("README.md") if "consumer.process(" in block]
     for topic in "orders", "dlq.billing.orders":
         kiel_cluster.create_topic(topic)
-    application = WebApplication(code, kiel_cluster.brokers[0])
+    application = WebApplication(SERVICE, kiel_cluster.brokers[0])
 
     async def is_ready():
         try:
@@ -43,3 +44,29 @@ def test_service_bills_orders_and_shuts_down_gracefully(kiel_cluster):
     finally:
         application.close()
     kiel_cluster.wait_until_caught_up("billing", "orders")
+
+
+def test_service_exits_when_its_worker_fails(kiel_cluster):
+    for topic in "orders", "dlq.billing.orders":
+        kiel_cluster.create_topic(topic)
+
+    async def scenario(application):
+        async def has_exited():
+            return not application.running
+
+        async def has_billed():
+            return "billed" in application.log()
+
+        await until(lambda: application.fetch_json("/health/alive"), interval=0.02, describe=application.log)
+        await application.fetch_json("/orders", "item=book")
+        await until(has_billed, interval=0.02, describe=application.log)
+        kiel_cluster.push_errors("fetch", ["TOPIC_AUTHORIZATION_FAILED"] * 10)
+        await until(has_exited, interval=0.02, describe=application.log)
+
+    application = WebApplication(SERVICE, kiel_cluster.brokers[0])
+    try:
+        asyncio.run(scenario(application))
+        assert application.stop() == 1
+        assert application.log().splitlines()[-1].startswith("kiel.exc.AuthorizationError: ")
+    finally:
+        application.close()

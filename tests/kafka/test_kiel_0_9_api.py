@@ -100,10 +100,23 @@ def test_consumer_subclass_sends_custom_find_coordinator_request(kafka, examples
     yield consumer.close()
 
 
+def copartition(members, partitions):
+    assignment = {member: {} for member in members}
+    for partition in partitions:
+        topic, number = partition.rsplit(":", 1)
+        member = members[int(number) % len(members)]
+        assignment[member].setdefault(topic, []).append(int(number))
+    return assignment
+
+
 @on_loop(timeout=60)
-def test_custom_allocator_example_copartitions_two_topics(kafka, zookeeper, examples):
+def test_custom_allocator_copartitions_two_topics(kafka, zookeeper):
     topics = [new_topic(kafka), new_topic(kafka)]
-    consumers = yield [connected(examples["make_joiner"](kafka.bootstrap, zookeeper.address, topics)) for _ in "ab"]
+    consumers = [
+        clients.GroupedConsumer(kafka.bootstrap, "joiners", zookeeper.address, topics=topics, allocator_fn=copartition)
+        for _ in "ab"
+    ]
+    yield [connected(each) for each in consumers]
     consumers.sort(key=lambda consumer: consumer.name)
     expected = [dict.fromkeys(topics, [0, 2]), dict.fromkeys(topics, [1, 3])]
     yield until(lambda: [each.allocation for each in consumers] == expected)
