@@ -241,6 +241,19 @@ class BrokerMember(Member):
             request = self._build_leave(actions.SendLeave(0, machine.member_id))
             futures.keep_quiet(self._client.send({machine.coordinator: request}, self._response_timeout_ms, lanes[0]))
 
+    def leave_before_exit(self, deadline):
+        # type: (float) -> None
+        """Leave the group on an open connection, without the event loop. Block until `deadline` at most."""
+        machine = self.machine
+        if machine.coordinator is None or not machine.member_id or machine.settings.static:
+            return
+        # The request must follow the commits in flight. A JoinGroup could delay it on the member's own connection.
+        for lane in (OFFSETS_LANE, LANE):
+            connection = self._client.cluster.connected(machine.coordinator, lane)
+            if connection is not None:
+                connection.send_last(self._build_leave(actions.SendLeave(0, machine.member_id)), deadline)
+                return
+
     def _build_leave(self, action):
         # type: (actions.SendLeave) -> Request
         raise NotImplementedError
