@@ -141,13 +141,22 @@ def identifier(name, value):
     return value
 
 
+def plain_string(value):
+    # type: (Any) -> Any
+    """Convert an instance of a string subclass to a built-in string, and return any other value unchanged.
+
+    A ``(str, Enum)`` member equals its value, but formats as "Class.MEMBER", which would corrupt derived names.
+    """
+    return "".join([value]) if isinstance(value, six.string_types) else value
+
+
 def check_topic(topic):
-    """ConfigurationError for what can't be a topic's name."""
+    """Return a topic name as a built-in string, or raise ConfigurationError."""
     if not isinstance(topic, six.string_types) or not 0 < len(topic) <= MOST_TOPIC_CHARACTERS:
         raise ConfigurationError(
             "topic must be a string of 1 to %d characters, not %s" % (MOST_TOPIC_CHARACTERS, describe(topic))
         )
-    text("topic", topic)
+    return plain_string(text("topic", topic))
 
 
 def secret(name, value):

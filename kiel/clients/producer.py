@@ -387,7 +387,8 @@ class Producer(Client):
 
     @gen.coroutine
     def _read_many(self, many, tally, topic, messages, key, partition):
-        _check_partition(topic, partition)
+        topic = _topic_name(topic)
+        _check_partition(partition)
         check_messages(messages)
         yield many.read(tally, topic, messages, partition, settings.function("key", key) or self.key_maker)
 
@@ -531,6 +532,10 @@ class Producer(Client):
         Any thread may call this with a thread-safe `put`, and a `refuse` that replaces ``Outcomes.refuse``.
         """
         try:
+            if type(topic) is not str:
+                topic = _topic_name(topic)
+            if partition is not None:
+                _check_partition(partition)
             if key is None and key_maker is not None:
                 key = key_maker(message)
                 if type(key) not in _PLAIN_KEYS:
@@ -563,8 +568,6 @@ class Producer(Client):
                 if headers:
                     headers = without_id_header(headers, self.serializer, False, topic)
                     headers = without_id_header(headers, self.key_serializer, True, topic)
-            if partition is not None or type(topic) is not str:
-                _check_partition(topic, partition)
             if is_deferred:
                 headers, size, cost = self._measure(waiter, topic, placeholder(key), placeholder(value), headers, cost)
             elif type(waiter) is not Future and isinstance(waiter, Traced):
@@ -645,8 +648,12 @@ class Producer(Client):
         self._outcomes.report_all()
 
 
-def _check_partition(topic, partition):
+def _check_partition(partition):
     if partition is not None and not (type(partition) is int and partition >= 0):
         settings.whole("partition", partition)
+
+
+def _topic_name(topic):
     if not isinstance(topic, six.string_types):
         raise ConfigurationError("topic must be a string, not %s" % settings.describe(topic))
+    return settings.plain_string(topic)

@@ -9,7 +9,7 @@ def tps(offsets):
     """{(topic, partition): offset} of `offsets`, {topic: {partition: offset}}."""
     found = {}
     for topic, partitions in _pairs("offsets", offsets):
-        settings.check_topic(topic)
+        topic = settings.check_topic(topic)
         for partition, offset in _pairs("offsets[%r]" % topic, partitions):
             _check_partition(topic, partition)
             found[topic, partition] = settings.offset("the offset for %s[%d]" % (topic, partition), offset)

@@ -5,9 +5,11 @@ from __future__ import annotations
 import re
 from typing import Collection, Dict, Iterable, Optional, Tuple
 
-from kiel import settings
+from kiel import escaping, settings
 from kiel.coordination.stranded_retry_warning import DELAY
 from kiel.exc import ConfigurationError
+
+log = escaping.logger(__name__)
 
 # The delay of the retry topic for replayed records
 REPLAY_DELAY = 0
@@ -35,7 +37,12 @@ def check_template(setting: str, template: Optional[str], has_delay: bool) -> Op
         raise ConfigurationError("%s must differ from the source topic, as in '{topic}.DLT'" % setting)
     if not has_delay and "{delay}" in template:
         raise ConfigurationError("%s cannot contain {delay}; use {group} and {topic}" % setting)
-    return str(template)
+    name = str(template)
+    if name != template:
+        # kiel 0.10 stored records under this name, and its members may still be running.
+        text = "%s is an Enum member, so the topic is named %s; to use %r, drain that topic and pass .value"
+        log.warning(text, setting, name, settings.plain_string(template))
+    return name
 
 
 def is_retry_topic(name: str) -> bool:

@@ -121,7 +121,7 @@ class RegistryFormat(Format[T]):
         if self._strategy == "record":
             return self._name
         suffix = PARTS[is_key] if self._strategy == "topic" else self._name
-        return topic and suffix and f"{topic}-{suffix}"
+        return topic and suffix and f"{settings.plain_string(topic)}-{suffix}"
 
     def _mismatch(self, error: Exception, topic: Optional[str], is_key: bool) -> SchemaMismatchError:
         subject = self._subject(topic, is_key)

@@ -128,7 +128,7 @@ class ClusterHelpers(object):
     def unique_name(self, prefix):
         # type: (str) -> str
         """Return a topic name, group id or transactional id that no other test uses."""
-        return "%s-%s-%d" % (settings.text("prefix", prefix), self._token, next(self._numbers))
+        return "%s-%s-%d" % (settings.plain_string(settings.text("prefix", prefix)), self._token, next(self._numbers))
 
     def create_topic(self, name, partitions=1, replication=1, configs=None):
         # type: (str, int, int, Optional[Dict[str, Any]]) -> None

@@ -4,7 +4,7 @@ import itertools
 
 from six.moves import reprlib
 
-from kiel import awaitable_results, callback_errors
+from kiel import awaitable_results, callback_errors, settings
 from kiel.exc import AllocationError
 
 if False:  # Python 2.7 has no typing module.
@@ -37,7 +37,8 @@ def split(partition):
 
 def join(partitions):
     """{"topic:number"} of {topic: numbers}."""
-    return {"%s:%d" % (topic, number) for topic, numbers in partitions.items() for number in numbers}
+    named = [(settings.plain_string(topic), numbers) for topic, numbers in partitions.items()]
+    return {"%s:%d" % (topic, number) for topic, numbers in named for number in numbers}
 
 
 def share_out(allocator_fn, members, tps):
@@ -54,12 +55,13 @@ def share_out(allocator_fn, members, tps):
         given = None
         for given in _call(allocator_fn, interested, wanted):
             yield None
-        wanted = {tps[partition] for partition in wanted}
+        # The function may return equal topic names of another type, such as Enum members.
+        wanted = {tps[partition]: tps[partition] for partition in wanted}
         yield None
-        _check(allocator_fn, frozenset(interested), wanted, given)
+        _check(allocator_fn, frozenset(interested), set(wanted), given)
         yield None
         for member, tp in given:
-            shares[member].append(tp)
+            shares[member].append(wanted[tp])
     yield shares
 
 

@@ -17,7 +17,7 @@ MAX_INT32 = 2**31 - 1
 def texts(what: str, given: Any) -> List[str]:
     """Return one name or several as a list without duplicates."""
     names = given if isinstance(given, Iterable) and not isinstance(given, (str, bytes)) else [given]
-    return list(dict.fromkeys(settings.text(what, name) for name in names))
+    return list(dict.fromkeys(settings.plain_string(settings.text(what, name)) for name in names))
 
 
 def state_names(given: Any, known: Sequence[str]) -> List[str]:

@@ -74,7 +74,7 @@ class TopicStream:
         others = settings.names(SingleConsumer)
         if not others.issuperset(options):
             settings.refuse_unknown(type(self), set(options) - others, others)
-        settings.check_topic(topic)
+        topic = settings.check_topic(topic)
         self.topic = topic
         self._latest = settings.whole("latest", latest)
         self.slow = settings.one_of("slow", slow, (SKIP, DISCONNECT))
