@@ -1,0 +1,70 @@
+"""A (str, Enum) member behaves as its value, although it formats as "Class.MEMBER"."""
+
+import enum
+
+import pytest
+
+import kiel
+from kiel.processing.failure_topic_names import check_template
+from kiel.schemas import Avro, Registry
+from kiel.zookeeper import shares
+from tests.support.schemas import async_test
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.embedded
+
+
+class Names(str, enum.Enum):
+    ORDERS = "orders"
+    DEAD = "dead"
+
+
+@pytest.mark.real_time
+@pytest.mark.parametrize("topics", [None, [Names.ORDERS]])
+@async_test
+async def test_grouped_consumer_reads_and_commits(kiel_cluster, kiel_zookeeper, topics):
+    kiel_cluster.produce(Names.ORDERS, 1)
+    options = dict(topics=topics, auto_offset_reset="earliest")
+    async with kiel.GroupedConsumer(kiel_cluster.brokers, "g", kiel_zookeeper.hosts, **options) as consumer:
+        await until(lambda: consumer.consume(Names.ORDERS))
+        consumer.acknowledge(Names.ORDERS)
+        await consumer.commit_offsets()
+        assert (await consumer.committed(Names.ORDERS))[0] == 1
+
+
+def test_allocator_uses_values_in_znodes():
+    assert shares.join({Names.ORDERS: [0]}) == {"orders:0"}
+    *_, found = shares.share_out(lambda *_: {"m": {Names.ORDERS: [0]}}, {"m": None}, {"orders:0": ("orders", 0)})
+    assert "%s/%d" % found["m"][0] == "orders/0"
+
+
+@async_test
+async def test_process_creates_only_the_failure_topics_of_the_value(kiel_cluster, logbook):
+    kiel_cluster.produce("orders", 0)
+    member = kiel.ManagedConsumer(kiel_cluster.brokers, "g", [Names.ORDERS], auto_offset_reset="earliest")
+    async with member, kiel.Admin(kiel_cluster.brokers) as admin:
+        processing = member.process(lambda record: 1 / record.value, max_attempts=1, retry_later_ms=[100])
+        await member.wait_until_ready()
+        await until(lambda: kiel_cluster.values("dlq.g.orders"))
+        assert await admin.list_topics() == ["dlq.g.orders", "orders", "retry.g.orders.100ms"]
+    await processing
+    logbook.expect("ZeroDivisionError")
+
+
+def test_name_template_keeps_the_topic_that_may_hold_records(logbook):
+    assert check_template("dead_letter_topic", Names.DEAD, False) == "Names.DEAD"
+    logbook.expect("pass .value")
+
+
+@pytest.mark.real_time
+@async_test
+async def test_producer_uses_the_subject_of_the_value(kiel_cluster, kiel_registry):
+    kiel_registry.register("orders-value", '"long"')
+    serializer = Avro(Registry(kiel_registry.url), "long", register=False)
+    async with kiel.Producer(kiel_cluster.brokers, serializer) as producer:
+        assert str((await producer.produce(Names.ORDERS, 1)).topic) == "orders"
+        assert await producer.produce_many(Names.ORDERS, [2]) == 1
+
+
+def test_table_stores_the_value():
+    assert str(kiel.Table("localhost", Names.ORDERS).topic) == "orders"
