@@ -76,6 +76,7 @@ class TableSettings(ClientSettings, total=False):
     prefetch_bytes: int
     max_decompressed_bytes: int
     rack: str | None
+    max_poll_records: int | None
 
 class BlockingSettings(ClientSettings, total=False):
     serializer: Serializer | None
@@ -96,3 +97,4 @@ class BlockingSettings(ClientSettings, total=False):
     metadata_max_idle_ms: float
     partitioner_availability_timeout_ms: float
     max_in_flight_requests: int
+    allow_auto_create_topics: bool

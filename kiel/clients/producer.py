@@ -41,9 +41,10 @@ from kiel.producing.sequence_numbers import SequenceNumbers, TransactionalSequen
 from kiel.producing.spans import SpanFuture, Traced, is_traced
 from kiel.producing.transaction_manager import TransactionManager
 from kiel.protocol import records
+from kiel.protocol.metadata import MetadataRequest
 from kiel.protocol.produce import ProduceRequest, newest_magic
 from kiel.serde_interface import Deferred, Serde, placeholder, without_id_header
-from kiel.settings import FUNCTION, Integer, Kind, Number, Setting
+from kiel.settings import FLAG, FUNCTION, Integer, Kind, Number, Setting
 
 log = escaping.logger(__name__)
 
@@ -55,6 +56,9 @@ _SHARED_REQUEST_BYTES = 512 * 1024
 
 # For so long a program that ends without close() is held up by what it has produced.
 LAST_MS = 5000
+
+# The first Metadata version with allow_auto_topic_creation
+_CAN_FORBID_CREATION = 4
 
 _ACKS = {"all": -1, -1: -1, 0: 0, 1: 1}
 
@@ -117,6 +121,8 @@ SETTINGS = (
         "max_in_flight_requests", Integer(1), "Unacknowledged Produce requests per broker",
         ["max.in.flight.requests.per.connection", "max.in.flight"],
     ),
+    # In a properties file, allow.auto.create.topics is meant for consumers.
+    Setting("allow_auto_create_topics", FLAG, "Let brokers create a missing topic"),
 )
 
 
@@ -158,6 +164,8 @@ class Producer(Client):
         them with idempotence and one without, so every value preserves order
     :param key_serializer: like `serializer`, for keys. Partitioners receive the serialized key. Both accept the formats
         of :doc:`kiel.schemas </schemas>`
+    :param allow_auto_create_topics: False prevents brokers from creating a missing topic (Kafka 0.11 and later). Its
+        records fail with UnknownTopicError after `delivery_timeout_ms`
     """
 
     @settings.hints_required
@@ -184,6 +192,7 @@ class Producer(Client):
         transaction_timeout_ms=60000,
         max_in_flight_requests=5,
         key_serializer=None,
+        allow_auto_create_topics=True,
         **client_settings
     ):
         super(Producer, self).__init__(brokers, **client_settings)
@@ -270,9 +279,19 @@ class Producer(Client):
         return self._outcomes.unflushed + sum(six.itervalues(self._outcomes.flushed))
 
     def _before_first_metadata(self):
-        self.cluster.auto_create, self.cluster.needed = True, self._accumulator.topics
+        self.cluster.auto_create, self.cluster.needed = self.allow_auto_create_topics, self._accumulator.topics
         self.cluster.on_change.append(self._intake.metadata_changed)
         self.cluster.on_replaced.append(self._sender.replaced)
+
+    def _after_first_metadata(self):
+        if self.allow_auto_create_topics:
+            return
+        broker = self.cluster.metadata_source
+        if broker.version_for(MetadataRequest(topics=[])) < _CAN_FORBID_CREATION:
+            log.warning(
+                "allow_auto_create_topics=False requires Kafka 0.11 or later, so the broker at %s may still create "
+                "topics; set its auto.create.topics.enable to false", broker.address,
+            )  # fmt: skip
 
     @gen.coroutine
     def _attempt_in_background(self):

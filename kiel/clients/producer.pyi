@@ -39,6 +39,7 @@ class Producer(Client):
     max_in_flight_requests: int
     transactional_id: str | None
     transaction_timeout_ms: int
+    allow_auto_create_topics: bool
     def __init__(
         self,
         brokers: Brokers,
@@ -62,6 +63,7 @@ class Producer(Client):
         transaction_timeout_ms: int = 60000,
         max_in_flight_requests: int = 5,
         key_serializer: Serializer | None = None,
+        allow_auto_create_topics: bool = True,
         **client_settings: Unpack[ClientSettings],
     ) -> None: ...
     @property

@@ -12,6 +12,7 @@ CASES = [
     (kiel.ManagedConsumer, ("g",), "max_poll_records", 5),
     (kiel.GroupedConsumer, ("g", "localhost"), "max_poll_records", 5),
     (kiel.GroupedConsumer, ("g", "localhost"), "max_poll_interval_ms", 9000),
+    (kiel.Producer, (), "allow_auto_create_topics", False),
 ]
 if six.PY3:
     CASES.append((kiel.ShareConsumer, ("g",), "max_poll_records", 5))
@@ -40,3 +41,8 @@ def test_class_attribute_wins_over_the_file_but_not_over_an_argument(load):
 @pytest.mark.skipif(six.PY2, reason="ShareConsumer requires Python 3")
 def test_max_records_overrides_the_file(load):
     assert load(FILE, kiel.ShareConsumer, max_records=900) == {"brokers": "a:1", "max_records": 900}
+
+
+def test_consumer_property_for_topic_creation_does_not_apply_to_a_producer(load, logbook):
+    assert load(FILE + "allow.auto.create.topics=false", kiel.Producer) == {"brokers": "a:1"}
+    logbook.expect("allow.auto.create.topics")

@@ -19,6 +19,13 @@ REQUIRED_ARGUMENTS = {
     "GroupedConsumer": ["brokers", "group", "zk_hosts"],
     "ShareConsumer": ["brokers", "group"],
     "Admin": ["brokers"],
+    "BlockingProducer": ["brokers"],
+    "Table": ["brokers", "topic"],
+}
+# {class: (the client to which it passes settings, the settings that it refuses)}
+WRAPPERS = {
+    kiel.BlockingProducer: (kiel.Producer, {"transactional_id", "transaction_timeout_ms"}),
+    kiel.Table: (kiel.SingleConsumer, {"partitions", "auto_offset_reset", "on_error"}),
 }
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.version_info < (3, 10), reason="mypy requires Python 3.10")]
@@ -39,8 +46,9 @@ def settings_program():
     for name, required in REQUIRED_ARGUMENTS.items():
         kind = getattr(kiel, name)
         client = kind(**dict.fromkeys(required, "localhost"))
-        modules = [importlib.import_module(base.__module__) for base in kind.__mro__]
-        declared = sorted({each.name for module in modules for each in getattr(module, "SETTINGS", ())})
+        inner, refused = WRAPPERS.get(kind, (kind, set()))
+        modules = [importlib.import_module(base.__module__) for base in inner.__mro__]
+        declared = sorted({each.name for module in modules for each in getattr(module, "SETTINGS", ())} - refused)
         assert "client_id" in declared
         arguments = ", ".join(f"{each}=value" for each in sorted({*required, *declared}))
         lines.append(f"{name.lower()} = kiel.{name}({arguments})")
