@@ -24,6 +24,20 @@ def check_messages(messages):
         warn_of_mistake(log, text, type(messages).__name__)
 
 
+def with_first_checked(messages):
+    """Return an iterator over `messages` that warns if the first is a ``kiel.Message``. It does not read ahead."""
+    messages = iter(messages)
+    return itertools.chain(six.moves.map(_check_value, itertools.islice(messages, 1)), messages)
+
+
+def _check_value(message):
+    # The class belongs to a higher package, which requires Python 3.
+    if type(message).__name__ == "Message" and type(message).__module__.startswith("kiel."):
+        text = "produce_many() serializes a whole kiel.Message as the value, and ignores its topic, key and headers; "
+        warn_of_mistake(log, text + "pass the values, or call produce(*message) for each")
+    return message
+
+
 def is_sized(messages):
     """Whether the iterable has a length, and so is known to end."""
     try:
@@ -70,7 +84,7 @@ class ProduceMany(object):
     @gen.coroutine
     def read(self, tally, topic, messages, partition, key_maker):
         """Pass all messages to the producer, without waiting for acknowledgements."""
-        messages = iter(messages)
+        messages = with_first_checked(messages)
         while not tally.is_over:
             self._check()
             # What is read in this half is put into batches in the other.

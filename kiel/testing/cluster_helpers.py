@@ -16,7 +16,7 @@ from kiel.clients.serde_arguments import check_deserializer, check_serializer
 from kiel.clients.times import record_timestamp
 from kiel.exc import ConfigurationError, DeadlineError, DeserializationError, SchemaError, UsageError
 from kiel.producing import partitioner
-from kiel.producing.produce_many import check_messages
+from kiel.producing.produce_many import check_messages, with_first_checked
 from kiel.protocol.records import to_headers
 from kiel.protocol.records.chosen import keyed
 from kiel.testing.cluster_loop import InlineExecutor, LoopThread
@@ -186,6 +186,7 @@ class ClusterHelpers(object):
         if isinstance(messages, (bytes, six.text_type, dict)) or not hasattr(messages, "__iter__"):
             raise ConfigurationError("messages must be a list or another iterable; use produce() for one message")
         check_messages(messages)
+        messages = with_first_checked(messages)
         rows = [_encode(topic, each, key and key(each), None, None, serializer, key_serializer) for each in messages]
         self._append(topic, partition, rows)
 

@@ -257,3 +257,13 @@ def test_bytes_serializer_refuses_an_array_of_objects():
     row.dtype = types.SimpleNamespace(hasobject=True)
     with pytest.raises(TypeError, match="serializer=bytes must be"):
         serialized(row, bytes)
+
+
+@pytest.mark.parametrize("container", [list, iter])
+def test_produce_many_warns_of_message_objects(kiel_cluster, logbook, container):
+    async def produce():
+        async with kiel.Producer(kiel_cluster.brokers) as producer:
+            return await producer.produce_many("t", container([kiel.Message("t", 1, key="ada")] * 2))
+
+    assert asyncio.run(produce()) == 2
+    assert len(logbook.expect("serializes a whole kiel.Message")) == 1
