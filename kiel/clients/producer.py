@@ -373,6 +373,7 @@ class Producer(Client):
             counts
         :raises ConfigurationError: `topic`, `messages`, `partition` or `key` is invalid
         """
+        futures.require_event_loop()
         future, tally = Future(), Tally()
         try:
             self._check_taking()
