@@ -5,6 +5,7 @@ the broker again makes another one. All that ends it goes through ``_fail``, whi
 everyone who waits; a response can thus never reach a request that it wasn't meant for.
 """
 import functools
+import socket
 import ssl
 import sys
 
@@ -15,7 +16,7 @@ from tornado.concurrent import Future, future_add_done_callback
 from kiel import clock, constants, escaping, futures
 from kiel.connection import address_map, handshake, reaching, tls
 from kiel.connection.pending_requests import PendingRequest, PendingRequests
-from kiel.connection.stream import ReadBuffer, TLSBrokerStream
+from kiel.connection.stream import LARGE_BYTES, ReadBuffer, TLSBrokerStream
 from kiel.exc import (
     AuthenticationError,
     BrokerConnectionError,
@@ -521,6 +522,29 @@ class Connection(object):
             return
         reason = "the client closed the connection after it was idle for %d s" % self.settings.max_idle
         self._fail(BrokerConnectionError(self.address, "closed", reason))
+
+    def send_last(self, request, deadline):
+        """Send `request` without the event loop, as the process exits. Block for its response until `deadline`.
+
+        Exiting with unread responses resets the connection, and the broker would then discard the request.
+        """
+        if self.state != "ready" or self._stream.closed() or self._stream.writing():
+            return
+        try:
+            correlation_id, data = self._conversation.send(request, self.version_for(request))
+            self.socket.settimeout(max(0, deadline - clock.now()))
+            self.socket.sendall(data)
+            while data:
+                self.socket.settimeout(max(0, deadline - clock.now()))
+                data = self.socket.recv(LARGE_BYTES)
+                if correlation_id in dict(self._conversation.receive(data)):
+                    break
+            # If the event loop runs again, it must fail the requests whose responses were read here.
+            self.socket.shutdown(socket.SHUT_RDWR)
+        except (EnvironmentError, KielError) as error:
+            log.info("broker at %s did not confirm the %s request at exit: %s", self.address, request.api, error)
+        finally:
+            self.socket.setblocking(False)
 
     def abandon(self):
         """Close the socket of a connection whose loop has ended."""
