@@ -3,11 +3,11 @@
 from tornado import gen
 
 from kiel.cluster.deletion_tracker import DELETED_AFTER_SECONDS, DeletionTracker
-from kiel.exc import ZooKeeperError
+from kiel.exc import UnknownTopicError, ZooKeeperError
 from kiel.groups.protocol import by_topic
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Collection, Dict, List, Mapping, Optional, Set  # noqa: F401
+    from typing import Any, Collection, Dict, Iterable, List, Set  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401
 
@@ -26,9 +26,9 @@ class PartitionList(object):
         self._tasks = group.tasks
         self._allocator = allocator
         self._deletions = DeletionTracker()  # of the listed partitions that the metadata lacks
-        self._compared = None  # type: Optional[Dict[str, Set[int]]]  # the list at the last comparison
+        self._compared = {}  # type: Dict[str, Set[int]]  # the list at the last comparison
+        self._disputed = set()  # type: Set[str]  # topics whose removed partitions are still in this member's metadata
         self._is_verifying = False
-        group.assignment.on_topic_deleted.append(self._topic_deleted)
         group.assignment.on_topic_recreated.append(self._topic_recreated)
 
     def subscribed(self):
@@ -53,7 +53,7 @@ class PartitionList(object):
         if self._compared is self._allocator.shared:
             return
         cluster = self._cluster
-        new = set(self._allocator.shared).difference(cluster.topics, self._compared or ())
+        new = set(self._allocator.shared).difference(cluster.topics, self._compared)
         wanted = [topic for topic in new if cluster.wants is not None and cluster.wants(topic)]
         if wanted:
             self._tasks.spawn(cluster.learn_of(wanted))
@@ -62,60 +62,70 @@ class PartitionList(object):
     def follow_metadata(self):
         # type: () -> None
         """Add new partitions, and remove those that the brokers repeatedly omit."""
-        self._compared = self._allocator.shared
-        new = self.unlisted()
-        if new:
-            self._tasks.spawn(self._report_failure(self._allocator.add_partitions(new)))
-        missing = self._missing(self._cluster.topics)
-        deleted = self._deletions.lasting(missing, self._cluster.answers)
-        self._remove([tp for tp in missing if tp in deleted])
+        self._add_unlisted()
+        missing = self._missing(self._allocator.shared)
+        self._deletions.lasting(missing, self._cluster.answers)
         if missing and not self._is_verifying:
             self._is_verifying = True
             self._tasks.spawn(self._verify({topic for topic, _ in missing}))
 
+    def _add_unlisted(self):
+        # type: () -> None
+        """Another member may have seen a deletion first, so only fresh metadata can restore a removed partition."""
+        unlisted = self.unlisted()
+        removed = {topic for topic, numbers in unlisted.items() if numbers.intersection(self._compared.get(topic, ()))}
+        self._compared = self._allocator.shared
+        if removed:
+            self._disputed |= removed
+            self._tasks.spawn(self._refresh_disputed(removed))
+        new = {topic: numbers for topic, numbers in unlisted.items() if topic not in self._disputed}
+        if new:
+            self._tasks.spawn(self._report_failure(self._allocator.add_partitions(new)))
+
+    @gen.coroutine
+    def _refresh_disputed(self, topics):
+        # type: (Set[str]) -> Any
+        yield self._cluster.learn_of(topics)
+        self._disputed -= topics
+        self._add_unlisted()
+
     def _missing(self, topics):
-        # type: (Mapping[str, Collection[int]]) -> List[TP]
-        """Return the listed partitions of these topics that `topics` lacks."""
-        return [
-            (topic, number)
-            for topic, numbers in self._allocator.shared.items()
-            if topic in topics
-            for number in numbers.difference(topics[topic])
-        ]
+        # type: (Iterable[str]) -> List[TP]
+        """Return the listed partitions of these topics that do not exist, according to the metadata."""
+        missing = []  # type: List[TP]
+        for topic in topics:
+            if topic in self._cluster.topics or self._is_unknown(topic):
+                numbers = self._allocator.shared.get(topic, set()).difference(self._cluster.topics.get(topic, ()))
+                missing.extend((topic, number) for number in numbers)
+        return missing
+
+    def _is_unknown(self, topic):
+        # type: (str) -> bool
+        """Only the errors of subscribed topics are refreshed, so any other may be outdated."""
+        error = self._cluster.topic_errors.get(topic)
+        return isinstance(error, UnknownTopicError) and self._group.subscription.covers(topic)
 
     @gen.coroutine
     def _verify(self, topics):
         # type: (Set[str]) -> Any
         """Refresh the metadata, which may be stale, until the missing partitions appear or leave the list."""
         yield self._cluster.learn_of(topics)
-        while self._missing(self._cluster.topics) and not self._group.client.closing:
+        while self._missing(self._allocator.shared) and not self._group.client.closing:
             yield self._cluster.heal()
+            yield self._remove(self._deletions.lasting(self._missing(self._allocator.shared), self._cluster.answers))
             yield self._tasks.sleep_unless_closing(DELETED_AFTER_SECONDS)
         self._is_verifying = False
 
     def _topic_recreated(self, topic):
         # type: (str) -> None
         if topic in self._cluster.topics:
-            self._remove(self._missing({topic: self._cluster.topics[topic]}))
-
-    def _topic_deleted(self, topic, error):
-        # type: (str, Exception) -> None
-        self._tasks.spawn(self._restore_after(self._allocator.remove_topic(topic), [topic]))
-
-    def _remove(self, tps):
-        # type: (Collection[TP]) -> None
-        if tps:
-            removed = by_topic(sorted(tps))
-            self._tasks.spawn(self._restore_after(self._allocator.remove_partitions(removed), removed))
+            self._tasks.spawn(self._remove(self._missing([topic])))
 
     @gen.coroutine
-    def _restore_after(self, removal, topics):
-        # type: (Future[None], Collection[str]) -> Any
-        """Add the partitions of `topics` that exist again by the time ZooKeeper has stored their removal."""
-        yield self._report_failure(removal)
-        existing = {topic: numbers for topic, numbers in self.subscribed().items() if topic in topics}
-        if existing:
-            yield self._report_failure(self._allocator.add_partitions(existing))
+    def _remove(self, tps):
+        # type: (Collection[TP]) -> Any
+        if tps:
+            yield self._report_failure(self._allocator.remove_partitions(by_topic(sorted(tps))))
 
     @gen.coroutine
     def _report_failure(self, change):

@@ -4,6 +4,7 @@ import json
 
 from kazoo.exceptions import BadVersionError, NodeExistsError, NoNodeError
 from tornado import gen
+from tornado.concurrent import Future
 
 from kiel import futures
 from kiel.exc import ZooKeeperError
@@ -20,6 +21,7 @@ class SharedSet(object):
     :param create_parents: creates the znodes that all groups share, and returns a Future
 
     Of the set as it was read last ``tps`` is {"topic:number": (topic, number)}, ``numbers`` {topic: its numbers}.
+    ``created`` identifies the creation of that znode, so it changes when the znode is recreated.
     """
 
     def __init__(self, link, path, on_change, create_parents):
@@ -28,6 +30,8 @@ class SharedSet(object):
         self._link, self._path, self._on_change = link, path, on_change
         self._writer = SizeLimitedWriter(link, path, "the names of all partitions")
         self._items, self._is_current = None, False
+        self.created = None
+        self._changes = []  # (added, removed, Future) of those that are in flight or queued
 
     @gen.coroutine
     def items(self):
@@ -36,37 +40,60 @@ class SharedSet(object):
             # Before it is read: the news of a change may overtake the answer.
             self._is_current = True
             try:
-                tps, version = yield self._get(self._changed)
+                tps, stat = yield self._get(self._changed)
                 numbers = yield futures.in_slices(_by_topic(tps))
             except Exception:
                 self._is_current = False
                 raise
             self.tps, self.numbers = tps, numbers
-            self._items = frozenset(tps) if version is not None else None
+            self._items = frozenset(tps) if stat is not None else None
+            self.created = (stat.czxid, stat.ctime) if stat is not None else None
             # (A node that isn't there tells nobody when it comes.)
-            self._is_current = self._is_current and version is not None
+            self._is_current = self._is_current and stat is not None
         raise gen.Return(self._items)
 
     def _changed(self):
         self._is_current = False
         self._on_change()
 
-    @gen.coroutine
     def change(self, added=(), removed=()):
-        """Add and remove items, whoever else does so at the same time."""
+        """Add and remove items, and return a Future. The changes that arrive during a write share the next write."""
+        stored = Future()
+        self._changes.append((added, removed, stored))
+        if len(self._changes) == 1:
+            self._write_changes()
+        return stored
+
+    def _write_changes(self):
+        changes = list(self._changes)
+
+        def finished(write):
+            del self._changes[:len(changes)]
+            if self._changes:
+                self._write_changes()
+            for _, _, stored in changes:
+                futures.pass_on(write, stored)
+
+        self._compare_and_set(changes).add_done_callback(finished)
+
+    @gen.coroutine
+    def _compare_and_set(self, changes):
         while True:
-            tps, version = yield self._get()
+            tps, stat = yield self._get()
             known = frozenset(tps)
-            wanted = known.difference(removed).union(added)
-            if wanted == known and version is not None:
+            wanted = set(known)
+            for added, removed, _ in changes:
+                wanted.difference_update(removed)
+                wanted.update(added)
+            if wanted == known and stat is not None:
                 return
             data = json.dumps(sorted(wanted)).encode("utf-8")
             try:
-                if version is None:
+                if stat is None:
                     yield self._create_parents()
                     yield self._writer.write("create", data, makepath=True)
                 else:
-                    yield self._writer.write("set", data, version)
+                    yield self._writer.write("set", data, stat.version)
                 return
             except (BadVersionError, NodeExistsError, NoNodeError):
                 # Somebody else was faster: look again. Each time somebody gets on, so that this has an end.
@@ -74,7 +101,7 @@ class SharedSet(object):
 
     @gen.coroutine
     def _get(self, watch=None):
-        """({"topic:number": (topic, number)}, the node's version, or None where there is no node yet)"""
+        """({"topic:number": (topic, number)}, the node's stat, or None where there is no node yet)"""
         try:
             data, stat = yield self._link.call("get", self._path, watch=watch)
         except NoNodeError:
@@ -87,7 +114,7 @@ class SharedSet(object):
         except (AttributeError, TypeError, ValueError) as error:
             text = "ZooKeeper node %s does not hold a JSON list of partitions: %s; remove the node to reset it"
             raise ZooKeeperError(text % (self._path, error))
-        raise gen.Return((tps, stat.version))
+        raise gen.Return((tps, stat))
 
     def _split(self, partitions):
         """Steps to {"topic:number": (topic, number)}; an error for what is none."""
