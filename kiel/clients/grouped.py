@@ -3,7 +3,7 @@ import re
 
 from tornado import gen
 
-from kiel import settings
+from kiel import clock, settings
 from kiel.clients.group import GroupConsumer
 from kiel.coordination.group_offsets import LANE
 from kiel.coordination.partition_list import PartitionList
@@ -247,7 +247,7 @@ class GroupedConsumer(GroupConsumer):
             yield self.allocator.stop()
 
     def _before_reload(self):
-        self.allocator._abandon_within(RELOAD_SECONDS)
+        self.allocator._stop_before_exit(clock.now() + RELOAD_SECONDS)
 
     def _abandon(self):
         super(GroupedConsumer, self)._abandon()

@@ -1,4 +1,5 @@
 """PartitionAllocator: shares partitions out among the members of a group that ZooKeeper keeps."""
+import collections
 import functools
 import os
 import sys
@@ -19,8 +20,10 @@ from tornado import gen
 from kiel import awaitable_results, callback_errors, clock, escaping, futures, loop_affinity, settings
 from kiel.exc import AllocationError, ClosedError, KielError, UsageError, ZooKeeperError
 from kiel.zookeeper import shared_parents, shares
+from kiel.zookeeper.allocator_states import JOINING, READ_DUE, TRANSITIONS
 from kiel.zookeeper.group_assignment import GroupAssignment
 from kiel.zookeeper.link import Link
+from kiel.zookeeper.owner_cleanup import OwnerCleanup
 from kiel.zookeeper.owners import Owners
 from kiel.zookeeper.party import Party
 from kiel.zookeeper.shared_set import SharedSet
@@ -53,6 +56,9 @@ HINTS = {
         "permissions on /kiel/groups"
     ),
 }
+
+# `error` is a KielError. start() raises a retriable one only at its timeout.
+_Failure = collections.namedtuple("_Failure", "error is_retriable")
 
 
 class _Allocation(dict):
@@ -113,18 +119,17 @@ class PartitionAllocator(object):
         groups_path = chroot + "/kiel/groups"
         default_acl = dict(zk_options or {}).get("default_acl")
         self._create_parents = functools.partial(shared_parents.create, self.link, groups_path, default_acl)
-        self._root = "%s/%s" % (groups_path, self.group_name)
+        self._root = "%s/%s" % (groups_path, _znode_name(self.group_name))
+        self._owner_cleanup = OwnerCleanup(self.link, self._root + "/owners")
         self._shared_set = SharedSet(self.link, self._root + "/partitions", self._look_again, self._create_parents)
         self._creator_pid = os.getpid()
         self._set_identity()
-        self._seeds = frozenset()
+        self._seeds = set()  # the partitions that this member adds to a new partition list
+        self._seeded_list = None  # ``SharedSet.created`` of the list that has received them
         self._seed_source, self._seed_counts = {}, {}  # the argument of start(), and its last partition counts
-        self._running = None
-        self._is_stale = True  # whether ZooKeeper may have something new
-        self._is_current = False  # whether ``places`` was computed from the current topics and partitions
-        self._has_missed = False  # whether a partition couldn't be taken for want of an answer
-        self._is_stopping = self._is_ready = False
-        self._failure = None
+        self._state = "new"
+        self._running = None  # the Future of ``_run``
+        self._failure = None  # a _Failure, until the retry begins
 
     def _set_identity(self):
         """Create the components that hold this member's name and its unique id."""
@@ -135,6 +140,17 @@ class PartitionAllocator(object):
 
     # -- life
 
+    def _fire(self, event):
+        self._state = TRANSITIONS.get((self._state, event), self._state)
+
+    @property
+    def _is_stopped(self):
+        return self._state == "stopped"
+
+    @property
+    def _is_current(self):
+        return self._state == "current"
+
     @futures.public_coroutine
     def start(self, seed_partitions, timeout_ms=60000):
         """Join the group, and add `seed_partitions` ({topic: [numbers]}) to the partitions that it assigns.
@@ -144,9 +160,9 @@ class PartitionAllocator(object):
 
         Partitions that appear in `seed_partitions` later are added too, so you can pass a client's ``cluster.topics``.
         """
-        if self._is_stopping:
+        if self._is_stopped:
             raise UsageError("this allocator was stopped; create a new one")
-        if self._running is not None:
+        if self._state != "new":
             self._seed_source, self._seed_counts = seed_partitions, _counts(seed_partitions)
             yield self._add_seeds(shares.join(seed_partitions), timeout_ms)
             return
@@ -161,64 +177,67 @@ class PartitionAllocator(object):
         error = yield self._begin(seed_partitions, warn_after_ms)
         if error is not None:
             log.warning("group %s: cannot join yet; retrying: %s", self.group_name, error)
-        while not self._is_ready:
+        while self._state in JOINING:
             yield self._wait_for_news(AGAIN_SECONDS)
 
     @gen.coroutine
     def _wait_for_news(self, seconds):
-        yield self._news.wait(0 if self._is_stopping else seconds)
-        if self._is_stopping:
+        yield self._news.wait(0 if self._is_stopped else seconds)
+        if self._is_stopped:
             raise ClosedError("the allocator was stopped while connecting to ZooKeeper at %s" % self.hosts)
 
     @gen.coroutine
     def _begin(self, seed_partitions, timeout_ms):
         """Start joining. Return None once this member has joined, or the KielError that says why it has not yet."""
+        if self._is_stopped:
+            raise ClosedError("the allocator was stopped before it connected to ZooKeeper at %s" % self.hosts)
         self._seed_source, self._seed_counts = seed_partitions, _counts(seed_partitions)
-        self._seeds = shares.join(seed_partitions)
+        self._seeds = set(shares.join(seed_partitions))
         if os.getpid() != self._creator_pid:
             # Each child of a fork is a member of its own.
             self.consumer_name = loop_affinity.name_in_this_process(self.consumer_name, self._creator_pid)
             self._set_identity()
-        self.link.start()
+        self.link.start(self._party.node)
+        self._fire("start")
         self._running = futures.keep_quiet(self._run())
         deadline = clock.now() + timeout_ms / 1000.0
-        why = "no response within %d ms" % timeout_ms
-        while not (self._is_ready or isinstance(self._failure, KielError)) and clock.now() < deadline:
+        failure = _Failure(self._error("no response within %d ms" % timeout_ms), is_retriable=True)
+        while self._state in JOINING:
+            if not failure.is_retriable or clock.now() >= deadline:
+                raise gen.Return(failure.error)
             yield self._wait_for_news(min(LOOK_AGAIN_SECONDS, deadline - clock.now()))
-            if self.link.is_nobody_there:
-                why = "connection refused; check zk_hosts and that ZooKeeper is running"
-                break
             # Each retry clears the failure, and the deadline may pass during one.
-            why = self._failure or why
-        if not self._is_ready:
-            # (kazoo's errors often have no text.)
-            text = "ZooKeeper at %s: %s" % (self.hosts, str(why) or repr(why))
-            raise gen.Return(why if isinstance(why, KielError) else ZooKeeperError(text))
+            failure = self._failure or failure
+            if self.link.is_nobody_there:
+                error = self._error("connection refused; check zk_hosts and that ZooKeeper is running")
+                failure = _Failure(error, is_retriable=False)
+
+    def _error(self, reason):
+        return ZooKeeperError("ZooKeeper at %s: %s" % (self.hosts, reason))
 
     @gen.coroutine
     def _add_seeds(self, seeds, timeout_ms):
         deadline = clock.now() + timeout_ms / 1000.0
         try:
-            while not (self._is_ready or self._is_stopping):
+            while self._state in JOINING:
                 yield futures.within(deadline - clock.now(), self._news.wait(AGAIN_SECONDS))
             if not seeds <= self.partitions:
                 yield futures.within(deadline - clock.now(), self._change(seeds, frozenset()))
                 # The caller reads ``allocation`` next. Another member may remove the partitions, so the wait is short.
                 latest = min(deadline, clock.now() + AGAIN_SECONDS)
-                while not (seeds <= self._allocated or self._is_stopping) and clock.now() < latest:
+                while not (seeds <= self._allocated or self._is_stopped) and clock.now() < latest:
                     yield self._news.wait(latest - clock.now())
         except gen.TimeoutError:
-            raise ZooKeeperError("ZooKeeper at %s: no response within %d ms" % (self.hosts, timeout_ms))
+            raise self._error("no response within %d ms" % timeout_ms)
 
     @gen.coroutine
     def stop(self):
         """Close the ZooKeeper session. Other members take over this member's partitions immediately."""
-        if self._is_stopping:
+        was_running = self._state not in ("new", "stopped")
+        self._fire("stop")
+        if not was_running:
             return
-        self._is_stopping = True
         self.owners.stop()
-        if self._running is None:
-            return
         for bell in (self._bell, self._news):
             bell.ring()
         if (yield self.link.stop()):
@@ -226,14 +245,14 @@ class PartitionAllocator(object):
 
     def abandon(self):
         """The loop has ended: end the session without waiting for it."""
-        if self._running is not None and not self._is_stopping:
-            self._is_stopping = True
+        if self._state not in ("new", "stopped"):
+            self._fire("stop")
             self.link.abandon()
 
-    def _abandon_within(self, seconds):
-        """Like ``abandon``, but block until the session has ended, because the process is about to be replaced."""
-        self.abandon()
-        self.link.join(seconds)
+    def _stop_before_exit(self, deadline):
+        """End the session without the event loop. Block until `deadline` at most."""
+        self._fire("stop")
+        self.link.stop_before_exit(deadline)
 
     # -- what this member has
 
@@ -261,7 +280,6 @@ class PartitionAllocator(object):
             if self.link.is_connected:
                 mine = yield self._try(self.owners.take, asked)
             if mine is None:
-                self._has_missed = True
                 unanswered.update(asked)
             else:
                 taken |= mine
@@ -284,13 +302,13 @@ class PartitionAllocator(object):
         """Release (topic, partition) pairs. Completes when other members can claim them, or the session ends."""
         session_id = self.link.session_id
         for asked in _portions(places):
-            while not self._is_stopping and session_id is not None and session_id == self.link.session_id:
+            while not self._is_stopped and session_id is not None and session_id == self.link.session_id:
                 if (yield self._try(self.owners.release, asked)):
                     break
                 yield self._retry_pause()
 
     def _retry_pause(self):
-        return self._news.wait(0 if self._is_stopping else AGAIN_SECONDS)
+        return self._news.wait(0 if self._is_stopped else AGAIN_SECONDS)
 
     def want(self, topics):
         """Replace this member's subscription with `topics`; None subscribes to all."""
@@ -351,12 +369,13 @@ class PartitionAllocator(object):
 
     def remove_topic(self, topic):
         """Remove all of the topic's partitions from the group's partitions."""
-        return self._change(frozenset(), {each for each in self.partitions if shares.split(each)[0] == topic})
+        return self.remove_partitions({topic: self.shared.get(topic, ())})
 
     @futures.public_coroutine
     def _change(self, added, removed):
-        self._seeds = (self._seeds | added) - removed
-        while not self._is_stopping:
+        self._seeds |= added
+        self._seeds -= removed
+        while not self._is_stopped:
             try:
                 yield self._shared_set.change(added, removed)
                 return
@@ -369,8 +388,7 @@ class PartitionAllocator(object):
     # -- looking at what ZooKeeper has
 
     def _look_again(self):
-        self._is_stale = True
-        self._is_current = False
+        self._fire("changed")
         self._bell.ring()
 
     def _session_changed(self):
@@ -382,26 +400,29 @@ class PartitionAllocator(object):
 
     @gen.coroutine
     def _run(self):
-        while not self._is_stopping:
+        while not self._is_stopped:
             if self.link.is_connected:
                 yield self._look()
-            if self._is_stopping:
+            if self._is_stopped:
                 return
             if self._failure is not None or not self.link.is_connected:
                 had_given_up = self.link.has_given_up
                 yield self._bell.wait(AGAIN_SECONDS)
-                if had_given_up and self.link.has_given_up and not self._is_stopping:
+                if had_given_up and self.link.has_given_up and not self._is_stopped:
                     if self.link.was_refused:
                         self._fail(AuthFailedError())
                     yield self.link.restart()
-            elif not (self._is_stale or self._assignment.is_stale):
+            elif not (self._state in READ_DUE or self._assignment.is_stale):
                 yield self._bell.wait(self.link.session.timeout / BEATS)
 
     @gen.coroutine
     def _look(self):
         """Be heard of, and take in what is new."""
         session_id, sent = self.link.session_id, clock.now()
-        was_stale, self._is_stale, self._failure = self._is_stale, False, None
+        is_retry = self._failure is not None
+        was_stale = is_retry or self._state in READ_DUE
+        self._failure = None
+        self._fire("read")
         try:
             yield self._party.beat()
             self.link.answered(session_id, sent)
@@ -410,16 +431,19 @@ class PartitionAllocator(object):
                 yield self._read()
             elif was_stale:
                 # (Perhaps its session is about to end.)
-                self._is_stale, self._failure = True, "another member is already named %s" % self.consumer_name
+                error = self._error("another member is already named %s" % self.consumer_name)
+                self._failure = _Failure(error, is_retriable=True)
             elif not is_member:
-                self._is_stale = True
-            elif self._assignment.is_stale and not self._is_stale:
+                self._fire("changed")
+            elif self._assignment.is_stale and self._state not in READ_DUE:
                 yield self._assignment.refresh()
                 yield self._apply_assignment(session_id)
             yield self._add_new_seeds()
-            if self._has_missed:
-                self._has_missed = False
+            if is_retry and is_member:
+                # The failure may have left a claim unanswered.
                 self._on_rebalance()
+            if self._is_current and self._assignment.is_leader:
+                yield self._owner_cleanup.run(self.shared)
         except Exception as error:
             # Whatever it was, this member has to go on.
             self._fail(error)
@@ -437,41 +461,58 @@ class PartitionAllocator(object):
 
     def _fail(self, error):
         """Try again after a while; what doesn't pass by itself is told."""
-        if not isinstance(error, (KielError,) + PASSING):
-            hint = HINTS.get(type(error), "%r" % error)
-            error = ZooKeeperError("ZooKeeper at %s: %s" % (self.hosts, hint))
-        self._is_stale, self._failure = True, error
-        if isinstance(error, KielError):
-            self._on_error(error)
+        if isinstance(error, PASSING):
+            # kazoo's errors often have no text.
+            self._failure = _Failure(self._error(str(error) or repr(error)), is_retriable=True)
+            return
+        if not isinstance(error, KielError):
+            error = self._error(HINTS.get(type(error), "%r" % error))
+        self._failure = _Failure(error, is_retriable=False)
+        self._on_error(error)
+
+    @gen.coroutine
+    def _read_partitions(self):
+        """Return the partition list. Add the seeds to a new one, even if another member has created it."""
+        known = yield self._shared_set.items()
+        if known is None or self._shared_set.created != self._seeded_list:
+            yield self._shared_set.change(frozenset(self._seeds))
+            known = yield self._shared_set.items()
+            self._seeded_list = self._shared_set.created
+        elif known is not self.partitions:
+            self._seeds -= self.partitions - known
+        raise gen.Return(known or frozenset())
 
     @gen.coroutine
     def _read(self):
         session_id = self.link.session_id
-        known = yield self._shared_set.items()
-        if known is None or not self._is_ready:
-            yield self._shared_set.change(self._seeds)
-            known = yield self._shared_set.items()
+        known = yield self._read_partitions()
         members = yield self._party.members()
         yield self._assignment.refresh()
-        self.members, self.partitions = frozenset(members), known or frozenset()
+        self.members, self.partitions = frozenset(members), known
+        error = None
         try:
             yield self._assignment.compute(self.allocator_fn, members, self._shared_set.tps)
-        except AllocationError as error:
-            # Members whose allocators work still assign partitions to this one, and wait for those that it owns.
-            if self._assignment.is_known:
-                yield self._apply_assignment(session_id)
+        except AllocationError as failure:
+            error = failure
+        # The computation yields to the event loop, and start() must not return before it has ended.
+        if self.consumer_name in members:
+            self._fire("joined")
+        # If the allocator has failed, the other members still assign partitions to this one, and wait for its own.
+        if self._assignment.is_known:
+            yield self._apply_assignment(session_id)
+        if error is not None:
             raise error
-        finally:
-            # The computation yields to the event loop, and start() must not return before it has ended.
-            self._is_ready = self._is_ready or self.consumer_name in members
-        yield self._apply_assignment(session_id)
 
     @gen.coroutine
     def _apply_assignment(self, session_id):
         if session_id == self.link.session_id and self.link.session.state != "lost":
+            has_list_changed = self._allocated != self.partitions
             self._allocated = self.partitions
-            self._is_current = not self._is_stale
+            self._fire("allocated")
             self._take_share(self._assignment.own_partitions())
+            if has_list_changed:
+                # A GroupedConsumer compares the list with its metadata, even if its own partitions are the same.
+                self._consumer_callbacks[0]()
             yield self._assignment.publish()
 
     def _take_share(self, tps):
@@ -480,6 +521,18 @@ class PartitionAllocator(object):
             log.info("group %s: %s is allocated %d partitions", self.group_name, self.consumer_name, len(tps))
             log.debug("group %s: allocated partitions: %s", self.group_name, self.allocation)
             self._on_rebalance()
+
+
+def _znode_name(group):
+    """Formatting a (str, Enum) member gives its name instead of its value, and running groups use that znode."""
+    name = "%s" % group
+    if name != group:
+        log.warning(
+            "group id %s is an Enum member, so its znode has that name. Members that pass the plain string form a "
+            "separate group and consume the same partitions. Stop all members of the group, then pass %s.value",
+            name, name,
+        )
+    return name
 
 
 def _counts(partitions):

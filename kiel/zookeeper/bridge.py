@@ -5,12 +5,14 @@ handed to the loop, where all else runs: no thread of kazoo's ever sees anything
 """
 
 import collections
+import functools
 import logging
 import re
 import threading
 
 from kazoo.client import KazooClient
 from kazoo.exceptions import ConnectionClosedError, RolledBackError, RuntimeInconsistency
+from kazoo.protocol.serialization import CloseInstance
 from kazoo.protocol.states import KeeperState
 from tornado import ioloop
 from tornado.concurrent import Future
@@ -47,10 +49,11 @@ class Bridge(object):
     :param options: what KazooClient takes besides, by name
     :param on_state: called on the loop whenever the connection changes: with a KazooState, the session's id (None
         where there is none), and the time-out in seconds that ZooKeeper has granted it (None if unknown)
+    :param max_log_level: kazoo's messages above this level are logged at this level
     """
 
-    def __init__(self, hosts, session_seconds, options, on_state):
-        self._loop, self._thread, self._asked = None, None, set()
+    def __init__(self, hosts, session_seconds, options, on_state, max_log_level=logging.CRITICAL):
+        self._loop, self._asked = None, set()
         self._told, self._is_coming = collections.deque(), False  # what the loop hears next, and whether it was told to
         self._turn, self._has_ended, self.was_refused = threading.Lock(), False, False
         # kazoo's own would wait up to an hour after a long time without ZooKeeper.
@@ -59,11 +62,15 @@ class Bridge(object):
             pauses["sleep_func"] = options["handler"].sleep_func
         options.setdefault("connection_retry", pauses)
         self._on_state, self._log = on_state, KazooLogParser(logging.getLogger("kazoo.client"), {})
+        self._log.max_level = max_log_level
         # kazoo shares the session's time-out out among its hosts.
         attempts = min(ATTEMPTS, int(session_seconds / LEAST_SECONDS))
         hosts = ",".join([hosts] * max(1, attempts // (hosts.count(",") + 1)))
         self._host_count = hosts.count(",") + 1
-        self._client = KazooClient(hosts=hosts, timeout=session_seconds, logger=self._log, **options)
+        self._new_client = functools.partial(
+            KazooClient, hosts=hosts, timeout=session_seconds, logger=self._log, **options
+        )
+        self._client = self._new_client()
         self._client.add_listener(self._state_changed)
 
     @property
@@ -130,20 +137,47 @@ class Bridge(object):
         if self.has_given_up and not self._has_ended:
             self._client.start_async()
 
+    def replace_client(self):
+        """Stop kazoo, which reports the session as lost, and connect with a client that has seen no transaction."""
+        self._do(self._stop_client, self._start_new_client)
+
+    def _start_new_client(self):
+        if not self._has_ended:
+            self._client = self._new_client(client_id=None)
+            self._client.add_listener(self._state_changed)
+            self._client.start_async()
+
+    def _stop_client(self):
+        self._client.stop()
+        self._client.close()
+
     def stop(self):
         """A Future of the session's end."""
         self._has_ended = True
-        return self._do(self._client.stop, self._client.close)
+        return self._do(self._stop_client)
 
-    def join(self, seconds):
-        """Block until the last start or stop has finished, for at most `seconds`."""
-        if self._thread is not None:
-            self._thread.join(seconds)
+    def stop_before_exit(self, seconds):
+        """Close a connected session, and block until it has ended, for at most `seconds`.
+
+        kazoo's stop() has no timeout, and Python 3.12 cannot start a thread for it at exit.
+        """
+        client, disconnected = self._client, threading.Event()
+        client.add_listener(lambda _: disconnected.set())
+        if not client.connected:
+            return
+        if self._has_ended:
+            disconnected.wait(seconds)
+            return
+        self._has_ended = True
+        client._call(CloseInstance, client.handler.async_result())  # noqa: SLF001
+        if disconnected.wait(seconds) and client.client_state == KeeperState.CLOSED:
+            # Python 2.7 prints tracebacks for threads that still run during its shutdown.
+            self._stop_client()
 
     def _do(self, *steps):
         """kazoo waits in these, so that they need a thread, which is there for nothing else."""
         done = Future()
-        thread = self._thread = threading.Thread(target=self._wait_for, args=(done, steps), name="kiel-zookeeper")
+        thread = threading.Thread(target=self._wait_for, args=(done, steps), name="kiel-zookeeper")
         thread.daemon = True
         thread.start()
         return done
@@ -216,6 +250,7 @@ class KazooLogParser(logging.LoggerAdapter):  # type: ignore[type-arg]  # generi
 
     session_seconds = None  # type: Optional[float]
     refusals = 0
+    max_level = logging.CRITICAL
 
     def log(self, level, text, *arguments, **options):  # type: ignore[override]
         # type: (int, object, *Any, **Any) -> None
@@ -226,7 +261,7 @@ class KazooLogParser(logging.LoggerAdapter):  # type: ignore[type-arg]  # generi
         if level >= logging.WARNING:
             is_refusal = template.startswith("Connection dropped") and "refused" in _format(template, arguments)
             self.refusals = self.refusals + 1 if is_refusal else 0
-        self.logger.log(level, text, *arguments, **options)
+        self.logger.log(min(level, self.max_level), text, *arguments, **options)
 
     def warning(self, text, *arguments, **options):  # type: ignore[override]
         # type: (object, *Any, **Any) -> None

@@ -72,7 +72,7 @@ class GroupAssignment(object):
                 # The member never acts on this result. It only needs it to recognize and validate the leader's.
                 self._own = yield _allocate(shares.naive_allocator, members, tps)
                 self._inputs = inputs
-            if self._is_leader:
+            if self.is_leader:
                 # Let a member lead that has a result to publish.
                 yield party.remove(self._link, self._path)
             raise error
@@ -101,7 +101,7 @@ class GroupAssignment(object):
 
     def _can_follow(self):
         # type: () -> bool
-        if self._is_leader or self._published.get("inputs") != self._own.digest:
+        if self.is_leader or self._published.get("inputs") != self._own.digest:
             return False
         return _is_complete(self._published.get("assignees"), self._own)
 
@@ -124,7 +124,7 @@ class GroupAssignment(object):
     # -- the znode
 
     @property
-    def _is_leader(self):
+    def is_leader(self):
         # type: () -> bool
         return self._leader_session is not None and self._leader_session == self._link.session_id
 
@@ -170,7 +170,7 @@ class GroupAssignment(object):
                 yield self._link.call("create", self._path, _encode(content), ephemeral=True)
                 # Reading a missing znode has set no watch.
                 self._changed()
-            elif self._is_leader and content != self._published:
+            elif self.is_leader and content != self._published:
                 yield self._link.call("set", self._path, _encode(content))
         except (NodeExistsError, NoNodeError):
             self._changed()

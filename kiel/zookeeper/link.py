@@ -6,6 +6,7 @@ from kiel import clock, escaping, futures
 from kiel.log_once import LogOnce
 from kiel.zookeeper.bridge import Bridge
 from kiel.zookeeper.session import DOUBT_SECONDS, Session
+from kiel.zookeeper.session_probe import SessionProbe
 
 log = escaping.logger(__name__)
 
@@ -26,14 +27,20 @@ class Link(object):
         self.session, self.is_connected = Session(session_seconds), False
         self._loop, self._hosts, self._on_change = None, hosts, on_change
         self._bridge = Bridge(hosts, session_seconds, options, self._state_changed)
+        self._probe = SessionProbe(hosts, options, self._replace_session)
+        self._member_path = None
         self._news, self._has_ended = futures.Bell(), False
         self._alarm = clock.Alarm(lambda: self._loop, self._look_at_clock)
         self._log_once = LogOnce(log)
         self.stop_deadline = float("inf")  # ``stop`` does not wait beyond this time
         self.call, self.transact = self._bridge.call, self._bridge.transact
 
-    def start(self):
-        """Begin to connect, on the current IOLoop; `on_change` tells when that has worked."""
+    def start(self, member_path):
+        """Begin to connect, on the current IOLoop; `on_change` tells when that has worked.
+
+        `member_path` is an ephemeral znode that the caller creates in each session.
+        """
+        self._member_path = member_path
         self._loop = ioloop.IOLoop.current()
         self._bridge.start()
 
@@ -89,17 +96,22 @@ class Link(object):
     def abandon(self):
         """End the session in the background, on no loop."""
         self._has_ended = True
+        self._probe.disconnect()
         self._bridge.stop()
 
-    def join(self, seconds):
-        """Block until ``abandon`` has ended the session, for at most `seconds`."""
-        self._bridge.join(seconds)
+    def stop_before_exit(self, deadline):
+        """End the session without the event loop. Block until `deadline` at most."""
+        self._has_ended = True
+        # An event loop in a daemon thread keeps running, and must neither deliver nor commit.
+        self.session.expired()
+        self._bridge.stop_before_exit(max(0, deadline - clock.now()))
 
     @gen.coroutine
     def stop(self):
         """End the session: whether that is done, or is still tried when STOP_SECONDS have passed."""
         self._has_ended = True
         self._alarm.stop()
+        self._probe.stop()
         self._news.ring()
         is_heard = self.is_connected and self.session.state != "silent"
         ended = self._bridge.stop()
@@ -114,6 +126,7 @@ class Link(object):
         if self._has_ended:
             return
         before = self.session.state
+        self._probe.stop()
         self.is_connected = state == KazooState.CONNECTED
         if self.is_connected:
             if granted_seconds is None:
@@ -127,12 +140,21 @@ class Link(object):
             self.session.connected(session_id, granted_seconds)
         elif state == KazooState.SUSPENDED:
             self.session.suspended()
+            self._probe.start(self._member_path, self.session.timeout)
         else:
             self.session.expired()
         log.info("ZooKeeper at %s: %s", self._hosts, state.lower())
         self._mention_silence(before)
         self._set_timer()
         self._tell()
+
+    def _replace_session(self):
+        log.warning(
+            "ZooKeeper at %s no longer has this member's session, because it expired or the servers lost their data; "
+            "starting a new session",
+            self._hosts,
+        )
+        self._bridge.replace_client()
 
     def _tell(self):
         self._news.ring()

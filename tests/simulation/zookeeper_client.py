@@ -74,13 +74,13 @@ class Connection:
         self._downstream.flush()
 
     def open(self, session_id, timeout):
-        self._upstream.put(self._accept, session_id, timeout)
+        self._upstream.put(self._accept, session_id, timeout, self._client.last_zxid)
 
     def send(self, request):
         self._upstream.put(self._handle, request)
 
-    def _accept(self, session_id, timeout):
-        if self._server.is_up:
+    def _accept(self, session_id, timeout, last_zxid):
+        if self._server.is_up and last_zxid <= self._server.zxid:
             self._session = self._server.connect(self, session_id, timeout)
             self._reply(self._client.on_connected, self._session and self._session.id)
         else:
@@ -88,7 +88,7 @@ class Connection:
 
     def _handle(self, request):
         if self._server.is_serving(self):
-            self._reply(self._client.on_response, self._server.handle(self._session, request))
+            self._reply(self._client.on_response, self._server.handle(self._session, request), self._server.zxid)
 
     def notify(self, event_type, path):
         self._reply(self._client.on_event, event_type, path)
@@ -145,6 +145,11 @@ class SimulatedKazooClient(KazooClient):
     def is_stopping(self):
         """Whether it was told to stop, and its connection thread has not ended yet."""
         return self._stopped.is_set() and not self._connection.connection_stopped.is_set()
+
+    @property
+    def is_probe(self):
+        """Whether it belongs to a SessionProbe, and so holds no member's session."""
+        return self.logger.max_level == logging.DEBUG
 
     def _thread_delay(self):
         return self.network.random.choice([0, 0, 0, 0.001])
@@ -252,7 +257,8 @@ class SimulatedKazooClient(KazooClient):
         self._send_queued()
         self._set_timer(self._timeout * (READ_TIMEOUT - PING_INTERVAL), self.drop_connection)
 
-    def on_response(self, response):
+    def on_response(self, response, zxid):
+        self.last_zxid = zxid
         request, result, _ = self._pending.popleft()
         self.response_times.append(self.network.loop.time())
         self._expect_traffic()

@@ -2,6 +2,7 @@
 
 import math
 
+from kiel.testing.zookeeper import znodes
 from kiel.testing.zookeeper.state import ZooKeeperState
 
 # Sessions expire at multiples of this.
@@ -30,6 +31,14 @@ class ZooKeeperServer(ZooKeeperState):
 
     def __init__(self, network):
         super().__init__(TickTimers(network))
+        # As on a server that has run for long, an empty successor does not soon reach this transaction id.
+        self.zxid = 2**32
+
+    def lose_data(self):
+        for session in list(self.sessions.values()):
+            self.expire(session)
+        self._tree = {"/": znodes.ROOT}
+        self.zxid = 0
 
     def connect(self, connection, session_id, timeout):
         session = super().connect(connection, session_id, timeout)

@@ -1,5 +1,6 @@
 """A real ZooKeeper on this machine, from the jars that come with Kafka 3.9."""
 import os
+import shutil
 import socket
 import time
 from contextlib import closing
@@ -61,6 +62,10 @@ class ZooKeeperServer(object):
     def kill(self):
         """kill -9"""
         self._server.kill()
+
+    def delete_data(self):
+        """Delete the snapshots and transaction logs of a server that is not running."""
+        shutil.rmtree(os.path.join(self._settings()["dataDir"], "version-2"))
 
     def pause(self):
         """SIGSTOP: it accepts connections, and answers nothing."""

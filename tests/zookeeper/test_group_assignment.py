@@ -29,7 +29,7 @@ def only_alone(members, partitions):
 
 
 def leads(member):
-    return until(lambda: member.allocator._assignment._is_leader, SOON)
+    return until(lambda: member.allocator._assignment.is_leader, SOON)
 
 
 def have(members, *numbers):

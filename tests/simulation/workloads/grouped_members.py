@@ -40,6 +40,7 @@ Tenure = collections.namedtuple("Tenure", "start end has_expired")
 
 situations.logged("a ZooKeeper session expired with partitions", "the ZooKeeper session expired")
 situations.logged("a ZooKeeper session survived a silence", "is responding again and the session has survived")
+situations.logged("a member replaced a session that ZooKeeper had lost", "no longer has this member's session")
 situations.logged("a custom allocator_fn failed", "AllocationError")
 situations.logged("a member followed an allocator that disagrees with its own", "allocator disagrees with that of")
 
@@ -191,6 +192,8 @@ def _note_membership(world, event_type, path, znode):
 def _note_unconfirmed_sessions(world, clients):
     seconds = _session_seconds(world)
     for client in clients:
+        if client.is_probe:
+            continue
         times = client.response_times
         for previous, following in zip(times, times[1:] + [client.stopped_at]):
             if following - previous > seconds:
@@ -318,6 +321,7 @@ class ZooKeeperFaults:
             if self._random.random() < 0.8 and not any(each.kind == events.DELIVERED for each in noted):
                 await moments.first(world, world.on_consumer_event, lambda _, each: each.record_id)
             running = [each for each in self.clients if not each.process.stopping.done()]
+            running = [each for each in running if each.stopped_at == math.inf and not each.is_probe]
             running = [each for each in running if self._server.owns_below(each.process, OWNERS)] or running
             if running and not world.have_faults_ended:
                 await fault(self._random.choice(running))
@@ -380,5 +384,10 @@ class ZooKeeperFaults:
     async def _restart(self, client):
         with self._world.history.during(FAULT, "ZooKeeper outage"):
             self._server.stop()
+            stopped_at = self._world.now()
             await self._outage("ZooKeeper is down")
+            # Manual: "a member that starts within the session timeout can briefly share a partition".
+            if self._world.now() - stopped_at > _session_seconds(self._world) and self._random.random() < 0.7:
+                self._world.history.log("fault", "ZooKeeper loses its data")
+                self._server.lose_data()
             self._server.start()

@@ -1,0 +1,89 @@
+"""Detects the end of a session that ZooKeeper will never report as expired.
+
+A server closes the connection of a client that has seen a later transaction id (zxid) than its own. That protects the
+client from a lagging server, but locks it out of an ensemble that has lost its data. A server without a quorum closes
+connections in the same way, and its sessions survive. Only a new client can tell these cases apart.
+"""
+
+import functools
+import logging
+
+from kazoo.client import KazooState
+from kazoo.exceptions import NoNodeError
+from tornado import ioloop
+
+from kiel import clock
+from kiel.zookeeper.bridge import Bridge
+from kiel.zookeeper.party import NO_VERSION
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Mapping, Optional  # noqa: F401
+
+    from tornado.concurrent import Future  # noqa: F401
+
+# Two running KazooClients cannot share these arguments.
+UNSHARED_OPTIONS = ("client_id", "command_retry", "connection_retry", "handler")
+
+
+class SessionProbe(object):
+    """Checks with temporary sessions whether an ephemeral znode still exists, and calls `on_ended` if it does not.
+
+    `hosts` and `options` are as for Bridge.
+    """
+
+    def __init__(self, hosts, options, on_ended):
+        # type: (str, Mapping[str, Any], Callable[[], None]) -> None
+        self._hosts = hosts
+        self._options = {name: value for name, value in options.items() if name not in UNSHARED_OPTIONS}
+        self._on_ended = on_ended
+        self._alarm = clock.Alarm(ioloop.IOLoop.current, self._connect)
+        self._bridge = None  # type: Optional[Bridge]
+        self._path = ""
+        self._session_seconds = 0.0
+
+    def start(self, path, session_seconds):
+        # type: (str, float) -> None
+        """Check `path` once per session timeout.
+
+        The first check waits too, so that the other members have stalled before this one claims their partitions.
+        """
+        self._path = path
+        self._session_seconds = session_seconds
+        self._alarm.set_in(session_seconds)
+
+    def stop(self):
+        # type: () -> None
+        self._alarm.stop()
+        self.disconnect()
+
+    def disconnect(self):
+        # type: () -> None
+        """Close the temporary session in the background."""
+        if self._bridge is not None:
+            self._bridge.stop()
+            self._bridge = None
+
+    def _connect(self):
+        # type: () -> None
+        def state_changed(state, *_):
+            # type: (str, *object) -> None
+            if state == KazooState.CONNECTED:
+                # This write always fails. Unlike a read, it needs a quorum, so a lagging server cannot answer it.
+                write = bridge.call("set", self._path, b"", NO_VERSION)
+                write.add_done_callback(functools.partial(self._checked, bridge))
+
+        self.disconnect()
+        self._alarm.set_in(self._session_seconds)
+        # The member's own client already logs each failure to connect.
+        bridge = Bridge(self._hosts, self._session_seconds, dict(self._options), state_changed, logging.DEBUG)
+        bridge.start()
+        self._bridge = bridge
+
+    def _checked(self, bridge, write):
+        # type: (Bridge, Future[Any]) -> None
+        if bridge is not self._bridge:
+            return
+        self.disconnect()
+        if isinstance(write.exception(), NoNodeError):
+            self._alarm.stop()
+            self._on_ended()

@@ -1,0 +1,85 @@
+"""Deleted topics leave a ZooKeeper group with few writes, and leave no znode or seed behind."""
+
+import pytest
+from tornado import gen
+
+import kiel
+from kiel.zookeeper import allocator
+from tests.support.clients import connected
+from tests.support.loop import on_loop
+from tests.support.scripted import ScriptedCluster
+from tests.support.waiting import until
+from tests.support.zookeeper import LONG_SESSION_MS
+from tests.zookeeper.test_allocator import SOON, joined, stop, taken_by
+
+DELETED = ["deleted-%d" % number for number in range(20)]
+
+
+@pytest.fixture(autouse=True)
+def frequent_beats(monkeypatch):
+    monkeypatch.setattr(allocator, "BEATS", 600)
+
+
+def znodes(zookeeper):
+    return zookeeper._listener.state._tree
+
+
+def list_version(zookeeper):
+    return znodes(zookeeper)["/kiel/groups/g/partitions"].version
+
+
+def owner_topics(zookeeper):
+    return {path.split("/")[5] for path in znodes(zookeeper) if path.startswith("/kiel/groups/g/owners/")}
+
+
+def first_member_takes_all(members, partitions):
+    return kiel.naive_allocator(members[:1], partitions)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("topics", [None, ["kept"] + DELETED], ids=["all", "listed"])
+@on_loop(timeout=90)
+def test_member_with_stale_metadata_does_not_restore_deleted_topics(kiel_zookeeper, logbook, topics):
+    options = dict(topics=topics, allocator_fn=first_member_takes_all, zk_session_timeout_ms=LONG_SESSION_MS)
+    with ScriptedCluster(brokers=1) as cluster:
+        cluster.topics = {topic: {0: 1} for topic in ["kept"] + DELETED}
+        members = []
+        for name in "owner", "standby":
+            member = kiel.GroupedConsumer(cluster.addresses, "g", kiel_zookeeper.hosts, client_id=name, **options)
+            members.append((yield connected(member)))
+        yield until(lambda: owner_topics(kiel_zookeeper) == set(cluster.topics), SOON)
+        before = list_version(kiel_zookeeper)
+        for topic in DELETED:
+            cluster.delete(topic)
+        yield members[0].cluster.refresh()
+        yield until(lambda: all(list(each.cluster.topics) == ["kept"] for each in members), SOON)
+        yield until(lambda: owner_topics(kiel_zookeeper) == {"kept"}, SOON)
+        yield until(lambda: all(each.allocator._seeds == {"kept:0"} for each in members), SOON)
+        assert list_version(kiel_zookeeper) == before + 1
+        yield [each.close() for each in members]
+    logbook.allow("does not exist")
+
+
+@on_loop(timeout=90)
+def test_concurrent_changes_share_a_write_and_keep_their_order(kiel_zookeeper):
+    member = yield joined(kiel_zookeeper.hosts, "g", partitions=1)
+    changes = [member.allocator.add_partitions({topic: [0]}) for topic in DELETED]
+    changes += [member.allocator.remove_partitions({topic: [0]}) for topic in DELETED]
+    yield gen.multi(changes + [member.allocator.add_partitions({"deleted-3": [0]})])
+    assert list_version(kiel_zookeeper) == 2
+    yield until(lambda: member.allocator.partitions == {"t:0", "deleted-3:0"}, SOON)
+    yield stop(member)
+
+
+@on_loop(timeout=90)
+def test_owners_znode_is_deleted_after_its_last_owner_has_left(kiel_zookeeper):
+    leader = yield joined(kiel_zookeeper.hosts, "g", "leader")
+    owner = yield joined(kiel_zookeeper.hosts, "g", "owner")
+    yield taken_by(owner, ("t", 0))
+    yield leader.allocator.remove_topic("t")
+    yield leader.allocator.link.call("create", "/kiel/groups/g/owners/left-by-kiel-0.10")
+    yield until(lambda: owner_topics(kiel_zookeeper) == {"t"}, SOON)
+    yield stop(owner)
+    yield until(lambda: not owner_topics(kiel_zookeeper), SOON)
+    assert (yield taken_by(leader, ("t", 0))) == {("t", 0)}
+    yield stop(leader)
