@@ -60,6 +60,8 @@ if TYPE_CHECKING:
 
 __all__ = ["ShareConsumer", "ShareRecord"]
 
+DEFAULT_MAX_RECORDS = 500
+
 _RECORD_COUNT = Integer(1, unsupported_settings.MAX_RECORDS)
 
 # ManagedConsumer and its base classes declare the reused settings.
@@ -106,7 +108,8 @@ class ShareConsumer(ProcessOwner, Subscriber, Client):
     :param max_decompressed_bytes: a record batch that decompresses to more than this is released. The consumer then
         stops fetching and raises ConfigurationError
     :param key_deserializer: converts keys from bytes
-    :param max_poll_records: replaces `max_records` for ``consume`` and ``consume_records``, but not for ``process()``
+    :param max_poll_records: limits ``consume`` and ``consume_records``, but not ``process()``. If you also change
+        `max_records`, the lower limit applies
 
     The other arguments are those of :class:`~kiel.clients.client.Client`.
     """
@@ -132,7 +135,7 @@ class ShareConsumer(ProcessOwner, Subscriber, Client):
         group: str,
         topics: Optional[Sequence[str]] = None,
         deserializer: Union[Callable[[bytes], Any], ByTopic, None] = None,
-        max_records: int = 500,
+        max_records: int = DEFAULT_MAX_RECORDS,
         on_error: Union[Literal["skip", "raise"], Callable[[ShareRecord, DeserializationError], object]] = "skip",
         max_wait_time: float = 1000,
         max_bytes: int = 1024 * 1024,
@@ -319,9 +322,15 @@ class ShareConsumer(ProcessOwner, Subscriber, Client):
             _RECORD_COUNT.check("max_records", max_records)
         if timeout_ms is not None:
             settings.number("timeout_ms", timeout_ms)
-        limit = max_records or self.max_poll_records or self.max_records
+        limit = max_records or self._batch_limit()
         call: asyncio.Future[Any] = self._delivery.start(limit, as_records, timeout_ms)
         return call
+
+    def _batch_limit(self) -> int:
+        """`max_poll_records` may come from a properties file, so it must not raise the program's own limit."""
+        if self.max_poll_records and self.max_records != DEFAULT_MAX_RECORDS:
+            return min(self.max_poll_records, self.max_records)
+        return self.max_poll_records or self.max_records
 
     def _check_idle(self) -> None:
         if self._processing is not None:
