@@ -465,6 +465,7 @@ class BaseConsumer(OffsetLookup):
         if not is_assigned and self._source.seek_unassigned(topic, partition, offset):
             return
         self._assignment.seek(self._reader(topic, partition), offset)
+        self._source.use_topic(topic)
 
     def position(self, topic, partition):
         """Return the offset of the partition's next record to deliver, or None if it is not known yet."""
@@ -549,7 +550,7 @@ class BaseConsumer(OffsetLookup):
     def metrics(self):
         """Return the client's metrics, with per-partition counts under ``consumed`` and per-topic ``skipped``."""
         fetcher, lag = self._fetcher, self._fetcher.lag if self._is_on_loop() else None
-        consumed = fetcher.read_counts.snapshot(fetcher.readers, lag)
+        consumed = fetcher.read_counts.snapshot(fetcher.readers_in_use(), lag)
         skipped = fetcher.holds.skip_counts(consumed)
         return dict(super(BaseConsumer, self).metrics(), consumed=consumed, skipped=skipped)
 

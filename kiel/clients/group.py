@@ -142,7 +142,8 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
         if self._group.offsets is None or self._group.is_processing:
             return {}
         self._assignment.report_cursors()
-        return self._group.offsets.step.positions()
+        positions = self._group.offsets.step.positions()
+        return {topic: offsets for topic, offsets in positions.items() if self._group.used.stores_start(topic)}
 
     @property
     def topics_to_commit(self):
@@ -254,6 +255,9 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
                 self._reader(topic, partition)
         if offsets is not None:
             self._group.check_incarnations(tps)
+        if not is_automatic:
+            for topic, _ in tps:
+                self._group.use_topic(topic)
         if tps:
             yield self._group.offsets.commit(tps, text, self.api_timeout_ms / 1000.0, is_automatic=is_automatic)
 
@@ -496,7 +500,7 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
             topic: {
                 partition: {
                     "position": reader.position,
-                    "lag": self._fetcher.lag(reader),
+                    "lag": self._fetcher.lag(reader) if reader.is_in_use else None,
                     "moved_ms": None if reader.progress.moved_at is None else (now - reader.progress.moved_at) * 1000,
                 }
                 for partition, reader in held.items()

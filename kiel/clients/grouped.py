@@ -48,7 +48,7 @@ class GroupedConsumer(GroupConsumer):
         warn and follow one of them. The default, ``naive_allocator``, assigns round-robin
     :param allocator_fn: another name for `partition_allocator`; passing both raises ConfigurationError
     :param topics: a list of topics, or a compiled regular expression that is matched at the start of topic names; by
-        default, all topics
+        default, all topics are assigned, but only those that you consume are fetched and committed
     :param rebalance_drain_ms: how long a rebalance waits for the application to finish its batch. Records that are
         still unacknowledged are redelivered to the new owner
     :param zk_session_timeout_ms: ZooKeeper session timeout, after which an unresponsive member's partitions are
@@ -119,6 +119,7 @@ class GroupedConsumer(GroupConsumer):
             zk_options=zk_options,
         )
         self._partition_list = None
+        self._group.used.is_on_demand = topics is None
 
     @property
     def allocator(self):
@@ -145,6 +146,8 @@ class GroupedConsumer(GroupConsumer):
         member = self._create_member()
         member.find_coordinator()
         member.publish_subscription()
+        self._group.used.on_change.append(self._publish_reading)
+        self._publish_reading()
         yield self._join()
         member.start()
         self.cluster.on_change.append(self._follow_metadata)
@@ -192,6 +195,9 @@ class GroupedConsumer(GroupConsumer):
             self._group.member.publish_subscription()
         self._partition_list.follow_metadata()
 
+    def _publish_reading(self):
+        self.allocator._publish_reading(self._group.used.published())
+
     def _is_allocated(self):
         return self.allocator._is_current and not self._partition_list.unlisted()
 
@@ -199,6 +205,8 @@ class GroupedConsumer(GroupConsumer):
 
     def _rebalance(self):
         """Claim and revoke partitions as allocated. The inherited ``consume`` reads those that the member owns."""
+        # A partition's next owner may read a topic that this member does not, and must find its start.
+        self._group.used.store_starts(self.allocator._read_by_others(self.allocator.shared))
         self._group.member.news()
         self._partition_list.follow_zookeeper()
 

@@ -27,6 +27,9 @@ POLL_SECONDS = 0.02
 class Scope(object):
     """The topics that one wait covers: `topics`, and the first matches of a pattern that has not been listed yet."""
 
+    # Whether the start positions of topics that are not in use are committed too
+    stores_every_start = False
+
     def __init__(self, subscription, topics):
         # type: (Subscription, Set[str]) -> None
         self.topics = topics
@@ -103,6 +106,16 @@ class Readiness(object):
         """Like ``_topics``, with those that only ``_prompt`` would start."""
         return self._topics()
 
+    def _used(self, topics):
+        # type: (Set[str]) -> Set[str]
+        """Return those of the topics whose errors concern the application."""
+        return topics
+
+    def _new_scope(self):
+        # type: () -> Scope
+        """Return the Scope of an explicit wait."""
+        return Scope(self._subscription, self._awaited_topics())
+
     def _prompt(self):
         # type: () -> None
         """Start the steps that would otherwise wait for the application's next call."""
@@ -138,7 +151,7 @@ class Readiness(object):
     def _poll(self, ready):
         # type: (Future[None]) -> Any
         consumer = self._consumer
-        scope = Scope(self._subscription, self._awaited_topics())
+        scope = self._new_scope()
         history = self._history()
         earlier_failure = self._process_failure()
         prompt_at = clock.now()
@@ -157,7 +170,7 @@ class Readiness(object):
             if consumer.closing or not self._is_starting():
                 consumer.check_usable()
                 scope.update(self._awaited_topics())
-                self._raise_refusal(scope.topics)
+                self._raise_refusal(self._used(scope.topics))
                 if self._pending(scope) is None:
                     self.was_ready = True
                     return
@@ -196,7 +209,11 @@ class PositionReadiness(Readiness):
         """Return a reader of the topic that has no final position. A deleted topic needs none."""
         fetcher = internal_api.assignment(self._consumer).fetcher
         readers = () if topic in fetcher.gone else fetcher.readers.get(topic, {}).values()
-        return next((each for each in readers if each.position is None or each.progress.is_starting), None)
+        return next((each for each in readers if self._awaits_position(each)), None)
+
+    def _awaits_position(self, reader):
+        # type: (PartitionReader) -> bool
+        return reader.position is None or reader.progress.is_starting
 
     def _history(self):
         # type: () -> Any
@@ -274,10 +291,33 @@ class GroupReadiness(PositionReadiness):
         awaited = self._assigned_topics.awaited(topics) if group.member.has_epochs else None
         if awaited is not None:
             return "the assignment of topic %s in group %s" % (awaited, group.name)
+        if scope.stores_every_start:
+            group.used.store_starts(topics)
         for topic, partition in group.starts.uncommitted():
             if topic in topics:
                 return "the commit of the starting offset of %s[%d]" % (topic, partition)
         return super(GroupReadiness, self)._pending(scope)
+
+    def _used(self, topics):
+        # type: (Set[str]) -> Set[str]
+        return {topic for topic in topics if self._group.used.includes(topic)}
+
+    def _new_scope(self):
+        # type: () -> Scope
+        scope = super(GroupReadiness, self)._new_scope()
+        # The application has not shown yet which topics it relies on.
+        scope.stores_every_start = self._group.used.is_empty
+        return scope
+
+    def _awaits_position(self, reader):
+        # type: (PartitionReader) -> bool
+        """A topic that is not in use delays nothing if it is forbidden, or is offline and needs no commit."""
+        if not super(GroupReadiness, self)._awaits_position(reader):
+            return False
+        if reader.is_in_use:
+            return True
+        has_leader = reader.leader.loop is not None
+        return reader.error is None and (has_leader or self._group.used.stores_start(reader.topic))
 
     def _has_assignment(self, topics):
         # type: (Set[str]) -> bool
@@ -318,4 +358,4 @@ class GroupReadiness(PositionReadiness):
         if work is not None:
             text = "group %s cannot rebalance while the application has %s; finish it before wait_until_ready()"
             raise UsageError(text % (group.name, work))
-        super(GroupReadiness, self)._raise_errors(last_error, topics)
+        super(GroupReadiness, self)._raise_errors(last_error, self._used(set(topics)))

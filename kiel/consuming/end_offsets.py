@@ -8,7 +8,7 @@ from kiel.exc import KielError
 from kiel.protocol.list_offsets import LATEST
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Iterator, List, Optional  # noqa: F401
+    from typing import Any, Dict, Iterator, List, Optional, Set  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401
 
@@ -41,13 +41,16 @@ class EndOffsets(object):
         self._tasks = tasks
         self._fetcher = fetcher
         self._wanted_until = float("-inf")
+        self._topics = set()  # type: Set[str]  # the unused topics whose lag was requested
         self._is_running = False
         self._refreshing = None  # type: Optional[Future[None]]
 
-    def keep_refreshing(self):
-        # type: () -> None
-        """Start the periodic lookups, or extend them."""
+    def keep_refreshing(self, topic=None):
+        # type: (Optional[str]) -> None
+        """Start or extend the periodic lookups. They cover the topics in use, and `topic`."""
         self._wanted_until = clock.now() + KEEP_SECONDS
+        if topic is not None and not self._fetcher.is_in_use(topic):
+            self._topics.add(topic)
         if not self._is_running:
             self._tasks.spawn(self._run())
 
@@ -66,6 +69,7 @@ class EndOffsets(object):
                 yield self._tasks.sleep_unless_closing(INTERVAL_SECONDS)
         finally:
             self._is_running = False
+            self._topics.clear()
 
     def refresh(self):
         # type: () -> Future[None]
@@ -87,10 +91,13 @@ class EndOffsets(object):
         # type: () -> Iterator[Optional[List[PartitionReader]]]
         """Incrementally collect the readers whose end offset no fetch reports."""
         found = []
-        for readers in list(self._fetcher.readers.values()):
+        for topic, readers in list(self._fetcher.readers.items()):
+            if not (self._fetcher.is_in_use(topic) or topic in self._topics):
+                continue
             for reader in list(readers.values()):
                 loop = reader.leader.loop
-                if reader.position is not None and loop is not None and not loop.knows_end(reader):
+                is_unknown = reader.is_dormant if loop is None else not loop.knows_end(reader)
+                if reader.position is not None and is_unknown:
                     found.append(reader)
                 yield None
         yield found
@@ -107,7 +114,7 @@ class EndOffsets(object):
             return
         for tp, result in found.items():
             reader = readers[tp]
-            if not isinstance(result, KielError) and reader.leader.loop is not None:
+            if not isinstance(result, KielError) and (reader.leader.loop is not None or reader.is_dormant):
                 # The lookup waits for its slowest broker, so a fetch may have reported a newer offset meanwhile.
                 if reader.leader.high_watermark == before[tp]:
                     reader.leader.set_end_offsets(result.offset, result.offset)

@@ -15,7 +15,7 @@ from kiel.consuming import delivery
 from kiel.consuming.broker_loop import BrokerLoop
 from kiel.consuming.deserializer_holds import DeserializerHolds
 from kiel.consuming.end_offsets import EndOffsets
-from kiel.consuming.partition import APPLICATION, Gate, PartitionReader
+from kiel.consuming.partition import APPLICATION, UNUSED, Gate, PartitionReader
 from kiel.consuming.ready_partitions import OpenBatches, ReadyPartitions, TopicWakeups
 from kiel.exc import BrokerError, KielError, NoOffsetsError, UnknownTopicError
 from kiel.log_once import INTERVAL_SECONDS, LogOnce
@@ -57,6 +57,7 @@ class Fetcher(object):
         self.readers = {}
         self.gone = set()
         self.paused = PausedPartitions()
+        self.is_in_use = lambda topic: True  # a consumer group replaces it; other topics are not fetched
         self.loops = {}
         self.changes = 0  # of any reader
         self.last_error = None, None  # the topic and the result of the latest take_error that found one
@@ -113,18 +114,31 @@ class Fetcher(object):
                 reader.set_limit(self._untils[topic].limit(partition))
             if (topic, partition) in self.paused:
                 reader.set_paused(APPLICATION, True)
+            if not self.is_in_use(topic):
+                reader.set_paused(UNUSED, True)
             reader.watcher = self.changed
         if not is_in_order:
             self.readers[topic] = collections.OrderedDict(sorted(held.items()))
         self._topic_ids.setdefault(topic, self._client.cluster.topic_ids.get(topic))
         self._share_out([held[partition] for partition in offsets])
 
+    def start_using(self, topics):
+        """Begin to fetch topics that have come into use. Returns their tps that were not being fetched."""
+        readers = [each for topic in topics for each in self.readers.get(topic, {}).values() if not each.is_in_use]
+        for reader in readers:
+            # The error may be days old. The next attempt repeats it if it still applies.
+            reader.error = None
+            reader.set_paused(UNUSED, False)
+        self._share_out(readers)
+        return [(reader.topic, reader.partition) for reader in readers]
+
     def drop_partitions(self, topic, partitions):
         """Read these no longer."""
         self.assignment.end_cursor(topic)
         for partition in partitions:
             reader = self.readers[topic].pop(partition)
-            self.read_counts.keep(reader)
+            if reader.is_in_use:
+                self.read_counts.keep(reader)
             reader.watcher = None
             reader.seek_by(None)
             self._ready.look_at(reader)
@@ -256,8 +270,8 @@ class Fetcher(object):
         """Have each of these be fetched from the broker that leads it now, or the replica that this one has named."""
         cluster, new = self._client.cluster, []
         for reader in () if self._client.closing else readers:
-            broker_id = self._source(reader)
-            if broker_id is None and reader.topic not in self.gone:
+            broker_id = None if reader.is_dormant else self._source(reader)
+            if broker_id is None and reader.topic not in self.gone and not reader.is_dormant:
                 self._leaderless.add(reader)
             else:
                 # (Who wants what is gone looks for it.)
@@ -346,6 +360,10 @@ class Fetcher(object):
         """What is fetched and not handed out yet, and what requests under way may bring."""
         return self._ready.bytes_held + self._open_batches.size + sum(loop.reserved for loop in self.loops.values())
 
+    def readers_in_use(self):
+        """Like ``readers``, without the topics that are assigned but not in use."""
+        return {topic: held for topic, held in self.readers.items() if self.is_in_use(topic)}
+
     def _all(self):
         return [reader for held in self.readers.values() for reader in held.values()]
 
@@ -354,7 +372,7 @@ class Fetcher(object):
 
         What isn't being fetched (it is paused, or holds enough) is looked up as long as somebody asks.
         """
-        self.end_offsets.keep_refreshing()
+        self.end_offsets.keep_refreshing(reader.topic)
         is_known = reader.leader.loop is not None and reader.leader.loop.knows_end(reader)
         return reader.lag if is_known or self.end_offsets.is_fresh(reader) else None
 

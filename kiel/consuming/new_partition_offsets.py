@@ -76,12 +76,12 @@ def look_up(list_offsets, tps, since, fallback=EARLIEST):
     LATEST, an undetermined partition gets its end offset too.
     """
     # Get the end offsets first, so that records written during the other lookups are not skipped.
-    ends = yield _offsets_at(list_offsets, tps, LATEST)
+    ends = yield offsets_at(list_offsets, tps, LATEST)
     found = {tp: end for tp, end in ends.items() if isinstance(end, KielError)}  # type: Dict[TP, Union[int, KielError]]
-    since_then = yield _offsets_at(list_offsets, set(ends) - set(found), since)
+    since_then = yield offsets_at(list_offsets, set(ends) - set(found), since)
     found.update({tp: offset for tp, offset in since_then.items() if offset is not None})
     # A log without recent records has older ones, unless it is empty or has no timestamps.
-    older = yield _offsets_at(list_offsets, set(ends) - set(found), 0)
+    older = yield offsets_at(list_offsets, set(ends) - set(found), 0)
     for tp, offset in older.items():
         if offset is None:
             found[tp] = EARLIEST
@@ -101,7 +101,7 @@ def ask_leaders(client, wanted):
 
 
 @gen.coroutine
-def _offsets_at(list_offsets, tps, timestamp):
+def offsets_at(list_offsets, tps, timestamp):
     # type: (ListOffsets, Collection[TP], int) -> Any
     """Return {tp: offset; None if there is no match; EARLIEST if timestamps are unsupported; or a KielError}."""
     results = (yield list_offsets(dict.fromkeys(tps, timestamp))) if tps else {}

@@ -14,6 +14,7 @@ from kiel.coordination.ownership import Ownership
 from kiel.coordination.slow_batches import SlowBatches
 from kiel.coordination.start_positions import StartPositions
 from kiel.coordination.stranded_retry_warning import StrandedRetryWarning
+from kiel.coordination.used_topics import UsedTopics
 from kiel.exc import CommitFailedError, DeadlineError, UsageError
 from kiel.log_once import LogOnce
 
@@ -73,6 +74,8 @@ class GroupContext(PartitionSource):
         self.ownership = _NOT_SET_UP  # type: Ownership
         self.starts = _NOT_SET_UP  # type: StartPositions
         self.polling = _NOT_SET_UP  # type: Polling
+        self.used = UsedTopics(self)
+        assignment.fetcher.is_in_use = self.used.includes
         self.stranded_retries = StrandedRetryWarning(self)
         self.slow_batches = SlowBatches(self)
         self.coordinator = CoordinatorOverride(self)
@@ -125,6 +128,12 @@ class GroupContext(PartitionSource):
         return self.client.autocommit and self.assignment.processor is None
 
     @property
+    def commits_starts(self):
+        # type: () -> bool
+        """Whether kiel commits the start position of a partition without a committed offset."""
+        return bool(self.client.autocommit or self.is_processing)
+
+    @property
     def rebalance_listener(self):
         # type: () -> Union[Processor, GroupMember]
         """The object whose ``pre_rebalance_callback`` and ``post_rebalance_callback`` are called."""
@@ -160,6 +169,7 @@ class GroupContext(PartitionSource):
         # type: () -> None
         self.assignment.end_cursors()
         self.is_processing = True
+        self.used.use(None)
         self.warn_if_commit_is_overridden("process()")
 
     def check_not_processing(self):
@@ -210,12 +220,16 @@ class GroupContext(PartitionSource):
     def _note_topics(self):
         # type: () -> None
         self.subscription.update(self.client.cluster)
+        self.starts.policy.note_metadata()
         self._release_incarnations()
 
     def _release_incarnations(self):
         # type: () -> None
-        topics = self.assignment.topics
-        self.assignment.incarnations.retain(lambda topic: topic in topics or self.subscription.follows(topic))
+        self.assignment.incarnations.retain(self._follows)
+
+    def _follows(self, topic):
+        # type: (str) -> bool
+        return topic in self.assignment.topics or bool(self.subscription.follows(topic))
 
     def check_incarnations(self, offsets):
         # type: (Dict[TP, int]) -> None
@@ -235,6 +249,7 @@ class GroupContext(PartitionSource):
         self.subscription.note_assigned(self.assignment.fetcher.readers)
         self.assignment.stop_delivering(self.subscription.covers, removed)
         self.ownership.withhold()
+        self.used.start(self.assignment.topics)
         self.member.metadata_changed()
         # The batch that a rebalance was waiting for may have been given back.
         self.polling.consider()
@@ -251,6 +266,7 @@ class GroupContext(PartitionSource):
             self.slow_batches.forget(topic)
             self._manually_acknowledged.discard(topic)
         self.starts.forget_unused_topics()
+        self.used.retain(self._follows)
         self._release_incarnations()
 
     def member_changed(self):
@@ -259,6 +275,7 @@ class GroupContext(PartitionSource):
         if self.member.in_doubt:
             # Calls in progress must not deliver records that they took from these partitions.
             self.assignment.take_back(self.member.in_doubt)
+        self.starts.note_assignment()
         self.ownership.withhold()
         self.polling.await_application(self.member.awaits_application)
         self._idle_check.follow(self.member.awaits_application and not self.client.closing)
@@ -313,6 +330,11 @@ class GroupContext(PartitionSource):
             )
         if not self.client.autocommit:
             self.assignment.uncommitted.owners.note(topic)
+        self.used.use(topic)
+
+    def use_topic(self, topic):
+        # type: (str) -> None
+        self.used.use(topic)
 
     def prepare(self, topic, start, deadline):
         # type: (Optional[str], Start, float) -> Optional[Future[None]]
@@ -358,6 +380,7 @@ class GroupContext(PartitionSource):
     def poll_ended(self, topic):
         # type: (Optional[str]) -> None
         if self.member is not None:
+            self.used.call_ended(topic)
             self.polling.ended(topic)
 
     def may_acknowledge(self):

@@ -28,7 +28,7 @@ class PollTimer(object):
         # type: (GroupContext, Optional[float], Callable[[], None]) -> None
         self._group = group
         self._is_enforced = interval_ms is not None
-        self._seconds = WARNING_SECONDS if interval_ms is None else interval_ms / 1000.0
+        self.seconds = WARNING_SECONDS if interval_ms is None else interval_ms / 1000.0
         self._on_change = on_change
         self._alarm = clock.Alarm(group.client.loop, self._expire)
         self.is_overdue = False
@@ -51,7 +51,7 @@ class PollTimer(object):
         # Polling reports only the end of a call that found records waiting.
         self.poll_started()
         if not self._group.client.closing:
-            self._alarm.set_in(self._seconds)
+            self._alarm.set_in(self.seconds)
 
     def follow_subscription(self):
         # type: () -> None
@@ -79,6 +79,6 @@ class PollTimer(object):
                 "group %s: consume() was not called for %g s, so nobody reads this member's partitions; check that "
                 "the consume loop is running, and set max_poll_interval_ms to let other members take over"
             )
-        log.warning(text, self._group.name, self._seconds)
+        log.warning(text, self._group.name, self.seconds)
         self.is_overdue = True
         self._on_change()

@@ -1,11 +1,7 @@
 """Chooses where a group member's partitions start, and has that choice committed.
 
-A partition starts at its committed offset. Without one, "latest" means the end of the log when the *group* began to
-read the topic, so the first of these applies:
-
-1. The offset at which this member has started the partition before.
-2. The first record since the GroupStart, which the commits of the topic's other partitions carry.
-3. The end of the log. The group begins to read the topic now.
+A partition starts at its committed offset. Without one, under "latest", a member that has owned the partition before
+returns to its own position. Otherwise the LatestPolicy decides.
 
 A member also keeps an out-of-range reset that the application has not committed yet.
 """
@@ -18,10 +14,10 @@ from tornado import gen
 
 from kiel import escaping, futures
 from kiel.consuming import new_partition_offsets, retriable_errors
-from kiel.consuming.offsets import RESETS, OffsetAndTimestamp
-from kiel.coordination import group_start
+from kiel.consuming.offsets import RESETS
+from kiel.coordination import group_start, skipped_records
 from kiel.coordination.commits import Committed, is_passing
-from kiel.coordination.group_start import GroupStart
+from kiel.coordination.latest_policy import PARTITIONS_PER_REQUEST, LatestPolicy
 from kiel.coordination.partition_lists import chunks, describe, sort
 from kiel.exc import KielError, NoOffsetsError
 from kiel.groups.protocol import by_topic
@@ -32,9 +28,10 @@ if False:  # Python 2.7 has no typing module.
 
     from kiel.consuming.partition import PartitionReader  # noqa: F401
     from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.coordination.latest_policy import Fetched, Lookup, TopicCommits  # noqa: F401
+    from kiel.coordination.skipped_records import Doubt  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
-    Fetched = Dict[TP, Union[Committed, KielError, None]]
     Tenures = Dict[TP, int]
 
 log = escaping.logger(__name__)
@@ -42,20 +39,9 @@ log = escaping.logger(__name__)
 # The longest backoff between lookups, and the one after a non-retriable error
 RETRY_SECONDS = 1.0
 
-PARTITIONS_PER_REQUEST = 1000
-
-# A partition starts at its first record `since` a timestamp, or at LATEST. `fallback` (EARLIEST or LATEST) applies if
-# it has no timestamps. `doubt` says why the group may need the records that this skips, or is None.
-_Lookup = collections.namedtuple("_Lookup", ("since", "fallback", "doubt"))
-_AT_THE_END = _Lookup(LATEST, LATEST, None)
-
-_OLD_TIMESTAMPS = "the partitions are new to the group, but the records' timestamps precede its start"
-_FUTURE_TIMESTAMPS = "a timestamp in the future hides which records were produced after the group's start"
-_NO_COMMIT = "with autocommit=False, the group's start is not stored until its first commit"
-_UNTAGGED_COMMITS = "the topic's other commits do not show whether the partitions were added after the group started"
-
-# `offset` is None until its lookup has finished. `topic_id` is None before Kafka 2.8.
-_Choice = collections.namedtuple("_Choice", ("offset", "topic_id"))
+# The partition started at `offset`, which is None until its lookup has finished. `topic_id` is None before Kafka 2.8.
+# Without any commit, it resumes at `resume`, which is None once another member has been assigned the partition.
+_Choice = collections.namedtuple("_Choice", ("offset", "topic_id", "resume"))
 
 # Retention deleted the position `expired`, and "latest" replaced it with `offset`, which kiel does not commit.
 _Reset = collections.namedtuple("_Reset", ("expired", "offset", "topic_id"))
@@ -74,22 +60,19 @@ class StartPositions(object):
         self._assignment = group.assignment
         self._offsets = group.offsets
         self._commits = group.offsets.commits
-        self._connected_at = _now()
-        self._group_starts = {}  # type: Dict[str, GroupStart]
+        self.policy = LatestPolicy(group)
         self._choices = {}  # type: Dict[TP, _Choice]  # for partitions that had no committed offset when last assigned
         self._looking_up = set()  # type: Set[PartitionReader]
         self._resets = {}  # type: Dict[TP, _Reset]
-
-    @property
-    def _commits_starts(self):
-        # type: () -> bool
-        return bool(self._consumer.autocommit or self._group.is_processing)
+        self._revoked = set()  # type: Set[TP]  # those of `_choices` that the current rebalance has revoked
+        self._unreported = {}  # type: Dict[TP, Doubt]  # for partitions that started before their topic was in use
 
     def forget_unused_topics(self):
         # type: () -> None
         """Discard the state of the topics that are neither subscribed nor assigned."""
         used = self._assignment.topics.union(self._group.subscription.topics)
-        self._group_starts = {topic: start for topic, start in self._group_starts.items() if topic in used}
+        self.policy.retain(used)
+        self._unreported = {tp: doubt for tp, doubt in self._unreported.items() if tp[0] in used}
         self._choices = {tp: choice for tp, choice in self._choices.items() if tp[0] in used}
         self._resets = {tp: reset for tp, reset in self._resets.items() if tp[0] in used}
 
@@ -114,12 +97,12 @@ class StartPositions(object):
         # type: (Tenures) -> Any
         tasks = self._group.tasks
         # The group begins to read the other topics with this assignment, unless a commit shows an earlier start.
-        begun = set(self._group_starts)
+        begun = set(self.policy.group_starts)
         left = sort(tenures)
         attempt = 0
         while left and not self._consumer.closing:
             failed = set()  # type: Set[TP]
-            for some in chunks(left, PARTITIONS_PER_REQUEST):
+            for some in chunks(self._in_order(left), PARTITIONS_PER_REQUEST):
                 if not self._consumer.closing:
                     yield self._attempt(self.unpositioned(some, tenures), tenures, begun, failed)
             left = self.unpositioned(left, tenures)
@@ -127,6 +110,19 @@ class StartPositions(object):
                 pause = RETRY_SECONDS if failed.issuperset(left) else min(RETRY_SECONDS, tasks.backoff(attempt))
                 yield tasks.sleep_unless_closing(pause)
             attempt += 1
+
+    def _in_order(self, tps):
+        # type: (List[TP]) -> List[TP]
+        """Put the topics in use first. Another topic's partition that has failed waits until the topic is used."""
+        used = []
+        unused = []
+        for tp in tps:
+            reader = self._assignment.reader(tp)
+            if reader is None or reader.is_in_use:
+                used.append(tp)
+            elif reader.error is None:
+                unused.append(tp)
+        return used + unused
 
     @gen.coroutine
     def _attempt(self, tps, tenures, begun, failed):
@@ -144,11 +140,8 @@ class StartPositions(object):
         elif policy == "earliest":
             yield futures.in_slices(self._start_by(uncommitted, EARLIEST, tenures))
         else:
-            fetched.update((yield self._fetch_other_partitions(uncommitted, fetched)))
-            errors = yield futures.in_slices(self._note_group_starts(fetched, begun))
-            lookups = yield futures.in_slices(self._plan(uncommitted, errors, tenures, begun, failed))
-            if self._commits_starts:
-                lookups = yield self._avoid_future_timestamps(lookups)
+            commits = yield self.policy.read_commits(uncommitted, fetched, begun)
+            lookups = yield futures.in_slices(self._plan(uncommitted, commits, tenures, begun, failed))
             yield [self._look_up(lookup, some, tenures, failed) for lookup, some in lookups.items()]
 
     def _resume(self, tps, fetched, tenures, failed):
@@ -157,9 +150,10 @@ class StartPositions(object):
         for tp in self._in_turn(tps, tenures):
             result = fetched[tp]
             if result is None:
-                self._choices.setdefault(tp, _Choice(None, None))
+                self._choices.setdefault(tp, _Choice(None, None, None))
             elif isinstance(result, Committed):
                 self._choices.pop(tp, None)
+                self._unreported.pop(tp, None)
                 self._offsets.refresh.found(tp, result.offset)
                 self._group.stranded_retries.note_commit(result.metadata)
                 self._assignment.start_at(tp, result.offset, result.leader_epoch)
@@ -200,121 +194,72 @@ class StartPositions(object):
 
     # -- "latest"
 
-    @gen.coroutine
-    def _fetch_other_partitions(self, uncommitted, fetched):
-        # type: (List[TP], Fetched) -> Any
-        """Return the remaining commits of those topics whose real GroupStart is unknown."""
-        others = []  # type: List[TP]
-        for topic, partitions in by_topic(uncommitted).items():
-            start = self._group_starts.get(topic)
-            if start is None or start.is_takeover:
-                # The assignment may be newer than the metadata.
-                count = max(max(partitions) + 1, len(self._consumer.cluster.topics.get(topic, ())))
-                others += [(topic, each) for each in range(count) if (topic, each) not in fetched]
-        found = {}  # type: Fetched
-        for some in chunks(others, PARTITIONS_PER_REQUEST):
-            found.update((yield self._offsets.fetch_once(some, for_metadata=True)))
-        raise gen.Return(found)
-
-    def _note_group_starts(self, fetched, begun):
-        # type: (Fetched, Set[str]) -> Iterator[Optional[Dict[str, KielError]]]
-        """Give each assigned topic a GroupStart, in short steps. The result is {topic: the error that prevented it}."""
-        errors = {}
-        committed = set()
-        for (topic, _), result in fetched.items():
-            if isinstance(result, KielError):
-                errors[topic] = result
-            elif result is not None and topic in self._assignment.topics:
-                committed.add(topic)
-                start = group_start.read(result.metadata)
-                known = self._group_starts.get(topic)
-                if start is not None and (known is None or start < known):
-                    self._group_starts[topic] = start
-                    begun.add(topic)
-            yield None
-        for topic, partitions in by_topic(fetched).items():
-            if topic in self._group_starts:
-                errors.pop(topic, None)
-            elif topic not in errors and topic in self._assignment.topics:
-                self._group_starts[topic] = self._new_group_start(topic, partitions, topic in committed)
-            yield None
-        yield errors
-
-    def _new_group_start(self, topic, partitions, is_takeover):
-        # type: (str, List[int], bool) -> GroupStart
-        known = set(partitions).union(self._consumer.cluster.topics.get(topic, ()))
-        count = sum(not self._group.subscription.is_new(topic, partition) for partition in known)
-        # The group has been waiting for a topic that was created after the subscription.
-        return GroupStart(_now() if count else self._connected_at, count, is_takeover)
-
-    def _plan(self, tps, errors, tenures, begun, failed):
-        # type: (List[TP], Dict[str, KielError], Tenures, Set[str], Set[TP]) -> Iterator[Any]
-        """Start the partitions that need no _Lookup, in short steps. The result is {_Lookup: the other tps}."""
+    def _plan(self, tps, commits, tenures, begun, failed):
+        # type: (List[TP], TopicCommits, Tenures, Set[str], Set[TP]) -> Iterator[Any]
+        """Start the partitions that need no Lookup, in short steps. The result is {Lookup: the other tps}."""
         lookups = collections.defaultdict(list)
+        pattern_start = self.policy.pattern_start()
         for tp in self._in_turn(tps, tenures):
             topic = tp[0]
-            offset = self.chosen(tp)
-            if offset is not None:
-                self._start_at(tp, offset)
-            elif topic not in errors:
-                lookups[self._lookup_for(tp, topic in begun)].append(tp)
-            elif not is_passing(errors[topic]):
-                self._assignment.fail(tp, errors[topic])
-                failed.add(tp)
+            has_commits = topic in commits.committed
+            if topic in commits.errors:
+                if not is_passing(commits.errors[topic]):
+                    self._assignment.fail(tp, commits.errors[topic])
+                    failed.add(tp)
+            elif not self._return_to_choice(tp, has_commits):
+                lookup = self._lookup_for(tp, has_commits, topic in begun, pattern_start)
+                if lookup.doubt is not None and not self._group.used.includes(topic):
+                    self._unreported[tp] = lookup.doubt
+                    lookup = lookup._replace(doubt=None)
+                lookups[lookup].append(tp)
             yield None
         yield lookups
 
-    def _lookup_for(self, tp, has_begun):
-        # type: (TP, bool) -> _Lookup
-        start = self._group_starts[tp[0]]
-        if self._group.subscription.is_new(*tp):
-            return _added_since(min(start.time, self._connected_at))
-        if tp[1] >= start.partition_count:
-            return _added_since(start.time)
-        # This partition may have older records, so an allowance for clock skew would replay them.
-        since = start.time if has_begun else LATEST
-        if start.is_takeover:
-            return _Lookup(since, LATEST, _UNTAGGED_COMMITS)
-        return _Lookup(since, LATEST, None if has_begun or self._commits_starts else _NO_COMMIT)
+    def _return_to_choice(self, tp, has_commits):
+        # type: (TP, bool) -> bool
+        """Start a partition from what this member knows of it. Return False if that does not apply."""
+        if self.chosen(tp) is None:
+            return False
+        choice = self._choices[tp]
+        offset = choice.offset if has_commits or self._group.commits_starts else choice.resume
+        if offset is None:
+            return False
+        self._start_at(tp, offset)
+        self._choices[tp] = choice._replace(resume=offset)
+        return True
 
-    @gen.coroutine
-    def _avoid_future_timestamps(self, lookups):
-        # type: (Dict[_Lookup, List[TP]]) -> Any
-        """Return `lookups`, but start an original partition at its end if its lookup finds a future timestamp.
-
-        That record may be arbitrarily old, and everything after it would be replayed. This is safe only where members
-        commit their starts: a missing commit then shows that no owner has been ready.
-        """
-        wanted = {}  # type: Dict[TP, int]
-        for lookup, tps in lookups.items():
-            if lookup.fallback == LATEST and lookup.since != LATEST:
-                wanted.update(dict.fromkeys(tps, lookup.since))
-        found = (yield new_partition_offsets.ask_leaders(self._consumer, wanted)) if wanted else {}
-        limit = _now() + new_partition_offsets.CLOCK_SKEW_MS
-        revised = collections.defaultdict(list)
-        for lookup, tps in lookups.items():
-            for tp in tps:
-                result = found.get(tp)
-                if isinstance(result, KielError) and retriable_errors.passes(result):
-                    continue  # The next attempt retries it.
-                is_future = isinstance(result, OffsetAndTimestamp) and result.timestamp > limit
-                revised[_Lookup(LATEST, LATEST, _FUTURE_TIMESTAMPS) if is_future else lookup].append(tp)
-        raise gen.Return(revised)
+    def _lookup_for(self, tp, has_commits, has_begun, pattern_start):
+        # type: (TP, bool, bool, Optional[int]) -> Lookup
+        policy = self.policy
+        added = policy.if_added(tp)
+        if self._group.commits_starts:
+            return added or policy.with_committed_starts(tp[0], pattern_start)
+        if has_commits:
+            return added or policy.with_manual_commits(tp[0], has_begun)
+        # Only the first owner reads an added partition from its beginning.
+        if added is not None and self.chosen(tp) is None and not policy.has_had_owner(tp):
+            return added
+        return policy.without_commits(tp[0], has_begun)
 
     @gen.coroutine
     def _look_up(self, lookup, tps, tenures, failed):
-        # type: (_Lookup, List[TP], Tenures, Set[TP]) -> Any
-        if lookup == _AT_THE_END:
-            yield futures.in_slices(self._start_by(tps, LATEST, tenures))
+        # type: (Lookup, List[TP], Tenures, Set[TP]) -> Any
+        is_timestamp = lookup.since not in (EARLIEST, LATEST)
+        if not is_timestamp and lookup.doubt is None:
+            yield futures.in_slices(self._start_by(tps, lookup.since, tenures))
             return
         list_offsets = functools.partial(new_partition_offsets.ask_leaders, self._consumer)
         found = yield new_partition_offsets.look_up(list_offsets, tps, lookup.since, lookup.fallback)
-        skipping = [tp for tp in tps if lookup.doubt and not isinstance(found[tp], KielError) and found[tp] > 0]
-        oldest = (yield list_offsets(dict.fromkeys(skipping, EARLIEST))) if skipping else {}
-        found.update({tp: result for tp, result in oldest.items() if isinstance(result, KielError)})
+        skipped = {}  # type: Dict[TP, Any]
+        if lookup.doubt is not None:
+            starts = {tp: offset for tp, offset in found.items() if not isinstance(offset, KielError)}
+            skipped = yield skipped_records.count(self._group, starts, lookup.doubt)
+            found.update({tp: error for tp, error in skipped.items() if isinstance(error, KielError)})
         started = yield futures.in_slices(self._apply(tps, found, tenures, failed))
-        skipped = {tp: found[tp] - oldest[tp].offset for tp in started if tp in oldest}
-        self._warn({tp: count for tp, count in skipped.items() if count > 0}, lookup.doubt)
+        skipped_records.warn(self._group, {tp: skipped[tp] for tp in started if tp in skipped}, lookup.doubt)
+        if started and is_timestamp:
+            text = "group %s: no committed offset for %s; reading from the group's start, %d s ago"
+            log.info(text, self._group.name, describe(started), time.time() - lookup.since / 1000.0)
 
     def _apply(self, tps, found, tenures, failed):
         # type: (List[TP], Dict[TP, Union[int, KielError]], Tenures, Set[TP]) -> Iterator[Optional[List[TP]]]
@@ -338,12 +283,78 @@ class StartPositions(object):
         self._assignment.start_at(tp, offset)
         self._assignment.started(tp, offset, LATEST)
 
-    def _warn(self, skipped, doubt):
-        # type: (Dict[TP, int], str) -> None
-        if skipped:
-            text = 'group %s: auto_offset_reset="latest" skips %d records in %s; %s. '
-            text += "To read them, call seek() or reset the group's offsets"
-            log.warning(text, self._group.name, sum(skipped.values()), describe(skipped), doubt)
+    # -- partitions that leave without a commit
+
+    def revoking(self, tps):
+        # type: (Iterable[TP]) -> None
+        """Keep the acknowledged offsets of these partitions, which are about to be revoked or lost."""
+        for tp in tps:
+            reader = self._assignment.reader(tp)
+            if reader is None or tp not in self._choices:
+                continue
+            if self._commits.has_committed(tp):
+                del self._choices[tp]
+                continue
+            self._revoked.add(tp)
+            acknowledged = self._assignment.acknowledged.get(tp[0], {}).get(tp[1])
+            # process() acknowledges records before they are handled.
+            if acknowledged is not None and not self._group.is_processing:
+                self._choices[tp] = self._choices[tp]._replace(resume=reader.progress.rewind_offset(acknowledged))
+
+    def note_assignment(self):
+        # type: () -> None
+        """Once a rebalance is complete, the revoked partitions that did not return have another owner."""
+        ownership = self._group.ownership
+        if self._revoked and self._group.member.is_current and not ownership.is_adopting:
+            for tp in self._revoked.difference(ownership.tps).intersection(self._choices):
+                self._choices[tp] = self._choices[tp]._replace(resume=None)
+            self._revoked = {tp for tp in self._revoked if tp in ownership.withheld}
+
+    def undo_resumes(self, tps):
+        # type: (Iterable[TP]) -> Dict[TP, int]
+        """A transaction with records of these revoked partitions has aborted, so their acknowledgements are void.
+
+        Returns the offsets to rewind to, for those that have already resumed.
+        """
+        rewinds = {}
+        for tp in tps:
+            start = self.chosen(tp)
+            if start is None or self._choices[tp].resume == start or self._commits.has_committed(tp):
+                continue
+            self._choices[tp] = self._choices[tp]._replace(resume=start)
+            reader = self._assignment.reader(tp)
+            if reader is not None and reader.position is not None:
+                rewinds[tp] = start
+        return rewinds
+
+    # -- topics that come into use
+
+    def use(self, tps):
+        # type: (List[TP]) -> None
+        """Commit and report the starts that were found before these partitions' topics were in use."""
+        self.store(tps)
+        self._report(tps)
+
+    def store(self, tps):
+        # type: (Iterable[TP]) -> None
+        """Commit the starts of these assigned partitions, as far as they are known and not committed."""
+        for tp in tps:
+            offset = self.chosen(tp)
+            if offset is None or self._commits.is_left(tp) or self._commits.has_committed(tp):
+                continue
+            reader = self._assignment.assigned_reader(tp)
+            if reader.position == offset and not reader.progress.is_starting:
+                self._commit_start(tp, offset, RESETS.get(self._consumer.auto_offset_reset))
+
+    def _report(self, tps):
+        # type: (Iterable[TP]) -> None
+        by_doubt = collections.defaultdict(dict)  # type: Dict[Doubt, Dict[TP, int]]
+        for tp in tps:
+            reader = self._assignment.assigned_reader(tp)
+            if tp in self._unreported and reader.is_in_use and reader.position is not None:
+                by_doubt[self._unreported.pop(tp)][tp] = reader.position
+        for doubt, starts in by_doubt.items():
+            self._group.tasks.spawn(skipped_records.report(self._group, starts, doubt))
 
     # -- storing
 
@@ -351,13 +362,19 @@ class StartPositions(object):
         # type: (TP, int, Optional[int]) -> None
         """A lookup of `timestamp` has moved a partition to `offset`. `timestamp` is None for an out-of-range reset."""
         topic_id = self._consumer.cluster.topic_ids.get(tp[0])
-        if tp in self._choices:
-            self._choices[tp] = _Choice(offset, topic_id)
-        if timestamp is None and self._consumer.auto_offset_reset == "latest" and not self._commits_starts:
+        if tp in self._choices or not self._group.used.includes(tp[0]):
+            self._choices[tp] = _Choice(offset, topic_id, offset)
+        if timestamp is None and self._consumer.auto_offset_reset == "latest" and not self._group.commits_starts:
             expired = self._assignment.assigned_reader(tp).progress.expired_position
             # Without a topic id, the reset could be applied to a recreated topic.
             if expired is not None and topic_id is not None:
                 self._resets[tp] = _Reset(expired, offset, topic_id)
+        self._report([tp])
+        if self._group.used.stores_start(tp[0]):
+            self._commit_start(tp, offset, timestamp)
+
+    def _commit_start(self, tp, offset, timestamp):
+        # type: (TP, int, Optional[int]) -> None
         if timestamp == EARLIEST == RESETS.get(self._consumer.auto_offset_reset):
             # The next owner's lookup skips nothing.
             return
@@ -409,18 +426,6 @@ class StartPositions(object):
     def tagged(self, topic, metadata, max_characters):
         # type: (str, str, float) -> str
         """Return kiel's own commit metadata with the topic's GroupStart, if it has one and that fits."""
-        start = self._group_starts.get(topic)
+        start = self.policy.group_starts.get(topic)
         longer = metadata if start is None else group_start.write(metadata, start)
         return longer if len(longer) <= max_characters else metadata
-
-
-def _now():
-    # type: () -> int
-    """Return the first timestamp that no existing record can have, in epoch milliseconds."""
-    return int(time.time() * 1000) + 1
-
-
-def _added_since(timestamp):
-    # type: (int) -> _Lookup
-    """Stale metadata can make an old partition look added, so this is not simply EARLIEST."""
-    return _Lookup(max(0, timestamp - new_partition_offsets.CLOCK_SKEW_MS), EARLIEST, _OLD_TIMESTAMPS)

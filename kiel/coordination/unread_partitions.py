@@ -19,6 +19,9 @@ log = escaping.logger(__name__)
 
 CHECK_SECONDS = 5.0
 
+# How long a member may take to request a topic that other members read
+FIRST_CALL_SECONDS = 25.0
+
 # A topic costs one request, and every member checks, so many topics take turns.
 TOPICS_PER_CHECK = 10
 
@@ -36,6 +39,11 @@ NOT_RELEASED = (
     "allocator fails or disagrees. `kiel groups describe` shows the owner"
 )
 NOT_POLLED = "owned by this member, whose application has stopped calling consume()"
+NOT_USED = (
+    "owned by this member, whose application has never requested the topic, although other members read it; consume "
+    "the same topics in every member, or pass `topics`"
+)
+TOPIC_NOT_POLLED = "owned by this member, whose application has stopped calling consume() for this topic"
 
 
 def claim_seconds(session_seconds):
@@ -45,21 +53,27 @@ def claim_seconds(session_seconds):
 
 
 class UnreadPartitions(object):
-    """Compares the owner znodes of the subscribed topics with the assignment. ``causes`` is {partition: likely cause}.
+    """Compares the owner znodes of the topics in use with the assignment, and the member's topics with its calls.
+
+    ``causes`` is {partition: likely cause}, and ``own_causes`` is the same for the partitions that this member owns.
 
     :param awaited: returns the partitions that this member waits for another to release
+    :param poll_seconds: the longest expected time between two calls for a topic
     """
 
-    def __init__(self, group, allocator, awaited):
-        # type: (GroupContext, PartitionAllocator, Callable[[], FrozenSet[TP]]) -> None
+    def __init__(self, group, allocator, awaited, poll_seconds):
+        # type: (GroupContext, PartitionAllocator, Callable[[], FrozenSet[TP]], float) -> None
         self._group = group
         self._allocator = allocator
         self._awaited = awaited
+        self._poll_seconds = poll_seconds
         self._turns = collections.deque()  # type: Deque[str]
         # When each partition was first seen without an owner, or with its previous one
         self._unowned_since = {}  # type: Dict[TP, float]
         self._awaited_since = {}  # type: Dict[TP, float]
+        self._unused_since = {}  # type: Dict[str, float]  # for the topics that only other members read
         self.causes = {}  # type: Dict[TP, str]
+        self.own_causes = {}  # type: Dict[TP, str]
 
     @gen.coroutine
     def run(self):
@@ -69,6 +83,7 @@ class UnreadPartitions(object):
             yield self._group.tasks.sleep_unless_closing(CHECK_SECONDS)
             if self._group.client.closing:
                 return
+            self._check_own()
             try:
                 yield self._check()
             except KazooException as error:
@@ -87,12 +102,12 @@ class UnreadPartitions(object):
             owned = yield self._allocator.owners.owned(topic)
             unowned.update((topic, number) for number in self._allocator.shared.get(topic, set()) - owned)
         if not self._group.client.closing:
-            self._note(unowned, self._awaited())
+            self._note(unowned, frozenset(tp for tp in self._awaited() if self._group.used.includes(tp[0])))
 
     def _next_topics(self):
         # type: () -> List[str]
         """Return the topics whose turn it is, and those that had an unowned partition at the last check."""
-        subscribed = self._group.subscription.topics
+        subscribed = [topic for topic in self._group.subscription.topics if self._group.used.includes(topic)]
         if not self._turns:
             self._turns.extend(subscribed)
         topics = {topic for topic, _ in self._unowned_since}
@@ -124,6 +139,35 @@ class UnreadPartitions(object):
             return dict.fromkeys(tps, NOT_ASSIGNED)
         assignees = assignment.assignees()
         return {tp: NOT_CLAIMED % assignees[tp] if tp in assignees else NO_SUBSCRIBER for tp in tps}
+
+    # -- this member's own partitions
+
+    def _check_own(self):
+        # type: () -> None
+        now = clock.now()
+        unused = [topic for topic in self._group.assignment.topics if not self._group.used.includes(topic)]
+        read_by_others = self._allocator._read_by_others(unused)  # noqa: SLF001 - as above
+        self._unused_since = {topic: self._unused_since.get(topic, now) for topic in read_by_others}
+        topics = {topic: NOT_USED for topic, since in self._unused_since.items() if now - since >= FIRST_CALL_SECONDS}
+        topics.update(dict.fromkeys(self._abandoned_topics(), TOPIC_NOT_POLLED))
+        fetcher = self._group.assignment.fetcher
+        tps = [(topic, partition) for topic in topics for partition in fetcher.readers.get(topic, ())]
+        causes = {tp: topics[tp[0]] for tp in tps if tp not in fetcher.paused}
+        self._warn({tp: cause for tp, cause in causes.items() if tp not in self.own_causes})
+        self.own_causes = causes
+
+    def _abandoned_topics(self):
+        # type: () -> List[str]
+        """Return the topics whose calls have stopped while others continued. PollTimer notices if all stop."""
+        group = self._group
+        read_at = {topic: time for topic, time in group.used.read_at.items() if time is not None}
+        if group.is_processing or not read_at:
+            return []
+        limit = max(read_at.values()) - self._poll_seconds
+        if None in read_at and read_at[None] >= limit:
+            return []
+        overdue = [topic for topic, time in read_at.items() if topic is not None and time < limit]
+        return [topic for topic in overdue if not group.assignment.is_awaited(topic)]
 
     def _warn(self, causes):
         # type: (Dict[TP, str]) -> None

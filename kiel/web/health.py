@@ -239,7 +239,7 @@ def _consumer_positions(
 ) -> Dict[TP, object]:
     """The position of each partition with pending records that the application could consume."""
     excluded = _deserializer_outages(health).union(in_doubt)
-    readers = internal_api.assignment(consumer).fetcher.readers
+    readers = internal_api.assignment(consumer).fetcher.readers_in_use()
     excluded.update((topic, partition) for topic in readers for partition in consumer.paused(topic))
     return {
         (topic, partition): readers[topic][partition].position

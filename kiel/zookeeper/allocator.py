@@ -110,6 +110,7 @@ class PartitionAllocator(object):
         self._attach(None, None)
         self._callbacks = set()  # asyncio keeps only weak references to running tasks
         self._topics = topics
+        self._reading = []
         seconds = settings.number("session_timeout_ms", session_timeout_ms, 100) / 1000.0
         try:
             self.link = Link(self.hosts, seconds, dict(zk_options or {}), self._session_changed)
@@ -316,6 +317,15 @@ class PartitionAllocator(object):
             self._topics = topics
             self._look_again()
 
+    def _publish_reading(self, topics):
+        """Tell the group which topics this member reads: a list, or True for its whole subscription."""
+        if topics != self._reading:
+            self._reading = topics
+            self._look_again()
+
+    def _read_by_others(self, topics):
+        return self._party.read_by_others(topics)
+
     def _attach(self, on_rebalance, on_error):
         """Add a GroupedConsumer's listeners, which are independent of the application's callbacks."""
         self._consumer_callbacks = self._guarded("on_rebalance", on_rebalance), self._guarded("on_error", on_error)
@@ -426,7 +436,7 @@ class PartitionAllocator(object):
         try:
             yield self._party.beat()
             self.link.answered(session_id, sent)
-            is_member = yield self._party.join(self._topics) if was_stale else self._party.is_member()
+            is_member = yield self._party.join(self._topics, self._reading) if was_stale else self._party.is_member()
             if was_stale and is_member:
                 yield self._read()
             elif was_stale:
@@ -521,6 +531,9 @@ class PartitionAllocator(object):
             log.info("group %s: %s is allocated %d partitions", self.group_name, self.consumer_name, len(tps))
             log.debug("group %s: allocated partitions: %s", self.group_name, self.allocation)
             self._on_rebalance()
+        else:
+            # Another member may have begun to read a topic.
+            self._consumer_callbacks[0]()
 
 
 def _znode_name(group):

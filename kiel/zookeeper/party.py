@@ -22,6 +22,7 @@ class Party(object):
     :param create_parents: creates the znodes that all groups share, and returns a Future
 
     A member's node has JSON in it: its ``id``, which no other has, and the ``topics`` that it wants (null: all).
+    One that wants all also lists the topics that it is ``reading`` (true: all).
     """
 
     def __init__(self, link, path, name, on_change, create_parents):
@@ -31,6 +32,7 @@ class Party(object):
         self._link, self._path, self._on_change = link, path, on_change
         self._writer = SizeLimitedWriter(link, self.node, "this member's subscribed topics")
         self._wanted = {}  # as `members` gave it last
+        self._reading = {}  # {name: the topics that it reads, or None for all}
         self._current = set()  # those of whom it is still so
 
     @gen.coroutine
@@ -47,12 +49,15 @@ class Party(object):
             pass
 
     @gen.coroutine
-    def join(self, topics):
+    def join(self, topics, reading=()):
         """Be a member, who wants these topics: whether that has worked.
 
         It hasn't where another member has that name: until that one's session ends.
         """
-        data = _write({"id": self.id, "topics": topics})
+        fields = {"id": self.id, "topics": topics}
+        if topics is None and reading:
+            fields["reading"] = reading
+        data = _write(fields)
         while True:
             try:
                 yield self._writer.write("create", data, ephemeral=True)
@@ -122,10 +127,18 @@ class Party(object):
         same = {topics: topics for topics in wanted.values()}
         for name, data in read.items():
             if data is not None:
-                topics = _topics(read_json(data))
+                fields = read_json(data)
+                topics = _topics(fields)
                 wanted[name] = same.setdefault(topics, topics)
+                self._reading[name] = _reading(fields) if topics is None else wanted[name]
             yield
         self._wanted = wanted
+        self._reading = {name: self._reading[name] for name in wanted}
+
+    def read_by_others(self, topics):
+        """Return those of `topics` that another member reads."""
+        others = {reading for name, reading in self._reading.items() if name != self.name}
+        return set(topics) if None in others else set().union(*others).intersection(topics)
 
 
 @gen.coroutine
@@ -148,6 +161,14 @@ def read_json(data):
     except ValueError:
         return {}
     return found if isinstance(found, dict) else {}
+
+
+def _reading(fields):
+    """Return the frozenset of topics that a member without a topic list reads, or None for all."""
+    reading = fields.get("reading")
+    if reading is True:
+        return None
+    return _topics({"topics": reading}) or frozenset()
 
 
 def _topics(told):

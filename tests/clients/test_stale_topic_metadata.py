@@ -180,8 +180,7 @@ def test_latest_skips_only_old_records_of_late_topic_in_zookeeper_group(zookeepe
 
 
 @on_loop()
-def test_latest_reads_new_partition_from_member_start_time(logbook):
-    """A broker with stale metadata may report fewer partitions than the topic has."""
+def test_latest_reads_added_partition_from_its_beginning():
     with cluster_with_topic() as cluster:
         consumer = yield member_of(cluster, auto_offset_reset="latest", metadata_max_age_ms=1000)
         yield consumer.determine_offsets("t")
@@ -189,9 +188,8 @@ def test_latest_reads_new_partition_from_member_start_time(logbook):
         append_values(cluster, 1, 1, 2, ago=HOUR)
         append_values(cluster, 1, 3)
         cluster.topics["t"] = {0: 1, 1: 1}
-        yield until(lambda: app.values, 5)
-        assert app.values == [3]
-        logbook.expect("skips 2 records in 1 partitions: t[1]")
+        yield until(lambda: 3 in app.values, 5)
+        assert app.values == [1, 2, 3]
         # The start offset is committed, so that the next member misses no record.
         yield until(lambda: committed(cluster) == {0: 0, 1: 3})
         yield app.stop()

@@ -1,12 +1,14 @@
 """Once a consumer group is ready for a topic, "latest" skips none of its new records and replays no old ones."""
 
 import asyncio
+import logging
+import re
 import time
 
 import pytest
 
 import kiel
-from kiel.coordination import group_start
+from kiel.coordination import group_start, latest_policy
 from kiel.processing import commit_metadata
 from tests.support.processing_helpers import CONSUMER_DEFAULTS
 from tests.support.waiting import until
@@ -37,7 +39,7 @@ class Group:
             self.cluster.produce(TOPIC, value, partition=partition)
 
     def member(self, **settings):
-        return self.kind(self.cluster.brokers, self.name, topics=[TOPIC], **{**self.settings, **settings})
+        return self.kind(self.cluster.brokers, self.name, **{"topics": [TOPIC], **self.settings, **settings})
 
     async def run_until_ready(self, way, **settings):
         """Run a paused member, and return the offsets that were committed when it became ready."""
@@ -55,8 +57,8 @@ class Group:
         async with kiel.Admin(self.cluster.brokers) as admin:
             await admin.create_partitions({TOPIC: 3})
 
-    async def positions_of_next_member(self):
-        async with self.member() as consumer:
+    async def positions_of_next_member(self, **settings):
+        async with self.member(**settings) as consumer:
             count = len(await consumer.committed(TOPIC))
             await until(lambda: len(consumer.allocation[TOPIC]) == count)
             await consumer.wait_until_ready()
@@ -189,6 +191,7 @@ async def check_added_partition(group, way):
     # A member that has only inherited the group's start passes it on.
     await group.run_until_ready(way)
     await group.add_partition()
+    group.cluster.produce(TOPIC, "backfilled", partition=2, timestamp=1500000000000)
     group.produce("new", 2)
     assert await group.positions_of_next_member() == {0: 1, 1: 1, 2: 0}
 
@@ -218,7 +221,7 @@ def test_first_manual_commit_covers_the_other_partitions(group, is_transactional
                 await consumer.commit_offsets({TOPIC: {0: 1}})
         await group.add_partition()
         group.produce("new", 1, 2)
-        assert await group.positions_of_next_member() == {0: 1, 1: 1, 2: 0}
+        assert await group.positions_of_next_member(autocommit=False) == {0: 1, 1: 1, 2: 0}
 
     run(scenario())
     logbook.expect(NO_COMMIT)
@@ -238,7 +241,7 @@ def test_takeover_skips_old_records_with_a_warning(group, logbook, metadata):
             await consumer.commit_offsets({TOPIC: {0: 1}})
         # All commits are tagged now, but the group's real start remains unknown.
         group.produce("new", 1)
-        assert await group.positions_of_next_member() == {0: 1, 1: 3}
+        assert await group.positions_of_next_member(autocommit=False) == {0: 1, 1: 3}
 
     run(scenario())
     logbook.expect(NO_COMMIT)
@@ -253,7 +256,7 @@ def test_future_timestamp_does_not_replay_old_records_in_a_new_group(group, logb
 
     run(scenario())
     logbook.expect(NO_COMMIT)
-    assert len(logbook.expect("skips 3 records in 1 partitions: orders[1]")) == 1
+    assert len(logbook.expect("skips 2 records in 1 partitions: orders[1]")) == 1
 
 
 def test_manual_commits_replay_from_a_future_timestamp_rather_than_skip(group, logbook):
@@ -274,6 +277,143 @@ async def start_beside_a_future_timestamp(group):
     async with group.member(autocommit=False) as consumer:
         await consumer.wait_until_ready()
         await consumer.commit_offsets({TOPIC: {0: 1}})
+
+
+async def delete_offset(group, partition):
+    async with kiel.Admin(group.cluster.brokers) as admin:
+        await admin.delete_offsets(group.name, {TOPIC: [partition]})
+
+
+@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("count", [0, 3])
+def test_lost_offset_starts_at_the_end_and_warns_if_that_skips_records(group, logbook, way, count):
+    async def scenario():
+        await group.run_until_ready(way)
+        group.produce("history", *[1] * count)
+        await delete_offset(group, 1)
+        assert await group.run_until_ready(way) == {0: 1, 1: 1 + count}
+
+    run(scenario())
+    if count:
+        (warning,) = logbook.expect("have expired, were deleted")
+        assert "skips 3 records in 1 partitions: orders[1]" in warning
+
+
+def test_manual_commits_log_how_far_back_a_partition_starts(group, caplog):
+    caplog.set_level(logging.INFO, "kiel")
+
+    async def scenario():
+        await group.run_until_ready("consume")
+        group.produce("history", 1)
+        await delete_offset(group, 1)
+        await asyncio.sleep(30)
+        assert await group.positions_of_next_member(autocommit=False) == {0: 1, 1: 1}
+
+    run(scenario())
+    assert re.search(r"orders\[1\]; reading from the group's start, 3\d s ago", caplog.text)
+
+
+def test_member_warns_when_it_skips_a_new_topic_of_its_pattern(group, logbook):
+    def allocate(members, partitions):
+        """The second member owns no partition with a commit."""
+        assignment = {member: {} for member in members}
+        assignment[members[0]][TOPIC] = [0, 1] if "orders:0" in partitions else []
+        assignment[members[-1]]["orders-eu"] = [0] if "orders-eu:0" in partitions else []
+        return assignment
+
+    async def scenario():
+        group.settings.update(topics=re.compile(TOPIC), allocator_fn=allocate)
+        async with group.member(client_id="first") as first:
+            await first.wait_until_ready()
+            group.cluster.create_topic("orders-eu")
+            group.cluster.produce("orders-eu", "new")
+            await group.run_until_ready("consume", client_id="second")
+
+    run(scenario())
+    logbook.expect("skips 1 records in 1 partitions: orders-eu[0]")
+
+
+async def rebalance(consumer):
+    """Revoke and return all partitions, as a polling application lets an eager member do."""
+    await consumer.subscribe([TOPIC, "refunds"])
+    await consumer.consume("refunds", timeout_ms=5000)
+    await consumer.wait_until_ready()
+
+
+def test_uncommitted_partition_resumes_after_its_last_acknowledged_record(group, logbook):
+    group.cluster.create_topic("refunds")
+
+    async def scenario():
+        async with group.member(autocommit=False) as consumer:
+            await consumer.wait_until_ready()
+            for value in "handled", "given back":
+                group.produce(value, 0)
+                assert await consumer.consume(TOPIC, timeout_ms=5000) == [value]
+            consumer.give_back()
+            await rebalance(consumer)
+            assert await consumer.consume(TOPIC, timeout_ms=5000) == ["given back"]
+
+    run(scenario())
+    logbook.expect(NO_COMMIT)
+
+
+def test_aborted_first_transaction_redelivers_records_acknowledged_before_a_rebalance(group, logbook):
+    group.cluster.create_topic("refunds")
+
+    async def scenario():
+        producer = kiel.Producer(group.cluster.brokers, transactional_id=group.name)
+        async with producer, group.member(autocommit=False) as consumer:
+            await consumer.wait_until_ready()
+            group.produce("aborted", 0)
+            with pytest.raises(kiel.KielError):
+                async with producer.transaction(consumer):
+                    assert await consumer.consume(TOPIC, timeout_ms=5000) == ["aborted"]
+                    consumer.acknowledge()
+                    await rebalance(consumer)
+            assert await consumer.consume(TOPIC, timeout_ms=5000) == ["aborted"]
+
+    run(scenario())
+    logbook.expect(NO_COMMIT)
+
+
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+@pytest.mark.parametrize("leaving", [0, 1])
+def test_group_without_commits_repeats_nothing_that_another_member_has_read(
+    group, logbook, monkeypatch, protocol, leaving
+):
+    monkeypatch.setattr(latest_policy, "SETTLING_MS", 5000)
+    received = []
+
+    async def read(consumer):
+        async for record in consumer.records(TOPIC):
+            received.append((record.partition, record.offset))
+
+    async def feed(members, count):
+        await until(lambda: all(each.allocation for each in members))
+        await until(lambda: sum(len(each.offsets[TOPIC]) for each in members) == count)
+        expected = len(set(received)) + count
+        group.produce("new", *range(count))
+        await until(lambda: len(set(received)) == expected)
+
+    async def scenario():
+        members = []
+        loops = []
+        for _ in range(2):
+            members.append(group.member(autocommit=False, group_protocol=protocol, metadata_max_age_ms=1000))
+            await members[-1].connect()
+            loops.append(asyncio.ensure_future(read(members[-1])))
+            await feed(members, 2)
+        await group.add_partition()
+        await feed(members, 3)
+        await asyncio.sleep(10)
+        await members.pop(leaving).close()
+        await feed(members, 3)
+        await members[0].close()
+        await asyncio.gather(*loops)
+
+    run(scenario())
+    assert len(received) == len(set(received)) == 10
+    logbook.expect(NO_COMMIT)
 
 
 def test_response_handler_override_sees_only_the_starting_partitions(group, logbook):

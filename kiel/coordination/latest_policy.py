@@ -1,0 +1,199 @@
+"""What ``auto_offset_reset="latest"`` means for a group's partition without a committed offset.
+
+========================================================= ===========================================
+The partition                                             Starts at
+========================================================= ===========================================
+was added after the GroupStart                            the beginning
+belongs to a topic that appeared after the subscription   its first record since the subscription
+is an original one, and members commit their starts       the end
+has manual commits in the topic's other partitions        its first record since the GroupStart
+belongs to a topic without any commit                     the end
+========================================================= ===========================================
+"""
+
+import collections
+import time
+
+from tornado import gen
+
+from kiel import clock, futures
+from kiel.consuming.new_partition_offsets import CLOCK_SKEW_MS
+from kiel.coordination import group_start
+from kiel.coordination.group_start import GroupStart
+from kiel.coordination.partition_lists import chunks
+from kiel.coordination.skipped_records import NO_COMMIT, NO_OFFSET, OLD_TIMESTAMPS, UNTAGGED_COMMITS, Doubt
+from kiel.exc import KielError
+from kiel.groups.protocol import by_topic
+from kiel.protocol.list_offsets import EARLIEST, LATEST
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Collection, Dict, Iterator, List, Optional, Set, Tuple, Union  # noqa: F401
+
+    from kiel.coordination.commits import Committed  # noqa: F401
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
+
+    Fetched = Dict[TP, Union[Committed, KielError, None]]
+
+PARTITIONS_PER_REQUEST = 1000
+
+# How long a group may take to assign and start the partitions that it knows of
+SETTLING_MS = 60000
+
+# A partition starts at its first record `since` a timestamp, or at EARLIEST or LATEST. `fallback` (EARLIEST or LATEST)
+# applies if it has no timestamps. `doubt` is the Doubt about the records that this skips, or None.
+Lookup = collections.namedtuple("Lookup", ("since", "fallback", "doubt"))
+
+# `committed` has the topics with a committed offset, and `errors` is {topic: the error that hid some of its commits}.
+TopicCommits = collections.namedtuple("TopicCommits", ("committed", "errors"))
+
+
+class LatestPolicy(object):
+    """Keeps ``group_starts``, which is {topic: GroupStart}, and derives each partition's Lookup from it."""
+
+    def __init__(self, group):
+        # type: (GroupContext) -> None
+        self._group = group
+        self._cluster = group.client.cluster
+        self._connected_at = _now()
+        self.group_starts = {}  # type: Dict[str, GroupStart]
+        self._growth = {}  # type: Dict[str, Tuple[int, float]]  # {topic: (partition count, when that was first seen)}
+
+    def retain(self, topics):
+        # type: (Collection[str]) -> None
+        """Discard the state of all other topics."""
+        self.group_starts = {topic: start for topic, start in self.group_starts.items() if topic in topics}
+
+    def note_metadata(self):
+        # type: () -> None
+        now = clock.now()
+        before = self._growth
+        self._growth = {}
+        for topic in self._group.subscription.topics:
+            count = len(self._cluster.topics.get(topic, ()))
+            is_unchanged = topic in before and before[topic][0] == count
+            self._growth[topic] = before[topic] if is_unchanged else (count, now)
+
+    # -- the group's commits
+
+    @gen.coroutine
+    def read_commits(self, uncommitted, fetched, begun):
+        # type: (List[TP], Fetched, Set[str]) -> Any
+        """Give each topic of `fetched` a GroupStart, and return the TopicCommits that `uncommitted` depend on.
+
+        A topic whose start was stored in a commit is added to `begun`.
+        """
+        others = {}  # type: Fetched
+        wanted = [tp for tp in self._related_partitions(uncommitted) if tp not in fetched]
+        for some in chunks(wanted, PARTITIONS_PER_REQUEST):
+            others.update((yield self._group.offsets.fetch_once(some, for_metadata=True)))
+        raise gen.Return((yield futures.in_slices(self._note_group_starts(fetched, others, begun))))
+
+    def _related_partitions(self, uncommitted):
+        # type: (List[TP]) -> Iterator[TP]
+        """Yield the partitions whose commits may tell more about these than is known."""
+        starting = by_topic(uncommitted)
+        for topic, partitions in starting.items():
+            start = self.group_starts.get(topic)
+            if start is None or start.is_takeover or not self._group.commits_starts:
+                # The assignment may be newer than the metadata.
+                count = max(max(partitions) + 1, len(self._cluster.topics.get(topic, ())))
+                for partition in range(count):
+                    yield topic, partition
+        if starting and self._group.subscription.is_open and not self.group_starts:
+            # The pattern's other topics show whether the group was already running.
+            for topic in self._group.subscription.topics:
+                if topic not in starting:
+                    yield topic, 0
+
+    def _note_group_starts(self, fetched, others, begun):
+        # type: (Fetched, Fetched, Set[str]) -> Iterator[Optional[TopicCommits]]
+        assigned = self._group.assignment.topics
+        found = TopicCommits(set(), {})
+        for (topic, _), result in list(fetched.items()) + list(others.items()):
+            if isinstance(result, KielError):
+                found.errors[topic] = result
+            elif result is not None and self._group.is_subscribed(topic):
+                found.committed.add(topic)
+                start = group_start.read(result.metadata)
+                known = self.group_starts.get(topic)
+                if start is not None and (known is None or start < known):
+                    self.group_starts[topic] = start
+                    begun.add(topic)
+            yield None
+        for topic, partitions in by_topic(fetched).items():
+            has_commits = topic in found.committed
+            if topic in self.group_starts and (has_commits or self._group.commits_starts):
+                found.errors.pop(topic, None)
+            elif topic not in self.group_starts and topic not in found.errors and topic in assigned:
+                self.group_starts[topic] = self._new_group_start(topic, partitions, has_commits)
+            yield None
+        yield found
+
+    def _new_group_start(self, topic, partitions, is_takeover):
+        # type: (str, List[int], bool) -> GroupStart
+        known = set(range(max(partitions) + 1)).union(self._cluster.topics.get(topic, ()))
+        count = sum(not self._group.subscription.is_new(topic, partition) for partition in known)
+        # The group has been waiting for a topic that was created after the subscription.
+        return GroupStart(_now() if count else self._connected_at, count, is_takeover)
+
+    # -- lookups
+
+    def pattern_start(self):
+        # type: () -> Optional[int]
+        """Return when the group began to read any topic of its pattern, or None if that does not apply."""
+        if not (self._group.subscription.is_open and self.group_starts):
+            return None
+        return int(min(self.group_starts.values()).time)
+
+    def if_added(self, tp):
+        # type: (TP) -> Optional[Lookup]
+        """Return the Lookup of a partition that is new to the group, or None for an original one."""
+        start = self.group_starts[tp[0]]
+        if start.partition_count == 0:
+            return _appeared_since(min(start.time, self._connected_at))
+        if tp[1] >= start.partition_count:
+            return Lookup(EARLIEST, EARLIEST, None)
+        if self._group.subscription.is_new(*tp):
+            return _appeared_since(self._connected_at)
+        return None
+
+    def has_had_owner(self, tp):
+        # type: (TP) -> bool
+        """Whether the partition has existed for so long that every member knows of it, and one has been reading it."""
+        count, seen_at = self._growth.get(tp[0], (0, 0.0))
+        age_ms = (clock.now() - seen_at) * 1000
+        return tp[1] < count and age_ms > self._group.client.metadata_max_age_ms + SETTLING_MS
+
+    def with_committed_starts(self, topic, pattern_start):
+        # type: (str, Optional[int]) -> Lookup
+        """An original partition has lost its offset, unless no owner has been ready yet."""
+        start = self.group_starts[topic]
+        if start.is_takeover:
+            return Lookup(LATEST, LATEST, Doubt(UNTAGGED_COMMITS, EARLIEST))
+        since = start.time if pattern_start is None else pattern_start
+        is_new_group = since >= max(self._connected_at, _now() - SETTLING_MS)
+        return Lookup(LATEST, LATEST, None if is_new_group else Doubt(NO_OFFSET, since))
+
+    def with_manual_commits(self, topic, has_begun):
+        # type: (str, bool) -> Lookup
+        """An original partition may have older records, so an allowance for clock skew would replay them."""
+        start = self.group_starts[topic]
+        doubt = Doubt(UNTAGGED_COMMITS, EARLIEST) if start.is_takeover else None
+        return Lookup(start.time if has_begun else LATEST, LATEST, doubt)
+
+    def without_commits(self, topic, has_begun):
+        # type: (str, bool) -> Lookup
+        return Lookup(LATEST, LATEST, Doubt(NO_COMMIT, self.group_starts[topic].time if has_begun else EARLIEST))
+
+
+def _now():
+    # type: () -> int
+    """Return the first timestamp that no existing record can have, in epoch milliseconds."""
+    return int(time.time() * 1000) + 1
+
+
+def _appeared_since(timestamp):
+    # type: (int) -> Lookup
+    """An old topic also appears late, after stale metadata or a new ACL, so this is not simply EARLIEST."""
+    return Lookup(max(0, timestamp - CLOCK_SKEW_MS), EARLIEST, Doubt(OLD_TIMESTAMPS, EARLIEST))

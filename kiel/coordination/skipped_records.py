@@ -1,0 +1,74 @@
+"""Counts and reports the records that "latest" skips although the consumer group may need them."""
+
+import collections
+import functools
+
+from tornado import gen
+
+from kiel import escaping
+from kiel.consuming import new_partition_offsets, retriable_errors
+from kiel.coordination.partition_lists import describe
+from kiel.exc import KielError
+from kiel.protocol.list_offsets import EARLIEST
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Dict, Union  # noqa: F401
+
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
+
+# Applications configure logging for these warnings under this name.
+log = escaping.logger("kiel.coordination.start_positions")
+
+# Why the group may need the skipped records `since` a timestamp, or since EARLIEST
+Doubt = collections.namedtuple("Doubt", ("reason", "since"))
+
+OLD_TIMESTAMPS = "the partitions are new to the group, but the records' timestamps precede its start"
+NO_COMMIT = "with autocommit=False, the group's start is not stored until its first commit"
+UNTAGGED_COMMITS = "the topic's other commits do not show whether the partitions were added after the group started"
+NO_OFFSET = (
+    "they were produced after the group's start, but its offsets there have expired, were deleted or were never "
+    "committed, so it may not have read them"
+)
+
+
+@gen.coroutine
+def count(group, starts, doubt):
+    # type: (GroupContext, Dict[TP, int], Doubt) -> Any
+    """Return {tp: how many records in `doubt` precede its start, or the KielError}. A count of 0 may be omitted."""
+    list_offsets = functools.partial(new_partition_offsets.ask_leaders, group.client)
+    tps = [tp for tp, offset in starts.items() if offset > 0]
+    first = yield new_partition_offsets.offsets_at(list_offsets, tps, doubt.since)
+    without_timestamps = [tp for tp in tps if first[tp] == EARLIEST]
+    first.update((yield new_partition_offsets.offsets_at(list_offsets, without_timestamps, EARLIEST)))
+    counts = {}  # type: Dict[TP, Union[int, KielError]]
+    for tp, offset in first.items():
+        if isinstance(offset, KielError):
+            counts[tp] = offset
+        elif offset is not None and offset < starts[tp]:
+            counts[tp] = starts[tp] - offset
+    raise gen.Return(counts)
+
+
+def warn(group, counts, doubt):
+    # type: (GroupContext, Dict[TP, int], Doubt) -> None
+    if counts:
+        text = 'group %s: auto_offset_reset="latest" skips %d records in %s; %s. '
+        text += "To read them, call seek() or reset the group's offsets"
+        log.warning(text, group.name, sum(counts.values()), describe(counts), doubt.reason)
+
+
+@gen.coroutine
+def report(group, starts, doubt):
+    # type: (GroupContext, Dict[TP, int], Doubt) -> Any
+    """Count and warn for partitions that have already started. Their fetches report any non-retriable error."""
+    attempt = 0
+    while starts and not group.client.closing:
+        counts = yield count(group, starts, doubt)
+        errors = {tp: counts.pop(tp) for tp in list(counts) if isinstance(counts[tp], KielError)}
+        warn(group, counts, doubt)
+        retriable = [tp for tp, error in errors.items() if retriable_errors.passes(error)]
+        starts = {tp: starts[tp] for tp in retriable if tp in group.ownership.tps}
+        if starts:
+            yield group.tasks.sleep_unless_closing(group.tasks.backoff(attempt))
+        attempt += 1

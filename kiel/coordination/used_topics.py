@@ -1,0 +1,95 @@
+"""Decides which of a group member's topics are in use.
+
+A GroupedConsumer without `topics` is assigned partitions of every topic in the cluster, but reads only a few. kiel
+finds a position for the others, so that a later first call misses nothing. It does not fetch, commit or monitor them.
+"""
+
+from kiel import clock
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Callable, Dict, Iterable, List, Optional, Set, Union  # noqa: F401
+
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
+
+
+class UsedTopics(object):
+    """A topic of None stands for a call without a topic.
+
+    - ``is_on_demand``: the application passed no `topics`
+    - ``read_at`` is {topic that the application has used: when its latest consume call ended, or None}
+    - ``on_change`` are called when topics have come into use
+    """
+
+    def __init__(self, group):
+        # type: (GroupContext) -> None
+        self._group = group
+        self._subscription = group.subscription
+        self.is_on_demand = False
+        self.read_at = {}  # type: Dict[Optional[str], Optional[float]]
+        self.on_change = []  # type: List[Callable[[], None]]
+        self._stored = set()  # type: Set[str]  # topics whose starts are committed even if they are not in use
+
+    def includes(self, topic):
+        # type: (str) -> bool
+        """Whether the topic is in use."""
+        if not self.is_on_demand or topic in self.read_at or None in self.read_at:
+            return True
+        # subscribe() names topics, as `topics` does.
+        return not self._subscription.is_all and bool(self._subscription.covers(topic))
+
+    @property
+    def is_empty(self):
+        # type: () -> bool
+        return self.is_on_demand and self._subscription.is_all and not self.read_at
+
+    def published(self):
+        # type: () -> Union[List[str], bool]
+        """Return the topics in use for the member's znode, or True for all of its subscription."""
+        if not (self.is_on_demand and self._subscription.is_all) or None in self.read_at:
+            return True
+        return sorted(topic for topic in self.read_at if topic is not None)
+
+    def use(self, topic):
+        # type: (Optional[str]) -> None
+        """The application reads, seeks or commits the topic."""
+        if topic not in self.read_at:
+            self.read_at[topic] = None
+            self.start(self._group.assignment.topics if topic is None else [topic])
+
+    def call_ended(self, topic):
+        # type: (Optional[str]) -> None
+        if topic in self.read_at:
+            self.read_at[topic] = clock.now()
+
+    def start(self, topics):
+        # type: (Iterable[str]) -> None
+        """Begin to fetch and commit those of these topics that have come into use."""
+        group = self._group
+        if not self.is_on_demand or group.member is None or group.client.closing:
+            return
+        started = [topic for topic in sorted(topics) if self.includes(topic)]
+        group.starts.use(group.assignment.fetcher.start_using(started))
+        for listener in self.on_change:
+            listener()
+
+    def stores_start(self, topic):
+        # type: (str) -> bool
+        """Whether auto commit stores the topic's start positions."""
+        return topic in self._stored or self.includes(topic)
+
+    def store_starts(self, topics):
+        # type: (Iterable[str]) -> None
+        """Commit the start positions of these topics although they are not in use, because the group needs them."""
+        added = [topic for topic in topics if not self.stores_start(topic)]
+        self._stored.update(added)
+        readers = self._group.assignment.fetcher.readers
+        self._group.starts.store([(topic, each) for topic in sorted(added) for each in readers.get(topic, ())])
+
+    def retain(self, is_kept):
+        # type: (Callable[[str], bool]) -> None
+        """Discard the state of deleted and unsubscribed topics."""
+        calls = self._group.assignment.calls
+        for topic in list(self.read_at):
+            if not (topic is None or topic in calls or is_kept(topic)):
+                del self.read_at[topic]
+        self._stored = {topic for topic in self._stored if is_kept(topic)}
