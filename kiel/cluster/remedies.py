@@ -6,6 +6,8 @@ _ROUTING = "Check that each broker has its own address in advertised.listeners, 
 _REPLICAS = "Restart the brokers whose replicas are out of sync, or lower the topic's min.insync.replicas"
 _TOPIC = "Check with `kiel topics describe` that the topic and the partition still exist"
 
+SHARE_STATE = _INTERNAL_TOPIC % "share.coordinator.state.topic.replication.factor"
+
 REMEDIES = {
     "CONCURRENT_TRANSACTIONS": "Check that every partition of that transaction has a leader and in-sync replicas",
     "COORDINATOR_LOAD_IN_PROGRESS": "If this takes minutes, check that the brokers' log cleaner is running",
@@ -37,7 +39,7 @@ def remedy(api, resource, error_name):
     """Return the advice for an error. Each kind of coordinator needs its own internal topic."""
     if error_name == "COORDINATOR_NOT_AVAILABLE":
         if api in ("share_fetch", "share_acknowledge"):
-            return _INTERNAL_TOPIC % "share.coordinator.state.topic.replication.factor"
+            return SHARE_STATE
         if resource.startswith("transactional id ") and api != "txn_offset_commit":
             return _INTERNAL_TOPIC % "transaction.state.log.replication.factor"
     return REMEDIES.get(error_name, "Check the logs of the brokers and the controller")

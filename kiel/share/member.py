@@ -11,6 +11,7 @@ from kiel.groups.base_state_machine import Settings
 from kiel.protocol.share_acknowledge import ShareAcknowledgeRequest
 from kiel.protocol.share_fetch import ShareFetchRequest
 from kiel.protocol.share_group_heartbeat import ShareGroupHeartbeatRequest
+from kiel.share import unassigned_topics
 from kiel.share.fetcher import ShareFetcher
 from kiel.share.lock_tracker import SharePartition
 from kiel.type_aliases import TP
@@ -47,6 +48,10 @@ class ShareMember(HeartbeatMember):
 
     group_protocol = "share"
     topic_ids: FrozenSet[bytes] = frozenset()
+
+    def start(self) -> None:
+        super().start()
+        self._group.tasks.spawn(unassigned_topics.watch(self._group))
 
     def read(self, response: Response) -> None:
         if response.assignment is not None and id(response.request) in self._asked:
