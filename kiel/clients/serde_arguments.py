@@ -203,5 +203,17 @@ class ByTopic(Serde):
         return entry.prefetch(upcoming, is_key, topic) if isinstance(entry, Serde) else ()
 
 
+def missing_entry(owner, topic):
+    # type: (Any, str) -> Optional[SchemaError]
+    """Return the error if the owner's ``deserializer`` or ``key_deserializer`` is a mapping without the topic."""
+    for deserializer in owner.deserializer, owner.key_deserializer:
+        if isinstance(deserializer, ByTopic):
+            try:
+                deserializer.entry(topic)
+            except SchemaError as error:
+                return error
+    return None
+
+
 SERIALIZER = settings.Kind(check_serializer)
 DESERIALIZER = settings.Kind(check_deserializer)

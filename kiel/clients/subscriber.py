@@ -5,9 +5,9 @@ import copy
 from tornado import gen
 
 from kiel import escaping, futures
-from kiel.clients.serde_arguments import ByTopic
+from kiel.clients.serde_arguments import missing_entry
 from kiel.coordination.subscription import check_name, parse
-from kiel.exc import ClosedError, ConfigurationError, SchemaError
+from kiel.exc import ClosedError, ConfigurationError
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Set  # noqa: F401
@@ -33,7 +33,8 @@ class Subscriber(object):
         records of a removed topic are delivered, and its unacknowledged batch is not committed. You can call it before
         ``connect()``, and from a consume loop, a handler or a callback.
 
-        :raises ConfigurationError: `topics` is invalid; the subscription is unchanged
+        :raises ConfigurationError: `topics` is invalid, or a running ``process()`` has no deserializer for an added
+            topic; the subscription is unchanged
         """
         self._subscribe(topics)
 
@@ -66,12 +67,9 @@ class Subscriber(object):
     def _check_deserializers(self, topic):
         # type: (Any, str) -> None
         """This only warns, because the application may still add the entry before the topic's first record."""
-        for deserializer in self.deserializer, self.key_deserializer:
-            if isinstance(deserializer, ByTopic):
-                try:
-                    deserializer.entry(topic)
-                except SchemaError as error:
-                    log.warning("subscribe(): %s", error)
+        error = missing_entry(self, topic)
+        if error is not None:
+            log.warning("subscribe(): %s", error)
 
     def _replace(self, topics):
         # type: (Any, Any) -> None

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Callable, Dict, Hashable, List, Optional
 
 from kiel import clock, futures
 from kiel.consuming.deserializer_holds import DeserializerHolds
+from kiel.consuming.record_deserializer import RecordDeserializer
 from kiel.metrics.latency_histograms import LatencyHistograms
 from kiel.processing.buffer_usage import BufferUsage
 from kiel.processing.dead_letters import DeadLetters
@@ -62,6 +63,7 @@ class ProcessingContext:
     ) -> None:
         self.consumer = consumer
         self.group_name = consumer.group_name
+        self.deserializers = RecordDeserializer(consumer.deserializer, consumer.key_deserializer)
         self.options = options
         self.topics = topics
         self.holds = holds

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any, Callable, Dict, List, Optional, Tuple
 from kiel import clock, futures
 from kiel.consuming.deserializer_holds import HOLD, RAISE_SCHEMA_ERROR, HoldStatus, report
 from kiel.consuming.record_deserializer import (
-    RecordDeserializer,
     RunningCallback,
     cancelled_outcome,
     deserializer_error,
@@ -31,7 +30,7 @@ if TYPE_CHECKING:
 
 class Deserialization:
     def __init__(self, context: ProcessingContext) -> None:
-        deserializer = RecordDeserializer(context.consumer.deserializer, context.consumer.key_deserializer)
+        deserializer = context.deserializers
         self._deserializer = deserializer
         self._holds = context.holds
         self._tracker = context.tracker

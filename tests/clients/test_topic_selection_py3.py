@@ -50,6 +50,27 @@ def test_subscribe_warns_of_a_topic_without_a_deserializer(rooms, logbook):
     assert len(logbook.expect("no entry for topic b")) == 1
 
 
+@pytest.mark.parametrize("kind, setting", [("eager", "deserializer"), ("share", "key_deserializer")])
+def test_process_refuses_a_topic_without_a_deserializer(rooms, kind, setting):
+    async def scenario():
+        handled, by_topic = [], {"a": None}
+        rooms.say("a1", "b1")
+        async with await rooms.consumer(kind, topics=["a"], **{setting: by_topic}) as consumer:
+            rooms.processing.append(consumer.process(lambda record: handled.append(record.value)))
+            with pytest.raises(kiel.ConfigurationError, match="no entry for topic b"):
+                await consumer.subscribe(["a", "b"])
+            await until(lambda: handled)
+            setattr(consumer, setting, {"a": None, "b": None})
+            with pytest.raises(kiel.ConfigurationError, match="the mapping that it started with"):
+                await consumer.subscribe(["a", "b"])
+            assert consumer.subscribed == ["a"]
+            by_topic["b"] = None
+            await consumer.subscribe(["a", "b"])
+            await until(lambda: handled == ["a1", "b1"])
+
+    rooms.run(scenario)
+
+
 @pytest.mark.parametrize("is_manual", [False, True])
 def test_earliest_without_start_warns_once(rooms, is_manual, logbook):
     async def scenario():

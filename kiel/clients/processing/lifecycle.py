@@ -9,10 +9,12 @@ from kiel import compression, constants, escaping, futures
 from kiel.clients import internal_api
 from kiel.clients.admin import Admin
 from kiel.clients.producer import Producer
+from kiel.clients.serde_arguments import missing_entry
 from kiel.coordination import subscription
 from kiel.exc import (
     BrokerConnectionError,
     BrokerError,
+    ConfigurationError,
     DeadlineError,
     KielError,
     NoBrokersError,
@@ -105,7 +107,7 @@ class Preparation:
 
     def __init__(self, consumer: GroupClient, context: ProcessingContext, step: Callable[[], Awaitable[Any]]) -> None:
         self._consumer = consumer
-        self._context = context
+        self.context = context
         self._step = step
         self._is_outdated = False
         self._is_running = False
@@ -118,7 +120,7 @@ class Preparation:
             await unless_closed(self._consumer, self._wait_for_connection())
         while self._is_outdated and not self._consumer.closing:
             self._is_outdated = False
-            await unless_closed(self._consumer, with_retries(self._consumer, self._context.topics, self._step))
+            await unless_closed(self._consumer, with_retries(self._consumer, self.context.topics, self._step))
         self._is_running = False
 
     async def _wait_for_connection(self) -> None:
@@ -136,7 +138,7 @@ class Preparation:
     def _repeated(self, job: asyncio.Future[None]) -> None:
         error = None if job.cancelled() else job.exception()
         if error is not None and not self._consumer.closing:
-            self._context.stop(error)
+            self.context.stop(error)
 
     def cancel(self) -> None:
         if self._repeating is not None:
@@ -188,12 +190,18 @@ class BaseProcessing(Generic[Context]):
         raise NotImplementedError
 
     def check_topics(self, topics: Any) -> None:
-        """Raise ConfigurationError if the retry or dead-letter topics for this subscription would collide."""
+        """Raise ConfigurationError if the retry or dead-letter topics would collide, or a deserializer is missing."""
         options = self._options
         _, listed = subscription.parse(topics)
         options.names.check_retry_topics(sorted(listed), options.retry_later)
         if options.on_failure == DEAD_LETTER:
             options.names.check_dead_letter_topics(sorted(listed))
+        owner = self._consumer if self._preparation is None else self._preparation.context.deserializers
+        for topic in sorted(listed.difference(self._consumer.subscribed)):
+            error = missing_entry(owner, topic)
+            if error is not None:
+                text = "cannot subscribe: %s. A running process() reads only the mapping that it started with"
+                raise ConfigurationError(text % error)
 
     def subscription_changed(self) -> None:
         if self._preparation is not None:
