@@ -1,8 +1,8 @@
 """Recommits a consumer group's offsets before they expire.
 
-Committed offsets expire after ``offsets.retention.minutes``. Since Kafka 2.1, they do not expire while the group has
-members known to Kafka. On older brokers, or with membership in ZooKeeper, an idle partition loses its committed offset
-even while it is assigned.
+Committed offsets expire after ``offsets.retention.minutes``. In a classic group since Kafka 2.1, that time counts from
+when the last member left. Everywhere else it counts from each partition's last commit. An idle partition then loses its
+offset while it is assigned or, with KIP-848, as soon as the group is empty.
 """
 
 import collections
@@ -10,17 +10,17 @@ import itertools
 
 from tornado import gen
 
-from kiel import clock, escaping
-from kiel.exc import KielError
+from kiel import clock, escaping, futures
 from kiel.groups import verdict
 from kiel.log_once import LogOnce
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Iterable, List, Optional  # noqa: F401
+    from typing import Any, Collection, Dict, Iterable, Iterator, List, Optional, Set  # noqa: F401
 
-    from kiel.background_tasks import BackgroundTasks  # noqa: F401
-    from kiel.consuming.consumer_interface import GroupMember  # noqa: F401
+    from kiel.coordination.commits import Committed  # noqa: F401
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
     from kiel.coordination.group_offsets import GroupOffsets  # noqa: F401
+    from kiel.exc import KielError  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
 log = escaping.logger(__name__)
@@ -28,6 +28,9 @@ log = escaping.logger(__name__)
 # The refresh interval is divided into STEPS. Each step covers up to AT_A_TIME partitions, or more if necessary.
 STEPS = 60
 AT_A_TIME = 100
+
+# Stands for a committed offset that is missing, or has not been fetched yet
+NO_OFFSET = -1
 
 # The time of the last commit (None: unknown, by another member) and the possible committed offsets (several if a
 # response was lost).
@@ -46,6 +49,10 @@ class RecommitSchedule(object):
         self._seconds = seconds
         self._uncertain = collections.OrderedDict()  # type: Dict[TP, _Known]
         self._known = collections.OrderedDict()  # type: Dict[TP, _Known]
+
+    def __contains__(self, tp):
+        # type: (TP) -> bool
+        return tp in self._known or tp in self._uncertain
 
     def note(self, tp, offset, now, is_certain):
         # type: (TP, int, Optional[float], bool) -> None
@@ -93,19 +100,21 @@ def _first(tps, count):
 
 
 class OffsetRecommitter(object):
-    """:param client: the consumer
-    :param tasks: its BackgroundTasks
+    """:param group: the consumer's GroupContext
     :param group_offsets: its GroupOffsets
     :param seconds: the maximum age of a committed offset
     """
 
-    def __init__(self, client, tasks, group_offsets, seconds):
-        # type: (GroupMember, BackgroundTasks, GroupOffsets, float) -> None
-        self._client = client
-        self._tasks = tasks
+    def __init__(self, group, group_offsets, seconds):
+        # type: (GroupContext, GroupOffsets, float) -> None
+        self._client = group.client
+        self._tasks = group.tasks
+        self._assignment = group.assignment
         self._group_offsets = group_offsets
         self._seconds = seconds
         self._due = RecommitSchedule(seconds)
+        self._in_flight = set()  # type: Set[TP]
+        self._in_transaction = set()  # type: Set[TP]
         self._log_once = LogOnce(log)
 
     def note(self, tp, offset, is_certain=True):
@@ -115,7 +124,7 @@ class OffsetRecommitter(object):
 
     def found(self, tp, offset):
         # type: (TP, int) -> None
-        """Record the committed offset at which this member resumes."""
+        """Record a committed offset of unknown age."""
         self._due.note(tp, offset, None, True)
 
     def forget(self, tps):
@@ -123,6 +132,20 @@ class OffsetRecommitter(object):
         """Stop refreshing revoked partitions."""
         for tp in tps:
             self._due.forget(tp)
+            self._in_transaction.discard(tp)
+
+    def begin_transaction(self, tps):
+        # type: (Collection[TP]) -> bool
+        """Suspend the recommits of `tps`. Return False while one is in flight: the transaction must wait for it.
+
+        Kafka keeps the commit that it received last, so a recommit could undo the transaction's offsets.
+        """
+        self._in_transaction.update(tps)
+        return self._in_flight.isdisjoint(tps)
+
+    def end_transaction(self, tps):
+        # type: (Iterable[TP]) -> None
+        self._in_transaction.difference_update(tps)
 
     @gen.coroutine
     def run(self):
@@ -130,26 +153,52 @@ class OffsetRecommitter(object):
         """Refresh offsets until the client closes."""
         while not self._client.closing:
             yield self._tasks.sleep_unless_closing(self._seconds / STEPS)
-            tps = self._due.next(clock.now())
-            if tps and not self._client.closing and self._group_offsets.are_forgotten():
-                yield self._recommit(tps)
+            if not self._client.closing and self._group_offsets.are_forgotten():
+                yield futures.in_slices(self._add_started_partitions())
+                yield self._recommit(self._due.next(clock.now()))
+
+    def _add_started_partitions(self):
+        # type: () -> Iterator[None]
+        """A subclass can choose a start and commit with its own requests, which kiel does not see."""
+        for topic, readers in list(self._assignment.fetcher.readers.items()):
+            for partition, reader in list(readers.items()):
+                if reader.position is not None and (topic, partition) not in self._due:
+                    self.found((topic, partition), NO_OFFSET)
+            yield None
 
     @gen.coroutine
     def _recommit(self, tps):
         # type: (List[TP]) -> Any
-        held = {tp for tp in tps if self._group_offsets.commits.holds(tp)}
-        for tp in set(tps) - held:
-            self._due.forget(tp)
-        if not held:
-            return
-        results = yield self._group_offsets.commit_again(held, lambda tp, found: self._due.is_same(tp, found.offset))
-        for tp, result in results.items():
-            if result is False:
-                # The offset was changed externally or removed. Leave it alone until this member commits again.
+        for tp in tps:
+            if not self._group_offsets.commits.holds(tp):
                 self._due.forget(tp)
-            elif result is not None:
+            elif tp in self._in_transaction:
                 self._due.requeue(tp)
-        self._log_failures([result for result in results.values() if isinstance(result, KielError)])
+            else:
+                self._in_flight.add(tp)
+        if not self._in_flight:
+            return
+        try:
+            failures = yield self._group_offsets.commit_again(self._in_flight, self._select_unchanged)
+        finally:
+            self._in_flight = set()
+        for tp in failures:
+            self._due.requeue(tp)
+        self._log_failures(list(failures.values()))
+
+    def _select_unchanged(self, fetched):
+        # type: (Dict[TP, Optional[Committed]]) -> Dict[TP, Committed]
+        """Return the offsets to recommit now, and reschedule the others."""
+        unchanged = {}
+        for tp, committed in fetched.items():
+            if committed is None:
+                self.note(tp, NO_OFFSET)
+            elif self._due.is_same(tp, committed.offset):
+                unchanged[tp] = committed
+            else:
+                # Its writer may still be active, so wait until the offset has stayed the same for a step.
+                self.found(tp, committed.offset)
+        return unchanged
 
     def _log_failures(self, failures):
         # type: (List[KielError]) -> None

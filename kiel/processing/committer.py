@@ -159,6 +159,7 @@ class TransactionalCommitter(Committer):
 
     async def _commit_now(self) -> None:
         commits = self._group.offsets.commits
+        refresh = self._group.offsets.refresh
         pending: Dict[TP, Commit] = {}
         tenures: Dict[TP, int] = {}
 
@@ -181,11 +182,14 @@ class TransactionalCommitter(Committer):
                     raise
                 if not self._lower_limit(max(len(commit.text) for commit in pending.values())):
                     raise
+            finally:
+                refresh.end_transaction(pending)
         if pending:
             self._is_known = True
             self._refused_since = None
         commits.confirm({tp: pending[tp].offset for tp in pending if commits.stands(tp, tenures)}, commits.number())
         for tp, commit in pending.items():
+            refresh.note(tp, commit.offset)
             self._tracker.confirm(tp, commit)
 
     def _padded(self, tp: TP, commit: Commit) -> Commit:

@@ -325,7 +325,7 @@ class Member(PollLoops):
         return self.process.stopping.done() or self._announcements.partitions == self.process.granted
 
     def loses_idle_offsets(self):
-        return self.world.settings.kafka == "2.0"
+        return self.world.settings.kafka == "2.0" or self.world.settings.assignor == "KIP-848"
 
     async def poll(self, topic):
         """A loop over all topics sometimes names one, and holds that batch through a call for any other."""

@@ -85,7 +85,8 @@ class Transformer:
         process = self._process
         self._name = name
         await self._connect_producer()
-        self._consumer = await connect_consumer(process, topics, autocommit=False)
+        refresh_ms = self._world.random("offset refresh").choice([1000, 3600000])
+        self._consumer = await connect_consumer(process, topics, autocommit=False, offset_refresh_ms=refresh_ms)
         loops = [asyncio.ensure_future(self._loop(topic, finished)) for topic in topics]
         await asyncio.wait(loops)
         await asyncio.gather(*loops)
