@@ -5,6 +5,7 @@ import os
 import platform
 import time
 import uuid
+from numbers import Integral
 
 from tornado import gen
 
@@ -14,6 +15,7 @@ from kiel.clients.lookup import OffsetLookup
 from kiel.clients.readiness import PositionReadiness
 from kiel.clients.record_serialization import from_json
 from kiel.clients.serde_arguments import DESERIALIZER, check_deserializer
+from kiel.clients.times import is_time, timestamp_of
 from kiel.consuming import subclass_overrides
 from kiel.consuming.assignment import Assignment
 from kiel.consuming.consume_call import ConsumeCall, StartUp
@@ -21,12 +23,15 @@ from kiel.consuming.delivery import Delivery, as_records, as_values
 from kiel.consuming.deserializer_holds import marks_default_on_error
 from kiel.consuming.handover import BatchFuture
 from kiel.consuming.iterator import RecordCall, RecordIterator
+from kiel.consuming.pending_seek import PendingSeek
 from kiel.consuming.record_deserializer import RecordDeserializer
-from kiel.consuming.standalone_assignment import MIN_METADATA_WAIT_MS, StandaloneAssignment
+from kiel.consuming.standalone_assignment import StandaloneAssignment
+from kiel.consuming.stop_at import StopAt
 from kiel.consuming.timed_call import TimedCall
+from kiel.consuming.topic_offsets import TopicOffsets
 from kiel.coordination import arguments
-from kiel.exc import DeadlineError, UsageError
-from kiel.protocol.list_offsets import LATEST
+from kiel.exc import ConfigurationError, UsageError
+from kiel.protocol.list_offsets import EARLIEST, LATEST
 from kiel.protocol.records.batch import MAX_DECOMPRESSED_BYTES
 from kiel.settings import Integer, Kind, Number, Setting
 
@@ -39,9 +44,22 @@ PREFETCH_BYTES = 16 * 1024 * 1024
 # A response of this size, plus one oversized batch, still fits in a frame.
 MAX_FETCH_BYTES = constants.MAX_FRAME_BYTES // 2
 
+NEGATIVE_OFFSET = (
+    "offset must be at least 0, not %d; use seek_to_beginning() or seek_to_end(). An unknown position also reads as "
+    "-1, until wait_until_ready() returns"
+)
+
 
 def check_on_error(name, value):
     return value if callable(value) else settings.one_of(name, value, ("skip", "raise"))
+
+
+def check_ends(name, ends):
+    """Return a validated copy of {partition: offset}."""
+    return {
+        settings.whole("each partition in " + name, partition): settings.offset("each offset in " + name, offset)
+        for partition, offset in ends.items()
+    }
 
 
 class _OptionalInteger(Integer):
@@ -449,7 +467,8 @@ class BaseConsumer(OffsetLookup):
             return self._fetcher.readers[topic][partition]
         except KeyError:
             assigned = self._assignment.partitions()
-            raise UsageError("%s[%r] is not in this consumer's assignment, %r" % (topic, partition, assigned))
+            text = "%s[%r] is not in this consumer's assignment, %r" % (topic, partition, assigned)
+            raise UsageError(text if assigned.get(topic) else text + "; wait_until_ready() waits for the assignment")
 
     def seek(self, topic, partition, offset):
         """Set the partition's position and acknowledged offset to `offset`, and discard its prefetched records.
@@ -459,13 +478,104 @@ class BaseConsumer(OffsetLookup):
 
         Without a consumer group, you can seek before the topic's first call. That offset takes precedence over `start`.
         """
+        if isinstance(offset, Integral) and offset < 0:
+            raise ConfigurationError(NEGATIVE_OFFSET % offset)
+        if is_time(offset):
+            raise ConfigurationError("offset must be an integer; use seek_to_time() for a time")
         settings.offset("offset", offset)
         self.check_usable()
+        self._assignment.supersede_seeks(topic, partition)
         is_assigned = self._assignment.reader((topic, partition)) is not None
         if not is_assigned and self._source.seek_unassigned(topic, partition, offset):
             return
         self._assignment.seek(self._reader(topic, partition), offset)
         self._source.use_topic(topic)
+
+    def seek_to_beginning(self, topic, partitions=None):
+        """Seek these partitions, by default all assigned ones, to their oldest retained record.
+
+        Returns a Future that resolves when the positions are known. No later call delivers from the old positions,
+        unless the lookup fails or is cancelled, which leaves them unchanged. Otherwise it acts as ``seek`` does.
+        A group member first waits for its assignment, and moves only its own partitions.
+
+        :raises UsageError: the topic is not subscribed, or has no such partition
+        :raises DeadlineError: a partition's leader does not answer for `api_timeout_ms`
+        """
+        return self._seek_by(topic, partitions, EARLIEST)
+
+    def seek_to_end(self, topic, partitions=None):
+        """Like ``seek_to_beginning``, but seek to the ``end_offsets``."""
+        return self._seek_by(topic, partitions, LATEST)
+
+    def seek_to_time(self, topic, when, partitions=None):
+        """Like ``seek_to_beginning``, but seek to the first record at or after `when`, or else to the end.
+
+        :param when: a datetime (naive means UTC), or a timedelta before now
+        """
+        if not is_time(when):
+            text = "when must be a datetime or a timedelta, not %s; use seek() for an offset"
+            raise ConfigurationError(text % settings.describe(when))
+        return self._seek_by(topic, partitions, timestamp_of(when))
+
+    def _seek_by(self, topic, partitions, timestamp):
+        if partitions is not None:
+            partitions = arguments.partitions(topic, partitions)
+        self._use_range(topic)
+
+        @gen.coroutine
+        def look_up(assigned):
+            self._check_pausable(topic, partitions)
+            while True:
+                topic_id = self.cluster.topic_ids.get(topic)
+                offsets = yield self._topic_offsets(topic).find(assigned, timestamp)
+                # The offsets of a deleted topic could skip records of its successor.
+                if self.cluster.topic_ids.get(topic) == topic_id:
+                    raise gen.Return(offsets)
+
+        return self._start_seek(topic, partitions, look_up)
+
+    def _start_seek(self, topic, partitions, look_up):
+        return PendingSeek(self._source, topic, partitions).start(self._tasks, self._refresh_topic(topic), look_up)
+
+    @gen.coroutine
+    def _refresh_topic(self, topic):
+        yield self._first_connection.require()
+        yield self._topic_offsets(topic).partitions()
+
+    def _use_range(self, topic):
+        """Raise unless the application may seek or bound the topic now."""
+        self.check_usable()
+        settings.check_topic(topic)
+
+    def stop_at(self, topic, end=None):
+        """Deliver only the topic's records before `end`, and return a Future that resolves when they are finished.
+
+        Records are finished once they are acknowledged or, in a consumer group, committed in every member's
+        partitions. A waiting call then returns, and a ``records()`` loop ends. The bound stays until you call the
+        Future's ``cancel()``. Another ``stop_at`` for the topic replaces the bound, and cancels this Future.
+
+        :param end: a datetime, a timedelta before now, or {partition: offset}, which omits the other partitions. By
+            default, the current ``end_offsets``
+        :raises ClosedError: the consumer closes first
+        :raises KielError: the ends cannot be looked up, or a commit is refused. A waiting call raises this too
+        """
+        if end is None:
+            end = LATEST
+        elif is_time(end):
+            end = timestamp_of(end)
+        elif isinstance(end, dict):
+            end = check_ends("end", end)
+        else:
+            text = "end must be a datetime, a timedelta, {partition: offset}, or None for the current end, not %s"
+            raise ConfigurationError(text % settings.describe(end))
+        self._use_range(topic)
+        return self._start_bound(self._topic_offsets(topic), end)
+
+    def _start_bound(self, offsets, end):
+        return StopAt(self, self._source, offsets, end).start(self._tasks, self._first_connection.wait())
+
+    def _topic_offsets(self, topic):
+        return TopicOffsets(self, topic, self._find_offsets)
 
     def position(self, topic, partition):
         """Return the offset of the partition's next record to deliver, or None if it is not known yet."""
@@ -537,15 +647,14 @@ class BaseConsumer(OffsetLookup):
         """
         self.check_usable()
         settings.check_topic(topic)
-        if topic in self.cluster.topics:
-            yield self.cluster.refresh_topic(topic, self.api_timeout_ms)
-        try:
-            partitions = yield self.cluster.topic(topic, max(self.max_wait_time, MIN_METADATA_WAIT_MS))
-        except DeadlineError:
-            # No broker has said that the topic is missing.
-            partitions = yield self.cluster.topic(topic, self.api_timeout_ms)
-        found = yield self._find_offsets({(topic, each): LATEST for each in partitions})
-        raise gen.Return({partition: found[topic, partition].offset for _, partition in sorted(found)})
+        raise gen.Return((yield self._topic_offsets(topic).find_all(LATEST)))
+
+    @futures.public_coroutine
+    def beginning_offsets(self, topic):
+        """Like ``end_offsets``, but return each partition's log start offset."""
+        self.check_usable()
+        settings.check_topic(topic)
+        raise gen.Return((yield self._topic_offsets(topic).find_all(EARLIEST)))
 
     def metrics(self):
         """Return the client's metrics, with per-partition counts under ``consumed`` and per-topic ``skipped``."""

@@ -6,20 +6,24 @@ import six
 from tornado import gen
 
 from kiel import clock, futures, loop_affinity, settings
+from kiel.clients.assignment_readiness import AssignmentReadiness
 from kiel.clients.attribute_snapshots import ReportingSet
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.process_owner import ProcessOwner
-from kiel.clients.readiness import GroupReadiness
+from kiel.clients.readiness import POLL_SECONDS, GroupReadiness
 from kiel.clients.serde_arguments import check_serializer
+from kiel.clients.single import SingleConsumer
 from kiel.clients.subscriber import Subscriber, until_departed
 from kiel.cluster import coordinator
 from kiel.consuming import subclass_overrides
 from kiel.consuming.delivered_offsets import UncommittedOffsets
 from kiel.consuming.delivery import as_records
 from kiel.consuming.handover import Handover
+from kiel.consuming.pending_seek import MemberSeek
 from kiel.coordination import arguments
 from kiel.coordination.group_context import GroupContext
 from kiel.coordination.group_overrides import call_response_handler
+from kiel.coordination.group_stop_at import GroupStopAt
 from kiel.coordination.subscription import Subscription
 from kiel.coordination.transaction_input import TransactionInput
 from kiel.exc import ConfigurationError, NoOffsetsError, UsageError
@@ -342,6 +346,55 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
             self._group.ownership.commits_end = clock.now() + max(seconds / 2, seconds - PARTING_SECONDS)
         close = functools.partial(super(GroupConsumer, self)._close, timeout_ms, acknowledge)
         yield close() if self._processing is None else self._processing.until_closed(close)
+
+    # -- seeks and bounds
+
+    @property
+    def _is_left_to_process(self):
+        """Whether process() has yet to connect the consumer."""
+        return self._processing is not None and self._group.member is None and not self.closing
+
+    def _use_range(self, topic):
+        if not self._is_left_to_process:
+            self.check_usable()
+        settings.check_topic(topic)
+        if not self._group.is_subscribed(topic):
+            self._subscription.check(topic)
+
+    def _start_seek(self, topic, partitions, look_up):
+        group = self._group
+        seek = MemberSeek(group, topic, partitions)
+        # A rebalance waits for callbacks, overrides and batches, so those must not wait for the rebalance.
+        is_calling_back = self._is_calling_back() or topic in self._assignment.starting.steps
+        if is_calling_back or (group.member is not None and group.unfinished_work() is not None):
+            return seek.start(self._tasks, futures.resolved(None), look_up)
+        assigned = AssignmentReadiness(self, topic).wait()
+        seek.done.add_done_callback(lambda _: futures.resolve(assigned, None))
+        return seek.start(self._tasks, assigned, look_up)
+
+    def _start_bound(self, offsets, end):
+        readiness = AssignmentReadiness(self, offsets.topic)
+        new_probe = functools.partial(self._new_probe, offsets.topic)
+        bound = GroupStopAt(self._group, offsets, end, lambda: readiness.pending() is None, new_probe)
+        return bound.start(self._tasks, self._until_connected())
+
+    @gen.coroutine
+    def _until_connected(self):
+        while self._is_left_to_process:
+            yield self._tasks.sleep_unless_closing(POLL_SECONDS)
+        yield self._first_connection.wait()
+        self.check_usable()
+
+    def _new_probe(self, topic, partitions):
+        options = dict(
+            self._client_settings(),
+            deserializer=bytes,
+            partitions={topic: partitions},
+            isolation_level="read_committed" if self._reads_committed else "read_uncommitted",
+            max_bytes=self.max_bytes,
+            max_decompressed_bytes=self.max_decompressed_bytes,
+        )
+        return SingleConsumer(**options)
 
     # -- delivering
 

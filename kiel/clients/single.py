@@ -1,6 +1,5 @@
 """SingleConsumer: all partitions of a topic, for a process that shares them with no other."""
 
-import datetime
 import functools
 from numbers import Real
 
@@ -8,14 +7,14 @@ import six
 from tornado import gen
 
 from kiel import escaping, futures, settings
-from kiel.clients.consumer import BaseConsumer
+from kiel.clients.consumer import BaseConsumer, check_ends
 from kiel.clients.readiness import SingleReadiness
 from kiel.clients.subscriber import Subscriber
-from kiel.clients.times import ago, is_time, milliseconds
+from kiel.clients.times import is_time, timestamp_of
 from kiel.consuming import new_partition_offsets, subclass_overrides
 from kiel.consuming.delivery import as_records
 from kiel.consuming.iterator import RecordIterator
-from kiel.consuming.stop_condition import StopAtOffsets
+from kiel.consuming.stop_condition import TopicBound
 from kiel.coordination.manual_assignment import ManualAssignment
 from kiel.coordination.subscription import Subscription
 from kiel.exc import ConfigurationError, UnknownTopicError, UsageError
@@ -154,7 +153,11 @@ class SingleConsumer(Subscriber, BaseConsumer):
             return super(SingleConsumer, self).records(topic, start)
         settings.check_topic(topic)
         start_call = functools.partial(self._start_call, topic, start, 1, as_records)
-        return RecordIterator(self, start_call, StopAtOffsets(self, self._source, topic, _check_until(until)))
+        return RecordIterator(self, start_call, TopicBound(self, self._source, topic, _check_until(until)))
+
+    def _use_range(self, topic):
+        super(SingleConsumer, self)._use_range(topic)
+        self._source.check_listed(topic)
 
     @subclass_overrides.default
     def determine_offsets(self, topic, start=None):
@@ -190,7 +193,7 @@ class SingleConsumer(Subscriber, BaseConsumer):
         while True:
             topic_id = self.cluster.topic_ids.get(topic)
             partitions = source.wanted(topic)
-            found = yield self._look_up([(topic, partition) for partition in partitions], timestamp)
+            found = yield self._topic_offsets(topic).find(partitions, timestamp, in_part=True)
             if self.cluster.topic_ids.get(topic) == topic_id:
                 break
             # These may be the partitions and offsets of a deleted topic. Start as for a topic that is created later.
@@ -215,17 +218,6 @@ class SingleConsumer(Subscriber, BaseConsumer):
             self._fetcher.add_partitions(topic, {each: found.get(each) for each in partitions}, timestamp)
             source.apply_early_seeks(topic)
         source.follow(topic)
-
-    @gen.coroutine
-    def _look_up(self, tps, timestamp):
-        """Return {partition: offset}, without the partitions whose leader is unreachable."""
-        if not tps:
-            raise gen.Return({})
-        # Where nothing is as late as `start`, it begins at the end. What comes while that is found out lies behind it.
-        ends = (yield self._find_offsets(dict.fromkeys(tps, LATEST), in_part=True)) if timestamp >= 0 else {}
-        found = yield self._find_offsets(dict.fromkeys(tps, timestamp), in_part=True)
-        found = {tp: result if result.offset >= 0 else ends.get(tp) for tp, result in found.items()}
-        raise gen.Return({partition: result.offset for (_, partition), result in found.items() if result is not None})
 
 
 class _SingleSource(ManualAssignment):
@@ -292,11 +284,15 @@ class _SingleSource(ManualAssignment):
             return bool(self._provisional[topic] or self.assignment.acknowledged.get(topic))
         return topic in self.since
 
-    @gen.coroutine
-    def await_metadata(self, topic):
+    def check_listed(self, topic):
         listed = self._consumer.partitions
         if listed is not None and topic not in listed:
             raise UsageError("topic %s is not in this consumer's partitions=%r; add it there" % (topic, listed))
+
+    @gen.coroutine
+    def await_metadata(self, topic):
+        self.check_listed(topic)
+        listed = self._consumer.partitions
         yield super(_SingleSource, self).await_metadata(topic)
         partitions = self._consumer.cluster.topics.get(topic)
         missing = sorted(set(listed[topic]).difference(partitions)) if listed and partitions else ()
@@ -311,10 +307,7 @@ def _check_until(until):
     if not isinstance(until, dict):
         text = "until must be SingleConsumer.END or {partition: offset}, not %s"
         raise ConfigurationError(text % settings.describe(until))
-    return {
-        settings.whole("each partition in until", partition): settings.offset("each offset in until", offset)
-        for partition, offset in until.items()
-    }
+    return check_ends("until", until)
 
 
 def _name_of(start):
@@ -333,6 +326,4 @@ def _check_start(start):
 def _timestamp(start):
     if start is None:
         return LATEST
-    if isinstance(start, datetime.timedelta):
-        return ago(start)
-    return milliseconds(start) if isinstance(start, datetime.datetime) else start
+    return timestamp_of(start) if is_time(start) else start

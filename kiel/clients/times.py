@@ -73,3 +73,8 @@ def ago(delta):
     if delta.total_seconds() < 0:
         warn_of_mistake(log, "a timedelta counts back from now, so a negative one is in the future; remove its sign")
     return max(0, int((time.time() - delta.total_seconds()) * 1000))
+
+
+def timestamp_of(when):
+    """Return a datetime, or a timedelta before now, in milliseconds."""
+    return ago(when) if isinstance(when, datetime.timedelta) else milliseconds(when)

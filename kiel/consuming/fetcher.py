@@ -77,6 +77,8 @@ class Fetcher(object):
         self.end_offsets = EndOffsets(client, tasks, self)
         self._topic_ids = {}
         self._untils = {}  # {topic: the StopCondition of its last call, if that had one}
+        self.bounds = {}  # {topic: StopAt}, which takes precedence
+        self.seeks = []  # the PendingSeeks, oldest first
 
     @property
     def prefetch_bytes(self):
@@ -110,8 +112,9 @@ class Fetcher(object):
                 reader.seek_by(reset)
             else:
                 reader.seek(offset)
-            if topic in self._untils:
-                reader.set_limit(self._untils[topic].limit(partition))
+            reader.set_limit(self._limit(topic, partition))
+            for seek in self.seeks:
+                seek.hold(reader)
             if (topic, partition) in self.paused:
                 reader.set_paused(APPLICATION, True)
             if not self.is_in_use(topic):
@@ -153,10 +156,13 @@ class Fetcher(object):
                 del self._untils[topic]
             self.apply_limits(topic)
 
+    def _limit(self, topic, partition):
+        until = self.bounds.get(topic) or self._untils.get(topic)
+        return None if until is None else until.limit(partition)
+
     def apply_limits(self, topic):
-        until = self._untils.get(topic)
         for partition, reader in self.readers.get(topic, {}).items():
-            reader.set_limit(None if until is None else until.limit(partition))
+            reader.set_limit(self._limit(topic, partition))
         self.wake()
         self.bells.ring(topic)
 

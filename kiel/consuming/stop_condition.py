@@ -40,10 +40,11 @@ class StopCondition(object):
         """A call has waited for `max_wait_time` without a record."""
 
 
-class StopAtOffsets(StopCondition):
+class TopicBound(StopCondition):
     """Stops each partition before its offset in `ends`, and delivers nothing from a partition that is not listed.
 
-    If `ends` is None, the first call looks up the end offsets.
+    If `ends` is None, the first call looks up the end offsets. ``records(until=)`` passes a bound to each of its
+    calls, and ``stop_at()`` extends it to all calls.
     """
 
     def __init__(self, consumer, source, topic, ends):
@@ -59,6 +60,8 @@ class StopAtOffsets(StopCondition):
 
     def prepare(self):
         # type: () -> Iterator[Future[Any]]
+        if self._topic in self._assignment.fetcher.bounds:
+            raise UsageError("topic %s has a stop_at() bound; cancel that, or omit `until`" % self._topic)
         if self._ends is None:
             # A cancelled call leaves its lookup to the next one.
             if self._lookup is None or (self._lookup.done() and self._lookup.exception() is not None):
@@ -104,7 +107,7 @@ class StopAtOffsets(StopCondition):
         if missing & self._nonexistent:
             raise UsageError("until lists partitions %r, which topic %s does not have" % (sorted(missing), self._topic))
         self._nonexistent = set()
-        # The next call looks for missing partitions. A group member that has no partitions yet must wait for them.
+        # The next call looks for missing partitions.
         return bool(missing or self._assignment.fetcher.readers.get(self._topic))
 
     @property
@@ -122,9 +125,12 @@ class StopAtOffsets(StopCondition):
         while self._pending and self._is_at_end(self._pending[-1]):
             self._pending.pop()
         if not self._pending or self._reader(self._pending[-1]) is None:
-            assigned = self._consumer.allocation.get(self._topic, ())
-            self._pending = [each for each in assigned if not self._is_at_end(each)]
+            self._pending = [each for each in self._assigned() if not self._is_at_end(each)]
         return not self._pending
+
+    def _assigned(self):
+        # type: () -> List[int]
+        return self._consumer.allocation.get(self._topic, [])
 
     def _reader(self, partition):
         # type: (int) -> Optional[PartitionReader]
@@ -155,3 +161,6 @@ class StopAtOffsets(StopCondition):
         elif self._ends is not None:
             self._ends = {each: min(end, self.limit(each)) for each, end in lookup.result().items()}
             self._assignment.fetcher.apply_limits(self._topic)
+
+
+StopAtOffsets = TopicBound

@@ -47,7 +47,7 @@ class TimedCall(ConsumeCall):
                 else:
                     yield step
             is_connected = self.connection is None or self.connection.result()
-            if self.delivery.values or self._is_unsubscribed or not is_connected:
+            if self.delivery.values or self._is_ended or not is_connected:
                 return
             self.connection = None
             start_up = StartUp()
@@ -65,7 +65,7 @@ class TimedCall(ConsumeCall):
 
     def _time_out(self, start_up):
         # type: (StartUp) -> None
-        if not self._is_unsubscribed:
+        if not self._is_ended:
             self._assignment.timed_out[self._requested] = start_up
             # A loop of short calls may never get past its start-up, for example while its topic is deleted.
             self._raise_errors(False)

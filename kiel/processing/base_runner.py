@@ -6,7 +6,7 @@ import asyncio
 import contextvars
 import logging
 from functools import partial
-from typing import Any, Awaitable, Callable, Dict, List, Optional
+from typing import Any, Awaitable, Callable, Dict, Iterable, List, Optional
 
 from tornado.ioloop import IOLoop
 
@@ -66,6 +66,7 @@ class BaseRunner:
                 is_by_partition,
                 self._intake_limit,
                 self._log_limit,
+                self._has_last_records,
             )
         self._handlers = HandlerCalls(context, handler, self._succeeded, self._ended, send)
         self._failure_policy = FailurePolicy(context)
@@ -111,6 +112,10 @@ class BaseRunner:
     def _intake_limit(self, partition: PartitionState, now: float) -> Optional[str]:
         """Return why the partition supplies no more records until some finish, with the remedy, or else None."""
         raise NotImplementedError
+
+    def _has_last_records(self, partitions: Iterable[PartitionState]) -> bool:
+        """Whether the topic of one of these partitions has reached its ``stop_at`` bound."""
+        return False
 
     def _log_limit(self, count: int, reason: str) -> None:
         text = "group %s: a batch cannot grow beyond %d of %d records (batch_size), so it starts before batch_wait_ms: "

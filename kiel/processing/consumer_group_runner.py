@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING, Any, Awaitable, Callable, List, Optional
+from typing import TYPE_CHECKING, Any, Awaitable, Callable, Iterable, List, Optional, Tuple
 
 from kiel import escaping
 from kiel.background_tasks import BackgroundTasks
@@ -18,6 +18,7 @@ from kiel.processing.rebalance_listener import LOST, TOPIC_CHANGED, RebalanceLis
 from kiel.processing.record_feeder import RETRY_SECONDS, RecordFeeder
 from kiel.processing.retry_consumer import RetryConsumer
 from kiel.processing.transactional_output import Outbox, TransactionalOutput
+from kiel.type_aliases import TP
 
 if TYPE_CHECKING:
     from kiel.processing.client_interfaces import RetryTopicReader
@@ -190,3 +191,20 @@ class ConsumerGroupRunner(BaseRunner):
 
     def partitions_resumed(self) -> None:
         self._context.reopen()
+
+    # -- stop_at()
+
+    def _has_last_records(self, partitions: Iterable[PartitionState]) -> bool:
+        bounds = self._context.group.assignment.fetcher.bounds
+        delivered = {topic for topic, bound in bounds.items() if bound.is_delivered}
+        return bool(delivered) and any(each.source[0] in delivered for each in partitions)
+
+    def bound_reached(self) -> None:
+        self._context.start_soon()
+        self._committer.hurry()
+
+    def progress(self, tp: TP) -> Tuple[Optional[int], int]:
+        if not self._tracker.has(tp):
+            return None, 0
+        partition = self._tracker.partition(tp)
+        return None if partition.committed is None else partition.committed.offset, partition.unfinished

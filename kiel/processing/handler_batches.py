@@ -8,7 +8,7 @@ from __future__ import annotations
 import collections
 import heapq
 import itertools
-from typing import Callable, Counter, Deque, Dict, List, Optional, Tuple
+from typing import Callable, Counter, Deque, Dict, Iterable, List, Optional, Tuple
 
 from kiel.processing.partition_state import PartitionState, Task
 from kiel.processing.record_tracker import RecordTracker
@@ -26,6 +26,7 @@ class HandlerBatches:
     :param is_by_partition: whether a batch holds consecutive records of one partition
     :param intake_limit: returns why a partition supplies no more records until some finish, or None
     :param on_limited: called with the size of a batch that cannot grow, and the reason
+    :param has_last_records: returns whether the topic of one of these partitions will supply no more records
     """
 
     def __init__(
@@ -36,6 +37,7 @@ class HandlerBatches:
         is_by_partition: bool,
         intake_limit: Callable[[PartitionState, float], Optional[str]],
         on_limited: Callable[[int, str], None],
+        has_last_records: Callable[[Iterable[PartitionState]], bool],
     ) -> None:
         self._tracker = tracker
         self._size = size
@@ -43,6 +45,7 @@ class HandlerBatches:
         self._is_by_partition = is_by_partition
         self._intake_limit = intake_limit
         self._on_limited = on_limited
+        self._has_last_records = has_last_records
         self._gather: Callable[[float], List[Task]] = self._partition_batch if is_by_partition else self._mixed_batch
         self._closed: Deque[List[Task]] = collections.deque()  # single records and halves, which take no others
         self._waiting = _WaitingRecords()
@@ -90,7 +93,9 @@ class HandlerBatches:
 
     def _is_due(self, now: float) -> bool:
         due = self.next_due()
-        return due is not None and now >= due
+        if due is None:
+            return False
+        return now >= due or (not self._tracker.has_ready and self._has_last_records(self._waiting.partitions))
 
     def _mixed_batch(self, now: float) -> List[Task]:
         """Return a batch of the oldest records, unless it should wait for more."""

@@ -11,20 +11,18 @@ import queue
 import select
 import sys
 import threading
-from typing import Any, Callable, Dict, List, Optional, Set, Tuple
+from typing import Any, Callable, Dict, List, Optional, Tuple
 
 from kiel import Admin, Record, settings
 from kiel.cli import options
 from kiel.cli.commands import command_runner, output, signals
 from kiel.cli.commands.records import filters, offset_bounds, output_formats, schema_registry_options
-from kiel.cli.commands.records.group_progress import GroupProgress
 from kiel.cli.commands.records.range_reader import BOUNDED_WAIT_MS, RangeReader, RangeResolver
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.managed import ManagedConsumer
 from kiel.clients.single import SingleConsumer
-from kiel.exc import CommitFailedError, ConfigurationError, KielError
+from kiel.exc import ConfigurationError, KielError
 from kiel.futures import shielded
-from kiel.type_aliases import TP
 
 DESCRIPTION = """\
 Print the records of a topic. By default, print new records until Ctrl-C. Use -e to print all existing records and
@@ -39,9 +37,6 @@ WAITING = (
     "waiting for group %s to commit partition %s of topic %s; if another member has crashed, this command takes over "
     "when that member's session expires. `kiel groups describe` shows the members"
 )
-
-# The interval between checks of a consumer group's committed offsets
-GROUP_POLL_SECONDS = 0.5
 
 # How long shutdown waits for a write in progress. The pipe's reader may have stalled.
 SHUTDOWN_SECONDS = 1.0
@@ -121,7 +116,6 @@ class ConsumeCommand:
         self._is_values_only = args.format == output_formats.VALUE and not self._search.is_active
         # The records in the final batch that follow the last printed one.
         self._unhandled: List[Record] = []
-        self._has_nothing_to_read = False
         common = dict(
             client_settings,
             deserializer=bytes,
@@ -161,13 +155,7 @@ class ConsumeCommand:
                 "committed offsets" % args.begin
             )
         common["auto_offset_reset"] = "earliest" if self._begin.time == offset_bounds.BEGINNING else "latest"
-        return ManagedConsumer(
-            group=args.group, topics=[self._topic], post_rebalance_callback=self._on_assignment, **common
-        )
-
-    def _on_assignment(self, consumer: ManagedConsumer, old: Set[TP], new: Set[TP]) -> None:
-        # A member that has lost its partitions also has none, but it rejoins.
-        self._has_nothing_to_read = self._until is not None and not new and consumer.health()["is_member"]
+        return ManagedConsumer(group=args.group, topics=[self._topic], **common)
 
     async def run(self) -> int:
         if self._group is not None:
@@ -183,7 +171,6 @@ class ConsumeCommand:
             reader = await self._open_range()
             with contextlib.closing(StdoutWriter(sys.stdout.fileno())) as printer:
                 await self._print(reader, printer)
-                await self._wait_for_group(reader, printer)
             if not self._skipped:
                 reader.warn_if_empty(self._empty_range_hint())
         finally:
@@ -215,11 +202,17 @@ class ConsumeCommand:
             found = await resolver.resolve(self._begin, self._until)
         if self._group is None:
             return await found.open(self._consumer, topic)
-        return RangeReader(self._consumer, topic, found.ends)
+        # Commands that start together all finish only if stop_at() finds the end offsets itself.
+        is_until_end = self._until == offset_bounds.OffsetBound(offset_bounds.END)
+        return RangeReader(self._consumer, topic, self._consumer.stop_at(topic, None if is_until_end else found.ends))
 
     async def _print(self, reader: RangeReader, printer: StdoutWriter) -> None:
-        while not (reader.is_finished or self._has_nothing_to_read or self._remaining == 0):
+        has_warned = False
+        while not (reader.is_finished or self._remaining == 0):
             await self._print_batch(reader, printer)
+            if reader.awaited and not has_warned:
+                output.warn(WAITING % (self._group, offset_bounds.abridged(reader.awaited), self._topic))
+                has_warned = True
 
     async def _print_batch(self, reader: RangeReader, printer: StdoutWriter) -> None:
         data = await (self._values(reader) if self._is_values_only else self._records(reader))
@@ -232,30 +225,6 @@ class ConsumeCommand:
             # A write that Ctrl-C interrupted may still have completed.
             if printer.is_done:
                 reader.handled(self._unhandled)
-
-    async def _wait_for_group(self, reader: RangeReader, printer: StdoutWriter) -> None:
-        """Stay in the consumer group until it has committed the range, and print the partitions that move here."""
-        if not isinstance(self._consumer, ManagedConsumer) or reader.ends is None:
-            return
-        has_warned = False
-        async with Admin(**self._settings) as admin:
-            consumer_settings = dict(self._settings, isolation_level=self._isolation_level)
-            progress = GroupProgress(admin, self._group, self._topic, reader.ends, consumer_settings)
-            while self._remaining != 0:
-                try:
-                    await self._consumer.commit_offsets()
-                except CommitFailedError as error:
-                    output.warn("%s; the uncommitted records are redelivered" % error)
-                unfinished = await progress.unfinished()
-                if not unfinished:
-                    break
-                if not has_warned:
-                    output.warn(WAITING % (self._group, offset_bounds.abridged(unfinished), self._topic))
-                    has_warned = True
-                await asyncio.sleep(GROUP_POLL_SECONDS)
-                # A member must keep polling, even if it has nothing to read.
-                await self._print_batch(reader, printer)
-                await self._print(reader, printer)
 
     async def _values(self, reader: RangeReader) -> bytes:
         values = await reader.values(self._remaining)

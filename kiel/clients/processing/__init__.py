@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any, Callable, Collection, Dict, Optional, Set
+from typing import TYPE_CHECKING, Any, Callable, Collection, Dict, Optional, Set, Tuple
 
 from kiel import escaping
 from kiel.clients import internal_api
@@ -165,6 +165,13 @@ class Processing(BaseProcessing[GroupProcessingContext], Processor):
     def partitions_resumed(self) -> None:
         if self._runner is not None:
             self._runner.partitions_resumed()
+
+    def bound_reached(self) -> None:
+        if self._runner is not None:
+            self._runner.bound_reached()
+
+    def progress(self, tp: TP) -> Tuple[Optional[int], int]:
+        return (None, 0) if self._runner is None else self._runner.progress(tp)
 
     def forget(self, topic: str) -> None:
         if self._runner is not None:

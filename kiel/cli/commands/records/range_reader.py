@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import collections
 import datetime
-from typing import Any, Deque, Dict, List, Mapping, NamedTuple, Optional, Sequence, Tuple, TypeVar, Union
+from typing import Any, Deque, Dict, List, NamedTuple, Optional, Sequence, Tuple, TypeVar, Union
 
 from kiel import Record
 from kiel.cli.commands import output
@@ -15,7 +16,7 @@ from kiel.clients.consumer import BaseConsumer
 from kiel.clients.lookup import OffsetLookup
 from kiel.clients.single import SingleConsumer
 from kiel.clients.times import milliseconds
-from kiel.consuming.delivery import as_values
+from kiel.coordination.group_stop_at import GroupStopAt
 from kiel.exc import UsageError
 
 T = TypeVar("T")
@@ -44,7 +45,7 @@ class OffsetRange(NamedTuple):
         await consumer.determine_offsets(topic, BEGINNING)
         for number, offset in self.starts.items():
             consumer.seek(topic, number, offset)
-        return RangeReader(consumer, topic, self.ends or None)
+        return RangeReader(consumer, topic, consumer.stop_at(topic, self.ends) if self.ends else None)
 
 
 async def open_range(
@@ -167,33 +168,42 @@ class RangeReader:
     ``records`` or ``values`` returns a batch, and ``handled`` acknowledges it. A consumer group commits only
     acknowledged records.
 
-    :param ends: {partition: exclusive end offset}, or None to read indefinitely
+    :param done: the result of the consumer's ``stop_at``, or None to read indefinitely
     """
 
-    def __init__(self, consumer: BaseConsumer, topic: str, ends: Optional[Mapping[int, int]] = None) -> None:
+    def __init__(self, consumer: BaseConsumer, topic: str, done: Optional[asyncio.Future[None]] = None) -> None:
         self._consumer = consumer
         self._topic = topic
-        self.ends = ends
-        self._until = None if ends is None else internal_api.until_offsets(consumer, topic, dict(ends))
+        self._done = done
         self._is_empty = True
+        self._bound = internal_api.assignment(consumer).fetcher.bounds.get(topic)
+        if self._bound is not None:
+            # The commands explain their own waits, and a slow pipe is no fault.
+            self._bound.logs_stalls = False
 
     @property
     def is_finished(self) -> bool:
-        """Whether all partitions have reached their end. A group member first waits for its assignment."""
-        return self._until is not None and self._until.is_reached and bool(self._assigned())
+        """Whether the whole range is handled. Raises the error that prevents that."""
+        if self._done is None or not self._done.done():
+            return False
+        self._done.result()
+        return True
+
+    @property
+    def awaited(self) -> List[int]:
+        """The partitions that other members of the consumer group have yet to commit."""
+        return sorted(self._bound.awaited) if isinstance(self._bound, GroupStopAt) else []
 
     def _assigned(self) -> Sequence[int]:
         return self._consumer.allocation.get(self._topic, ())
 
     async def values(self, max_records: Optional[int] = None) -> List[Optional[bytes]]:
         """Like ``records``, but return only the values, in half the time."""
-        return self._seen(
-            await internal_api.consume_until(self._consumer, self._topic, self._until, max_records, as_values)
-        )
+        return self._seen(await self._consumer.consume(self._topic, max_records=max_records))
 
     async def records(self, max_records: Optional[int] = None) -> List[Record]:
         """Return up to `max_records` records, or an empty list if none arrive in time."""
-        return self._seen(await internal_api.consume_until(self._consumer, self._topic, self._until, max_records))
+        return self._seen(await self._consumer.consume_records(self._topic, max_records=max_records))
 
     def _seen(self, batch: List[T]) -> List[T]:
         self._is_empty = self._is_empty and not batch

@@ -1,0 +1,122 @@
+"""A seek whose offsets must be looked up first."""
+
+from tornado import gen
+from tornado.concurrent import Future
+
+from kiel import escaping, futures
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Dict, Iterator, List, Optional, Set  # noqa: F401
+
+    from kiel.background_tasks import BackgroundTasks  # noqa: F401
+    from kiel.consuming.consume_call import PartitionSource  # noqa: F401
+    from kiel.consuming.partition import PartitionReader  # noqa: F401
+
+    LookUp = Callable[[List[int]], Future[Dict[int, int]]]
+
+log = escaping.logger("kiel.clients.consumer")
+
+
+class PendingSeek(object):
+    """Pauses its partitions until it has their offsets, so a failed or cancelled seek leaves the positions unchanged.
+
+    It is in ``fetcher.seeks`` until ``done`` completes. This class is for a consumer without a group.
+
+    :param partitions: None for all of the topic
+    """
+
+    def __init__(self, source, topic, partitions):
+        # type: (PartitionSource, str, Optional[Set[int]]) -> None
+        self.topic = topic
+        self.done = Future()  # type: Future[None]
+        self.awaits_assignment = True
+        self._source = source
+        self._assignment = source.assignment
+        self._fetcher = source.assignment.fetcher
+        self._partitions = partitions
+        self._superseded = set()  # type: Set[int]
+        self._held = {}  # type: Dict[int, PartitionReader]
+
+    def start(self, tasks, assigned, look_up):
+        # type: (BackgroundTasks, Future[Any], LookUp) -> Future[None]
+        """Await `assigned`, then seek to the offsets that `look_up` finds. Returns ``done``."""
+        self._fetcher.seeks.append(self)
+        for reader in self._fetcher.readers.get(self.topic, {}).values():
+            self.hold(reader)
+        self.done.add_done_callback(lambda _: self._end())
+        tasks.when_ended(self._run(assigned, look_up), lambda ended: futures.pass_on(ended, self.done))
+        return self.done
+
+    def hold(self, reader):
+        # type: (PartitionReader) -> None
+        """Pause the reader if this seek will move it."""
+        if reader.topic == self.topic and self._covers(reader.partition):
+            self._held[reader.partition] = reader
+            reader.set_paused(self, True)
+
+    def supersede(self, partition):
+        # type: (int) -> None
+        """A later seek has moved the partition."""
+        self._superseded.add(partition)
+        self._release(partition)
+
+    def _covers(self, partition):
+        # type: (int) -> bool
+        return partition not in self._superseded and (self._partitions is None or partition in self._partitions)
+
+    @gen.coroutine
+    def _run(self, assigned, look_up):
+        # type: (Future[Any], LookUp) -> Any
+        yield assigned
+        self.awaits_assignment = False
+        if not self.done.done():
+            offsets = yield look_up([each for each in self._source.wanted(self.topic) if self._covers(each)])
+            yield futures.in_slices(self._apply(offsets))
+
+    def _apply(self, offsets):
+        # type: (Dict[int, int]) -> Iterator[None]
+        unassigned = []
+        for partition, offset in sorted(offsets.items()):
+            if self.done.done():
+                return
+            if self._covers(partition) and not self._move(partition, offset):
+                unassigned.append(partition)
+            yield None
+        if unassigned:
+            log.warning("the seek did not move %s%r, which were revoked during its lookup", self.topic, unassigned)
+
+    def _move(self, partition, offset):
+        # type: (int, int) -> bool
+        """Return False if the partition was revoked."""
+        reader = self._assignment.reader((self.topic, partition))
+        if reader is not None and reader is self._held.get(partition):
+            self._assignment.seek(reader, offset)
+        elif not self._source.seek_unassigned(self.topic, partition, offset):
+            return False
+        seeks = self._fetcher.seeks
+        for earlier in seeks[: seeks.index(self)]:
+            if earlier.topic == self.topic:
+                earlier.supersede(partition)
+        return True
+
+    def _release(self, partition):
+        # type: (int) -> None
+        if partition in self._held:
+            self._held.pop(partition).set_paused(self, False)
+
+    def _end(self):
+        # type: () -> None
+        self._fetcher.seeks.remove(self)
+        for partition in list(self._held):
+            self._release(partition)
+        self._fetcher.wake()
+        self._fetcher.bells.ring(self.topic)
+
+
+class MemberSeek(PendingSeek):
+    """Leaves out a partition that is assigned during the lookup, because another member may have consumed it."""
+
+    def hold(self, reader):
+        # type: (PartitionReader) -> None
+        if self.awaits_assignment:
+            super(MemberSeek, self).hold(reader)

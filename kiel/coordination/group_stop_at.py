@@ -1,0 +1,217 @@
+"""``stop_at()`` in a consumer group, where a range is finished once the group has committed it.
+
+A member judges its own partitions by its own state, because their committed offsets may precede a seek. It judges the
+others by their committed offsets, because their owner may have crashed.
+"""
+
+from tornado import gen
+
+from kiel import futures
+from kiel.consuming.stop_at import StopAt
+from kiel.coordination.commits import is_passing
+from kiel.exc import DeadlineError, KielError, NoBrokersError
+from kiel.protocol.list_offsets import EARLIEST, LATEST
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Dict, List, Optional, Tuple, Union  # noqa: F401
+
+    from tornado.concurrent import Future  # noqa: F401
+
+    from kiel.consuming.partition import PartitionReader  # noqa: F401
+    from kiel.consuming.stop_at import Unfinished  # noqa: F401
+    from kiel.consuming.topic_offsets import TopicOffsets  # noqa: F401
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
+
+# The time limit for finding a record in other members' partitions. The next check tries again.
+PROBE_SECONDS = 25.0
+
+NOT_JOINED = "this member is waiting for its assignment"
+NO_MANUAL_COMMIT = "delivered records are not committed; with autocommit=False, call commit_offsets()"
+COMMIT_PENDING = "the offset commit has not succeeded yet"
+PROCESSING = "process() has not finished and committed the records; health() shows retries and the circuit breaker"
+OTHER_MEMBER = (
+    "another member has not committed the range; it may have crashed, have stopped at an earlier end without closing, "
+    "or be another client that does not commit. `kiel groups describe` shows the owner"
+)
+LOOKUP_FAILED = "the group's progress is unknown: %s"
+
+
+class GroupStopAt(StopAt):
+    """``awaited`` has the other members' unfinished partitions, once this member has finished its own.
+
+    :param has_assignment: returns whether the member knows its partitions of the topic
+    :param new_probe: returns an unconnected SingleConsumer of raw values for a list of the topic's partitions
+    """
+
+    def __init__(self, group, offsets, end, has_assignment, new_probe):
+        # type: (GroupContext, TopicOffsets, Union[int, Dict[int, int]], Callable[[], bool], Callable[..., Any]) -> None
+        super(GroupStopAt, self).__init__(group.client, group, offsets, end)
+        self.awaited = {}  # type: Unfinished
+        self._group = group
+        self._has_assignment = has_assignment
+        self._new_probe = new_probe
+        self._targets = {}  # type: Dict[int, int]  # the offsets that other members must commit
+        self._record_offsets = {}  # type: Dict[int, int]  # a record that the probe has found in each partition
+
+    @gen.coroutine
+    def _find_ends(self):
+        # type: () -> Any
+        """Look up the targets first, and then this member's own ends.
+
+        Brokers answer at different moments. With one lookup, two members could each stop just before the offset that
+        the other waits for. With two, the earliest targets are within everyone's ends, so that member finishes and
+        leaves its partitions to the others.
+        """
+        self._targets = yield super(GroupStopAt, self)._find_ends()
+        raise gen.Return((yield super(GroupStopAt, self)._find_ends()))
+
+    def _target(self, partition):
+        # type: (int) -> int
+        return min(self._targets[partition], self.limit(partition))
+
+    def _assigned(self):
+        # type: () -> List[int]
+        return list(self._fetcher.readers.get(self._topic, ()))
+
+    def _is_delivered(self):
+        # type: () -> bool
+        return super(GroupStopAt, self)._is_delivered() and self._has_assignment()
+
+    @gen.coroutine
+    def _try_to_finish(self):
+        # type: () -> Any
+        readers = self._readers()
+        yield self._commit_own(readers)
+        if not self._is_own_finished(readers):
+            return
+        others = set(self._targets).difference(self._assigned())
+        try:
+            starts = yield self._unfinished_starts([each for each in others if self._target(each) > 0])
+        except KielError as error:
+            if not (isinstance(error, (DeadlineError, NoBrokersError)) or is_passing(error)):
+                raise
+            self.awaited = dict.fromkeys(others, (LOOKUP_FAILED % type(error).__name__, None))
+            return
+        self.awaited = {partition: (OTHER_MEMBER, start) for partition, start in starts.items()}
+        # A rebalance or a seek may have occurred meanwhile.
+        if not starts and self._is_own_finished(readers):
+            self._finish()
+
+    # -- this member's partitions
+
+    def _readers(self):
+        # type: () -> List[PartitionReader]
+        readers = self._fetcher.readers.get(self._topic, {})
+        return [reader for partition, reader in readers.items() if self.limit(partition) >= 0]
+
+    @gen.coroutine
+    def _commit_own(self, readers):
+        # type: (List[PartitionReader]) -> Any
+        """Have the final offsets committed without waiting for `auto_commit_interval_ms`."""
+        group = self._group
+        tps = [(self._topic, each.partition) for each in readers]
+        if self._assignment.processor is not None:
+            self._assignment.processor.bound_reached()
+            # Between its calls, process() notes the positions of the partitions whose end offset it knows.
+            self._end_calls()
+            if any(each.leader.high_watermark is None for each in readers):
+                yield self._fetcher.end_offsets.refresh()
+        elif group.autocommits:
+            if any(group.offsets.commits.is_left(tp) for tp in tps):
+                yield group.offsets.flush(tps, 0)
+            for refusal in filter(None, map(group.offsets.commits.refusal, tps)):
+                raise refusal
+        else:
+            # Other members wait for a commit even where there was nothing to read, so the next one includes the start.
+            for tp in tps:
+                start = group.starts.chosen(tp)
+                if start is not None and tp[1] not in self._assignment.acknowledged.get(self._topic, ()):
+                    self._assignment.acknowledge(self._topic, {tp[1]: start})
+
+    def _is_own_finished(self, readers):
+        # type: (List[PartitionReader]) -> bool
+        if self.done.done() or readers != self._readers() or not self._is_delivered():
+            return False
+        return not any(self._obstacle(each) for each in readers)
+
+    def _obstacle(self, reader):
+        # type: (PartitionReader) -> Optional[Tuple[str, Optional[int]]]
+        tp = self._topic, reader.partition
+        obstacle = super(GroupStopAt, self)._obstacle(reader)
+        processor = self._assignment.processor
+        if processor is not None:
+            committed, unfinished = processor.progress(tp)
+            is_behind = committed is None or committed < self.limit(reader.partition)
+            if is_behind and (unfinished or obstacle is None):
+                return PROCESSING, unfinished + (reader.position or 0)
+            return obstacle
+        if obstacle is not None:
+            return obstacle
+        commits = self._group.offsets.commits
+        if self._group.autocommits and (commits.is_left(tp) or tp in commits.refused):
+            return COMMIT_PENDING, None
+        first = self._assignment.uncommitted.first.get(tp)
+        if first is not None and first < self.limit(reader.partition):
+            return NO_MANUAL_COMMIT, first
+        return None
+
+    # -- other members' partitions
+
+    def _unassigned_obstacle(self, partition):
+        # type: (int) -> Optional[Tuple[str, Optional[int]]]
+        return self.awaited.get(partition) if self._group.member.is_assigned else (NOT_JOINED, None)
+
+    @gen.coroutine
+    def _unfinished_starts(self, partitions):
+        # type: (List[int]) -> Any
+        """Return {partition: first uncommitted offset} where that precedes the target, or {} if no record remains."""
+        if not partitions:
+            raise gen.Return({})
+        tps = [(self._topic, each) for each in partitions]
+        committed = yield self._group.offsets.fetch_once(tps, for_metadata=True)
+        for result in committed.values():
+            if isinstance(result, KielError):
+                raise result
+        log_starts = yield self._group.find_offsets(dict.fromkeys(tps, EARLIEST))
+        log_ends = yield self._group.find_offsets(dict.fromkeys(tps, LATEST), uncommitted=True)
+        starts = {}
+        for tp in tps:
+            start = log_starts[tp].offset
+            # An offset beyond the log, as after a restore from backup, is reset by its next reader.
+            if committed[tp] is not None and start <= committed[tp].offset <= log_ends[tp].offset:
+                start = committed[tp].offset
+            if start < self._target(tp[1]):
+                starts[tp[1]] = start
+        raise gen.Return(starts if starts and (yield self._may_have_records(starts)) else {})
+
+    @gen.coroutine
+    def _may_have_records(self, starts):
+        # type: (Dict[int, int]) -> Any
+        """A member may commit the offset after its last record, which markers and aborted records can follow."""
+        for partition, start in starts.items():
+            is_advancing = self.awaited.get(partition, (None, start))[1] != start
+            if is_advancing or start <= self._record_offsets.get(partition, -1) < self._target(partition):
+                raise gen.Return(True)
+        probe = self._new_probe(sorted(starts))
+        reading = futures.keep_quiet(self._find_record(probe, starts))
+        # The probe may be waiting for offsets that do not exist yet.
+        timeout = self._group.tasks.sleep_unless_closing(PROBE_SECONDS)
+        reading.add_done_callback(lambda _: futures.resolve(timeout, None))
+        yield timeout
+        is_decided = reading.done()
+        yield probe.close()
+        raise gen.Return(reading.result() if is_decided else True)
+
+    @gen.coroutine
+    def _find_record(self, probe, starts):
+        # type: (Any, Dict[int, int]) -> Any
+        yield probe.connect()
+        for partition, start in starts.items():
+            probe.seek(self._topic, partition, start)
+        done = probe.stop_at(self._topic, {each: self._target(each) for each in starts})
+        while not done.done():
+            for record in (yield probe.consume_records(self._topic, max_records=1)):
+                self._record_offsets[record.partition] = record.offset
+                raise gen.Return(True)
+        yield done
+        raise gen.Return(False)
