@@ -324,10 +324,12 @@ class BaseConsumer(OffsetLookup):
         :raises NoOffsetsError: there is no valid offset, with ``auto_offset_reset="none"``
         :raises BrokerError: the broker rejected a request, for example with AuthorizationError
         """
+        self._check_process()
         return self._start_call(topic, start, max_records, as_values, None, BatchFuture(), None, timeout_ms)
 
     def consume_records(self, topic, start=None, max_records=None, timeout_ms=None):
         """Like ``consume``, but return :class:`~kiel.Record` objects with keys, headers and offsets."""
+        self._check_process()
         return self._start_call(topic, start, max_records, as_records, None, BatchFuture(), None, timeout_ms)
 
     def records(self, topic, start=None):
@@ -344,6 +346,7 @@ class BaseConsumer(OffsetLookup):
 
     def _start_call(self, topic, start, max_records, form, iterator, future, until=None, timeout_ms=None):
         self.check_usable()
+        topic = settings.plain_string(topic)
         self._source.check_call(topic, start)
         if timeout_ms is not None:
             settings.number("timeout_ms", timeout_ms)
@@ -395,7 +398,7 @@ class BaseConsumer(OffsetLookup):
         """
         if not self._source.may_acknowledge():
             return
-        for name in [topic] if topic is not None else list(self._assignment.unacked):
+        for name in self._source.batches_to_end(topic):
             self._source.batch_ended(name, is_handled=True)
             self._assignment.acknowledge(name, self._assignment.pop_unacked(name))
         self._source.acknowledged()
@@ -407,7 +410,7 @@ class BaseConsumer(OffsetLookup):
         """
         self.check_usable()
         settings.whole("handled", handled)
-        topics = [topic] if topic is not None else list(self._assignment.unacked)
+        topics = self._source.batches_to_end(topic)
         if handled and len(topics) > 1:
             raise UsageError("topics %s have unacknowledged batches; `handled` requires a topic" % ", ".join(topics))
         for name in topics:
@@ -482,6 +485,7 @@ class BaseConsumer(OffsetLookup):
             raise ConfigurationError(NEGATIVE_OFFSET % offset)
         if is_time(offset):
             raise ConfigurationError("offset must be an integer; use seek_to_time() for a time")
+        topic = settings.plain_string(topic)
         settings.offset("offset", offset)
         self.check_usable()
         self._assignment.supersede_seeks(topic, partition)
@@ -520,6 +524,7 @@ class BaseConsumer(OffsetLookup):
     def _seek_by(self, topic, partitions, timestamp):
         if partitions is not None:
             partitions = arguments.partitions(topic, partitions)
+        topic = settings.check_topic(topic)
         self._use_range(topic)
 
         @gen.coroutine
@@ -545,7 +550,6 @@ class BaseConsumer(OffsetLookup):
     def _use_range(self, topic):
         """Raise unless the application may seek or bound the topic now."""
         self.check_usable()
-        settings.check_topic(topic)
 
     def stop_at(self, topic, end=None):
         """Deliver only the topic's records before `end`, and return a Future that resolves when they are finished.
@@ -568,6 +572,7 @@ class BaseConsumer(OffsetLookup):
         else:
             text = "end must be a datetime, a timedelta, {partition: offset}, or None for the current end, not %s"
             raise ConfigurationError(text % settings.describe(end))
+        topic = settings.check_topic(topic)
         self._use_range(topic)
         return self._start_bound(self._topic_offsets(topic), end)
 
@@ -646,14 +651,14 @@ class BaseConsumer(OffsetLookup):
         :raises DeadlineError: the refresh fails, or a partition's leader does not answer, for `api_timeout_ms`
         """
         self.check_usable()
-        settings.check_topic(topic)
+        topic = settings.check_topic(topic)
         raise gen.Return((yield self._topic_offsets(topic).find_all(LATEST)))
 
     @futures.public_coroutine
     def beginning_offsets(self, topic):
         """Like ``end_offsets``, but return each partition's log start offset."""
         self.check_usable()
-        settings.check_topic(topic)
+        topic = settings.check_topic(topic)
         raise gen.Return((yield self._topic_offsets(topic).find_all(EARLIEST)))
 
     def metrics(self):

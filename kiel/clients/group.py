@@ -58,8 +58,8 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
         (`metadata_max_age_ms`)
     :param autocommit: commit acknowledged offsets without being asked: the first at once, then at most every
         `auto_commit_interval_ms`, and always before partitions are given up and on close
-    :param rebalance_drain_ms: when several topics are consumed at once, how long a rebalance waits until no batch
-        is in the application's hands
+    :param rebalance_drain_ms: how long a rebalance waits for the batches that contain records of the revoked
+        partitions
     :param pre_rebalance_callback: function (consumer, revoked) that is called before partitions, a set of
         (topic, partition), are given up in order; what is acknowledged then is committed after it. It may be a
         coroutine.
@@ -281,7 +281,7 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
         Raises UsageError if a partition does not exist.
         """
         self.check_usable()
-        settings.check_topic(topic)
+        topic = settings.check_topic(topic)
         yield self._first_connection.require()
         if partitions is None:
             partitions = yield self.cluster.topic(topic, self.api_timeout_ms)
@@ -357,7 +357,6 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
     def _use_range(self, topic):
         if not self._is_left_to_process:
             self.check_usable()
-        settings.check_topic(topic)
         if not self._group.is_subscribed(topic):
             self._subscription.check(topic)
 

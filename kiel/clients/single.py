@@ -59,7 +59,7 @@ def _check_partitions(_, given):
         raise ConfigurationError("partitions must be {topic: [numbers]}, not %s" % settings.describe(given))
     chosen = {}
     for topic, numbers in given.items():
-        settings.check_topic(topic)
+        topic = settings.check_topic(topic)
         if not isinstance(numbers, (list, tuple, set, frozenset)) or not numbers:
             raise ConfigurationError(
                 "partitions must map each topic to a list of numbers, not %s to %s"
@@ -151,7 +151,7 @@ class SingleConsumer(Subscriber, BaseConsumer):
         """
         if until is None:
             return super(SingleConsumer, self).records(topic, start)
-        settings.check_topic(topic)
+        topic = settings.check_topic(topic)
         start_call = functools.partial(self._start_call, topic, start, 1, as_records)
         return RecordIterator(self, start_call, TopicBound(self, self._source, topic, _check_until(until)))
 
@@ -168,6 +168,7 @@ class SingleConsumer(Subscriber, BaseConsumer):
         :raises UnknownTopicError: the topic does not appear within `max_wait_time` (at least one second)
         :raises DeadlineError: no offset is found within `api_timeout_ms`; includes the last error
         """
+        topic = settings.plain_string(topic)
         call = None
         call = self._determine_offsets(topic, start, lambda: call is not None and call.cancelled())
         return call

@@ -9,7 +9,7 @@ from tornado import gen
 from kiel import futures
 from kiel.consuming.stop_at import StopAt
 from kiel.coordination.commits import is_passing
-from kiel.exc import DeadlineError, KielError, NoBrokersError
+from kiel.exc import KielError, UnknownTopicError
 from kiel.protocol.list_offsets import EARLIEST, LATEST
 
 if False:  # Python 2.7 has no typing module.
@@ -88,7 +88,7 @@ class GroupStopAt(StopAt):
         try:
             starts = yield self._unfinished_starts([each for each in others if self._target(each) > 0])
         except KielError as error:
-            if not (isinstance(error, (DeadlineError, NoBrokersError)) or is_passing(error)):
+            if isinstance(error, UnknownTopicError) or not is_passing(error):
                 raise
             self.awaited = dict.fromkeys(others, (LOOKUP_FAILED % type(error).__name__, None))
             return
