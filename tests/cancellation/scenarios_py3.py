@@ -3,6 +3,7 @@
 import asyncio
 import collections
 import contextlib
+import datetime
 import functools
 import inspect
 import socket
@@ -161,6 +162,7 @@ def send(client):
 @scenarios(["Producer"], cluster_topic=lambda client: client.cluster.topic("out", 60000))
 @scenarios(["TopicStream"], catch_up=lambda stream: stream.catch_up(""))
 @scenarios(CONSUMERS + ["Admin"], stride=7, offsets_for_times=lambda client: client.offsets_for_times({"in": {0: 0}}))
+@scenarios(CONSUMERS, stride=23, beginning_offsets=lambda client: client.beginning_offsets("in"))
 @scenarios(CONSUMERS, stride=7, end_offsets=lambda client: client.end_offsets("in"))
 @scenarios(
     CONSUMERS, stride=13, determine_offsets=lambda client: client.determine_offsets("in", earliest_offset(client))
@@ -224,6 +226,36 @@ async def resubscribe(trial):
         await consumer.subscribe(["in"], **start)
     await check_usable(trial, consumer)
     assert trial.committed == 0
+
+
+@scenario(CONSUMERS, ["seek_to_beginning", "seek_to_end", "seek_to_time"], stride=13)
+async def seek_by_lookup(trial):
+    """An interrupted seek leaves nothing paused, and never overrides a later one."""
+    consumer = await trial.connected()
+    await trial.interrupt(consumer, lambda: consumer.seek_to_time("in", datetime.timedelta(0)))
+    if not trial.has_closed:
+        await consumer.seek_to_beginning("in")
+    await check_usable(trial, consumer)
+
+
+@scenario(CONSUMERS, stride=13)
+async def stop_at(trial):
+    """Cancelling removes the bound, and the records beyond it are delivered next."""
+    consumer = await trial.connected()
+    await next_batch(consumer, max_records=1)
+    consumer.acknowledge()
+    bounds = []
+
+    def call():
+        bounds.append(consumer.stop_at("in", {0: 1}))
+        return bounds[0]
+
+    await trial.interrupt(consumer, call)
+    if not trial.has_closed:
+        for done in bounds:
+            if not done.cancelled():
+                done.cancel()
+        assert await next_batch(consumer) == VALUES[1:]
 
 
 @scenario(["SingleConsumer"], ["records"])

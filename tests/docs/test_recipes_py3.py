@@ -179,7 +179,7 @@ def test_job_ends_despite_new_records_a_dead_letter_and_a_broker_outage(kiel_clu
 
     job["export"] = export
     asyncio.run(job["main"](kiel_cluster.brokers))
-    assert handled >= {0, 1, 3, 4}
+    assert handled == {0, 1, 3, 4}
     assert kiel_cluster.values("dlq.export.orders") == [2]
     logbook.expect("invalid order")
     logbook.allow("offset commit failed; retrying")

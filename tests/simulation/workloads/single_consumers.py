@@ -127,7 +127,7 @@ class Reader(PollLoops):
                 self.note(events.BOUNDED, (topic, partition))
 
     def _may_be_hidden(self, tp, since):
-        """Manual: "A broker whose metadata lags can hide a new partition from either form"."""
+        """Manual: "A broker whose metadata lags can hide a new partition"."""
         if not self.world.cluster.state.has_partition(*tp):
             return False
         lagging = (

@@ -1,0 +1,330 @@
+"""stop_at() with consume(). The tests that sleep run on the virtual clock."""
+
+import pytest
+from tornado import gen
+
+import kiel
+from kiel.consuming.delivery import as_values
+from kiel.consuming.handover import BatchFuture
+from kiel.consuming.stop_condition import StopCondition
+from tests.support import ranges
+from tests.support.clients import connected
+from tests.support.loop import on_loop
+from tests.support.ranges import drain, every_consumer, every_group, hours, produce_ages, single
+from tests.support.waiting import until
+
+connect = ranges.connect
+
+# A call that waited for this timeout would fail its test.
+FOREVER_MS = 600000
+
+
+@gen.coroutine
+def transact(cluster, partition, *outcomes):
+    """Write one transaction per outcome, which is also its value. Return the producer."""
+    producer = yield connected(kiel.Producer(cluster.brokers, transactional_id="id"))
+    for outcome in outcomes:
+        transaction = yield producer.transaction().begin()
+        yield transaction.produce("parts", outcome, partition=partition)
+        if outcome != "open":
+            yield getattr(transaction, outcome)()
+    raise gen.Return(producer)
+
+
+@gen.coroutine
+def two_members(connect, **options):
+    """Return the owners of partitions 0 and 1."""
+    members = yield [connect(**options), connect(**options)]
+    yield until(lambda: sorted(each.allocation["parts"] for each in members) == [[0], [1]])
+    raise gen.Return(sorted(members, key=lambda each: each.allocation["parts"]))
+
+
+@gen.coroutine
+def drain_and_close(consumer, done):
+    values = yield drain(consumer, done)
+    yield consumer.close()
+    raise gen.Return(values)
+
+
+@every_consumer
+@on_loop()
+def test_each_kind_of_end_bounds_delivery(cluster, connect):
+    produce_ages(cluster, 0, 9, 5, 1)
+    produce_ages(cluster, 1, 8, 7)
+    consumer = yield connect()
+    yield consumer.seek_to_beginning("parts")
+    for end, expected in ({0: 1}, [9]), (hours(2), [5, 7, 8]), (None, [1]):
+        done = consumer.stop_at("parts", end)
+        assert (yield drain(consumer, done, timeout_ms=FOREVER_MS)) == expected
+    cluster.produce("parts", 0)
+    assert (yield consumer.consume("parts")) == []
+    done.cancel()
+    assert (yield until(lambda: consumer.consume("parts"))) == [0]
+    yield consumer.close()
+
+
+@every_consumer
+@on_loop()
+def test_empty_and_fully_trimmed_partitions_have_nothing_to_read(cluster, connect):
+    cluster.produce_many("parts", [1, 2])
+    cluster.delete_records("parts", 0, 2)
+    consumer = yield connect()
+    assert (yield drain(consumer, timeout_ms=FOREVER_MS)) == []
+    yield consumer.close()
+
+
+@every_consumer
+@on_loop()
+def test_range_ends_after_markers_and_before_an_open_transaction(cluster, connect):
+    producer = yield transact(cluster, 0, "commit", "abort", "open")
+    consumer = yield connect(isolation_level="read_committed")
+    yield consumer.seek_to_beginning("parts")
+    assert (yield drain(consumer, max_records=1, timeout_ms=FOREVER_MS)) == ["commit"]
+    assert consumer.acknowledged["parts"][0] == 4
+    yield [consumer.close(), producer.close()]
+
+
+@single
+@on_loop(60)
+def test_last_batch_must_be_acknowledged(cluster, connect, logbook):
+    cluster.produce("parts", 1)
+    consumer = yield connect()
+    done = consumer.stop_at("parts")
+    yield until(lambda: consumer.consume("parts", consumer.BEGINNING))
+    yield until(logbook.lines, interval=1)
+    logbook.expect("parts[0]: the last batch is not acknowledged")
+    consumer.give_back()
+    assert (yield drain(consumer, done)) == [1]
+    yield consumer.close()
+
+
+@on_loop()
+def test_cancelling_removes_the_bound_and_another_replaces_it(cluster, connect):
+    cluster.produce_many("parts", range(4))
+    consumer = yield connect()
+    first = consumer.stop_at("parts", {0: 1})
+    second = consumer.stop_at("parts", {0: 2})
+    assert first.cancelled()
+    first.cancel()
+    assert (yield until(lambda: consumer.consume("parts"))) == [0, 1]
+    assert second.cancel()
+    assert (yield until(lambda: consumer.consume("parts"))) == [2, 3]
+    yield consumer.close()
+
+
+@on_loop()
+def test_bound_applies_to_a_call_that_has_taken_records(cluster, connect):
+    cluster.produce_many("parts", range(4))
+    consumer = yield connect()
+    yield until(lambda: consumer.consume("parts", max_records=1))
+    call = consumer.consume("parts")
+    done = consumer.stop_at("parts", {0: 2})
+    assert (yield call) + (yield drain(consumer, done)) == [1]
+    yield consumer.close()
+
+
+@every_group
+@on_loop()
+def test_old_commit_does_not_finish_a_replay(cluster, connect):
+    cluster.produce_many("parts", range(3))
+    consumer = yield connect(auto_commit_interval_ms=FOREVER_MS)
+    for _ in range(2):
+        consumer.seek_to_beginning("parts")
+        assert (yield drain(consumer, max_records=1)) == [0, 1, 2]
+        assert (yield consumer.committed("parts"))[0] == 3
+    yield consumer.close()
+
+
+@on_loop(60)
+def test_replay_waits_for_its_manual_commit(cluster, connect, logbook):
+    cluster.produce("parts", 1)
+    consumer = yield connect(autocommit=False)
+    yield consumer.seek_to_beginning("parts")
+    yield consumer.commit_offsets({"parts": {0: 1}})
+    draining = drain(consumer)
+    yield until(logbook.lines, interval=1)
+    logbook.expect("parts[0]: delivered records are not committed")
+    yield consumer.commit_offsets()
+    assert (yield draining) == [1]
+    yield consumer.close()
+
+
+@on_loop(90)
+def test_member_without_partitions_waits_for_the_group_and_takes_over(cluster, connect, logbook):
+    cluster.produce("parts", 1, partition=1)
+    idle = yield two_members(connect, client_id="a")
+    consumer = yield connect(client_id="b")
+    draining = drain(consumer)
+    yield until(logbook.lines, interval=1)
+    logbook.expect("parts[1]: another member has not committed")
+    assert consumer.allocation["parts"] == []
+    yield [each.close() for each in idle]
+    assert (yield draining) == [1]
+    yield consumer.close()
+
+
+@every_group
+@on_loop(60)
+def test_members_with_different_ends_all_finish(cluster, connect):
+    early, late = yield two_members(connect)
+    produce_ages(cluster, 0, 4)
+    produce_ages(cluster, 1, 3)
+    done = early.stop_at("parts")
+    assert (yield until(lambda: early.consume("parts"))) == [4]
+    produce_ages(cluster, 0, 2)
+    produce_ages(cluster, 1, 1)
+    assert (yield [drain_and_close(early, done), drain_and_close(late, None)]) == [[], [1, 2, 3]]
+
+
+@on_loop()
+def test_members_whose_lookups_cross_both_finish(cluster, connect):
+    members = yield two_members(connect)
+    produce_ages(cluster, 0, 4, 2)
+    produce_ages(cluster, 1, 3, 1)
+    yield [each.wait_until_ready() for each in members]
+
+    def answer_early(member, partition):
+        """The leader of the member's own partition answers its first lookup before the last record arrives."""
+
+        def handle(response):
+            del member.handle_offset_response
+            found = member.handle_offset_response(response)
+            found["parts", partition] = found["parts", partition]._replace(offset=1)
+            return found
+
+        member.handle_offset_response = handle
+
+    for partition, member in enumerate(members):
+        answer_early(member, partition)
+    assert (yield [drain_and_close(each, None) for each in members]) == [[2, 4], [1, 3]]
+
+
+@on_loop()
+def test_other_members_commit_before_trailing_markers_finishes_the_range(cluster, connect):
+    producer = yield transact(cluster, 1, "commit", "abort")
+    consumer, other = yield two_members(connect, isolation_level="read_committed")
+    draining = drain(consumer)
+    yield gen.sleep(3)
+    assert not draining.done()
+    yield other.commit_offsets({"parts": {1: 1}})
+    assert (yield draining) == []
+    yield [consumer.close(), other.close(), producer.close()]
+
+
+@on_loop()
+def test_other_members_partition_is_finished_by_retention_but_not_by_an_invalid_commit(cluster, connect):
+    cluster.produce_many("parts", [1, 2], partition=1)
+    consumer, other = yield two_members(connect)
+    yield other.commit_offsets({"parts": {1: 100}})
+    draining = drain(consumer)
+    yield gen.sleep(3)
+    assert not draining.done()
+    cluster.delete_records("parts", 1, 2)
+    assert (yield draining) == []
+    yield [consumer.close(), other.close()]
+
+
+@on_loop()
+def test_new_members_with_manual_commits_finish_with_nothing_to_read(cluster, connect, logbook):
+    produce_ages(cluster, 0, 2)
+    produce_ages(cluster, 1, 1)
+
+    @gen.coroutine
+    def job(consumer):
+        done = consumer.stop_at("parts")
+        while not done.done():
+            assert (yield consumer.consume("parts")) == []
+            yield consumer.commit_offsets()
+        yield done
+
+    members = yield two_members(connect, autocommit=False, auto_offset_reset="latest")
+    yield [job(each) for each in members]
+    yield [each.close() for each in members]
+    logbook.expect("not stored until its first commit")
+
+
+@single
+@on_loop(60)
+def test_long_wait_names_paused_partitions_and_unwritten_offsets(cluster, connect, logbook):
+    consumer = yield connect()
+    yield consumer.consume("parts")
+    consumer.pause("parts", [1])
+    draining = drain(consumer, consumer.stop_at("parts", {0: 1, 1: 1}))
+    yield until(logbook.lines, interval=1)
+    logbook.expect("parts[0]: the end offset has not been written")
+    logbook.expect("parts[1]: paused")
+    consumer.resume("parts")
+    produce_ages(cluster, 0, 4, 2)
+    produce_ages(cluster, 1, 3, 1)
+    assert (yield draining) == [3, 4]
+    yield consumer.close()
+
+
+@single
+@on_loop()
+def test_recreated_topic_lowers_the_ends(cluster, connect):
+    cluster.produce_many("parts", range(5))
+    consumer = yield connect()
+    done = consumer.stop_at("parts")
+    yield until(lambda: consumer.consume("parts", consumer.BEGINNING, max_records=1))
+    cluster.delete_topic("parts")
+    cluster.create_topic("parts")
+    cluster.produce("parts", "new")
+    yield consumer.end_offsets("parts")
+    assert (yield drain(consumer, done)) == ["new"]
+    yield consumer.close()
+
+
+@on_loop()
+def test_failure_reaches_the_future_and_the_waiting_call(cluster, connect, logbook):
+    cluster.produce("parts", 1)
+    consumer = yield connect()
+    done = consumer.stop_at("parts", {7: 1})
+    for future in consumer.consume("parts", timeout_ms=FOREVER_MS), done:
+        with pytest.raises(kiel.UsageError, match=r"partitions \[7\]"):
+            yield future
+    cluster.push_errors("offset_commit", ["INVALID_COMMIT_OFFSET_SIZE"])
+    with pytest.raises(kiel.BrokerError, match="INVALID_COMMIT_OFFSET_SIZE"):
+        yield drain(consumer)
+    yield consumer.close()
+    logbook.expect("was not committed")
+
+
+@pytest.mark.parametrize("method, text", [("close", "closed"), ("unsubscribe", "unsubscribed")])
+@on_loop()
+def test_unfinished_range_and_seek_fail_when_the_topic_ends(connect, method, text):
+    consumer = yield connect()
+    yield consumer.wait_until_ready()
+    calls = consumer.stop_at("parts", {0: 1}), consumer.seek_to_end("parts")
+    yield getattr(consumer, method)()
+    for call in calls:
+        with pytest.raises(kiel.UsageError, match=text):
+            yield call
+    yield consumer.close()
+
+
+@on_loop()
+def test_invalid_arguments_raise_at_once(connect):
+    consumer = yield connect()
+    for end in 5, "end", {0: -1}, {"parts": {0: 1}}:
+        with pytest.raises(kiel.ConfigurationError, match="end"):
+            consumer.stop_at("parts", end)
+    with pytest.raises(kiel.UsageError, match="events"):
+        consumer.stop_at("events")
+    yield consumer.close()
+
+
+@single
+@on_loop()
+def test_timed_call_returns_when_its_stop_condition_ends_it(connect):
+    checks = []
+
+    class AtOnce(StopCondition):
+        def ends_call(self, delivery):
+            checks.append(delivery)
+            return True
+
+    consumer = yield connect()
+    assert (yield consumer._start_call("parts", None, None, as_values, None, BatchFuture(), AtOnce(), 500)) == []
+    assert len(checks) == 1
+    yield consumer.close()
