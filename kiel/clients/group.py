@@ -359,6 +359,7 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
             self.check_usable()
         if not self._group.is_subscribed(topic):
             self._subscription.check(topic)
+        self._group.use_topic(topic)
 
     def _start_seek(self, topic, partitions, look_up):
         group = self._group
