@@ -7,9 +7,6 @@ these functions instead. docs/design.rst lists the few modules that still use pr
 
 # ruff: noqa: SLF001
 
-from kiel.consuming.delivery import as_records
-from kiel.consuming.stop_condition import StopAtOffsets
-
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Dict, Optional, Tuple, Union  # noqa: F401
 
@@ -191,16 +188,10 @@ def find_offsets(consumer, timestamps, uncommitted=False):
     return consumer._find_offsets(timestamps, in_part=True, uncommitted=uncommitted)
 
 
-def until_offsets(consumer, topic, ends):
-    # type: (BaseConsumer, str, Dict[int, int]) -> StopAtOffsets
-    """Return the bound for `consume_until` that stops each partition before its offset in `ends`."""
-    return StopAtOffsets(consumer, consumer._source, topic, ends)
-
-
-def consume_until(consumer, topic, until, max_records=None, form=as_records):
-    # type: (BaseConsumer, str, Optional[StopCondition], Optional[int], Callable[..., Any]) -> Future[Any]
-    """Like ``consume_records``, for a call that `until` bounds or ends."""
-    return consumer._consume_until(topic, until, max_records, form)
+def consume_until(consumer, topic, until, max_records):
+    # type: (BaseConsumer, str, StopCondition, int) -> Future[Any]
+    """Like ``consume_records``, for a call that `until` ends."""
+    return consumer._consume_until(topic, until, max_records)
 
 
 # -- members of consumer groups and share groups

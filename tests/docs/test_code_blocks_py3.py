@@ -207,7 +207,7 @@ def test_batch_handler_example_handles_each_record_once(application, kiel_cluste
     assert application.has_handled_each_once()
 
 
-@with_blocks("docs/consuming.rst", "async with kiel.SingleConsumer")
+@with_blocks("docs/consuming.rst", "print(record.partition")
 def test_async_iterator_example_handles_each_record_once(application, code):
     def handle(record):
         application.handle(record)
@@ -270,15 +270,22 @@ def test_manual_commit_includes_last_batch(trimmed_application, code):
     asyncio.run(scenario())
 
 
-@with_blocks("docs/tables.rst", "kiel.Table(", "until=consumer.END")
-def test_table_and_read_to_end_examples_print_the_latest_value(application, kiel_cluster, code):
+@with_blocks("docs/tables.rst", "kiel.Table(")
+def test_table_example_prints_the_latest_value(application, kiel_cluster, code):
     kiel_cluster.create_topic("prices")
     kiel_cluster.produce("prices", 1, key=b"expired")
     kiel_cluster.delete_records("prices", 0, 1)
-    for block, printed in zip(code, ["4 None 1\n", "b'tea' 4\n"]):
-        program = block.replace("localhost:9092", application.brokers[0])
-        done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
-        assert (done.stdout, done.stderr) == (printed, "")
+    program = code[0].replace("localhost:9092", application.brokers[0])
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
+    assert (done.stdout, done.stderr) == ("4 None 1\n", "")
+
+
+@with_blocks("docs/consuming.rst", "stop_at")
+def test_replay_example_prints_the_recent_records(application, kiel_cluster, code, capsys):
+    kiel_cluster.produce("orders", "old", timestamp=1600000000000)
+    kiel_cluster.produce("orders", "recent")
+    asyncio.run(application.run_block(code[0]))
+    assert capsys.readouterr().out == "recent\n"
 
 
 @with_blocks("docs/blocking.rst", ".result()")
