@@ -43,6 +43,7 @@ COVERED.add(("docs/tutorial.rst", ""))  # every block, by test_tutorial_py3.py
 COVERED.add(("docs/typed_service.rst", ""))  # every block, by test_typed_service_py3.py
 COVERED.add(("docs/index.rst", "EmbeddedCluster"))  # by test_quickstart_py3.py
 COVERED.add(("docs/recipes.rst", ""))  # every block, by test_recipes_py3.py
+COVERED.add(("docs/deployment.rst", "worker_exit"))  # by test_gunicorn_py3.py
 
 # Run by tests/kafka/test_kiel_0_9_api.py and tests/clients/test_kiel_0_9_arguments.py
 COVERED.update(("docs/extending.rst", text) for text in ("Locating", "ThrottleAware", "Failover"))
