@@ -153,3 +153,10 @@ class LoopAffinity(object):
         # type: () -> bool
         """Whether the owning loop is still running, possibly in another thread."""
         return six.PY3 and self._running.is_running()
+
+    def is_running_in_another_thread(self):
+        # type: () -> bool
+        if six.PY2:
+            # Tornado 5.1, the last version for Python 2.7, has no public equivalent.
+            return bool(self._running._running) and self._running._thread_ident != get_ident()  # noqa: SLF001
+        return self.is_running() and not self.is_running_here()

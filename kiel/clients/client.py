@@ -349,7 +349,6 @@ class Client(object):
             return
         self.closing, self._close_ended = True, Future()
         self._close_deadline = clock.now() + timeout_ms / 1000.0
-        self._exit_hooks.unregister()
         shutting_down = None
         try:
             if self.cluster is not None:
@@ -364,6 +363,8 @@ class Client(object):
                 % (type(self).__name__, timeout_ms)
             )
         finally:
+            # Until now, the process could exit before a member had left its group.
+            self._exit_hooks.unregister()
             self._tasks.stop_sleeping()
             if self.cluster is not None:
                 yield self.cluster.stop()

@@ -10,6 +10,7 @@ from kiel.clients.argument_types import (
     Brokers,
     ClientSettings,
 )
+from kiel.clients.exit_hooks import ExitHooks
 from kiel.clients.first_connection import FirstConnection
 from kiel.loop_affinity import LoopAffinity
 from kiel.metrics.latency_histograms import LatencyHistograms
@@ -55,6 +56,7 @@ class Client:
     _close_ended: Future[None] | None
     _connecting: Future[None] | None
     _durations: LatencyHistograms
+    _exit_hooks: ExitHooks
     _first_connection: FirstConnection
     _home: LoopAffinity | None
     _is_connected: bool

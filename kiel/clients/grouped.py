@@ -3,7 +3,7 @@ import re
 
 from tornado import gen
 
-from kiel import clock, settings
+from kiel import settings
 from kiel.clients.group import GroupConsumer
 from kiel.coordination.group_offsets import LANE
 from kiel.coordination.partition_list import PartitionList
@@ -14,9 +14,6 @@ from kiel.zookeeper import PartitionAllocator, naive_allocator
 
 # What `topics` is where none are named
 ALL = re.compile("")
-
-# How long Tornado's autoreload waits for the ZooKeeper session to end
-RELOAD_SECONDS = 2.0
 
 SETTINGS = (
     Setting("zk_hosts", None, "ZooKeeper servers"),
@@ -148,6 +145,7 @@ class GroupedConsumer(GroupConsumer):
         member.publish_subscription()
         self._group.used.on_change.append(self._publish_reading)
         self._publish_reading()
+        self._exit_hooks.leave_group_at_exit(self._home, self.allocator._stop_before_exit)
         yield self._join()
         member.start()
         self.cluster.on_change.append(self._follow_metadata)
@@ -253,9 +251,6 @@ class GroupedConsumer(GroupConsumer):
             self._group.stop()
             self.allocator.link.stop_deadline = self._close_deadline
             yield self.allocator.stop()
-
-    def _before_reload(self):
-        self.allocator._stop_before_exit(clock.now() + RELOAD_SECONDS)
 
     def _abandon(self):
         super(GroupedConsumer, self)._abandon()

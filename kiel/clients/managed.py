@@ -150,6 +150,7 @@ class ManagedConsumer(GroupConsumer):
     @gen.coroutine
     def _connect(self):
         yield super(ManagedConsumer, self)._connect()
+        self._exit_hooks.leave_group_at_exit(self._home, self._leave_before_exit)
         self.check_usable()
         self._subscription.update(self.cluster)
         member, seconds = self._create_member(), self.session_timeout_ms / 1000.0
@@ -211,9 +212,9 @@ class ManagedConsumer(GroupConsumer):
             if self.closing:
                 self._stop()
 
-    def _before_reload(self):
+    def _leave_before_exit(self, deadline):
         if self._group.member is not None:
-            self._group.member.leave_now()
+            self._group.member.leave_before_exit(deadline)
 
     def _abandon(self):
         super(ManagedConsumer, self)._abandon()

@@ -1,7 +1,7 @@
 """The methods that a group member's subclass overrides, offsets loaded by a callback, and idle members."""
 
 import pytest
-from tornado import autoreload, gen
+from tornado import gen
 from tornado.concurrent import Future
 
 import kiel
@@ -12,7 +12,7 @@ from tests.support import clients
 from tests.support.group_scripts import Bearing, append, committed, scripted_group
 from tests.support.loop import on_loop
 from tests.support.scripted import Error
-from tests.support.waiting import failure, until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.usefixtures("both_group_protocols")
 
@@ -407,20 +407,6 @@ def test_rebalance_waits_for_unacknowledged_or_uncommitted_records_and_logs_why(
         yield busy.commit_offsets()
         yield until(lambda: other.values, 5)
         yield [busy.close(), other.stop()]
-
-
-@on_loop()
-def test_member_leaves_group_before_autoreload(member):
-    with scripted_group(1) as cluster:
-        consumer = yield member(cluster, heartbeat_interval_ms=2000)
-        yield next_batch(consumer)
-        for hook in autoreload._reload_hooks:
-            hook()
-        # The process is replaced at this point.
-        consumer.cluster.stop()
-        yield until(lambda: not cluster.group("g").members)
-        yield failure(consumer.committed("t"))
-        yield consumer.close()
 
 
 @pytest.mark.parametrize("reset, position, skipped", [("earliest", 2, 0), ("latest", 3, 1)])

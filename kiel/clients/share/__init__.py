@@ -232,6 +232,8 @@ class ShareConsumer(ProcessOwner, Subscriber, Client):
         self._tasks.spawn(self._fetcher.limit.follow())
         self._has_started = True
         self._subscription.on_change.append(self._subscription_changed)
+        assert self._home is not None
+        self._exit_hooks.leave_group_at_exit(self._home, self._group.member.leave_before_exit)
         self._group.member.start()
         self._group.metadata_changed()
 

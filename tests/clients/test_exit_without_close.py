@@ -1,0 +1,109 @@
+"""A process that exits without close() leaves its groups. Each program has one member of every kind."""
+
+import os
+import sys
+
+import pytest
+import six
+
+from kiel.testing import EmbeddedCluster
+from tests.support import process
+from tests.support.group_trial import ROOT
+
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
+
+PROGRAM = """
+import atexit, logging, os, sys, threading
+last_hooks = []
+atexit.register(lambda: [hook() for hook in last_hooks])
+
+from tornado import autoreload, gen, ioloop
+import kiel
+from kiel.clients import exit_hooks
+
+logging.basicConfig(level=logging.ERROR)
+exit_hooks.LEAVE_SECONDS = 30  # for a busy machine
+broker, zk_hosts = sys.argv[1:]
+members = [
+    kiel.GroupedConsumer(broker, "zookeeper", zk_hosts, zk_session_timeout_ms=600000),
+    kiel.ManagedConsumer(broker, "classic", ["t"], group_protocol="classic"),
+    kiel.ManagedConsumer(broker, "consumer", ["t"], group_protocol="consumer"),
+    kiel.ManagedConsumer(broker, "static", ["t"], group_protocol="classic", group_instance_id="one"),
+]
+if sys.version_info >= (3,):
+    members.append(kiel.ShareConsumer(broker, "share", ["t"]))
+
+@gen.coroutine
+def join():
+    yield [each.connect() for each in members]
+    yield [each.wait_until_ready() for each in members]
+
+loop = ioloop.IOLoop()
+loop.run_sync(join)
+"""
+
+ENDINGS = {
+    "stopped loop": "",
+    "closed loop": "loop.close()",
+    "daemon thread": """
+started = threading.Event()
+loop.add_callback(started.set)
+thread = threading.Thread(target=loop.start)
+thread.daemon = True
+thread.start()
+started.wait()
+last_hooks += [lambda: loop.add_callback(loop.stop), thread.join]
+""",
+    "unfinished close": """
+for each in members:
+    each._shut_down = gen.Future
+    loop.add_callback(each.close)
+loop.run_sync(lambda: None)
+""",
+    "later close": "last_hooks.append(lambda: loop.run_sync(lambda: [each.close() for each in members]))",
+    "autoreload": "loop.run_sync(lambda: [hook() for hook in autoreload._reload_hooks + [lambda: os._exit(0)]])",
+}
+
+FORK = """
+if os.fork():
+    os.wait()
+    os._exit(0)
+"""
+
+# No request reaches its server.
+UNRESPONSIVE = """
+import socket
+exit_hooks.LEAVE_SECONDS = 0.1
+silent = socket.socketpair()
+for each in members:
+    for connection in each.cluster._connections.values():
+        connection._stream.socket = silent[0]
+members[0].allocator.link._bridge._client._connection._submit = lambda *_: None
+"""
+
+ALL_GROUPS = {"zookeeper", "classic", "consumer", "static"} | ({"share"} if six.PY3 else set())
+
+
+def groups_with_members_after(ending, zookeeper):
+    with EmbeddedCluster() as cluster:
+        cluster.create_topic("t", partitions=1)
+        source = "import os; os.dup2(1, 2)" + PROGRAM + ending
+        assert process.run([sys.executable, "-c", source, cluster.brokers[0], zookeeper.hosts[0]], cwd=ROOT) == b""
+        groups = {name for name, group in cluster._store.state.groups.items() if group.members}
+    if zookeeper._listener.state.sessions:
+        groups.add("zookeeper")
+    return groups
+
+
+@pytest.mark.parametrize("ending", sorted(ENDINGS))
+def test_only_the_static_member_stays(kiel_zookeeper, ending):
+    assert groups_with_members_after(ENDINGS[ending], kiel_zookeeper) == {"static"}
+
+
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork()")
+def test_exit_of_a_forked_child_keeps_the_parents_membership(kiel_zookeeper):
+    assert groups_with_members_after(FORK, kiel_zookeeper) == ALL_GROUPS
+
+
+def test_exit_does_not_wait_for_unresponsive_servers(kiel_zookeeper):
+    assert groups_with_members_after(UNRESPONSIVE, kiel_zookeeper) == ALL_GROUPS
