@@ -58,6 +58,8 @@ def test_member_with_stale_metadata_does_not_restore_deleted_topics(kiel_zookeep
         assert list_version(kiel_zookeeper) == before + 1
         yield [each.close() for each in members]
     logbook.allow("does not exist")
+    # The deletion can overtake the commit of the start positions.
+    logbook.allow("offset commit failed before partitions were revoked")
 
 
 @on_loop(timeout=90)
