@@ -10,7 +10,7 @@ log = escaping.logger("kiel.clients.consumer")
 # A limited batch should take this fraction of the timeout that the slow one exceeded.
 TARGET_FRACTION = 1 / 3.0
 
-# The limit doubles after a full batch that took less than this fraction, so one stall has no lasting effect.
+# The limit doubles after a full batch that took less than this fraction.
 FAST_FRACTION = 1 / 4.0
 
 

@@ -163,6 +163,7 @@ class UncommittedOffsets(object):
         self.gone = {}  # type: Dict[TP, int]
         self._last = {}  # type: Dict[TP, int]
         self.rewound = set()  # type: Set[str]
+        self.has_committed = False  # whether the application has ever committed a delivered record
         self.owners = BatchOwners()
 
     def note(self, topic, runs):
@@ -181,6 +182,7 @@ class UncommittedOffsets(object):
         """Record a commit of {(topic, partition): next offset}."""
         for tp, offset in offsets.items():
             if tp in self.first:
+                self.has_committed = self.has_committed or offset > self.first[tp]
                 self.first[tp] = max(self.first[tp], offset)
                 if self._last[tp] < offset:
                     del self.first[tp], self._last[tp]

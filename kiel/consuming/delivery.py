@@ -104,9 +104,13 @@ class Delivery(object):
             if begun.count and reader.progress.moves == begun.moves:
                 reader.seek(begun.position)
 
+    def has_records_of(self, tps):
+        """Whether it has taken records from any of these (topic, partition)."""
+        return any(begun.count and (reader.topic, reader.partition) in tps for reader, begun in self._begun.items())
+
     def take_back(self, tps):
         """Put everything back, and go on without, if anything comes from these (topic, partition)."""
-        if any(begun.count and (reader.topic, reader.partition) in tps for reader, begun in self._begun.items()):
+        if self.has_records_of(tps):
             self.rewind()
             self.clear()
 

@@ -145,6 +145,11 @@ class BrokerMember(Member):
         return self.machine.owned if self.machine.is_in_doubt else self.machine.giving_up
 
     @property
+    def draining(self):  # type: ignore[override]
+        # type: () -> FrozenSet[TP]
+        return self.machine.giving_up
+
+    @property
     def in_doubt(self):  # type: ignore[override]
         # type: () -> FrozenSet[TP]
         return self.machine.owned if self.machine.is_in_doubt else frozenset()

@@ -43,6 +43,7 @@ class ClassicMember(BrokerMember):
     def __init__(self, group, protocols):
         cooperative = all(protocol.is_cooperative for protocol in protocols)
         super(ClassicMember, self).__init__(group, Membership(machine_settings(group, cooperative)))
+        self.machine.allows_revocation = group.revocation_gate.allows
         self.instance_id = group.client.group_instance_id
         self._protocols = collections.OrderedDict((each.name, CheckedAssignor(each)) for each in protocols)
         self._leader = GroupLeader(group, self._protocols)

@@ -56,6 +56,7 @@ class ConsumerProtocolMember(HeartbeatMember):
         # type: (ManagedContext, Optional[Callable[[Exception], None]]) -> None
         super(ConsumerProtocolMember, self).__init__(group, machine_settings(group, cooperative=True))
         self._client = group.client  # type: ManagedClient
+        self.machine.allows_revocation = group.revocation_gate.allows
         self.instance_id = group.client.group_instance_id
         self._fall_back = fall_back
 

@@ -4,6 +4,7 @@ from typing import Callable, FrozenSet, Optional, Protocol
 
 from kiel.background_tasks import BackgroundTasks
 from kiel.consuming.consumer_interface import AnyConsumer, GroupMember
+from kiel.coordination.revocation_gate import RevocationGate
 from kiel.coordination.subscription import Subscription
 from kiel.type_aliases import TP
 
@@ -41,3 +42,5 @@ class ManagedClient(GroupMember, Protocol):
 class ManagedContext(MemberContext, Protocol):
     @property
     def client(self) -> ManagedClient: ...
+    @property
+    def revocation_gate(self) -> RevocationGate: ...

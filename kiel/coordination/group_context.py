@@ -10,7 +10,9 @@ from kiel.consuming.consume_call import PartitionSource
 from kiel.coordination.error_pacing import AGAIN_SECONDS, ErrorPacing
 from kiel.coordination.group_offsets import GroupOffsets
 from kiel.coordination.group_overrides import CoordinatorOverride
+from kiel.coordination.omitted_batch_warning import OmittedBatchWarning
 from kiel.coordination.ownership import Ownership
+from kiel.coordination.revocation_gate import RevocationGate
 from kiel.coordination.slow_batches import SlowBatches
 from kiel.coordination.start_positions import StartPositions
 from kiel.coordination.stranded_retry_warning import StrandedRetryWarning
@@ -19,7 +21,7 @@ from kiel.exc import CommitFailedError, DeadlineError, UsageError
 from kiel.log_once import LogOnce
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Collection, Dict, Optional, Set, Union  # noqa: F401
+    from typing import Any, Callable, Collection, Dict, List, Optional, Set, Union  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401
     from tornado.ioloop import IOLoop  # noqa: F401
@@ -78,11 +80,12 @@ class GroupContext(PartitionSource):
         assignment.fetcher.is_in_use = self.used.includes
         self.stranded_retries = StrandedRetryWarning(self)
         self.slow_batches = SlowBatches(self)
+        self.revocation_gate = RevocationGate(self)
         self.coordinator = CoordinatorOverride(self)
         self.is_processing = False  # from the call of process(), which becomes the Assignment's processor later
         self.log_once = LogOnce(log)
         self.last_report = ()  # type: Any  # a new 1-tuple for each reported error
-        self._manually_acknowledged = set()  # type: Set[str]  # topics passed to acknowledge() or give_back()
+        self._omitted_batches = OmittedBatchWarning(self)
         self._errors = ErrorPacing()
         self._idle_check = RebalanceWaitMonitor(self)
         assignment.on_acknowledged.append(self._commit_acknowledged)
@@ -147,12 +150,9 @@ class GroupContext(PartitionSource):
 
     def unfinished_work(self):
         # type: () -> Optional[str]
-        """Describe what the application should finish before partitions are revoked, or return None."""
-        if not self.polling.is_free:
-            return "an unacknowledged batch"
-        if self.assignment.taken is not None:
-            return "an open transaction"
-        return "uncommitted offsets" if self.assignment.uncommitted.first else None
+        """Describe what the application should finish before the pending revocation, or before a future one."""
+        tps = self.member.draining or self.ownership.tps
+        return self.revocation_gate.unfinished_work(tps, self.assignment.has_calls())
 
     def overdue_work(self):
         # type: () -> Optional[str]
@@ -162,8 +162,8 @@ class GroupContext(PartitionSource):
     @property
     def is_ready_to_revoke(self):
         # type: () -> bool
-        """Whether the application has finished its work. One that requests the next batch will commit no more of it."""
-        return bool(self.polling.is_here and self.polling.is_free) or self.unfinished_work() is None
+        """Whether the application has finished its work on the draining partitions."""
+        return self.unfinished_work() is None
 
     def begin_processing(self):
         # type: () -> None
@@ -185,17 +185,8 @@ class GroupContext(PartitionSource):
     def warn_if_commit_omits_batch(self):
         # type: () -> None
         """Report a manual commit of the acknowledged offsets whose caller seems to have left out ``acknowledge()``."""
-        assignment = self.assignment
-        if self.is_calling_back or not assignment.has_unacked():
-            return
-        # With one loop per topic, the caller may be a loop that has acknowledged its own batch.
-        if any(not assignment.has_unacked(topic) for topic in self._manually_acknowledged):
-            return
-        self.log_once.warning(
-            "group %s: commit_offsets() does not include the current batch, which will be redelivered after a restart; "
-            "call acknowledge() before commit_offsets() once the batch is handled (logged once)",
-            self.name,
-        )
+        if not self.is_calling_back:
+            self._omitted_batches.committing()
 
     def _commit_acknowledged(self, topic, offsets):
         # type: (str, Dict[int, int]) -> None
@@ -248,6 +239,8 @@ class GroupContext(PartitionSource):
         # type: (Set[str]) -> None
         self.subscription.note_assigned(self.assignment.fetcher.readers)
         self.assignment.stop_delivering(self.subscription.covers, removed)
+        for topic in removed:
+            self.revocation_gate.forget_batch(topic)
         self.ownership.withhold()
         self.used.start(self.assignment.topics)
         self.member.metadata_changed()
@@ -264,7 +257,6 @@ class GroupContext(PartitionSource):
         for topic in self.subscription.release(owned.__contains__, self.member.group_topics):
             self.assignment.forget(topic)
             self.slow_batches.forget(topic)
-            self._manually_acknowledged.discard(topic)
         self.starts.forget_unused_topics()
         self.used.retain(self._follows)
         self._release_incarnations()
@@ -283,7 +275,8 @@ class GroupContext(PartitionSource):
 
     def stop(self):
         # type: () -> None
-        """Stop the timers."""
+        """Stop the timers, and log any pending warning."""
+        self._omitted_batches.report()
         if self.member is not None:
             self.polling.stop()
             self._idle_check.follow(False)
@@ -353,6 +346,9 @@ class GroupContext(PartitionSource):
             self.raise_queued_error()
         if topic is None:
             self.subscription.raise_refusal(self.assignment.fetcher.readers, has_records)
+        self.revocation_gate.forget_batch(topic)
+        if self.polling.is_awaited and self.revocation_gate.allows(self.member.draining):
+            self.member.application_idle()
         self.polling.looks(topic, has_records)
         # The poll may have restarted a failed member.
         if self._errors.error is not None:
@@ -366,12 +362,12 @@ class GroupContext(PartitionSource):
         # type: (str, int) -> None
         if not self.is_processing:
             self.slow_batches.delivered(topic, count)
+            self.revocation_gate.batch_delivered(topic)
 
     def batch_ended(self, topic, is_handled):
         # type: (str, bool) -> None
         self.slow_batches.ended(topic, is_handled)
-        if not self.assignment.is_awaited(topic):
-            self._manually_acknowledged.add(topic)
+        self._omitted_batches.batch_ended(topic, is_handled)
 
     def barrier(self):
         # type: () -> Optional[Future[None]]
@@ -391,6 +387,18 @@ class GroupContext(PartitionSource):
             "acknowledge() is ignored in an automatic commit_offsets(), because the batch may not be handled yet"
         )
         return False
+
+    def batches_to_end(self, topic):
+        # type: (Optional[str]) -> List[str]
+        """A rebalance callback cannot end a batch of retained partitions, which a loop may still be handling."""
+        topics = super(GroupContext, self).batches_to_end(topic)
+        if self.member is None or self.is_processing or not self.ownership.is_callback_caller:
+            return topics
+        if topic is not None and (self.assignment.is_awaited(topic) or self.assignment.taken is not None):
+            # A call or a transaction must end its batch, even if the callback started it.
+            return topics
+        revoked = {name for name, _ in self.revocation_gate.unacknowledged(self.ownership.withheld)}
+        return [name for name in topics if name in revoked]
 
     def acknowledged(self):
         # type: () -> None
@@ -431,8 +439,8 @@ class GroupContext(PartitionSource):
 class Polling(object):
     """Tells when the application comes and goes, with calls for several topics at once.
 
-    While one coroutine waits for a batch another one may have a batch in its hands. So a rebalance waits until
-    none is, but no longer than `drain_seconds`.
+    One coroutine may wait for a batch while another handles one. Such a call counts only once a rebalance
+    ``is_overdue``, which means that it has waited `drain_seconds` for the application.
 
     :param is_waiting: whether any call is under way
     :param is_holding: whether any batch is in the application's hands
@@ -448,7 +456,7 @@ class Polling(object):
         self._taking = set()  # type: Set[Optional[str]]
         self._went_at, self._created_at = float("-inf"), clock.now()
         self._drain_alarm = clock.Alarm(loop, self._overdue)
-        self._is_overdue = False
+        self.is_overdue = False
 
     def looks(self, key, takes):
         # type: (Optional[str], bool) -> None
@@ -485,7 +493,7 @@ class Polling(object):
     def consider(self):
         # type: () -> None
         """See whether the application is here now."""
-        if (self._is_overdue or self.is_free) and not self.is_here and self._is_waiting():
+        if (self.is_overdue or self.is_free) and not self.is_here and self._is_waiting():
             self.is_here = True
             self._came()
 
@@ -500,19 +508,19 @@ class Polling(object):
         # type: (bool) -> None
         """Say whether a rebalance waits for the application; this is said again and again."""
         self.is_awaited = waits
-        if waits and not self._drain_alarm.is_set and not self._is_overdue:
+        if waits and not self._drain_alarm.is_set and not self.is_overdue:
             self._drain_alarm.set_in(self._drain_seconds)
         elif not waits:
             self.stop()
 
     def _overdue(self):
         # type: () -> None
-        self._is_overdue = True
+        self.is_overdue = True
         self.consider()
 
     def stop(self):
         # type: () -> None
-        self._is_overdue = False
+        self.is_overdue = False
         self._drain_alarm.stop()
 
 
@@ -549,7 +557,7 @@ class RebalanceWaitMonitor(object):
         group = self._group
         work = group.unfinished_work()
         self._alarm.set_in(GRACE_SECONDS)
-        if work is None:
+        if work is None or group.revocation_gate.allows(group.member.draining):
             group.member.application_idle()
             return
         waited = clock.now() - self._since

@@ -19,6 +19,7 @@ class Member(object):
     - ``instance_id``: the ``group_instance_id`` of a static member, or None
     - ``commit_generation``: the CommitGeneration for commits; None while commits are not allowed
     - ``withheld``: assigned partitions whose delivery is suspended
+    - ``draining``: withheld partitions whose revocation waits for the application
     - ``in_doubt``: withheld partitions that may have been reassigned without notice
     - ``is_assigned``: whether the assignment is known
     - ``is_current``: whether that assignment was made for the current subscription
@@ -33,7 +34,7 @@ class Member(object):
     member_id = u""
     instance_id = None  # type: Optional[str]
     commit_generation = None  # type: Optional[CommitGeneration]
-    withheld = in_doubt = frozenset()  # type: TPs
+    withheld = draining = in_doubt = frozenset()  # type: TPs
     is_assigned = is_rebalancing = awaits_application = has_epochs = False
     is_current = True
 
@@ -94,7 +95,7 @@ class Member(object):
 
     def application_idle(self):
         # type: () -> None
-        """Called while a rebalance waits for an application that has nothing unfinished, but makes no call."""
+        """Called while a rebalance waits for an application that has finished with the draining partitions."""
 
     def acknowledged(self):
         # type: () -> None

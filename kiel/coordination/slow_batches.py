@@ -1,4 +1,4 @@
-"""Detects that a slow batch has cost a group member its partitions."""
+"""Detects a consume loop that repeats itself because its slow batches cost the member its partitions."""
 
 from kiel import clock
 from kiel.consuming.batch_limits import BatchLimits
@@ -6,6 +6,7 @@ from kiel.consuming.batch_limits import BatchLimits
 if False:  # Python 2.7 has no typing module.
     from typing import Dict, Optional, Tuple  # noqa: F401
 
+    from kiel.consuming.assignment import Unacked  # noqa: F401
     from kiel.coordination.group_context import GroupContext  # noqa: F401
     from kiel.coordination.watchdog import Watchdog  # noqa: F401
 
@@ -23,27 +24,59 @@ class SlowBatches(object):
         # type: (GroupContext) -> None
         self._group = group
         self.limits = BatchLimits(group.name)
-        self._batches = {}  # type: Dict[str, Tuple[int, float]]  # {topic: (record count, time of delivery)}
+        # {topic: (record count, time of delivery, its entry in Assignment.unacked at that time)}
+        self._batches = {}  # type: Dict[str, Tuple[int, float, Unacked]]
+        # {topic: {partition: end offset}} of the last lost batch, until the loop gets past it
+        self._lost = {}  # type: Dict[str, Dict[int, int]]
 
     def delivered(self, topic, count):
         # type: (str, int) -> None
-        self._batches[topic] = count, clock.now()
+        self._batches[topic] = count, clock.now(), dict(self._group.assignment.unacked[topic])
+        if topic in self._lost and not self._is_repeating(topic):
+            del self._lost[topic]
 
     def ended(self, topic, is_handled):
         # type: (str, bool) -> None
         """Call this before the Assignment forgets the batch."""
         if topic not in self._batches:
             return
-        count, delivered_at = self._batches.pop(topic)
+        count, delivered_at, batch = self._batches.pop(topic)
         seconds = clock.now() - delivered_at
-        watchdog = self.watchdog
-        poll_interval = (getattr(self._group.client, "max_poll_interval_ms", None) or float("inf")) / 1000.0
-        if watchdog is not None and watchdog.has_risked_session(seconds) and self._is_lost(topic):
-            self.limits.too_slow(topic, count, seconds, "session_timeout_ms", watchdog.session_seconds)
-        elif seconds > poll_interval * SLOW_FRACTION and self._is_revoked(topic):
-            self.limits.too_slow(topic, count, seconds, "max_poll_interval_ms", poll_interval)
+        exceeded = self._exceeded_timeout(topic, seconds)
+        if exceeded is not None:
+            # One loss proves nothing about the batch: unrelated code may have stalled the process.
+            if topic in self._lost:
+                self.limits.too_slow(topic, count, seconds, *exceeded)
+            self._lost[topic] = {partition: end for partition, (end, _) in batch.items()}
         elif is_handled:
             self.limits.handled(topic, count, seconds)
+            if topic in self._lost:
+                # A batch of other partitions is no progress, unless the lost ones have moved to another member.
+                assigned = self._group.assignment.fetcher.readers.get(topic, ())
+                self._lost[topic] = {each: end for each, end in self._lost[topic].items() if each in assigned}
+
+    def _is_repeating(self, topic):
+        # type: (str) -> bool
+        """Whether records of the lost batch are redelivered. The application may have committed them in time."""
+        assignment = self._group.assignment
+        for partition, end in self._lost[topic].items():
+            reader = assignment.reader((topic, partition))
+            start = None if reader is None else reader.progress.origin
+            handled = assignment.acknowledged.get(topic, {}).get(partition, start)
+            if handled is None or handled < end:
+                return True
+        return False
+
+    def _exceeded_timeout(self, topic, seconds):
+        # type: (str, float) -> Optional[Tuple[str, float]]
+        """Return the setting, and its value in seconds, because of which the member lost the batch; or None."""
+        watchdog = self.watchdog
+        if watchdog is not None and watchdog.has_risked_session(seconds) and self._is_lost(topic):
+            return "session_timeout_ms", watchdog.session_seconds
+        poll_interval = (getattr(self._group.client, "max_poll_interval_ms", None) or float("inf")) / 1000.0
+        if seconds > poll_interval * SLOW_FRACTION and self._is_revoked(topic):
+            return "max_poll_interval_ms", poll_interval
+        return None
 
     def _is_lost(self, topic):
         # type: (str) -> bool
@@ -61,4 +94,5 @@ class SlowBatches(object):
     def forget(self, topic):
         # type: (str) -> None
         self._batches.pop(topic, None)
+        self._lost.pop(topic, None)
         self.limits.forget(topic)

@@ -72,6 +72,8 @@ class BaseStateMachine(object):
     def __init__(self, settings):
         # type: (Settings) -> None
         self.settings = settings
+        # A driver that tracks the application's work by partition replaces this rule.
+        self.allows_revocation = lambda tps, is_polling: is_polling  # type: Callable[[FrozenSet[TP], bool], bool]
         self.state = "idle"
         self.coordinator = None  # type: Optional[int]
         self.member_id = ""
@@ -290,7 +292,7 @@ class BaseStateMachine(object):
 
     def _may_revoke(self):
         # type: () -> bool
-        return self._poll_deadline is None or self._is_idle
+        return self._is_idle or self.allows_revocation(self.giving_up, self._is_polling())
 
     def _application_took(self, event):
         # type: (Union[events.ApplicationTook, events.Start]) -> None

@@ -232,8 +232,6 @@ def test_after_a_hold_nothing_is_handed_out_before_the_coordinator_has_said_whos
         assert values.count(6) == values.count(7) == 1
         # (A commit may have been refused before it was in doubt.)
         logbook.allow("no response from the coordinator")
-        if not waits:
-            logbook.expect("too long for session_timeout_ms")
         if is_lost:
             logbook.expect("lost membership of generation 1")
         yield consumer.close()

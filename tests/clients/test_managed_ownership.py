@@ -205,7 +205,6 @@ def test_nothing_is_passed_over_when_the_loop_was_held_for_a_session(cluster, wr
     was_lost = any("lost membership of generation" in line for line in logbook.lines())
     first = 0 if was_lost else 10
     assert found == list(range(first, first + len(found)))
-    logbook.expect("limited to %d records" % len(found))
     logbook.allow("lost membership of generation")
     logbook.allow("no response from the coordinator")
     yield consumer.close()

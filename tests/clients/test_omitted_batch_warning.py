@@ -1,6 +1,7 @@
 """The warning for a manual commit that omits the current batch."""
 
 import pytest
+from tornado import gen, ioloop
 
 from kiel.testing import EmbeddedCluster
 from tests.support.clients import member_of
@@ -58,5 +59,20 @@ def test_idle_topic_of_the_same_loop_does_not_suppress_warning(logbook):
         for topic in "other", "t":
             yield consumer.consume(topic, timeout_ms=2000)
             yield consumer.commit_offsets()
+        yield consumer.close()
         logbook.expect("call acknowledge() before commit_offsets()")
+
+
+@on_loop()
+def test_timer_commit_during_batch_does_not_warn_if_loop_acknowledges():
+    with cluster_with_records() as cluster:
+        consumer = yield member_of(cluster, topics=TOPICS, autocommit=False)
+        timer = ioloop.PeriodicCallback(consumer.commit_offsets, 300)
+        timer.start()
+        for _ in range(3):
+            yield consumer.consume("t", max_records=1, timeout_ms=60000)
+            yield gen.sleep(1)
+            consumer.acknowledge()
+        timer.stop()
+        assert (yield consumer.committed("t")) == {0: 2}
         yield consumer.close()

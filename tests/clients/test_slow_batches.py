@@ -40,7 +40,7 @@ def drain(consumer, work, topic="t"):
         batch = yield consumer.consume_records(topic, timeout_ms=2000)
         if batch:
             sizes.append(len(batch))
-            assert sum(sizes) <= 2 * COUNT, sizes
+            assert sum(sizes) <= 3 * COUNT, sizes
             yield work(0.1 * len(batch))
         elif (yield consumer.committed("t")) == {0: COUNT}:
             raise gen.Return(sizes)
@@ -51,8 +51,9 @@ def drain(consumer, work, topic="t"):
 def test_batches_shrink_after_poll_interval_is_exceeded(both_group_protocols, logbook, topic):
     with cluster_with_backlog() as cluster:
         consumer = yield member_of(cluster, max_poll_interval_ms=5000)
-        assert (yield drain(consumer, gen.sleep, topic)) == [100] + [16] * 6 + [4]
-        assert len(logbook.expect("left the group")) == 1
+        assert (yield drain(consumer, gen.sleep, topic)) == [100, 100] + [16] * 6 + [4]
+        assert len(logbook.expect("left the group")) == 2
+        assert len(logbook.expect("with 100 unacknowledged records")) == 2
         (text,) = logbook.expect("limited to 16 records")
         assert "100 records from topic t" in text and "max_poll_records" in text
         yield consumer.close()
@@ -64,7 +65,7 @@ def test_batches_shrink_after_blocking_handler_exceeds_session(logbook, work):
     with cluster_with_backlog() as cluster:
         consumer = yield member_of(cluster, session_timeout_ms=6000)
         sizes = yield drain(consumer, work)
-        assert sizes[0] == COUNT and max(sizes[1:]) <= 20
+        assert sizes[:2] == [COUNT, COUNT] and max(sizes[2:]) <= 20
         assert len(logbook.expect("too long for session_timeout_ms")) == 1
         logbook.expect("lost membership")
         logbook.allow("no response from the coordinator")
@@ -72,11 +73,37 @@ def test_batches_shrink_after_blocking_handler_exceeds_session(logbook, work):
 
 
 @on_loop(timeout=120)
-def test_batches_grow_again_after_one_stall(logbook):
+def test_separate_stalls_do_not_limit_batches(logbook):
     with cluster_with_backlog() as cluster:
         consumer = yield member_of(cluster, max_poll_interval_ms=1000)
-        assert (yield consumer.consume("t", max_records=2, timeout_ms=60000)) == [0, 1]
-        yield gen.sleep(2)
+        for start in 0, 10, 20:
+            for seconds in 2, 0:
+                assert (yield consumer.consume("t", max_records=10, timeout_ms=60000)) == list(range(start, start + 10))
+                yield gen.sleep(seconds)
+        logbook.expect("left the group")
+        logbook.expect("unacknowledged records")
+        yield consumer.close()
+
+
+@on_loop(timeout=120)
+def test_batches_that_are_committed_before_each_stall_are_not_limited(logbook):
+    with cluster_with_backlog() as cluster:
+        consumer = yield member_of(cluster, max_poll_interval_ms=1000, autocommit=False)
+        for start in 0, 10, 20:
+            assert (yield consumer.consume("t", max_records=10, timeout_ms=60000)) == list(range(start, start + 10))
+            yield consumer.commit_offsets({"t": {0: start + 10}})
+            yield gen.sleep(2)
+        logbook.expect("left the group")
+        yield consumer.close()
+
+
+@on_loop(timeout=120)
+def test_batches_grow_again_after_two_stalls(logbook):
+    with cluster_with_backlog() as cluster:
+        consumer = yield member_of(cluster, max_poll_interval_ms=1000)
+        for _ in range(2):
+            assert (yield consumer.consume("t", max_records=2, timeout_ms=60000)) == [0, 1]
+            yield gen.sleep(2)
         assert (yield drain(consumer, lambda _: gen.moment)) == [1, 2, 4, 8, 16, 32, 37]
         logbook.expect("max_poll_interval_ms")
         yield consumer.close()
@@ -99,9 +126,10 @@ def test_batches_of_zookeeper_member_shrink_after_poll_interval_is_exceeded(logb
     options["zk_session_timeout_ms"] = LONG_SESSION_MS
     with cluster_with_backlog() as cluster, EmbeddedZooKeeper() as zookeeper:
         consumer = yield connected(GroupedConsumer(cluster.brokers, "g", zookeeper.hosts, **options))
-        assert len((yield consumer.consume("t", timeout_ms=60000))) == COUNT
-        yield gen.sleep(0.5)
-        yield until(lambda: not consumer.health()["assigned"].get("t"))
+        for _ in range(2):
+            assert len((yield consumer.consume("t", timeout_ms=60000))) == COUNT
+            yield gen.sleep(0.5)
+            yield until(lambda: not consumer.health()["assigned"].get("t"))
         batch = yield consumer.consume("t", timeout_ms=60000)
         assert batch[0] == 0 and len(batch) <= COUNT // 3
         yield consumer.close()

@@ -209,7 +209,7 @@ def test_an_application_that_stays_away(kafka, logbook):
     handled, batch = yield with_a_batch(consumer, other, topic)
     yield until(lambda: len(other.share) == 2 and consumer.health()["state"] == "away")
     assert consumer.allocation == {topic: []}
-    (text,) = logbook.expect("max_poll_interval_ms")
+    (text,) = logbook.expect("raise max_poll_interval_ms")
     assert "group g-away: left" in text
     yield until(lambda: set(places_of(batch)) <= set(places_of(other.handled)))
     handled += places_of(batch)
@@ -225,8 +225,7 @@ def test_an_application_that_stays_away(kafka, logbook):
     yield until(lambda: set(stream.places) <= set(everything()))
     # What it was away with wasn't acknowledged in time, so another one handled it too.
     assert sorted(everything()) == sorted(stream.places + places_of(batch))
-    if len(batch) > 1:
-        logbook.expect("batches are now limited")
+    logbook.expect("with %d unacknowledged records" % len(batch))
     yield back.stop()
     yield other.stop()
 

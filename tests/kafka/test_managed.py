@@ -105,7 +105,6 @@ def test_commit_offsets(kafka, logbook):
     consumer = yield member_of(kafka, "g-commit", ["m-commit"], autocommit=False)
     yield next_values(consumer, "m-commit", 10)
     yield consumer.commit_offsets()
-    logbook.expect("does not include the current batch")
     consumer.acknowledge()
     assert consumer.acknowledged == {"m-commit": {0: 5, 1: 5}}
     assert (yield consumer.committed("m-commit")) == {0: None, 1: None}
@@ -243,7 +242,7 @@ def test_two_topics_in_two_coroutines(kafka):
 
 
 @on_loop(timeout=60)
-def test_a_batch_that_takes_too_long_for_a_rebalance(kafka):
+def test_a_batch_that_takes_too_long_for_a_rebalance(kafka, logbook):
     kafka.create_topic("m-slow", partitions=2)
     kafka.create_topic("m-quick", partitions=2)
     yield produce(kafka, "m-slow", [1, 2])
@@ -253,6 +252,7 @@ def test_a_batch_that_takes_too_long_for_a_rebalance(kafka):
     yield next_values(consumer, "m-slow", 1)
     other = App((yield member_of(kafka, "g-drain", topics)), None)
     yield until(lambda: len(quick.share) == len(other.share) == 2)
+    logbook.expect("unacknowledged records, which will be redelivered")
     consumer.acknowledge("m-slow")
     quick._running = False
     yield quick.ended

@@ -99,7 +99,7 @@ async def test_confirmed_acknowledgement_does_not_fail_with_another_partitions_e
     with pytest.raises(kiel.CommitFailedError):
         await consumer.commit()
     assert outcomes(consumer) == {"accepted": 1, "failed": 1}
-    for text in "could not acknowledge 1 records", "share.renew.acknowledge.enable", "batches are now limited":
+    for text in "could not acknowledge 1 records", "share.renew.acknowledge.enable":
         logbook.expect(text)
 
 

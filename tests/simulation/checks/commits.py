@@ -175,8 +175,8 @@ def _is_within_drain(history, event):
 def _could_commit(history, delivery, acknowledgement, until):
     """Whether a member had the time and the connection to commit a record before its partition moved.
 
-    Manual: "a rebalance waits up to rebalance_drain_ms for all their batches, after which unacknowledged records are
-    redelivered". Manual: "After a crash or a session timeout, records since the last commit are redelivered".
+    Manual: "A rebalance waits up to rebalance_drain_ms for the other topics".
+    Manual: "After a crash or a session timeout, records since the last commit are redelivered".
     """
     return _is_within_drain(history, acknowledgement) and is_undisturbed(
         history, delivery.process, delivery.time, until

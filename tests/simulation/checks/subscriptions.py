@@ -34,7 +34,7 @@ def removed_topics_are_not_delivered(history):
 def subscription_changes_skip_and_repeat_nothing(history):
     """A partition continues after its last acknowledged record, unless a fault kept that from being committed.
 
-    Manual: "a rebalance waits up to ``rebalance_drain_ms`` for all their batches".
+    Manual: "A rebalance waits up to ``rebalance_drain_ms`` for the other topics".
     """
     drain_seconds = history.settings.consumer["rebalance_drain_ms"] / 1000
     delivered_at = {}

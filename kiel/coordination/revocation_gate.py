@@ -1,0 +1,80 @@
+"""Decides when partitions can be revoked gracefully, for every kind of consumer group."""
+
+if False:  # Python 2.7 has no typing module.
+    from typing import AbstractSet, Collection, Dict, Optional  # noqa: F401
+
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
+
+
+class RevocationGate(object):
+    """A revocation waits only for work on its own partitions. With several topics, some batch is always outstanding."""
+
+    def __init__(self, group):
+        # type: (GroupContext) -> None
+        self._group = group
+        self._assignment = group.assignment
+        # {topic: the partitions of its last batch}. A commit may follow until the application requests the next batch.
+        self._last_batches = {}  # type: Dict[str, Collection[int]]
+
+    def batch_delivered(self, topic):
+        # type: (str) -> None
+        self._last_batches[topic] = self._assignment.unacked[topic]
+
+    def forget_batch(self, topic):
+        # type: (Optional[str]) -> None
+        """The application has requested the next batch of `topic` (None: any topic), or has unsubscribed from it."""
+        if topic is None:
+            self._last_batches.clear()
+        else:
+            self._last_batches.pop(topic, None)
+
+    def allows(self, tps, is_polling=False):
+        # type: (AbstractSet[TP], bool) -> bool
+        """Whether a call is in progress during which `tps` may be revoked.
+
+        After a blocked event loop, a state machine may learn of a call that has already ended. It passes `is_polling`.
+        """
+        if not (is_polling or self._assignment.has_calls()):
+            return False
+        return self._group.polling.is_overdue or self.unfinished_work(tps, is_polling=True) is None
+
+    def unfinished_work(self, tps, is_polling):
+        # type: (AbstractSet[TP], bool) -> Optional[str]
+        """Describe what the application should finish before `tps` are revoked, or return None."""
+        assignment = self._assignment
+        is_delivering = any(call.delivery.has_records_of(tps) for call in assignment.calls.values())
+        if is_delivering or self.unacknowledged(tps):
+            return "an unacknowledged batch"
+        uncommitted = [tp for tp in assignment.uncommitted.first if tp in tps]
+        if is_polling and not self._expects_commit(uncommitted):
+            return None
+        if assignment.taken is not None:
+            return "an open transaction"
+        return "uncommitted offsets" if uncommitted else None
+
+    def unacknowledged(self, tps):
+        # type: (AbstractSet[TP]) -> Dict[TP, int]
+        """Return the number of delivered but unacknowledged records for each of `tps` that has any."""
+        return {
+            (topic, partition): count
+            for topic, batch in self._assignment.unacked.items()
+            for partition, (_, count) in batch.items()
+            if count and (topic, partition) in tps
+        }
+
+    def _expects_commit(self, uncommitted):
+        # type: (Collection[TP]) -> bool
+        """Whether an application with a call in progress is still going to commit these partitions."""
+        assignment = self._assignment
+        if not uncommitted:
+            return False
+        if any(partition in self._last_batches.get(topic, ()) for topic, partition in uncommitted):
+            return True
+        if not assignment.has_unacked():
+            # It may commit only after more records, which the rebalance withholds.
+            return False
+        if assignment.taken is not None:
+            return True
+        # A callback can commit during the revocation, and some applications never commit.
+        return assignment.uncommitted.has_committed and self._group.rebalance_listener.pre_rebalance_callback is None
