@@ -68,3 +68,18 @@ async def test_producer_uses_the_subject_of_the_value(kiel_cluster, kiel_registr
 
 def test_table_stores_the_value():
     assert str(kiel.Table("localhost", Names.ORDERS).topic) == "orders"
+
+
+@pytest.mark.parametrize("first_use", ["consume", "seek", "partitions", "determine_offsets"])
+@async_test
+async def test_single_consumer_delivers_the_value_as_topic(kiel_cluster, first_use):
+    kiel_cluster.produce("orders", 1)
+    partitions = {Names.ORDERS: [0]} if first_use == "partitions" else None
+    async with kiel.SingleConsumer(kiel_cluster.brokers, partitions=partitions) as consumer:
+        if first_use == "seek":
+            consumer.seek(Names.ORDERS, 0, 0)
+        elif first_use == "determine_offsets":
+            await consumer.determine_offsets(Names.ORDERS, consumer.BEGINNING)
+        topic = None if partitions else Names.ORDERS
+        (record,) = await until(lambda: consumer.consume_records(topic, consumer.BEGINNING))
+    assert str(record.topic) == "orders"

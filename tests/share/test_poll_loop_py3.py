@@ -60,3 +60,17 @@ async def test_batches_shrink_only_if_handler_prevents_lock_renewal(queue, logbo
     assert len(await next_batch(consumer)) == 3
     logbook.expect("too long for share.record.lock.duration.ms")
     logbook.expect("could not acknowledge")
+
+
+@pytest.mark.parametrize(
+    "limits, expected",
+    [
+        (dict(max_records=5, max_poll_records=500), 5),
+        (dict(max_records=50, max_poll_records=5), 5),
+        (dict(max_poll_records=550), 550),
+    ],
+)
+@scenario()
+async def test_max_poll_records_raises_only_the_default_max_records(queue, limits, expected):
+    await queue.put(range(600))
+    assert len(await next_batch(await queue.consumer(**limits))) == expected
