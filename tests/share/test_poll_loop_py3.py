@@ -41,8 +41,9 @@ async def test_zero_timeout_delivers_each_record_once_in_batches_of_max_poll_rec
 async def test_batches_shrink_after_poll_interval_is_exceeded(queue, logbook):
     await queue.put(range(20))
     consumer = await queue.consumer(max_poll_interval_ms=2000)
-    assert len(await next_batch(consumer)) == 20
-    await asyncio.sleep(4)
+    for _ in range(2):
+        assert len(await next_batch(consumer)) == 20
+        await asyncio.sleep(4)
     assert [len(await next_batch(consumer)) for _ in range(3)] == [3, 6, 11]
     logbook.expect("limited to 3 records")
     logbook.expect("max_poll_interval_ms")
@@ -55,8 +56,9 @@ async def test_batches_shrink_only_if_handler_prevents_lock_renewal(queue, logbo
     consumer = await queue.consumer(max_poll_records=20)
     assert len(await next_batch(consumer)) == 20
     await asyncio.sleep(4)
-    assert len(await next_batch(consumer)) == 20
-    time.sleep(4)
+    for _ in range(2):
+        assert len(await next_batch(consumer)) == 20
+        time.sleep(4)
     assert len(await next_batch(consumer)) == 3
     logbook.expect("too long for share.record.lock.duration.ms")
     logbook.expect("could not acknowledge")
