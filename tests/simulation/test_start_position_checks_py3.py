@@ -4,7 +4,17 @@ import pytest
 
 from tests.simulation import checks
 from tests.simulation.checks import start_positions
-from tests.simulation.checks.start_positions import ADDED, DELIVERED, FORGOTTEN, PRODUCED, READY, STEP, SUBSCRIBED, Step
+from tests.simulation.checks.start_positions import (
+    ADDED,
+    DELIVERED,
+    EXPIRED,
+    FORGOTTEN,
+    PRODUCED,
+    READY,
+    STEP,
+    SUBSCRIBED,
+    Step,
+)
 from tests.simulation.history import Condition, History
 
 TP = "a", 0
@@ -21,6 +31,8 @@ STARTED = [Step(PRODUCED, TP, 0), Step(SUBSCRIBED, None), Step(READY, TP)]
         ([*STARTED, Step(ADDED, NEW), Step(PRODUCED, NEW, 0)], ["record skipped after readiness"]),
         ([Step(ADDED, NEW), Step(PRODUCED, NEW, 0), *STARTED], []),
         ([*STARTED, Step(DELIVERED, TP, 0)], ["old record replayed"]),
+        ([*STARTED, Step(EXPIRED, TP, 2), Step(DELIVERED, TP, 2)], []),
+        ([*STARTED, Step(EXPIRED, TP, 2), Step(DELIVERED, TP, 1)], ["history replayed"]),
     ],
 )
 def test_start_position_checks(steps, expected):

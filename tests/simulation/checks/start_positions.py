@@ -10,12 +10,13 @@ STEP = "start step"
 
 # Kinds of Step. A record is PRODUCED or DELIVERED, and a partition is ADDED to a topic that the group may be reading.
 # A partition is READY when its owner's wait_until_ready() returns, and FORGOTTEN when the only member that knows its
-# start position exits.
+# start position exits. Its committed offset is EXPIRED while the group is stopped.
 PRODUCED = "produced"
 DELIVERED = "delivered"
 ADDED = "added"
 READY = "ready"
 FORGOTTEN = "forgotten"
+EXPIRED = "expired"
 SUBSCRIBED = "subscribed"
 
 Step = collections.namedtuple("Step", "kind tp offset", defaults=(None,))
@@ -65,4 +66,20 @@ def records_before_the_group_are_not_delivered(history):
                 yield Violation("old record replayed", f"{step.tp} offset {step.offset}, produced at {time:.3f}")
 
 
-CHECKS = (records_after_readiness_are_delivered, records_before_the_group_are_not_delivered)
+def expired_offset_replays_nothing(history):
+    """The workload expires only offsets of original partitions, where members commit their starts."""
+    expired = {}
+    for _, step in _steps(history):
+        if step.kind == EXPIRED:
+            expired[step.tp] = step.offset
+        elif step.kind == DELIVERED and step.tp in expired:
+            yield APPLIED
+            if step.offset < expired[step.tp]:
+                yield Violation("history replayed", f"{step.tp} offset {step.offset}, committed {expired[step.tp]}")
+
+
+CHECKS = (
+    records_after_readiness_are_delivered,
+    records_before_the_group_are_not_delivered,
+    expired_offset_replays_nothing,
+)

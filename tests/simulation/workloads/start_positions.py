@@ -4,11 +4,13 @@ import asyncio
 import contextlib
 
 import kiel
+from kiel.coordination import group_start
 from tests.simulation import situations
 from tests.simulation.checks.start_positions import (
     ADDED,
     CLOCK_SKEW_SECONDS,
     DELIVERED,
+    EXPIRED,
     FORGOTTEN,
     PRODUCED,
     READY,
@@ -59,6 +61,9 @@ async def run(world):
             stack.callback(server.stop)
         counts = [1] if group.way == MANUAL else [1, 2, 3]
         await groups.run_members(world, group.operate(), main, group.has_caught_up, counts)
+        await asyncio.wait([each.task for each in world.processes])
+        if group.way != MANUAL and group.expire_offset():
+            await groups.run_members(world, group.operate(), main, group.has_caught_up, [1])
         await grouped_members.wait_for_kazoo(world, faults.clients)
 
 
@@ -95,6 +100,17 @@ class Group:
             tp = INPUT, self._world.cluster.add_partition(INPUT)
             self.note(ADDED, tp)
             self.feed(tp)
+
+    def expire_offset(self):
+        """Expire one offset of the stopped group, unless stale metadata has made its topic look new."""
+        stored = self._world.cluster.state.group(groups.GROUP)
+        starts = [group_start.read(metadata) for _, metadata in stored.offsets.values()]
+        tp = INPUT, 0
+        if tp not in stored.offsets or any(start and not start.partition_count for start in starts):
+            return False
+        self.note(EXPIRED, tp, stored.offsets.pop(tp)[0])
+        self._caught_up.clear()
+        return True
 
     def note_delivered(self, record):
         tp = record.topic, record.partition
@@ -144,7 +160,7 @@ class Member:
         connect = grouped_members.connect if group.uses_zookeeper else groups.connect_consumer
         self._consumer = await connect(
             self._process,
-            [INPUT],
+            None if group.uses_zookeeper and self._random.random() < 0.5 else [INPUT],
             deserializer=bytes,
             auto_offset_reset="latest",
             autocommit=group.way != MANUAL,

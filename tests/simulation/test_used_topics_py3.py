@@ -1,0 +1,247 @@
+"""A GroupedConsumer without `topics` fetches, commits and monitors only the topics that its application uses."""
+
+import asyncio
+
+import pytest
+
+import kiel
+from kiel.testing import codes
+from kiel.web import check_health
+from tests.programs import servers
+from tests.simulation.broker import InjectedError
+from tests.support.waiting import until
+
+
+class SharedCluster:
+    def __init__(self, world):
+        self.cluster = world.cluster
+        self.fetched = set()
+        self.received = []
+        self._members = []
+        self._loops = []
+        self.cluster.on_request.append(self._note_fetch)
+        for topic in servers.PARTITION_COUNTS:
+            self.produce(topic, 0)
+
+    def _note_fetch(self, channel, call):
+        if call.api == "fetch":
+            ids = {each.topic_id for each in call.body.topics}
+            self.fetched.update(topic for topic, each in self.cluster.state.topic_ids.items() if each in ids)
+
+    @property
+    def committed(self):
+        return {topic for topic, _ in self.cluster.state.group(servers.GROUP).offsets}
+
+    def produce(self, topic, number):
+        for partition in self.cluster.state.topics[topic]:
+            self.cluster.append(topic, partition, [b"%d" % number])
+
+    def deny(self, topic, *apis):
+        error = InjectedError(codes.TOPIC_AUTHORIZATION_FAILED, {topic})
+        self.cluster.error_sources.append(lambda call: error if call.api in apis else None)
+
+    async def member(self, *topics, **settings):
+        """Return a ready member with a loop for each of `topics`."""
+        consumer = kiel.GroupedConsumer(servers.BROKERS, servers.GROUP, servers.ZK_HOSTS, **settings)
+        self._members.append(consumer)
+        await consumer.connect()
+        for topic in topics:
+            self.read(consumer, topic)
+        await until(lambda: not check_health([consumer])["problems"])
+        return consumer
+
+    def read(self, consumer, topic):
+        async def loop():
+            async for record in consumer.records(topic):
+                self.received.append(record.value)
+
+        self._loops.append(asyncio.ensure_future(loop()))
+        return self._loops[-1]
+
+    async def close(self):
+        for consumer in self._members:
+            await consumer.close()
+        await asyncio.gather(*[each for each in self._loops if not each.cancelled()])
+
+
+def run(scenario):
+    async def main(world):
+        shared = SharedCluster(world)
+        try:
+            await asyncio.wait_for(scenario(shared), 3600)
+        finally:
+            await shared.close()
+
+    servers.simulate(main)
+
+
+def test_unused_topic_is_assigned_but_not_fetched_committed_or_monitored():
+    async def scenario(shared):
+        consumer = await shared.member("orders")
+        shared.produce("clicks", 1)
+        for _ in range(3):
+            assert check_health([consumer], stuck_ms=1000)["problems"] == []
+            await asyncio.sleep(2)
+        assert set(consumer.allocation) == set(servers.PARTITION_COUNTS)
+        assert set(consumer.metrics()["consumed"]) == set(consumer.committable_offsets) == {"orders"}
+        # An application may ask for the lag before it decides to consume.
+        await until(lambda: consumer.lag("clicks") == {0: 1, 1: 1})
+        await consumer.close()
+        assert shared.fetched == shared.committed == {"orders"}
+
+    run(scenario)
+
+
+FIRST_CALLS = {
+    "consume": lambda consumer: consumer.consume("views"),
+    "seek": lambda consumer: consumer.seek("views", 0, 1),
+    "commit": lambda consumer: consumer.commit_offsets({"views": {0: 1}}),
+    "subscribe": lambda consumer: consumer.subscribe(["views"]),
+    "any topic": lambda consumer: consumer.consume_records(),
+}
+
+
+@pytest.mark.parametrize("call", FIRST_CALLS)
+def test_first_call_starts_a_topic(call):
+    async def scenario(shared):
+        consumer = await shared.member()
+        assert shared.fetched == shared.committed == set()
+        result = FIRST_CALLS[call](consumer)
+        if result is not None:
+            await result
+        await asyncio.sleep(3)
+        expected = set(servers.PARTITION_COUNTS) if call == "any topic" else {"views"}
+        assert shared.fetched == shared.committed == expected
+
+    run(scenario)
+
+
+def test_record_between_readiness_and_the_first_call_is_delivered():
+    async def scenario(shared):
+        consumer = await shared.member("orders")
+        shared.produce("views", 1)
+        await asyncio.sleep(10)
+        assert await consumer.consume("views") == [1]
+
+    run(scenario)
+
+
+def test_explicit_wait_before_any_call_stores_every_permitted_start():
+    async def scenario(shared):
+        shared.deny("clicks", "fetch", "offset_commit")
+        first = await shared.member()
+        await first.wait_until_ready()
+        assert shared.committed == set(servers.PARTITION_COUNTS) - {"clicks"}
+        assert shared.fetched == set()
+        shared.produce("views", 1)
+        await first.close()
+        second = await shared.member()
+        assert await second.consume("views") == [1]
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("api", ["offset_fetch", "offset", "fetch"])
+def test_forbidden_topic_raises_only_once_it_is_used(api):
+    async def scenario(shared):
+        shared.deny("clicks", api)
+        consumer = await shared.member("orders")
+        await consumer.wait_until_ready()
+        await asyncio.sleep(40)
+        assert check_health([consumer])["problems"] == []
+        with pytest.raises(kiel.AuthorizationError):
+            await consumer.consume("clicks", timeout_ms=5000)
+
+    run(scenario)
+
+
+def test_offline_unused_topic_does_not_delay_readiness():
+    async def scenario(shared):
+        shared.cluster.set_leader("views", 0, -1)
+        consumer = await shared.member("orders")
+        await asyncio.sleep(90)
+        assert check_health([consumer])["problems"] == []
+
+    run(scenario)
+
+
+def test_existing_offsets_of_an_unused_topic_are_refreshed():
+    async def scenario(shared):
+        await (await shared.member("views")).close()
+        requests = []
+        shared.cluster.on_request.append(lambda _, call: requests.append(call.api))
+        await shared.member(offset_refresh_ms=1000)
+        await until(lambda: requests.count("offset_commit") > 1)
+        assert shared.committed == {"views"}
+
+    run(scenario)
+
+
+def test_recreated_unused_topic_is_read_from_its_beginning_once_it_is_used():
+    async def scenario(shared):
+        consumer = await shared.member("orders", metadata_max_age_ms=1000)
+        shared.cluster.delete_topic("views")
+        shared.cluster.create_topic("views")
+        shared.produce("views", 1)
+        await asyncio.sleep(5)
+        assert shared.committed == {"orders"}
+        assert await consumer.consume("views") == [1]
+
+    run(scenario)
+
+
+def test_deploy_that_adds_a_topic_skips_nothing_after_its_first_call():
+    async def scenario(shared):
+        old = await shared.member("orders")
+        await shared.member("orders", "refunds")
+        await asyncio.sleep(1)
+        shared.produce("refunds", 1)
+        await old.close()
+        await until(lambda: shared.received == [1, 1, 1])
+
+    run(scenario)
+
+
+def test_restart_before_the_first_call_reports_the_skipped_records(logbook):
+    async def scenario(shared):
+        first = await shared.member("orders")
+        await asyncio.sleep(1)
+        shared.produce("views", 1)
+        await first.close()
+        second = await shared.member("orders")
+        assert logbook.lines() == []
+        assert await second.consume("views", timeout_ms=3000) == []
+
+    run(scenario)
+    logbook.expect("skips 1 records in 1 partitions: views[0]")
+
+
+@pytest.mark.parametrize("topics", [None, ["refunds"]])
+def test_topic_that_only_other_members_read_is_reported(logbook, topics):
+    async def scenario(shared):
+        consumer = await shared.member("orders")
+        other = await shared.member("refunds", topics=topics)
+        if topics is None:
+            shared.read(other, "orders")
+        await asyncio.sleep(31)
+        assert list(consumer.health()["unread"]) == ["refunds"]
+        shared.read(consumer, "refunds")
+        await until(lambda: not consumer.health()["unread"])
+
+    run(scenario)
+    assert len(logbook.expect("has never requested the topic")) == 1
+
+
+def test_topic_whose_loop_has_ended_is_reported_unless_it_is_paused(logbook):
+    async def scenario(shared):
+        consumer = await shared.member("orders")
+        await consumer.consume("views")
+        consumer.pause("views")
+        await consumer.consume("refunds")
+        await asyncio.sleep(290)
+        assert consumer.health()["unread"] == {}
+        await asyncio.sleep(20)
+        assert list(consumer.health()["unread"]) == ["refunds"]
+
+    run(scenario)
+    assert len(logbook.expect("stopped calling consume() for this topic")) == 1
