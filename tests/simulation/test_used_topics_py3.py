@@ -5,10 +5,10 @@ import asyncio
 import pytest
 
 import kiel
-from kiel.testing import codes
+from kiel.testing.state.errors import InjectedError, codes
 from kiel.web import check_health
 from tests.programs import servers
-from tests.simulation.broker import InjectedError
+from tests.simulation.process import Process, current_process
 from tests.support.waiting import until
 
 
@@ -66,6 +66,7 @@ class SharedCluster:
 
 def run(scenario):
     async def main(world):
+        current_process.set(Process(world, "application"))
         shared = SharedCluster(world)
         try:
             await asyncio.wait_for(scenario(shared), 3600)
