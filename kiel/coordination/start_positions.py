@@ -113,14 +113,14 @@ class StartPositions(object):
 
     def _in_order(self, tps):
         # type: (List[TP]) -> List[TP]
-        """Put the topics in use first. Another topic's partition that has failed waits until the topic is used."""
+        """Put the topics in use first. Of the others, omit the partitions that have failed or have no leader."""
         used = []
         unused = []
         for tp in tps:
             reader = self._assignment.reader(tp)
             if reader is None or reader.is_in_use:
                 used.append(tp)
-            elif reader.error is None:
+            elif reader.error is None and reader.leader.loop is not None:
                 unused.append(tp)
         return used + unused
 

@@ -145,7 +145,8 @@ class UnreadPartitions(object):
     def _check_own(self):
         # type: () -> None
         now = clock.now()
-        unused = [topic for topic in self._group.assignment.topics if not self._group.used.includes(topic)]
+        assigned = filter(self._group.subscription.covers, self._group.assignment.topics)
+        unused = [topic for topic in assigned if not self._group.used.includes(topic)]
         read_by_others = self._allocator._read_by_others(unused)  # noqa: SLF001 - as above
         self._unused_since = {topic: self._unused_since.get(topic, now) for topic in read_by_others}
         topics = {topic: NOT_USED for topic, since in self._unused_since.items() if now - since >= FIRST_CALL_SECONDS}

@@ -32,10 +32,11 @@ class UsedTopics(object):
     def includes(self, topic):
         # type: (str) -> bool
         """Whether the topic is in use."""
-        if not self.is_on_demand or topic in self.read_at or None in self.read_at:
+        if not self.is_on_demand or topic in self.read_at:
             return True
         # subscribe() names topics, as `topics` does.
-        return not self._subscription.is_all and bool(self._subscription.covers(topic))
+        uses_all = None in self.read_at or not self._subscription.is_all
+        return uses_all and bool(self._subscription.covers(topic))
 
     @property
     def is_empty(self):
@@ -80,7 +81,7 @@ class UsedTopics(object):
     def store_starts(self, topics):
         # type: (Iterable[str]) -> None
         """Commit the start positions of these topics although they are not in use, because the group needs them."""
-        added = [topic for topic in topics if not self.stores_start(topic)]
+        added = [topic for topic in topics if self._subscription.covers(topic) and not self.stores_start(topic)]
         self._stored.update(added)
         readers = self._group.assignment.fetcher.readers
         self._group.starts.store([(topic, each) for topic in sorted(added) for each in readers.get(topic, ())])

@@ -8,7 +8,8 @@ import kiel
 from kiel.testing.state.errors import InjectedError, codes
 from kiel.web import check_health
 from tests.programs import servers
-from tests.simulation.process import Process, current_process
+from tests.simulation.process import Process
+from tests.simulation.virtual_loop import current_process
 from tests.support.waiting import until
 
 
@@ -113,6 +114,25 @@ def test_first_call_starts_a_topic(call):
         await asyncio.sleep(3)
         expected = set(servers.PARTITION_COUNTS) if call == "any topic" else {"views"}
         assert shared.fetched == shared.committed == expected
+
+    run(scenario)
+
+
+def test_process_does_not_use_its_own_dead_letter_topic():
+    async def scenario(shared):
+        dead_letters = "dlq.billing.orders"
+        shared.cluster.create_topic(dead_letters, 2)
+        # This member lists the topic in ZooKeeper, because it connects before process() excludes it.
+        first = await shared.member()
+        second = kiel.GroupedConsumer(servers.BROKERS, servers.GROUP, servers.ZK_HOSTS)
+        running = [each.process(shared.received.append) for each in (first, second)]
+        await asyncio.wait_for(second.wait_until_ready(), 30)
+        shared.produce(dead_letters, 1)
+        await asyncio.sleep(40)
+        assert check_health([first, second])["problems"] == []
+        await asyncio.gather(first.close(), second.close(), *running)
+        assert shared.received == []
+        assert shared.fetched == shared.committed == set(servers.PARTITION_COUNTS)
 
     run(scenario)
 

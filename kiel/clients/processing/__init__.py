@@ -77,6 +77,7 @@ class Processing(BaseProcessing[GroupProcessingContext], Processor):
         return output._replace(key=key, message=value, headers=headers)
 
     def before_start(self) -> None:
+        self._group.subscription.exclude(self._options.names.is_excluded)
         self._group.begin_processing()
 
     def after_end(self) -> None:
@@ -98,7 +99,6 @@ class Processing(BaseProcessing[GroupProcessingContext], Processor):
         transactions = None
         if self._transactional_id is not None:
             transactions = TransactionalOutput(self._send_offsets, self._serialize)
-        self._group.subscription.exclude(self._options.names.is_excluded)
         reader = RetryTopicReader(**self._client_settings)
         runner = ConsumerGroupRunner(context, self._handler, self._take, reader, transactions)
         self._runner = runner

@@ -160,7 +160,7 @@ class Member:
         connect = grouped_members.connect if group.uses_zookeeper else groups.connect_consumer
         self._consumer = await connect(
             self._process,
-            None if group.uses_zookeeper and self._random.random() < 0.5 else [INPUT],
+            [INPUT],
             deserializer=bytes,
             auto_offset_reset="latest",
             autocommit=group.way != MANUAL,
