@@ -5,6 +5,7 @@ The partition                                             Starts at
 ========================================================= ===========================================
 was added after the GroupStart                            the beginning
 belongs to a topic that appeared after the subscription   its first record since the subscription
+belongs to a topic that a new group has not used yet      its first record since the group started
 is an original one, and members commit their starts       the end
 has manual commits in the topic's other partitions        its first record since the GroupStart
 belongs to a topic without any commit                     the end
@@ -39,6 +40,10 @@ PARTITIONS_PER_REQUEST = 1000
 
 # How long a group may take to assign and start the partitions that it knows of
 SETTLING_MS = 60000
+
+# For this long after a group without `topics` has started, a topic that nobody has used yet starts at the group's
+# start. Later, a deploy has probably added that topic, and its history must not be replayed.
+FIRST_USE_MS = 3600000
 
 # A partition starts at its first record `since` a timestamp, or at EARLIEST or LATEST. `fallback` (EARLIEST or LATEST)
 # applies if it has no timestamps. `doubt` is the Doubt about the records that this skips, or None.
@@ -93,9 +98,10 @@ class LatestPolicy(object):
         # type: (List[TP]) -> Iterator[TP]
         """Yield the partitions whose commits may tell more about these than is known."""
         starting = by_topic(uncommitted)
+        may_lack_commits = self._group.used.is_on_demand or not self._group.commits_starts
         for topic, partitions in starting.items():
             start = self.group_starts.get(topic)
-            if start is None or start.is_takeover or not self._group.commits_starts:
+            if start is None or start.is_takeover or may_lack_commits:
                 # The assignment may be newer than the metadata.
                 count = max(max(partitions) + 1, len(self._cluster.topics.get(topic, ())))
                 for partition in range(count):
@@ -156,6 +162,19 @@ class LatestPolicy(object):
             return Lookup(EARLIEST, EARLIEST, None)
         if self._group.subscription.is_new(*tp):
             return _appeared_since(self._connected_at)
+        return None
+
+    def before_first_use(self, topic, has_commits, has_begun, pattern_start):
+        # type: (str, bool, bool, Optional[int]) -> Optional[Lookup]
+        """Return the Lookup if the previous owner may have been ready without using the topic, or None."""
+        if pattern_start is None or not self._group.used.is_on_demand:
+            return None
+        start = self.group_starts[topic]
+        if has_commits and (start.is_takeover or start.time < self._connected_at):
+            return None
+        was_running = has_begun or pattern_start < self._connected_at
+        if was_running and _now() - pattern_start < FIRST_USE_MS:
+            return Lookup(pattern_start, LATEST, None)
         return None
 
     def has_had_owner(self, tp):

@@ -233,7 +233,8 @@ class StartPositions(object):
         policy = self.policy
         added = policy.if_added(tp)
         if self._group.commits_starts:
-            return added or policy.with_committed_starts(tp[0], pattern_start)
+            unused = policy.before_first_use(tp[0], has_commits, has_begun, pattern_start)
+            return added or unused or policy.with_committed_starts(tp[0], pattern_start)
         if has_commits:
             return added or policy.with_manual_commits(tp[0], has_begun)
         # Only the first owner reads an added partition from its beginning.
@@ -257,9 +258,10 @@ class StartPositions(object):
             found.update({tp: error for tp, error in skipped.items() if isinstance(error, KielError)})
         started = yield futures.in_slices(self._apply(tps, found, tenures, failed))
         skipped_records.warn(self._group, {tp: skipped[tp] for tp in started if tp in skipped}, lookup.doubt)
-        if started and is_timestamp:
+        used = [tp for tp in started if self._group.used.includes(tp[0])]
+        if used and is_timestamp:
             text = "group %s: no committed offset for %s; reading from the group's start, %d s ago"
-            log.info(text, self._group.name, describe(started), time.time() - lookup.since / 1000.0)
+            log.info(text, self._group.name, describe(used), time.time() - lookup.since / 1000.0)
 
     def _apply(self, tps, found, tenures, failed):
         # type: (List[TP], Dict[TP, Union[int, KielError]], Tenures, Set[TP]) -> Iterator[Optional[List[TP]]]

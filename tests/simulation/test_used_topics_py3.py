@@ -12,6 +12,8 @@ from tests.simulation.process import Process
 from tests.simulation.virtual_loop import current_process
 from tests.support.waiting import until
 
+ALL_TOPICS = set(servers.PARTITION_COUNTS)
+
 
 class SharedCluster:
     def __init__(self, world):
@@ -21,7 +23,7 @@ class SharedCluster:
         self._members = []
         self._loops = []
         self.cluster.on_request.append(self._note_fetch)
-        for topic in servers.PARTITION_COUNTS:
+        for topic in sorted(ALL_TOPICS):
             self.produce(topic, 0)
 
     def _note_fetch(self, channel, call):
@@ -70,7 +72,7 @@ def run(scenario):
         current_process.set(Process(world, "application"))
         shared = SharedCluster(world)
         try:
-            await asyncio.wait_for(scenario(shared), 3600)
+            await asyncio.wait_for(scenario(shared), 4000)
         finally:
             await shared.close()
 
@@ -84,7 +86,7 @@ def test_unused_topic_is_assigned_but_not_fetched_committed_or_monitored():
         for _ in range(3):
             assert check_health([consumer], stuck_ms=1000)["problems"] == []
             await asyncio.sleep(2)
-        assert set(consumer.allocation) == set(servers.PARTITION_COUNTS)
+        assert set(consumer.allocation) == ALL_TOPICS
         assert set(consumer.metrics()["consumed"]) == set(consumer.committable_offsets) == {"orders"}
         # An application may ask for the lag before it decides to consume.
         await until(lambda: consumer.lag("clicks") == {0: 1, 1: 1})
@@ -112,7 +114,7 @@ def test_first_call_starts_a_topic(call):
         if result is not None:
             await result
         await asyncio.sleep(3)
-        expected = set(servers.PARTITION_COUNTS) if call == "any topic" else {"views"}
+        expected = ALL_TOPICS if call == "any topic" else {"views"}
         assert shared.fetched == shared.committed == expected
 
     run(scenario)
@@ -132,7 +134,7 @@ def test_process_does_not_use_its_own_dead_letter_topic():
         assert check_health([first, second])["problems"] == []
         await asyncio.gather(first.close(), second.close(), *running)
         assert shared.received == []
-        assert shared.fetched == shared.committed == set(servers.PARTITION_COUNTS)
+        assert shared.fetched == shared.committed == ALL_TOPICS
 
     run(scenario)
 
@@ -152,7 +154,7 @@ def test_explicit_wait_before_any_call_stores_every_permitted_start():
         shared.deny("clicks", "fetch", "offset_commit")
         first = await shared.member()
         await first.wait_until_ready()
-        assert shared.committed == set(servers.PARTITION_COUNTS) - {"clicks"}
+        assert shared.committed == ALL_TOPICS - {"clicks"}
         assert shared.fetched == set()
         shared.produce("views", 1)
         await first.close()
@@ -223,12 +225,26 @@ def test_deploy_that_adds_a_topic_skips_nothing_after_its_first_call():
     run(scenario)
 
 
-def test_restart_before_the_first_call_reports_the_skipped_records(logbook):
+def test_new_group_loses_nothing_if_a_partition_moves_before_the_first_call():
+    async def scenario(shared):
+        first = await shared.member("orders")
+        await asyncio.sleep(1)
+        shared.produce("refunds", 1)
+        second = await shared.member("orders")
+        await first.close()
+        shared.read(second, "refunds")
+        await until(lambda: shared.received == [1, 1, 1])
+
+    run(scenario)
+
+
+def test_topic_that_an_older_group_adds_starts_at_the_end_with_a_warning(logbook):
     async def scenario(shared):
         first = await shared.member("orders")
         await asyncio.sleep(1)
         shared.produce("views", 1)
         await first.close()
+        await asyncio.sleep(3600)
         second = await shared.member("orders")
         assert logbook.lines() == []
         assert await second.consume("views", timeout_ms=3000) == []
