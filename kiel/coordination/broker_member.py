@@ -236,16 +236,6 @@ class BrokerMember(Member):
             except util.TimeoutError:
                 log.info("group %s: the coordinator did not confirm that this member left", self._group.name)
 
-    def leave_now(self):
-        # type: () -> None
-        """Write a request to leave on an open connection, because the process is about to be replaced."""
-        machine = self.machine
-        # A JoinGroup in flight would delay it on the member's own connection.
-        lanes = [each for each in (OFFSETS_LANE, LANE) if self._client.cluster.connected(machine.coordinator, each)]
-        if lanes and machine.coordinator is not None and machine.member_id and not machine.settings.static:
-            request = self._build_leave(actions.SendLeave(0, machine.member_id))
-            futures.keep_quiet(self._client.send({machine.coordinator: request}, self._response_timeout_ms, lanes[0]))
-
     def leave_before_exit(self, deadline):
         # type: (float) -> None
         """Leave the group on an open connection, without the event loop. Block until `deadline` at most."""
