@@ -241,6 +241,7 @@ def _consumer_positions(
     excluded = _deserializer_outages(health).union(in_doubt)
     readers = internal_api.assignment(consumer).fetcher.readers_in_use()
     excluded.update((topic, partition) for topic in readers for partition in consumer.paused(topic))
+    excluded.update((topic, each.partition) for topic in readers for each in readers[topic].values() if each.is_stopped)
     return {
         (topic, partition): readers[topic][partition].position
         for topic in readers

@@ -9,7 +9,7 @@ import kiel
 from tests.support import ranges
 from tests.support.clients import connected
 from tests.support.loop import on_loop
-from tests.support.ranges import drain, every_consumer, every_group, hours, produce_ages, single
+from tests.support.ranges import drain, every_consumer, every_group, hours, produce_ages, single, two_members
 from tests.support.waiting import until
 
 connect = ranges.connect
@@ -84,8 +84,7 @@ def test_seek_supplies_the_position_that_a_group_lacks(connect):
 
 @on_loop()
 def test_member_moves_only_its_own_partitions(connect):
-    first, second = yield [connect(client_id="a"), connect(client_id="b")]
-    yield until(lambda: first.allocation["parts"] == [0] and second.allocation["parts"] == [1])
+    first, second = yield two_members(connect)
     yield first.seek_to_end("parts", [0, 1])
     assert (yield [drain(first), drain(second)]) == [[], [7, 8]]
     yield [first.close(), second.close()]

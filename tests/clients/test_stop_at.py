@@ -10,7 +10,7 @@ from kiel.consuming.stop_condition import StopCondition
 from tests.support import ranges
 from tests.support.clients import connected
 from tests.support.loop import on_loop
-from tests.support.ranges import drain, every_consumer, every_group, hours, produce_ages, single
+from tests.support.ranges import drain, every_consumer, every_group, hours, produce_ages, single, two_members
 from tests.support.waiting import until
 
 connect = ranges.connect
@@ -29,14 +29,6 @@ def transact(cluster, partition, *outcomes):
         if outcome != "open":
             yield getattr(transaction, outcome)()
     raise gen.Return(producer)
-
-
-@gen.coroutine
-def two_members(connect, **options):
-    """Return the owners of partitions 0 and 1."""
-    members = yield [connect(**options), connect(**options)]
-    yield until(lambda: sorted(each.allocation["parts"] for each in members) == [[0], [1]])
-    raise gen.Return(sorted(members, key=lambda each: each.allocation["parts"]))
 
 
 @gen.coroutine
@@ -152,13 +144,14 @@ def test_replay_waits_for_its_manual_commit(cluster, connect, logbook):
 @on_loop(90)
 def test_member_without_partitions_waits_for_the_group_and_takes_over(cluster, connect, logbook):
     cluster.produce("parts", 1, partition=1)
-    idle = yield two_members(connect, client_id="a")
-    consumer = yield connect(client_id="b")
+    members = yield [connect() for _ in range(3)]
+    yield until(lambda: sorted(each.allocation["parts"] for each in members) == [[], [0], [1]])
+    consumer = min(members, key=lambda each: each.allocation["parts"])
     draining = drain(consumer)
     yield until(logbook.lines, interval=1)
     logbook.expect("parts[1]: another member has not committed")
     assert consumer.allocation["parts"] == []
-    yield [each.close() for each in idle]
+    yield [each.close() for each in members if each is not consumer]
     assert (yield draining) == [1]
     yield consumer.close()
 

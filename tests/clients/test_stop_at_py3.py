@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 import kiel
+from kiel.web import health
 from tests.clients.test_consumer_py3 import run
 from tests.clients.test_stop_at import FOREVER_MS, transact
 from tests.support import ranges
@@ -62,6 +63,17 @@ def test_until_does_not_lift_a_bound(connect):
             consumer.stop_at("parts")
             with pytest.raises(kiel.UsageError, match="stop_at"):
                 await consumer.records("parts", until=consumer.END).__anext__()
+
+    run(main())
+
+
+def test_partition_at_its_bound_passes_the_liveness_probe(cluster, connect):
+    async def main():
+        cluster.produce_many("parts", range(3))
+        async with await connect() as consumer:
+            await drain(consumer, consumer.stop_at("parts", {0: 1}))
+            await until(lambda: consumer.lag("parts")[0] == 2)
+            assert [health.problems(consumer, stuck_ms=-1) for _ in range(2)] == [[], []]
 
     run(main())
 

@@ -9,6 +9,7 @@ from tornado import gen
 import kiel
 from kiel.testing import EmbeddedZooKeeper
 from tests.support.clients import connected
+from tests.support.waiting import until
 
 GROUPS = ["classic", "consumer", pytest.param("zookeeper", marks=[pytest.mark.real_time, pytest.mark.slow])]
 every_group = pytest.mark.parametrize("connect", GROUPS, indirect=True)
@@ -54,3 +55,11 @@ def drain(consumer, done=None, **options):
         values += yield consumer.consume("parts", **options)
     yield done
     raise gen.Return(sorted(values))
+
+
+@gen.coroutine
+def two_members(connect, **options):
+    """Return the owners of partitions 0 and 1."""
+    members = yield [connect(**options), connect(**options)]
+    yield until(lambda: sorted(each.allocation["parts"] for each in members) == [[0], [1]])
+    raise gen.Return(sorted(members, key=lambda each: each.allocation["parts"]))

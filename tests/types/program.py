@@ -78,6 +78,9 @@ async def tables(sent: kiel.RecordMetadata) -> None:
     consumer = kiel.SingleConsumer("localhost", deserializer=int)
     async for record in consumer.records("numbers", until=await consumer.end_offsets("numbers")):
         assert_type(record.value, int)
+    await consumer.seek_to_beginning("numbers", [0])
+    await consumer.seek_to_time("numbers", 5)  # type: ignore[arg-type]
+    assert_type(consumer.stop_at("numbers", await consumer.beginning_offsets("numbers")).done(), bool)
 
 
 def blocking() -> None:
