@@ -4,6 +4,7 @@ import asyncio
 import collections
 import contextlib
 import dataclasses
+import math
 
 import kiel
 from kiel.clients.consumer import BaseConsumer
@@ -34,6 +35,7 @@ LATE_CANCELLATION = situations.declare("a consumer's caller was cancelled after 
 SEEK_CANCELLED = situations.declare("a call that had taken records was cancelled after a seek")
 SEEK_IN_LOOKUP = situations.declare("an application sought a partition whose position was being looked up")
 TIMED_OUT = situations.declare("a call reached its timeout_ms")
+RANGE_FINISHED = situations.declare("the Future of stop_at() resolved")
 CALLBACK_FAILED = situations.declare("an on_error callback failed")
 situations.logged("a consumer detected log truncation", "(log truncation)")
 situations.logged("a consumer received a damaged batch", "CorruptRecordError")
@@ -74,6 +76,7 @@ class Habits:
     has_schemas: bool
     inspects: bool
     sets_timeouts: bool
+    sets_bounds: bool
 
     @classmethod
     def choose(cls, world):
@@ -93,6 +96,7 @@ class Habits:
             # Reading ``acknowledged`` also brings it up to date, which could hide a fault.
             inspects=chance() < 0.7,
             sets_timeouts=chance() < 0.4,
+            sets_bounds=chance() < 0.25 and not replaces_records(world),
         )
 
 
@@ -125,6 +129,8 @@ class PollLoops:
         self._claimed = {}
         # The probability that the next record fails, which is higher after a rare event
         self._failure_rate = FAILURE_RATE
+        # When the last stop_at() bound was removed; infinite while there is one
+        self._bounded_until = -math.inf
 
     def note(self, kind, tp, *details, **fields):
         if not self.process.has_crashed:
@@ -303,7 +309,8 @@ class PollLoops:
         seconds = self.world.now() - since
         was_frozen = self.process.name in self.world.history.subjects(FROZEN, since, self.world.now())
         is_late = seconds > timeout_ms / 1000 + TIMEOUT_SLACK_SECONDS and not was_frozen
-        is_early = seconds < timeout_ms / 1000 - 0.001
+        # stop_at(): "A waiting call then returns".
+        is_early = seconds < timeout_ms / 1000 - 0.001 and since > self._bounded_until
         if is_early or is_late:
             text = f"{self.process.name} got an empty batch after {seconds:.3f} s with timeout_ms={timeout_ms}"
             self.world.history.violate("timeout not kept", text)
@@ -471,6 +478,8 @@ class PollLoops:
             operators += [self._repeat(self._seek, kind) for kind in chosen]
         if self.habits.pauses:
             operators.append(self._repeat(self._pause, self.random.choice(kinds)))
+        if self.habits.sets_bounds:
+            operators.append(self._repeat(self._stop_at, self.random.choice(kinds)))
         if replaces_records(self.world):
             # The consumer then learns of a new leader while a response of the former one may be in flight.
             operators.append(self._repeat(self._refresh_metadata, "fault"))
@@ -526,6 +535,27 @@ class PollLoops:
             self._callers[loop_topic].cancel()
             if loop_topic in completed:
                 self.world.history.reach(SEEK_CANCELLED)
+
+    async def _stop_at(self, topic, _):
+        # The records of a completed call precede the bound, but the loop would note them after it.
+        if any(call.done() for call in self._calls.values()):
+            return
+        ends = {}
+        for partition in range(self.world.settings.topics[topic]):
+            end = self.world.cluster.state.log(topic, partition).end
+            position = self.consumer.offsets[topic].get(partition, end)
+            ends[partition] = self.random.randint(min(position, end), end + 1)
+            self.note(events.BOUNDED, (topic, partition), ends[partition])
+        done = self.consumer.stop_at(topic, ends)
+        self._bounded_until = math.inf
+        await asyncio.wait([done], timeout=self.random.uniform(0.5, 3))
+        if done.done() and done.exception() is None:
+            self.world.history.reach(RANGE_FINISHED)
+            await self.world.sleep(self.random.expovariate(2))
+        for partition in ends:
+            self.note(events.BOUNDED, (topic, partition))
+        self._bounded_until = self.world.now()
+        done.cancel()
 
     async def _pause(self, topic, partition):
         partitions = self.random.choice([None, [partition]])

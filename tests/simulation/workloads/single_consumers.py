@@ -97,7 +97,7 @@ class Reader(PollLoops):
             await super().poll(topic)
 
     def _may_read_until(self):
-        return True
+        return not self.habits.sets_bounds
 
     async def _read_until(self, topic):
         state = self.world.cluster.state
