@@ -340,9 +340,9 @@ class BaseConsumer(OffsetLookup):
         """
         return RecordIterator(self, functools.partial(self._start_call, topic, start, 1, as_records))
 
-    def _consume_until(self, topic, until, max_records=None, form=as_records):
-        """Like ``consume_records``, for a call that a StopCondition bounds or ends."""
-        return self._start_call(topic, None, max_records, form, None, BatchFuture(), until)
+    def _consume_until(self, topic, until, max_records):
+        """Like ``consume_records``, for a call that a StopCondition ends."""
+        return self._start_call(topic, None, max_records, as_records, None, BatchFuture(), until)
 
     def _start_call(self, topic, start, max_records, form, iterator, future, until=None, timeout_ms=None):
         self.check_usable()

@@ -308,13 +308,8 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
         # The consumer may have been created before a fork, and an allocator_fn receives its name.
         self.name = loop_affinity.name_in_this_process(self.name, self._creator_pid)
         yield super(GroupConsumer, self)._connect()
-        self._exit_hooks.call_before_reload(self._leave_before_reload)
         # A subclass's own offset requests must use the same store as kiel's.
         self._coordinator_router.lowest_version = 0 if getattr(self, "offset_storage", None) == "zookeeper" else 1
-
-    def _leave_before_reload(self):
-        if self._is_on_loop():
-            self._before_reload()
 
     # -- partitions that come and go
 

@@ -204,7 +204,7 @@ class StopAt(TopicBound):
         # type: () -> Iterator[Optional[Unfinished]]
         """Examine the partitions in short steps."""
         found = {}
-        for partition in list(self._ends or ()):
+        for partition in [each for each in self._ends or () if self.limit(each) >= 0]:
             reader = self._reader(partition)
             obstacle = self._unassigned_obstacle(partition) if reader is None else self._obstacle(reader)
             if obstacle is not None:

@@ -161,6 +161,3 @@ class TopicBound(StopCondition):
         elif self._ends is not None:
             self._ends = {each: min(end, self.limit(each)) for each, end in lookup.result().items()}
             self._assignment.fetcher.apply_limits(self._topic)
-
-
-StopAtOffsets = TopicBound

@@ -182,7 +182,10 @@ class GroupStopAt(StopAt):
                 start = committed[tp].offset
             if start < self._target(tp[1]):
                 starts[tp[1]] = start
-        raise gen.Return(starts if starts and (yield self._may_have_records(starts)) else {})
+        is_written = all(self._target(each) <= log_ends[self._topic, each].offset for each in starts)
+        if starts and is_written and not (yield self._may_have_records(starts)):
+            raise gen.Return({})
+        raise gen.Return(starts)
 
     @gen.coroutine
     def _may_have_records(self, starts):
@@ -194,7 +197,7 @@ class GroupStopAt(StopAt):
                 raise gen.Return(True)
         probe = self._new_probe(sorted(starts))
         reading = futures.keep_quiet(self._find_record(probe, starts))
-        # The probe may be waiting for offsets that do not exist yet.
+        # The probe may be waiting for an open transaction or an unavailable leader.
         timeout = self._group.tasks.sleep_unless_closing(PROBE_SECONDS)
         reading.add_done_callback(lambda _: futures.resolve(timeout, None))
         yield timeout

@@ -130,6 +130,21 @@ def test_seek_during_a_batch_does_not_wait_for_a_rebalance(connect):
 
 
 @on_loop()
+def test_aborted_transaction_does_not_undo_a_pending_seek(cluster, connect):
+    consumer = yield connect(autocommit=False, isolation_level="read_committed")
+    producer = yield connected(kiel.Producer(cluster.brokers, transactional_id="id"))
+    transaction = yield producer.transaction(consumer).begin()
+    yield until(lambda: consumer.consume("parts"))
+    delay_lookups(cluster)
+    seek = consumer.seek_to_end("parts")
+    yield transaction.abort()
+    cluster.clear_errors("offset")
+    yield seek
+    assert consumer.offsets["parts"] == {0: 3, 1: 2}
+    yield [consumer.close(), producer.close()]
+
+
+@on_loop()
 def test_failed_lookup_skips_nothing(cluster, connect):
     consumer = yield connect(api_timeout_ms=1000)
     yield consumer.wait_until_ready()
