@@ -23,7 +23,15 @@ from benchmarks.instructions import builds
 from benchmarks.instructions.builds import BenchmarkError
 
 # The number of counted records in each row
-ROWS = {"bursts": 10000, "awaited": 500, "async_for": 20000, "consume_records": 20000, "process": 10000}
+ROWS = {
+    "bursts": 10000,
+    "awaited": 500,
+    "async_for": 20000,
+    "consume_records": 20000,
+    "process": 10000,
+    "live": 500,
+    "live_floor": 500,
+}
 
 
 def check_requirements() -> None:

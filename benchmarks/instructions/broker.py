@@ -13,15 +13,18 @@ from benchmarks.instructions import lockstep
 async def serve(appends: "asyncio.Queue[int]") -> None:
     # These import kiel, so the virtual clock must already be installed.
     from benchmarks.instructions import workloads
+    from kiel import Producer
     from kiel.testing.embedded import EmbeddedCluster
 
     cluster: Any = EmbeddedCluster(threaded=False)
     cluster.create_topic(workloads.TOPIC, partitions=workloads.PARTITIONS)
     print(cluster.bootstrap, end="", flush=True)
-    async with workloads.new_producer(cluster.bootstrap) as producer:
+    async with workloads.new_producer(cluster.bootstrap) as compressing, Producer(cluster.bootstrap) as plain:
         first = 0
         while True:
             count = await appends.get()
+            # Compression gains nothing on a single record.
+            producer = plain if count == 1 else compressing
             await workloads.send_bursts(producer, orders.orders(count, first))
             first += count
 

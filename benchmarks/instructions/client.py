@@ -11,11 +11,11 @@ import gc
 import os
 import random
 import sys
-from typing import Any
+from typing import Any, Callable
 
 from benchmarks.instructions import lockstep
 
-# In virtual time. A row needs less than a second, unless a record or a response never arrives.
+# In virtual time. A row needs a few seconds at most, unless a record or a response never arrives.
 TIMEOUT_SECONDS = 30
 
 # Unlike os.fork(), this runs none of the fork handlers of Python and kiel.
@@ -32,12 +32,12 @@ def snapshot() -> None:
     print(pid, flush=True)
 
 
-def run_row(workload: Any, count: int, broker_tree: str) -> None:
+def run_row(workload: Any, count: int, broker_tree: str, mark: Callable[[], None] = snapshot) -> None:
     random.seed(0)
     broker = lockstep.BrokerProcess(broker_tree)
     try:
         loop = lockstep.new_event_loop(broker.take_turn, skips_time=True)
-        loop.run_until_complete(asyncio.wait_for(workload(broker, count, snapshot), TIMEOUT_SECONDS))
+        loop.run_until_complete(asyncio.wait_for(workload(broker, count, mark), TIMEOUT_SECONDS))
     finally:
         broker.close()
 

@@ -78,12 +78,21 @@ class BrokerProcess:
         assert self._process.stdin and self._process.stdout
         self._write = self._process.stdin.write
         self._read = self._process.stdout.read
+        self._next_record_at: Optional[float] = None
         self.address = self._process.stdout.readline().decode().strip()
         if not self.address:
             raise RuntimeError("the broker process did not start")
 
+    def append_when_idle(self, seconds: float) -> None:
+        """Once the client is idle, skip to `seconds` from now and append one record."""
+        self._next_record_at = CLOCK.now + seconds
+
     def take_turn(self, append: int = 0) -> None:
         """Run the broker until it is idle. It first appends `append` records to the topic."""
+        if self._next_record_at is not None:
+            CLOCK.now = max(CLOCK.now, self._next_record_at)
+            self._next_record_at = None
+            append += 1
         self._write(b"%d %d\n" % (CLOCK.now * 1e6, append))
         if not self._read(1):
             raise RuntimeError("the broker process has exited")

@@ -1,16 +1,18 @@
-"""The applications whose instructions are counted. They use only kiel's public API, so they run on earlier commits.
+"""The applications whose instructions are counted. All but the floor use only the public API, for earlier commits.
 
 Each one warms up, calls `mark`, handles the row's records, and calls `mark` again.
 """
 
 import asyncio
 import functools
-from typing import Any, Awaitable, Callable, Dict, List, Tuple
+from typing import Any, Awaitable, Callable, Dict, Generator, List, Tuple
 
 import orjson
+from tornado import gen
 
 import kiel
 from benchmarks import orders
+from benchmarks.dispatch_floor import FloorConsumer
 from benchmarks.instructions.lockstep import CLOCK, BrokerProcess
 
 Orders = List[Tuple[bytes, Dict[str, Any]]]
@@ -22,6 +24,8 @@ BURST = 1000
 # Each record advances the virtual clock, so that kiel's time slices end about as often as at full speed.
 RECORD_SECONDS = 10e-6
 WARM_UP_SHARE = 0.2
+# 500 records per second, so an automatic commit follows every 50 records.
+LIVE_INTERVAL_SECONDS = 0.002
 
 
 def new_producer(address: str) -> Any:
@@ -100,10 +104,53 @@ async def consume(read: Callable[..., Any], broker: BrokerProcess, count: int, m
         reading.cancel()
 
 
+class LiveFeed:
+    """Has the broker append each record after the previous one is handled, so that every fetch returns one."""
+
+    def __init__(self, broker: BrokerProcess, count: int, mark: Mark) -> None:
+        self._broker = broker
+        self._count = count
+        self._mark = mark
+        self._remaining = count + int(count * WARM_UP_SHARE)
+        broker.append_when_idle(LIVE_INTERVAL_SECONDS)
+
+    def handle(self, values: List[Any]) -> bool:
+        """Return whether more records follow."""
+        for value in values:
+            value["id"]
+            self._remaining -= 1
+            if self._remaining in (self._count, 0):
+                self._mark()
+            self._broker.append_when_idle(LIVE_INTERVAL_SECONDS)
+        return self._remaining > 0
+
+
+@gen.coroutine
+def consume_loop(consumer: Any, feed: LiveFeed) -> Generator[Any, Any, None]:
+    while True:
+        values = yield consumer.consume(TOPIC)
+        if not feed.handle(values):
+            return
+
+
+async def live(broker: BrokerProcess, count: int, mark: Mark) -> None:
+    """This is not a GroupedConsumer, because the ZooKeeper client's threads cannot run on the virtual clock."""
+    async with kiel.ManagedConsumer(broker.address, "billing", [TOPIC], auto_offset_reset="earliest") as consumer:
+        await consume_loop(consumer, LiveFeed(broker, count, mark))
+
+
+async def live_floor(broker: BrokerProcess, count: int, mark: Mark) -> None:
+    consumer: Any = FloorConsumer(broker.address)
+    async with consumer:
+        await consumer.read("billing", TOPIC, dict.fromkeys(range(PARTITIONS), 0), LiveFeed(broker, count, mark).handle)
+
+
 WORKLOADS = {
     "bursts": functools.partial(produce, send_bursts),
     "awaited": functools.partial(produce, send_awaited),
     "async_for": functools.partial(consume, read_iterator),
     "consume_records": functools.partial(consume, read_batches),
     "process": functools.partial(consume, read_with_process),
+    "live": live,
+    "live_floor": live_floor,
 }
