@@ -23,6 +23,9 @@ if False:  # Python 2.7 has no typing module.
 # The condition depends on the connection, the membership and every partition. Polling keeps it off their hot paths.
 POLL_SECONDS = 0.02
 
+# Readiness stops waiting for a partition of an unused topic after this many refused lookups.
+MAX_UNUSED_FAILURES = 5
+
 
 class Scope(object):
     """The topics that one wait covers: `topics`, and the first matches of a pattern that has not been listed yet."""
@@ -316,8 +319,8 @@ class GroupReadiness(PositionReadiness):
             return False
         if reader.is_in_use:
             return True
-        has_leader = reader.leader.loop is not None
-        return reader.error is None and (has_leader or self._group.used.stores_start(reader.topic))
+        is_online = reader.leader.loop is not None and reader.leader.failures < MAX_UNUSED_FAILURES
+        return reader.error is None and (is_online or self._group.used.stores_start(reader.topic))
 
     def _has_assignment(self, topics):
         # type: (Set[str]) -> bool

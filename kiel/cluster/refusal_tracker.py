@@ -9,7 +9,7 @@ from kiel.cluster.remedies import remedy
 from kiel.protocol import errors, response_codes
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Iterable, Iterator, List, Mapping, Optional, Set, Tuple  # noqa: F401
+    from typing import Any, Callable, Dict, Iterable, Iterator, List, Mapping, Optional, Set, Tuple  # noqa: F401
 
     from kiel.protocol.response_codes import Entry, Resource  # noqa: F401
     from kiel.protocol.schema import Response, Struct  # noqa: F401
@@ -120,6 +120,7 @@ class RefusalTracker(object):
     def __init__(self, topic_names):
         # type: (Mapping[Any, str]) -> None
         self._topic_names = topic_names
+        self.is_in_use = lambda topic: True  # type: Callable[[str], bool]  # other topics are not reported
         self._operations = {}  # type: Dict[str, Dict[Resource, _Operation]]  # by API
         self._expiry_check_at = float("-inf")
 
@@ -158,11 +159,16 @@ class RefusalTracker(object):
         now = clock.now()
         self._expire(now)
         for resource, partition, code in response_codes.entries(response, part, self._topic_names):
-            if code and _is_refusal(api, code):
+            if code and _is_refusal(api, code) and self._is_reported(resource):
                 self._refused(api, (resource, partition, code), sent_at, now)
             elif resource in self._operations.get(api, ()):
                 self._end(api, resource, partition, "is no longer refused")
             yield
+
+    def _is_reported(self, resource):
+        # type: (Resource) -> bool
+        parts = [part.partition(" ") for part in resource]
+        return all(self.is_in_use(name) for kind, _, name in parts if kind == "topic")
 
     def _refused(self, api, entry, sent_at, now):
         # type: (str, Entry, float, float) -> None

@@ -107,6 +107,7 @@ class GroupContext(PartitionSource):
             lambda: self.member.poll_started(),
             lambda: self.member.poll_ended(),
         )
+        client.cluster.refusals.is_in_use = self.used.stores_start
         client.cluster.on_change.append(self._note_topics)
         self._note_topics()
         self.subscription.on_change.append(self._subscription_changed)

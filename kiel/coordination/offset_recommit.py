@@ -184,7 +184,7 @@ class OffsetRecommitter(object):
             self._in_flight = set()
         for tp in failures:
             self._due.requeue(tp)
-        self._log_failures(list(failures.values()))
+        self._log_failures([error for tp, error in failures.items() if self._assignment.fetcher.is_in_use(tp[0])])
 
     def _select_unchanged(self, fetched):
         # type: (Dict[TP, Optional[Committed]]) -> Dict[TP, Committed]

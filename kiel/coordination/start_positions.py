@@ -277,6 +277,8 @@ class StartPositions(object):
             elif not retriable_errors.passes(result):
                 self._assignment.fail(tp, result)
                 failed.add(tp)
+            else:
+                self._assignment.assigned_reader(tp).leader.note_failure()
             yield None
         yield started
 

@@ -39,8 +39,8 @@ class SharedCluster:
         for partition in self.cluster.state.topics[topic]:
             self.cluster.append(topic, partition, [b"%d" % number])
 
-    def deny(self, topic, *apis):
-        error = InjectedError(codes.TOPIC_AUTHORIZATION_FAILED, {topic})
+    def deny(self, topic, *apis, code=codes.TOPIC_AUTHORIZATION_FAILED):
+        error = InjectedError(code, {topic})
         self.cluster.error_sources.append(lambda call: error if call.api in apis else None)
 
     async def member(self, *topics, **settings):
@@ -178,9 +178,10 @@ def test_forbidden_topic_raises_only_once_it_is_used(api):
     run(scenario)
 
 
-def test_offline_unused_topic_does_not_delay_readiness():
+def test_unavailable_unused_topics_neither_warn_nor_prevent_readiness():
     async def scenario(shared):
         shared.cluster.set_leader("views", 0, -1)
+        shared.deny("clicks", "offset", code=codes.NOT_LEADER_OR_FOLLOWER)
         consumer = await shared.member("orders")
         await asyncio.sleep(90)
         assert check_health([consumer])["problems"] == []
@@ -196,6 +197,9 @@ def test_existing_offsets_of_an_unused_topic_are_refreshed():
         await shared.member(offset_refresh_ms=1000)
         await until(lambda: requests.count("offset_commit") > 1)
         assert shared.committed == {"views"}
+        # A refresh that is denied logs no warning.
+        shared.deny("views", "offset_commit")
+        await asyncio.sleep(3)
 
     run(scenario)
 
