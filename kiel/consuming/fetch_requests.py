@@ -11,7 +11,6 @@ if False:  # Python 2.7 has no typing module.
         Collection,
         Counter,
         Dict,
-        Iterable,
         List,
         Mapping,
         Optional,
@@ -122,8 +121,8 @@ class FetchRequests(object):
             isolation_level=int(self._reads_committed()),
             session_id=session_id,
             session_epoch=epoch,
-            topics=[_fetch_topic(topic, partitions) for topic, partitions in _by_topic(listed)],
-            forgotten_topics_data=[_forgotten_topic(topic, partitions) for topic, partitions in _by_topic(forgotten)],
+            topics=_fetch_topics(listed),
+            forgotten_topics_data=_forgotten_topics(forgotten),
         )
         request.has_topic_ids = has_topic_ids
         for topic in request.topics if has_topic_ids else ():
@@ -158,15 +157,15 @@ class FetchRequests(object):
             for each in readers:
                 if (each.topic, each.partition) not in session.wishes:
                     self._pending_changes.setdefault((each.topic, each.partition), each)
-        changes = collections.OrderedDict()  # type: Dict[TP, Optional[PartitionReader]]
+        changes = collections.OrderedDict()  # type: Dict[TP, Optional[FetchEntry]]
         while self._pending_changes and len(changes) < MAX_PARTITIONS:
             tp, reader = self._pending_changes.popitem(last=False)
-            changes[tp] = reader
-        if any(reader and self._needs_new_session(tp, reader) for tp, reader in changes.items()):
-            session.renew()
+            changes[tp] = None if reader is None else self._entry(reader)
+            if reader is not None and self._needs_new_session(tp, reader):
+                session.renew()
         if session.is_open:
             self.has_more = bool(self._pending_changes)
-            return session.go_on({tp: self._entry(reader) if reader else None for tp, reader in changes.items()})
+            return session.go_on(changes)
         listed = self._entries(readers)
         self._pending_changes.clear()
         session.begin(listed, _have_topic_ids(listed))
@@ -243,39 +242,31 @@ def _rotated(readers, turn):
     return readers[first:] + readers[:first]
 
 
-def _by_topic(tps):
-    # type: (Dict[TP, FetchEntry]) -> Iterable[Tuple[str, List[Tuple[int, FetchEntry]]]]
-    """[(topic, [(partition, value)])] for {(topic, partition): value}."""
-    topics = collections.OrderedDict()  # type: Dict[str, List[Tuple[int, FetchEntry]]]
-    for (topic, partition), value in tps.items():
-        topics.setdefault(topic, []).append((partition, value))
-    return topics.items()
-
-
-def _fetch_topic(topic, partitions):
-    # type: (str, List[Tuple[int, FetchEntry]]) -> FetchTopic
-    """The FetchTopic for [(partition, FetchEntry)]."""
-    return FetchTopic(
-        topic=topic,
-        topic_id=partitions[0][1].topic_id,
-        partitions=[
+def _fetch_topics(entries):
+    # type: (Dict[TP, FetchEntry]) -> List[FetchTopic]
+    topics = collections.OrderedDict()  # type: Dict[str, FetchTopic]
+    for (topic, partition), entry in entries.items():
+        if topic not in topics:
+            topics[topic] = FetchTopic(topic=topic, topic_id=entry.topic_id, partitions=[])
+        topics[topic].partitions.append(
             FetchPartition(
                 partition=partition,
                 current_leader_epoch=entry.leader_epoch,
                 fetch_offset=entry.fetch_offset,
                 partition_max_bytes=entry.max_bytes,
             )
-            for partition, entry in partitions
-        ],
-    )
+        )
+    return list(topics.values())
 
 
-def _forgotten_topic(topic, partitions):
-    # type: (str, List[Tuple[int, FetchEntry]]) -> ForgottenTopic
-    """The ForgottenTopic for [(partition, FetchEntry)]."""
-    return ForgottenTopic(
-        topic=topic, topic_id=partitions[0][1].topic_id, partitions=[partition for partition, _ in partitions]
-    )
+def _forgotten_topics(entries):
+    # type: (Dict[TP, FetchEntry]) -> List[ForgottenTopic]
+    topics = {}  # type: Dict[str, ForgottenTopic]
+    for (topic, partition), entry in entries.items():
+        if topic not in topics:
+            topics[topic] = ForgottenTopic(topic=topic, topic_id=entry.topic_id, partitions=[])
+        topics[topic].partitions.append(partition)
+    return list(topics.values())
 
 
 class FetchSession(object):
@@ -327,7 +318,8 @@ class FetchSession(object):
                     forgotten[tp] = self.wishes.pop(tp)
                     self._count(tp[0], -1)
             elif self.wishes.get(tp) != wish:
-                self._count(tp[0], 0 if tp in self.wishes else 1)
+                if tp not in self.wishes:
+                    self._count(tp[0], 1)
                 self.wishes[tp] = told[tp] = wish
         return told, forgotten
 
