@@ -32,6 +32,8 @@ NEXT_ITERATION = 0.0
 # Fewer records rarely reach a garbage collection.
 GC_PAUSE_MIN_RECORDS = 100
 
+UNLIMITED = float("inf")
+
 _gc_pauses = []  # type: List[None]
 
 
@@ -64,13 +66,13 @@ class Delivery(object):
 
     is_interrupted = _pauses_collector = False
     _error_callback = None
-    _return_by = float("inf")
+    _return_by = UNLIMITED
 
     def __init__(self, deserializer, on_error, form, max_records, max_bytes, skipped, clock, fetcher, read_ahead=0):
         self._deserializer = deserializer
         self._on_error = on_error
         self._form = form
-        self._requested_records = float("inf") if max_records is None else max_records
+        self._requested_records = UNLIMITED if max_records is None else max_records
         self._most_records = self._requested_records
         self._most_bytes, self._read_ahead = max_bytes, read_ahead
         self._skipped, self._fetcher = skipped, fetcher
@@ -149,10 +151,12 @@ class Delivery(object):
             # Such a reader is ahead of its turn, so it only finishes its open batch.
             is_finishing = reader.is_over_limit
             while self.wants_more and reader.can_deliver and (reader.open_bytes or not is_finishing):
-                if self._has_moved_after_delivery(reader):
-                    # An acknowledgement or give_back() could not tell the records before the seek from those after it.
-                    break
-                self._begin(reader)
+                begun = self._begun.get(reader)
+                if begun is None or begun.moves != reader.progress.moves:
+                    if begun is not None and reader.partition in dict(self.runs):
+                        # acknowledge() and give_back() could not tell the records before a seek from those after it.
+                        break
+                    self._begun[reader] = _Begun(reader)
                 piece = reader.peek()
                 if piece is None:
                     break
@@ -168,10 +172,6 @@ class Delivery(object):
             if not self.wants_more:
                 # (Who is asked for now would have to wait for another turn.)
                 return
-
-    def _has_moved_after_delivery(self, reader):
-        begun = self._begun.get(reader)
-        return begun is not None and begun.moves != reader.progress.moves and reader.partition in dict(self.runs)
 
     def _begin(self, reader):
         begun = self._begun.get(reader)
@@ -207,7 +207,7 @@ class Delivery(object):
     def _deserialize(self, reader, piece, most):
         """Deliver up to `most` records. One that yields an error or an awaitable is left in ``reader.hold``."""
         start, deserializer, moves = piece.start, self._deserializer, reader.progress.moves
-        end = start + min(len(piece), most + self._read_ahead)
+        end = min(piece.stop, start + most + self._read_ahead)
         raw_values = piece.columns.values
         if end - start < len(raw_values):
             raw_values = raw_values[start:end]

@@ -29,8 +29,9 @@ class PartitionBuffer(object):
         """Keep a measured chunk, and move the fetch offset past its batches."""
         self.fetch_offset = chunk.next_offset
         self.fetched_epoch = chunk.leader_epoch
-        self.size += len(chunk.span)
-        self.fetched_bytes += len(chunk.span)
+        size = len(chunk.span)
+        self.size += size
+        self.fetched_bytes += size
         self.fetched_chunks += 1
         self._chunks.append(chunk)
 

@@ -67,8 +67,9 @@ class ReadyPartitions(object):
 
     def look_at(self, reader):
         size = reader.buffer.size
-        self.bytes_held += size - self._sizes.get(reader, 0)
-        _keep(self._sizes, reader, size)
+        self.bytes_held += size - self._sizes.pop(reader, 0)
+        if size:
+            self._sizes[reader] = size
         _keep_by_topic(self._filled, reader, size and not (reader.paused or reader.held))
         has_error = reader.error is not None and (not reader.paused or reader.needs_validation)
         _keep_by_topic(self._failed, reader, has_error)
@@ -80,7 +81,10 @@ class ReadyPartitions(object):
 
     def has_records(self, topic):
         """Whether a reader of the topic has something that may be handed out."""
-        return any(not reader.withheld for reader in self._filled.get(topic, ()))
+        for reader in self._filled.get(topic, ()):
+            if not reader.withheld:
+                return True
+        return False
 
     def turn(self, topic):
         """The topic's readers that have something that may be handed out, beginning behind the last that was asked for.
@@ -98,25 +102,19 @@ class ReadyPartitions(object):
 
     def failed(self, topic):
         """The topic's readers that have an error that may be told."""
-        return [reader for reader in self._failed.get(topic, ()) if not reader.withheld]
+        if topic not in self._failed:
+            return []
+        return [reader for reader in self._failed[topic] if not reader.withheld]
 
 
 def _keep_by_topic(topics, reader, value):
-    """The same as `_keep`, in {topic: what is kept of it}; a topic of which nothing is kept isn't there."""
+    """Add the reader to {topic: {reader: value}} if `value` is true, or else remove it. No topic stays empty."""
     if value:
         topics.setdefault(reader.topic, collections.OrderedDict())[reader] = value
     elif reader.topic in topics:
         topics[reader.topic].pop(reader, None)
         if not topics[reader.topic]:
             del topics[reader.topic]
-
-
-def _keep(kept, reader, value):
-    """Have `kept` hold the reader with its `value` if that is true, and otherwise not at all."""
-    if value:
-        kept[reader] = value
-    else:
-        kept.pop(reader, None)
 
 
 class TopicWakeups(object):
