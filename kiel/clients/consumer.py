@@ -18,8 +18,8 @@ from kiel.clients.serde_arguments import DESERIALIZER, check_deserializer
 from kiel.clients.times import is_time, timestamp_of
 from kiel.consuming import subclass_overrides
 from kiel.consuming.assignment import Assignment
-from kiel.consuming.consume_call import ConsumeCall, StartUp
-from kiel.consuming.delivery import Delivery, as_records, as_values
+from kiel.consuming.consume_call import CallArguments, ConsumeCall, StartUp
+from kiel.consuming.delivery import Delivery, as_values
 from kiel.consuming.deserializer_holds import marks_default_on_error
 from kiel.consuming.handover import BatchFuture
 from kiel.consuming.iterator import RecordCall, RecordIterator
@@ -324,13 +324,11 @@ class BaseConsumer(OffsetLookup):
         :raises NoOffsetsError: there is no valid offset, with ``auto_offset_reset="none"``
         :raises BrokerError: the broker rejected a request, for example with AuthorizationError
         """
-        self._check_process()
-        return self._start_call(topic, start, max_records, as_values, None, BatchFuture(), None, timeout_ms)
+        return self._start_call(CallArguments(topic, start, max_records, timeout_ms, form=as_values))
 
     def consume_records(self, topic, start=None, max_records=None, timeout_ms=None):
         """Like ``consume``, but return :class:`~kiel.Record` objects with keys, headers and offsets."""
-        self._check_process()
-        return self._start_call(topic, start, max_records, as_records, None, BatchFuture(), None, timeout_ms)
+        return self._start_call(CallArguments(topic, start, max_records, timeout_ms))
 
     def records(self, topic, start=None):
         """Return an asynchronous iterator over the topic's Records (Python 3). It ends when the consumer closes.
@@ -338,26 +336,33 @@ class BaseConsumer(OffsetLookup):
         Requesting a record acknowledges the previous one. After ``break``, ``consume`` or another iterator
         resumes at the next record. The deserializer may run a few records ahead of the loop.
         """
-        return RecordIterator(self, functools.partial(self._start_call, topic, start, 1, as_records))
+        return RecordIterator(self, functools.partial(self._request_record, topic, start))
+
+    def _request_record(self, topic, start, iterator, future, until):
+        self._start_call(CallArguments(topic, start, max_records=1, until=until, iterator=iterator), future)
 
     def _consume_until(self, topic, until, max_records):
         """Like ``consume_records``, for a call that a StopCondition ends."""
-        return self._start_call(topic, None, max_records, as_records, None, BatchFuture(), until)
+        return self._start_call(CallArguments(topic, max_records=max_records, until=until))
 
-    def _start_call(self, topic, start, max_records, form, iterator, future, until=None, timeout_ms=None):
+    def _start_call(self, given, future=None):
+        """Validate the application's CallArguments, and start the call."""
         self.check_usable()
-        topic = settings.plain_string(topic)
-        self._source.check_call(topic, start)
-        if timeout_ms is not None:
-            settings.number("timeout_ms", timeout_ms)
-        if max_records is None:
-            max_records = self.max_poll_records
-        if max_records is not None and iterator is None:
-            settings.whole("max_records", max_records, 1)
-        return self._take(topic, start, max_records, form, iterator, future, until, timeout_ms)
+        given.topic = settings.plain_string(given.topic)
+        self._source.check_call(given.topic, given.start)
+        if given.timeout_ms is not None:
+            settings.number("timeout_ms", given.timeout_ms)
+        if given.max_records is None:
+            given.max_records = self.max_poll_records
+        if given.max_records is not None and given.iterator is None:
+            settings.whole("max_records", given.max_records, 1)
+        return self._take(given, BatchFuture() if future is None else future)
 
-    def _take(self, topic, start, max_records, form, iterator, future, until=None, timeout_ms=None):
+    def _take(self, given, future):
         """Start the ConsumeCall that resolves `future`, and return that."""
+        topic = given.topic
+        iterator = given.iterator
+        timeout_ms = given.timeout_ms
         if topic in self._assignment.calls:
             call = "consume_records() without a topic" if topic is None else "consume() of %s" % topic
             raise UsageError("a %s is already in progress; await or cancel it first" % call)
@@ -374,8 +379,9 @@ class BaseConsumer(OffsetLookup):
             self.key_deserializer = check_deserializer("key_deserializer", self.key_deserializer)
             self._deserializers = RecordDeserializer(self.deserializer, self.key_deserializer)
         delivery = Delivery(
-            self._deserializers if self._assignment.processor is None else _RAW, self.on_error, form, max_records,
-            self.max_bytes, self.skipped, self._slice_clock, self._fetcher, iterator.read_ahead if iterator else 0,
+            self._deserializers if self._assignment.processor is None else _RAW, self.on_error, given.form,
+            given.max_records, self.max_bytes, self.skipped, self._slice_clock, self._fetcher,
+            iterator.read_ahead if iterator else 0,
         )  # fmt: skip
         if timeout_ms is not None:
             call = TimedCall(self, self._source, topic, delivery, timeout_ms)
@@ -386,7 +392,7 @@ class BaseConsumer(OffsetLookup):
         if is_pending:
             wait_ms = self.max_wait_time if timeout_ms is None else timeout_ms
             call.connection = self._first_connection.wait(wait_ms / 1000.0)
-        call.start(future, start, start_up, until)
+        call.start(future, given.start, start_up, given.until)
         return future
 
     # -- acknowledging

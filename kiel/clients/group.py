@@ -16,8 +16,8 @@ from kiel.clients.single import SingleConsumer
 from kiel.clients.subscriber import Subscriber, until_departed
 from kiel.cluster import coordinator
 from kiel.consuming import subclass_overrides
+from kiel.consuming.consume_call import CallArguments
 from kiel.consuming.delivered_offsets import UncommittedOffsets
-from kiel.consuming.delivery import as_records
 from kiel.consuming.handover import Handover
 from kiel.consuming.pending_seek import MemberSeek
 from kiel.coordination import arguments
@@ -504,7 +504,7 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
         return self._start_processing(call)
 
     def _take_raw(self, max_records):
-        return self._take(None, None, max_records, as_records, None, Handover())
+        return self._take(CallArguments(topic=None, max_records=max_records), Handover())
 
     def metrics(self):
         """Return the consumer's metrics, including those of its group and of ``process()``."""

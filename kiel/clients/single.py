@@ -12,7 +12,6 @@ from kiel.clients.readiness import SingleReadiness
 from kiel.clients.subscriber import Subscriber
 from kiel.clients.times import is_time, timestamp_of
 from kiel.consuming import new_partition_offsets, subclass_overrides
-from kiel.consuming.delivery import as_records
 from kiel.consuming.iterator import RecordIterator
 from kiel.consuming.stop_condition import TopicBound
 from kiel.coordination.manual_assignment import ManualAssignment
@@ -152,7 +151,7 @@ class SingleConsumer(Subscriber, BaseConsumer):
         if until is None:
             return super(SingleConsumer, self).records(topic, start)
         topic = settings.check_topic(topic)
-        start_call = functools.partial(self._start_call, topic, start, 1, as_records)
+        start_call = functools.partial(self._request_record, topic, start)
         return RecordIterator(self, start_call, TopicBound(self, self._source, topic, _check_until(until)))
 
     def _use_range(self, topic):

@@ -494,7 +494,7 @@ class Polling(object):
     def consider(self):
         # type: () -> None
         """See whether the application is here now."""
-        if (self.is_overdue or self.is_free) and not self.is_here and self._is_waiting():
+        if not self.is_here and self._is_waiting() and (self.is_overdue or self.is_free):
             self.is_here = True
             self._came()
 

@@ -4,8 +4,7 @@ import pytest
 from tornado import gen
 
 import kiel
-from kiel.consuming.delivery import as_values
-from kiel.consuming.handover import BatchFuture
+from kiel.consuming.consume_call import CallArguments
 from kiel.consuming.stop_condition import StopCondition
 from tests.support import ranges
 from tests.support.clients import connected
@@ -318,6 +317,6 @@ def test_timed_call_returns_when_its_stop_condition_ends_it(connect):
             return True
 
     consumer = yield connect()
-    assert (yield consumer._start_call("parts", None, None, as_values, None, BatchFuture(), AtOnce(), 500)) == []
+    assert (yield consumer._start_call(CallArguments("parts", timeout_ms=500, until=AtOnce()))) == []
     assert len(checks) == 1
     yield consumer.close()
