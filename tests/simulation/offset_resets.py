@@ -44,6 +44,8 @@ class OffsetResets:
         self._loading = set()
         # {(process, tp): the offsets that its lookups have found}
         self._found = collections.defaultdict(set)
+        # {(process, tp): the offsets that it has acknowledged}
+        self._acknowledged = collections.defaultdict(set)
 
     def expect_start(self, process, tp, timestamp):
         self._starts[process, tp] = timestamp
@@ -58,6 +60,9 @@ class OffsetResets:
         elif event.kind == events.SOUGHT:
             self._starts.pop((process, event.tp), None)
             self._out_of_range[process].discard(event.tp)
+            self._acknowledged[process, event.tp].add(event.offset)
+        elif event.kind in (events.ACKNOWLEDGED, events.REPORTED):
+            self._acknowledged[process, event.tp].add(event.offset + 1)
 
     @contextlib.contextmanager
     def observing(self):
@@ -89,8 +94,9 @@ class OffsetResets:
                     self._keep_reset(process, tp, each.committed_offset)
                 elif not (each.error_code or group.error_code):
                     self.expect_start(process, tp, self._policy)
-                    # A member that gets its own partition back keeps its start.
-                    for offset in sorted(self._found[process, tp]):
+                    # A member that gets its own partition back keeps its start, or with "latest" its position.
+                    positions = self._acknowledged[process, tp] if self._policy == LATEST else ()
+                    for offset in sorted(self._found[process, tp].union(positions)):
                         events.note(process, events.RESET, tp, offset)
 
     def _keep_reset(self, process, tp, committed):

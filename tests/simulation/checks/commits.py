@@ -71,8 +71,12 @@ def commits_move_back_only_on_request(history):
         resets = {}
         undoing_resets = set()
         started_at = -math.inf
+        batches = {}  # {process: the first delivery of its latest batch}
         for event in partition.events:
-            if event.kind == events.STARTED:
+            if event.kind == events.DELIVERED:
+                if event.process not in batches or batches[event.process].since != event.since:
+                    batches[event.process] = event
+            elif event.kind == events.STARTED:
                 sought.pop(event.process, None)
                 started_at = event.time
             elif event.kind == events.SOUGHT:
@@ -89,6 +93,10 @@ def commits_move_back_only_on_request(history):
                 committed = min(committed, event.offset)
             elif event.kind in (events.STORED, events.STORED_LATE):
                 lowest = min(committed, sought.get(event.process, math.inf), *partition.truncation_offsets(event.time))
+                is_truncated = any(offset < committed for offset in partition.truncation_offsets(event.time))
+                if is_truncated and event.process in batches:
+                    # An explicit commit does not acknowledge its batch, so a truncation returns to the batch's start.
+                    lowest = min(lowest, batches[event.process].offset)
                 if event.kind == events.STORED and lowest == committed:
                     yield APPLIED
                 if event.kind == events.STORED and event.offset < lowest:
