@@ -85,8 +85,8 @@ class ManagedConsumer(GroupConsumer):
         "sticky", "range" or "roundrobin". :func:`kiel.properties.load` sets it, and `membership_protocol` overrides it
     :param allocator_fn: a function (members, partitions) as for a GroupedConsumer, which the group leader runs as the
         assignor. It requires the classic protocol, and cannot be combined with `membership_protocol`
-    :param offset_refresh_ms: before Kafka 2.1, recommit offsets before they reach this age (one hour by default), so
-        that they do not expire
+    :param offset_refresh_ms: with KIP-848 or before Kafka 2.1, recommit offsets before they reach this age (one hour
+        by default), so that they do not expire
 
     The other arguments are those of BaseConsumer.
     """
