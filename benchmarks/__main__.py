@@ -15,7 +15,7 @@ import time
 
 from benchmarks import benchmark_broker, figures, goals, python_build, report, suites
 from benchmarks.runner import Runner
-from benchmarks.scenarios import CLIENTS, GROUPED_LOOP, SCENARIOS
+from benchmarks.scenarios import CLIENTS, SCENARIOS
 from tests.support.zookeeper import ZooKeeperServer
 
 NAMES = list(SCENARIOS) + suites.NAMES
@@ -50,7 +50,8 @@ def main(arguments=None):
             kafka = benchmark_broker.BenchmarkBroker({"plain": options.port})
         else:
             kafka = servers.enter_context(benchmark_broker.start())
-        zookeeper = servers.enter_context(ZooKeeperServer()).address if GROUPED_LOOP.name in options.only else None
+        needs_zookeeper = any(SCENARIOS[name].job.get("grouped") for name in options.only if name in SCENARIOS)
+        zookeeper = servers.enter_context(ZooKeeperServer()).address if needs_zookeeper else None
         return measure(options, Runner(kafka, options.seconds, options.records, options.smoke, zookeeper), deadline)
 
 
@@ -92,13 +93,13 @@ def measure(options, runner, deadline):
             print("round %d of %s: %.1f s" % (number + 1, name, time.monotonic() - began), file=sys.stderr)
             if options.save:
                 report.save(options.save, machine, runner.results, runner.suites)
+    if options.publish:
+        report.publish(options.save)
     for name, clients in runner.results.items():
         print("\n" + report.text(SCENARIOS[name], clients))
     for suite in filter(None, runner.suites.values()):
         print("\n" + report.suite_text(suite))
     print("\n" + "\n".join(goals.lines(runner.results)))
-    if options.publish:
-        report.publish(options.save)
     for failure in runner.failures:
         print("no result: %s, %s" % failure)
     return 1 if runner.is_broken else 0

@@ -1,13 +1,17 @@
-"""The rules for a published figure: two significant digits, the range of its runs, and ties."""
+"""The rules for a published figure: two significant digits, per-round ratios, and ties.
 
+The machine's speed drifts between rounds, so a run is compared only with another client's run of the same round.
+"""
+
+import itertools
 import statistics
-from typing import Any, Dict, List, NamedTuple, Optional, Sequence
+from typing import Any, Dict, List, Optional, Sequence
 
 # A published figure has a footnote unless it comes from this many runs of at least this length.
-RUNS = 3
+RUNS = 5
 RUN_SECONDS = 2
 
-# {scenario: {client: [{metric: value} for each run]}}
+# {scenario: {client: [{metric: value} for each round]}}
 Results = Dict[str, Dict[str, List[Dict[str, Any]]]]
 
 
@@ -21,56 +25,55 @@ def two_digits(value: float) -> str:
     return "{:,.{}f}".format(rounded(value), max(0, 1 - exponent))
 
 
-class Figure(NamedTuple):
-    """The median and range of one metric over several runs."""
+class Figure:
+    """One metric's value in each round, and their median and range."""
 
-    median: float
-    low: float
-    high: float
-    runs: int
-
-    @classmethod
-    def of(cls, samples: Sequence[float]) -> "Figure":
-        return cls(statistics.median(samples), min(samples), max(samples), len(samples))
+    def __init__(self, samples: Sequence[float]) -> None:
+        self.samples = samples
+        self.runs = len(samples)
+        self.median = statistics.median(samples)
+        self.low = min(samples)
+        self.high = max(samples)
 
     def __str__(self) -> str:
         if self.runs == 1:
-            return two_digits(self.median)
-        return "%s (%s–%s)" % (two_digits(self.median), two_digits(self.low), two_digits(self.high))
+            return self._format(self.median)
+        return "%s (%s–%s)" % (self._format(self.median), self._format(self.low), self._format(self.high))
 
-    def ties(self, other: "Figure") -> bool:
-        """Return whether the ranges overlap as they are printed."""
-        return rounded(self.low) <= rounded(other.high) and rounded(other.low) <= rounded(self.high)
+    def _format(self, value: float) -> str:
+        return two_digits(value)
 
-    def times(self, factor: float) -> "Figure":
-        return Figure(factor * self.median, factor * self.low, factor * self.high, self.runs)
 
-    def divided_by(self, other: "Figure") -> "Figure":
-        """Return the ratio of the medians. Its range covers every pair of runs."""
-        runs = max(self.runs, other.runs)
-        return Figure(self.median / other.median, self.low / other.high, self.high / other.low, runs)
+class Ratio(Figure):
+    """The ratio in each round that both clients completed. A client that fails runs in no later round."""
+
+    def __init__(self, ours: Figure, theirs: Figure) -> None:
+        super().__init__([our / their for our, their in zip(ours.samples, theirs.samples)])
+
+    def __str__(self) -> str:
+        is_tie = self.low <= 1 <= self.high
+        return super().__str__() + (", tie" if is_tie else "")
+
+    def _format(self, value: float) -> str:
+        # "1.0" would hide whether the range includes 1.
+        return "%.3f" % value if rounded(value) == 1 else two_digits(value)
 
 
 def of_scenario(results: Results, scenario: str, client: str, metric: str) -> Optional[Figure]:
     """Return None if the metric was not measured."""
     samples = [run[metric] for run in results.get(scenario, {}).get(client, ()) if metric in run]
-    return Figure.of(samples) if samples else None
+    return Figure(samples) if samples else None
 
 
 def of_suite(value: Any) -> Figure:
     """Return the figure of a number or a list of numbers in a suite's row."""
-    return Figure.of(value if isinstance(value, list) else [value])
-
-
-def comparison(ours: Figure, theirs: Figure) -> str:
-    """Return the ratio, or "tie"."""
-    return "tie" if ours.ties(theirs) else str(ours.divided_by(theirs))
+    return Figure(value if isinstance(value, list) else [value])
 
 
 def verdict(figure: Figure, bound: Figure, is_minimum: bool) -> str:
-    """Return "met", "NOT MET" or "tie". Two single values have no range, so they are compared exactly."""
-    has_range = figure.runs > 1 or bound.runs > 1
-    if has_range and figure.ties(bound):
-        return "tie"
-    is_met = figure.median >= bound.median if is_minimum else figure.median <= bound.median
-    return "met" if is_met else "NOT MET"
+    """Return "met" or "NOT MET" if all rounds agree, and otherwise "tie". A single bound applies to every round."""
+    rounds = zip(figure.samples, itertools.cycle(bound.samples))
+    met = [value >= limit if is_minimum else value <= limit for value, limit in rounds]
+    if all(met):
+        return "met"
+    return "tie" if any(met) else "NOT MET"

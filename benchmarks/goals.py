@@ -20,6 +20,8 @@ def _at_most(scenario, figure, factor, other):
 
 
 def _goals():
+    for scenario in "live-500", "live-5000":
+        yield _at_most(scenario, "cpu_us", 0.75, AIOKAFKA)
     for name, factor, other in (
         ("batches", 0.8, CONFLUENT), ("iterate", 0.5, AIOKAFKA), ("process", 1.5, CONFLUENT),
         ("produce", 1.5, CONFLUENT), ("handlers", 0.6, AIOKAFKA), ("awaited", 0.75, AIOKAFKA), ("txn", 0.6, AIOKAFKA),
@@ -63,18 +65,18 @@ def _outcome(goal, results):
     bound, is_minimum = goal.least or goal.most, goal.least is not None
     if not goal.theirs:
         # A limit on a maximum applies to the worst run.
-        judged = figures.Figure.of([mine.high]) if goal.figure.endswith("_max_ms") else mine
-        return "%s: %s" % (mine, figures.verdict(judged, figures.Figure.of([bound]), is_minimum))
+        judged = figures.Figure([mine.high]) if goal.figure.endswith("_max_ms") else mine
+        return "%s: %s" % (mine, figures.verdict(judged, figures.Figure([bound]), is_minimum))
     theirs = list(filter(None, [figures.of_scenario(results, *place, goal.figure) for place in goal.theirs]))
     if not theirs:
         return None
-    best = max(theirs) if is_minimum else min(theirs)
-    tie = ", a tie between the two" if mine.ties(best) else ""
-    return "%s%s: %s" % (mine.divided_by(best), tie, figures.verdict(mine, best.times(bound), is_minimum))
+    choose = max if is_minimum else min
+    ratio = figures.Ratio(mine, choose(theirs, key=lambda figure: figure.median))
+    return "%s: %s" % (ratio, figures.verdict(ratio, figures.Figure([bound]), is_minimum))
 
 
 def lines(results):
-    """Yield a line for each goal that was measured. The verdict is "tie" if the measured range includes the bound."""
+    """Yield a line for each goal that was measured. The verdict is "tie" if only some rounds meet it."""
     for goal in GOALS:
         outcome = _outcome(goal, results)
         if outcome is not None:

@@ -59,6 +59,14 @@ class Meter:
         self.stop()
         return False
 
+    def add_live(self, orders):
+        """Like ``add``, for the values of benchmarks/live_producer.py. It also records their latencies."""
+        if self._is_warm:
+            now = time.monotonic()
+            for order in orders:
+                self.latencies.append(now - order["sent_at"])
+        return self.add(len(orders))
+
     def chunks(self):
         """Lists of values to produce, while there is time."""
         self._start()
@@ -117,5 +125,7 @@ class Meter:
             return {"seconds": self.took, "quiet_ms": 1e3 * self.cpu_took / self.took}
         result = {"seconds": self.took, "rate": self.records / self.took, "cpu_us": 1e6 * self.cpu_took / self.records}
         if self.latencies:
-            result["latency_ms"] = 1000 * sorted(self.latencies)[len(self.latencies) // 2]
+            latencies = sorted(self.latencies)
+            result["latency_ms"] = 1000 * latencies[len(latencies) // 2]
+            result["latency_p99_ms"] = 1000 * latencies[len(latencies) * 99 // 100]
         return result

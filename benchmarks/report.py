@@ -21,8 +21,11 @@ from benchmarks.scenarios import (
     CONFLUENT_AIO,
     CONFLUENT_THREAD,
     CONSUME_LOOPS,
+    DISPATCH,
     KAFKA_PYTHON,
     KIEL,
+    LIVE,
+    MIN_BYTES,
     PURE,
     SCENARIOS,
     SERVICE,
@@ -36,6 +39,7 @@ README = os.path.join(os.path.dirname(DOCS), "README.md")
 OTHERS = ("confluent-kafka", "aiokafka", "kafka-python", "tornado", "orjson", "fastavro", "pydantic")
 FEW_RUNS = "Fewer than %d runs were recorded, so this is an estimate." % figures.RUNS
 SHORT_RUNS = "The runs lasted under %d seconds, or their duration was not recorded." % figures.RUN_SECONDS
+MISSED_RATE = "A run missed this rate by more than 10%."
 
 # (figure, heading)
 COLUMNS = (
@@ -43,6 +47,7 @@ COLUMNS = (
     ("rate", "records/s"),
     ("cpu_us", "CPU µs"),
     ("latency_ms", "p50 ms"),
+    ("latency_p99_ms", "p99"),
     ("quiet_ms", "CPU ms/s"),
     ("delay_p50_ms", "loop lag p50"),
     ("delay_p99_ms", "p99"),
@@ -55,18 +60,24 @@ COLUMNS = (
     ("peak_mib", "peak MiB"),
 )
 
-# The columns of the performance page. The other clients are baselines for the goals.
+# The clients that the performance page compares kiel with
 PUBLISHED_CLIENTS = {
-    KIEL: "kiel", PURE: "kiel-pure", AIOKAFKA: "aiokafka", YIELDING: "aiokafka (yielding)",
+    PURE: "kiel-pure", AIOKAFKA: "aiokafka", YIELDING: "aiokafka (yielding)",
     CONFLUENT_AIO: "confluent-kafka (asyncio)", CONFLUENT_THREAD: "confluent-kafka (thread)",
-    CONFLUENT: "confluent-kafka (blocking)", KAFKA_PYTHON: "kafka-python",
+    CONFLUENT: "confluent-kafka (blocking)", KAFKA_PYTHON: "kafka-python", DISPATCH: "floor",
 }  # fmt: skip
-# Its tables: {name of the marker in measured.inc: [(scenario, figure, unit or None)]}
+LIVE_ROWS = [
+    (each.name, figure, unit)
+    for figure, unit in (("cpu_us", "CPU µs/record"), ("latency_ms", "p50 ms"), ("latency_p99_ms", "p99 ms"))
+    for each in LIVE
+]
+MIN_BYTES_ROWS = LIVE_ROWS + [("quiet", "quiet_ms", "CPU ms/s")]
+# The tables: {name of the marker in measured.inc: [(scenario, figure, unit or None)]}
 TABLES = {
     "consume-loop": [(each.name, "rate", "records/s") for each in CONSUME_LOOPS]
     + [(each.name, "cpu_us", "CPU µs/record") for each in CONSUME_LOOPS],
+    "live": LIVE_ROWS,
     "service-cpu": [(each.name, "cpu_us", None) for each in SERVICE],
-    "service-rate": [(each.name, "rate", None) for each in SERVICE],
     "bulk": [(each.name, "rate", None) for each in BULK],
     "latency": [
         ("service-awaited", "latency_ms", "p50"), ("echo", "latency_ms", "p50"),
@@ -82,12 +93,14 @@ TABLES = {
 }  # fmt: skip
 
 # The README's figures: (subject, scenario, figure, unit)
-HEADLINES = [("p99 event-loop lag while a web server consumes a backlog", "loop", "delay_p99_ms", "ms")] + [
-    ("JSON backlog, `yield consume()` on a " + each.title, each.name, "rate", "records/s") for each in CONSUME_LOOPS
+HEADLINES = [
+    ("p99 event-loop lag while a web server consumes a backlog", "loop", "delay_p99_ms", "ms"),
+    ("JSON backlog, `yield consume()` on a GroupedConsumer", "yield-grouped", "rate", "records/s"),
+    ("CPU time per record, caught up at 500 records/s", "live-500", "cpu_us", "µs"),
 ]
 HEADLINE_CLIENTS = {
-    KIEL: "kiel", AIOKAFKA: "aiokafka", YIELDING: "aiokafka plus a `sleep(0)` after each batch",
-    CONFLUENT_AIO: "confluent-kafka's asyncio consumer",
+    AIOKAFKA: "aiokafka", YIELDING: "aiokafka plus a `sleep(0)` after each batch",
+    CONFLUENT_AIO: "confluent-kafka's asyncio consumer", CONFLUENT: "blocking confluent-kafka",
 }  # fmt: skip
 
 
@@ -125,12 +138,22 @@ def _markers(saved, name, footnotes):
     timed = [run for runs in saved["results"].get(name, {}).values() for run in runs if "rate" in run]
     if any(run.get("seconds", 0) < figures.RUN_SECONDS for run in timed):
         markers += footnotes.marker(SHORT_RUNS)
+    live_rate = SCENARIOS[name].job.get("live_rate") if timed else None
+    if live_rate and any(abs(run["rate"] / live_rate - 1) > 0.1 for run in timed):
+        markers += footnotes.marker(MISSED_RATE)
     return markers
 
 
 def _cell(figure, footnotes, unit=None):
+    """Return a figure with its range. In a comparison, only the ratio has one."""
     cell = "%s %s" % (figure, unit) if unit else str(figure)
     return cell + footnotes.marker(FEW_RUNS) if figure.runs < figures.RUNS else cell
+
+
+def _comparison_cells(ours, theirs, footnotes):
+    """Return both medians and the per-round ratio."""
+    ratio = _cell(figures.Ratio(ours, theirs), footnotes)
+    return [figures.two_digits(ours.median), figures.two_digits(theirs.median), ratio]
 
 
 def text(scenario, clients):
@@ -142,7 +165,7 @@ def text(scenario, clients):
     for client in clients:
         cells = [str(figures.of_scenario(results, scenario.name, client, figure) or "") for figure in columns]
         kiels, theirs = [figures.of_scenario(results, scenario.name, each, "rate") for each in (KIEL, client)]
-        rows.append([client, *cells, figures.comparison(kiels, theirs) if kiels and theirs and client != KIEL else ""])
+        rows.append([client, *cells, str(figures.Ratio(kiels, theirs)) if kiels and theirs and client != KIEL else ""])
     return "\n".join(_lines(rows))
 
 
@@ -169,8 +192,10 @@ def _suite_headings(rows):
 
 def _suite_cells(row, footnotes):
     sides = [figures.of_suite(row[key]) for key in ("value", "baseline") if key in row]
-    cells = [_cell(side, footnotes, row["unit"]) for side in sides]
-    return cells + [figures.comparison(*sides)] if "baseline" in row else cells
+    if "baseline" not in row:
+        return [_cell(sides[0], footnotes, row["unit"])]
+    ours, theirs, ratio = _comparison_cells(*sides, footnotes)
+    return ["%s %s" % (ours, row["unit"]), "%s %s" % (theirs, row["unit"]), ratio]
 
 
 def _lines(rows):
@@ -180,26 +205,41 @@ def _lines(rows):
         yield "  ".join([row[0].ljust(widths[0])] + cells).rstrip()
 
 
-def _by_client(results, scenario, figure, clients):
-    """Yield (client, its Figure, whether it ties with kiel's) for the clients that were measured."""
-    kiels = figures.of_scenario(results, scenario, KIEL, figure)
-    for client in clients:
-        measured = figures.of_scenario(results, scenario, client, figure)
-        if measured:
-            yield client, measured, client != KIEL and kiels is not None and kiels.ties(measured)
+def _measured(saved, scenario, figure, clients):
+    """Return kiel's Figure or None, and {name: Figure} for those of {client: name} that were measured."""
+    found = {name: figures.of_scenario(saved["results"], scenario, client, figure) for client, name in clients.items()}
+    others = {name: each for name, each in found.items() if each}
+    return figures.of_scenario(saved["results"], scenario, KIEL, figure), others
+
+
+def _label(saved, scenario, unit, footnotes):
+    return SCENARIOS[scenario].title + (" (%s)" % unit if unit else "") + _markers(saved, scenario, footnotes)
 
 
 def _comparison_table(saved, chosen):
-    """Return an entry of TABLES, without the rows and columns that have no figure."""
-    rows, footnotes = [["\\", *PUBLISHED_CLIENTS.values()]], Footnotes()
+    """Return an entry of TABLES. Each other client has a row, because a column for each would not fit the page."""
+    rows, footnotes = [["\\", "kiel", "other", "other client", "ratio"]], Footnotes()
     for scenario, figure, unit in chosen:
-        found = list(_by_client(saved["results"], scenario, figure, PUBLISHED_CLIENTS))
-        if found:
-            label = SCENARIOS[scenario].title + (" (%s)" % unit if unit else "") + _markers(saved, scenario, footnotes)
-            cells = {client: _cell(each, footnotes) + (", tie" if is_tie else "") for client, each, is_tie in found}
-            rows.append([label] + [cells.get(client, "") for client in PUBLISHED_CLIENTS])
-    columns = [column for at, column in enumerate(zip(*rows)) if at < 2 or any(column[1:])]
-    return _rst_table(list(zip(*columns)), footnotes)
+        kiels, others = _measured(saved, scenario, figure, PUBLISHED_CLIENTS)
+        if kiels is None:
+            continue
+        label = _label(saved, scenario, unit, footnotes)
+        if not others:
+            rows.append([label, _cell(kiels, footnotes), "", "", ""])
+        for number, (name, other) in enumerate(others.items()):
+            ours, theirs, ratio = _comparison_cells(kiels, other, footnotes)
+            start = ["\\", ""] if number else [label, ours]
+            rows.append([*start, theirs, name, ratio])
+    return _rst_table(rows, footnotes)
+
+
+def _min_bytes_table(saved):
+    rows, footnotes = [["\\", "tuned", "default", "ratio"]], Footnotes()
+    for scenario, figure, unit in MIN_BYTES_ROWS:
+        sides = [figures.of_scenario(saved["results"], scenario, client, figure) for client in (MIN_BYTES, KIEL)]
+        if all(sides):
+            rows.append([_label(saved, scenario, unit, footnotes), *_comparison_cells(*sides, footnotes)])
+    return _rst_table(rows, footnotes)
 
 
 def _suite_table(saved, name):
@@ -212,7 +252,7 @@ def _suite_table(saved, name):
 
 def rst(saved):
     """Yield the parts of measured.inc. docs/performance.rst includes each by its markers."""
-    parts = {"machine": _provenance(saved["machine"])}
+    parts = {"machine": _provenance(saved["machine"]), "min-bytes": _min_bytes_table(saved)}
     parts.update((name, _comparison_table(saved, chosen)) for name, chosen in TABLES.items())
     parts.update((name, _suite_table(saved, name)) for name in suites.PUBLISHED)
     for name, part in parts.items():
@@ -237,12 +277,14 @@ def _headlines(saved):
     """Return the README's list of figures, and its footnotes."""
     items, footnotes = [], Footnotes()
     for subject, scenario, figure, unit in HEADLINES:
-        cells = [
-            "%s with %s%s" % (_cell(measured, footnotes, unit), HEADLINE_CLIENTS[client], " (a tie)" if is_tie else "")
-            for client, measured, is_tie in _by_client(saved["results"], scenario, figure, HEADLINE_CLIENTS)
-        ]
-        if cells:
-            items.append("- %s: %s.%s" % (subject, "; ".join(cells), _markers(saved, scenario, footnotes)))
+        kiels, others = _measured(saved, scenario, figure, HEADLINE_CLIENTS)
+        if kiels is None:
+            continue
+        cells = ["%s %s with kiel" % (figures.two_digits(kiels.median), unit)]
+        for name, other in others.items():
+            _, theirs, ratio = _comparison_cells(kiels, other, footnotes)
+            cells.append("%s with %s, ratio %s" % (theirs, name, ratio))
+        items.append("- %s: %s.%s" % (subject, "; ".join(cells), _markers(saved, scenario, footnotes)))
     return "\n%s\n" % "\n\n".join(["\n".join(items), *footnotes.notes()])
 
 
@@ -280,10 +322,8 @@ def save(path, machine, results, suite_results):
     """Merge results into a file. A failed measurement replaces the earlier one too, so no stale figure remains."""
     saved = load(path) if os.path.exists(path) else {"results": {}, "suites": {}}
     machines = {name: _machine_of(saved, name) for name in [*saved["results"], *saved["suites"]]}
-    for name, clients in results.items():
-        # A row never compares clients that were measured on different days or builds.
-        comparable = saved["results"][name] if machines.get(name) == machine else {}
-        saved["results"][name] = {**comparable, **clients}
+    # A scenario is replaced as a whole, because its ratios pair the runs of one round.
+    saved["results"].update(results)
     saved["suites"].update((name, suite) for name, suite in suite_results.items() if name in suites.PUBLISHED)
     replaced = {*results, *suite_results}
     earlier = {name: each for name, each in machines.items() if each != machine and name not in replaced}

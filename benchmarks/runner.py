@@ -1,5 +1,6 @@
 """Runs scenarios: each measurement in a process of its own, the clients in turn, round after round."""
 import asyncio
+import contextlib
 import json
 import os
 import subprocess
@@ -7,7 +8,7 @@ import sys
 import traceback
 from concurrent import futures
 
-from benchmarks import data
+from benchmarks import data, live_producer
 from benchmarks.scenarios import CLIENTS, JOB, KIEL, NEEDS_WARM_BROKER, PURE
 from tests.support import admin
 
@@ -46,13 +47,19 @@ class Runner:
         if self._broker.log_directory is None and ("link" in scenario.job or scenario.data.is_preloaded):
             print("%s is skipped: it cannot run with --port" % scenario.name, file=sys.stderr)
             return
-        results = self.results.setdefault(scenario.name, {client: [] for client in clients})
+        self.results.setdefault(scenario.name, {client: [] for client in clients})
         try:
             job = self._job(scenario)
         except Exception:  # The other scenarios can still run.
             traceback.print_exc()
             self.failures += [(scenario.name, client) for client in clients]
             return
+        with contextlib.ExitStack() as load:
+            if job["live_rate"]:
+                load.enter_context(live_producer.running(self._brokers, job["topics"][0], job["live_rate"]))
+            self._take_turns(scenario, clients, job, number)
+
+    def _take_turns(self, scenario, clients, job, number):
         if not number and scenario.name in NEEDS_WARM_BROKER and not self._smoke:
             self._measure(scenario, clients[0], job)
         clients = clients[number % len(clients):] + clients[:number % len(clients)]
@@ -60,7 +67,7 @@ class Runner:
         with futures.ThreadPoolExecutor(len(clients) if job["work"] == "quiet" else 1) as pool:
             for client, result in zip(clients, pool.map(lambda each: self._measure(scenario, each, job), clients)):
                 if result is not None:
-                    results[client].append(result)
+                    self.results[scenario.name][client].append(result)
 
     def run_suite(self, name):
         arguments = ["benchmarks.suites", name, str(self._port)] + (["--smoke"] if self._smoke else [])

@@ -17,6 +17,7 @@ The job that a process gets (benchmarks/measure.py) is made of JOB, the client's
 - ``link``: "plain", "tls" or "delayed"; ``ca_file``: the certificate to trust, or None without TLS
 - ``json``: whether values take the client's usual JSON path; ``sampled``: whether a tracer records spans
 - ``idempotent``: whether the peers enable idempotence, as kiel always does; ``isolation_level``: the consumer's
+- ``live_rate``: the records per second that another process produces; ``settings``: for kiel's live or idle consumer
 - ``yields``: whether aiokafka's consume loop yields to the event loop after each batch
 """
 import collections
@@ -26,6 +27,7 @@ CONFLUENT, INSTALLED = "confluent-kafka", "confluent-kafka-untuned"
 AIOKAFKA, YIELDING, KAFKA_PYTHON = "aiokafka", "aiokafka-yielding", "kafka-python"
 CONFLUENT_AIO, CONFLUENT_THREAD = "confluent-kafka-aio", "confluent-kafka-thread"
 FLOOR, BARE_LOOP = "floor", "bare-loop"
+MIN_BYTES, DISPATCH = "kiel-min-bytes", "dispatch-floor"
 
 Client = collections.namedtuple("Client", ("name", "job", "environment"))
 CLIENTS = collections.OrderedDict(
@@ -33,6 +35,8 @@ CLIENTS = collections.OrderedDict(
     for client in (
         Client(KIEL, {"module": "with_kiel"}, {}),
         Client(PURE, {"module": "with_kiel"}, {"KIEL_PURE": "1"}),
+        Client(MIN_BYTES, {"module": "with_kiel", "settings": {"min_bytes": 65536, "max_wait_time": 40}}, {}),
+        Client(DISPATCH, {"module": "with_dispatch"}, {}),
         Client(CONFLUENT, {"module": "with_confluent", "tuned": True}, {}),
         Client(INSTALLED, {"module": "with_confluent"}, {}),
         Client(AIOKAFKA, {"module": "with_aiokafka"}, {}),
@@ -53,6 +57,7 @@ JOB = {
     "value": "x" * 100, "handler_ms": 0, "at_once": 1000, "warm_up": 0.15, "grouped": False,
     "transactional_id": "benchmark", "transaction_size": None, "link": "plain", "json": False, "sampled": False,
     "idempotent": False, "isolation_level": "read_uncommitted", "package": "benchmarks.clients", "yields": False,
+    "live_rate": None, "settings": {},
 }  # fmt: skip
 
 
@@ -91,6 +96,7 @@ ONE = Data(1, 0)
 SIX_PARTITIONS = Data(6, 9000000)
 
 ORDERS = Data(6, 600000, batch=5, codec="lz4", orders=True)
+LIVE_ORDERS = Data(6, 0, orders=True)
 
 Scenario = collections.namedtuple("Scenario", ("name", "title", "data", "clients", "job", "once"), defaults=((),))
 
@@ -101,6 +107,13 @@ GROUPED_LOOP = Scenario(
     "yield-grouped", "GroupedConsumer", ORDERS, (KIEL, AIOKAFKA), dict(MEMBER, work="values", grouped=True)
 )
 WEB = Scenario("loop", "Consume in a web server", SIX_PARTITIONS, ON_LOOP + (PURE, YIELDING), {"beside_web": True})
+
+
+def _live(rate):
+    """A consumer that is caught up, as in most web applications."""
+    clients = (KIEL, AIOKAFKA, CONFLUENT, DISPATCH, MIN_BYTES)
+    job = dict(MEMBER, work="live", grouped=True, live_rate=rate, warm_up=0.25)
+    return Scenario("live-%d" % rate, "{:,} records/s".format(rate), LIVE_ORDERS, clients, job)
 
 
 def _service():
@@ -157,7 +170,7 @@ def _others():
     job = {"work": "echo", "group": "echo"}
     yield Scenario("echo", "Produce and consume 200 records/s", ONE, ON_LOOP, job, (FLOOR,))
     job = {"work": "quiet", "seconds": 6, "group": "quiet"}
-    yield Scenario("quiet", "Idle group member", ONE, ON_LOOP, job)
+    yield Scenario("quiet", "Idle group member", ONE, ON_LOOP + (MIN_BYTES,), job)
     # A blocking client would need 1,000 threads, whose contention for the GIL would decide its figure.
     job = {"work": "handle", "group": "handlers", "handler_ms": 100, "warm_up": 3}
     yield Scenario("handle-waiting", "1,000 handlers of 100 ms", SIX_PARTITIONS, (KIEL,), job, (BARE_LOOP,))
@@ -175,9 +188,12 @@ def _others():
 
 SERVICE, BULK = list(_service()), list(_consuming()) + list(_producing())
 CONSUME_LOOPS = [GROUPED_LOOP, MANAGED_LOOP]
+LIVE = [_live(500), _live(5000)]
 # The README's scenarios come first, because a time limit skips the end of the last round.
 SCENARIOS = collections.OrderedDict(
-    (scenario.name, scenario) for scenario in CONSUME_LOOPS + [WEB] + SERVICE + BULK + list(_others())
+    (scenario.name, scenario) for scenario in CONSUME_LOOPS + [WEB] + LIVE + SERVICE + BULK + list(_others())
 )
 # These are the first to use some of the broker's code. A discarded run lets its JIT compiler catch up.
-NEEDS_WARM_BROKER = ("yield-grouped", "loop", "service-produce", "service-txn", "tls-consume", "tls-produce")
+NEEDS_WARM_BROKER = (
+    "yield-grouped", "loop", "live-500", "service-produce", "service-txn", "tls-consume", "tls-produce",
+)  # fmt: skip

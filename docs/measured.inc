@@ -4,158 +4,221 @@ Measured on 2026-12-30 with kiel 0.10.0 (compiled record codec); confluent-kafka
 
 .. end machine
 
+.. begin min-bytes
+
+There is no result.
+
+.. end min-bytes
+
 .. begin consume-loop
 
-===============================  =========================  =============================
-\                                                     kiel                       aiokafka
-===============================  =========================  =============================
-GroupedConsumer (records/s)      220,000 (120,000–230,000)  130,000 (70,000–150,000), tie
-ManagedConsumer (records/s)      180,000 (130,000–220,000)  130,000 (63,000–140,000), tie
-GroupedConsumer (CPU µs/record)              4.4 (4.4–8.1)              7.4 (6.7–14), tie
-ManagedConsumer (CPU µs/record)              5.6 (4.6–7.9)              7.5 (7.2–16), tie
-===============================  =========================  =============================
+===============================  =======  =======  ============  ====================
+\                                   kiel    other  other client                 ratio
+===============================  =======  =======  ============  ====================
+GroupedConsumer (records/s)      220,000  130,000      aiokafka     1.7 (1.5–1.8) [1]
+ManagedConsumer (records/s)      180,000  130,000      aiokafka     1.6 (1.3–2.0) [1]
+GroupedConsumer (CPU µs/record)      4.4      7.4      aiokafka  0.59 (0.57–0.65) [1]
+ManagedConsumer (CPU µs/record)      5.6      7.5      aiokafka  0.61 (0.50–0.78) [1]
+===============================  =======  =======  ============  ====================
+
+[1] Fewer than 5 runs were recorded, so this is an estimate.
 
 .. end consume-loop
 
+.. begin live
+
+There is no result.
+
+.. end live
+
 .. begin service-cpu
 
-=====================================  =============  ==========  ==================  =========================  ========================  ==========================
-\                                               kiel   kiel-pure            aiokafka  confluent-kafka (asyncio)  confluent-kafka (thread)  confluent-kafka (blocking)
-=====================================  =============  ==========  ==================  =========================  ========================  ==========================
-Consume batches                        4.9 (4.4–6.0)  28 (23–36)        8.4 (6.3–13)         5.2 (4.6–6.1), tie                                    4.0 (3.8–4.4), tie
-Consume single records                  9.3 (6.6–10)                12 (9.4–15), tie              170 (150–180)                                         4.3 (4.2–4.6)
-Run a handler per record                  24 (17–35)                 14 (12–19), tie            16 (15–17), tie                                         6.0 (4.7–7.4)
-Run 100 handlers that each await 1 ms     36 (27–43)                 24 (20–28), tie            27 (20–28), tie
-Produce bursts of 1,000                 9.3 (7.4–10)  19 (17–24)          25 (19–26)                 12 (11–19)                44 (32–44)               4.8 (4.7–6.0)
-Produce from 50 tasks that each await     15 (13–17)                      30 (26–41)                                           49 (41–54)
-Produce and await one at a time        230 (220–240)                   310 (290–320)              400 (370–420)             200 (150–210)               110 (110–130)
-Produce transactions of ten            130 (120–210)              210 (200–290), tie         220 (210–270), tie                                    100 (100–130), tie
-=====================================  =============  ==========  ==================  =========================  ========================  ==========================
+=====================================  ====  =====  ==========================  =======================
+\                                      kiel  other                other client                    ratio
+=====================================  ====  =====  ==========================  =======================
+Consume batches                         4.9     28                   kiel-pure     0.17 (0.16–0.21) [1]
+\                                              8.4                    aiokafka     0.58 (0.45–0.70) [1]
+\                                              5.2   confluent-kafka (asyncio)  1.1 (0.72–1.2), tie [1]
+\                                              4.0  confluent-kafka (blocking)        1.2 (1.1–1.4) [1]
+Consume single records                  9.3     12                    aiokafka     0.70 (0.63–0.86) [1]
+\                                              170   confluent-kafka (asyncio)  0.051 (0.045–0.061) [1]
+\                                              4.3  confluent-kafka (blocking)        2.2 (1.6–2.2) [1]
+Run a handler per record                 24     14                    aiokafka        1.8 (1.3–2.0) [1]
+\                                               16   confluent-kafka (asyncio)        1.6 (1.1–2.1) [1]
+\                                              6.0  confluent-kafka (blocking)        3.7 (3.3–5.8) [1]
+Run 100 handlers that each await 1 ms    36     24                    aiokafka        1.3 (1.3–1.8) [1]
+\                                               27   confluent-kafka (asyncio)        1.4 (1.3–1.5) [1]
+Produce bursts of 1,000                 9.3     19                   kiel-pure     0.43 (0.43–0.49) [1]
+\                                               25                    aiokafka     0.39 (0.36–0.42) [1]
+\                                               12   confluent-kafka (asyncio)     0.66 (0.50–0.89) [1]
+\                                               44    confluent-kafka (thread)     0.23 (0.21–0.23) [1]
+\                                              4.8  confluent-kafka (blocking)        1.7 (1.6–1.9) [1]
+Produce from 50 tasks that each await    15     30                    aiokafka     0.50 (0.41–0.51) [1]
+\                                               49    confluent-kafka (thread)     0.31 (0.27–0.37) [1]
+Produce and await one at a time         230    310                    aiokafka     0.76 (0.74–0.78) [1]
+\                                              400   confluent-kafka (asyncio)     0.58 (0.53–0.65) [1]
+\                                              200    confluent-kafka (thread)        1.2 (1.1–1.5) [1]
+\                                              110  confluent-kafka (blocking)        2.0 (1.9–2.2) [1]
+Produce transactions of ten             130    210                    aiokafka     0.63 (0.56–0.72) [1]
+\                                              220   confluent-kafka (asyncio)     0.61 (0.54–0.76) [1]
+\                                              100  confluent-kafka (blocking)        1.2 (1.1–1.6) [1]
+=====================================  ====  =====  ==========================  =======================
+
+[1] Fewer than 5 runs were recorded, so this is an estimate.
 
 .. end service-cpu
 
-.. begin service-rate
-
-=====================================  =========================  ======================  ============================  ==============================  ========================  ==========================
-\                                                           kiel               kiel-pure                      aiokafka       confluent-kafka (asyncio)  confluent-kafka (thread)  confluent-kafka (blocking)
-=====================================  =========================  ======================  ============================  ==============================  ========================  ==========================
-Consume batches                        200,000 (170,000–230,000)  35,000 (28,000–44,000)      120,000 (75,000–160,000)  230,000 (190,000–250,000), tie                             310,000 (280,000–330,000)
-Consume single records                  110,000 (99,000–150,000)                          85,000 (68,000–110,000), tie             6,900 (6,400–8,000)                             280,000 (270,000–280,000)
-Run a handler per record                  41,000 (29,000–57,000)                           72,000 (52,000–81,000), tie          68,000 (65,000–69,000)                             200,000 (160,000–260,000)
-Run 100 handlers that each await 1 ms     27,000 (23,000–37,000)                           30,000 (29,000–33,000), tie     34,000 (33,000–37,000), tie
-Produce bursts of 1,000                  98,000 (88,000–120,000)  51,000 (40,000–53,000)        38,000 (37,000–49,000)          76,000 (53,000–83,000)    29,000 (28,000–34,000)   160,000 (160,000–190,000)
-Produce from 50 tasks that each await     49,000 (38,000–55,000)                                27,000 (19,000–31,000)                                    19,000 (15,000–24,000)
-Produce and await one at a time              2,600 (2,600–2,800)                                   2,100 (2,100–2,400)        2,400 (2,300–2,600), tie  2,800 (2,700–3,600), tie         4,300 (3,700–4,400)
-Produce transactions of ten                  2,800 (1,400–2,900)                                         650 (460–690)          1,300 (860–1,500), tie                              1,700 (1,000–2,100), tie
-=====================================  =========================  ======================  ============================  ==============================  ========================  ==========================
-
-.. end service-rate
-
 .. begin bulk
 
-=====================================  ===============================  =========================  =========================  =============================  ==================================  =========================
-\                                                                 kiel                  kiel-pure                   aiokafka      confluent-kafka (asyncio)          confluent-kafka (blocking)               kafka-python
-=====================================  ===============================  =========================  =========================  =============================  ==================================  =========================
-Consume                                6,800,000 (6,400,000–7,000,000)  800,000 (580,000–860,000)  500,000 (480,000–610,000)  1,100,000 (700,000–1,300,000)     1,400,000 (1,000,000–1,700,000)  170,000 (110,000–170,000)
-Consume 1 KiB values                       880,000 (470,000–1,200,000)                                                                                         740,000 (530,000–1,100,000), tie
-Consume batches of one                 2,800,000 (2,700,000–3,400,000)     60,000 (39,000–61,000)  300,000 (290,000–470,000)                                        780,000 (570,000–1,300,000)
-Consume transactions of one            1,900,000 (1,900,000–2,800,000)                                                                                                590,000 (360,000–690,000)
-Consume JSON                                 560,000 (510,000–710,000)                             180,000 (140,000–230,000)                                          270,000 (180,000–360,000)
-Consume gzip                           2,700,000 (2,100,000–3,000,000)                                                                                                500,000 (460,000–540,000)
-Consume snappy                         4,800,000 (3,700,000–5,800,000)                                                                                            1,200,000 (700,000–1,400,000)
-Consume lz4                            5,300,000 (4,200,000–5,900,000)                                                                                              870,000 (790,000–1,100,000)
-Consume zstd                           4,400,000 (3,100,000–4,400,000)                                                                                            1,200,000 (680,000–1,500,000)
-Consume over TLS                       2,400,000 (2,300,000–3,600,000)                                                                                            1,200,000 (920,000–1,700,000)
-Consume over a 20 ms link              1,300,000 (1,200,000–1,300,000)                                                                                          1,000,000 (1,000,000–1,100,000)
-Produce                                1,400,000 (1,300,000–2,200,000)  660,000 (650,000–730,000)   110,000 (94,000–120,000)                                        820,000 (760,000–1,000,000)     32,000 (27,000–36,000)
-Produce over TLS                       1,700,000 (1,100,000–1,800,000)                                                                                       1,000,000 (880,000–1,200,000), tie
-Produce 1 kB values over a 20 ms link          99,000 (91,000–100,000)                                32,000 (31,000–33,000)                                             37,000 (36,000–38,000)
-Produce transactions of 10,000             610,000 (450,000–1,000,000)                                                                                           450,000 (430,000–530,000), tie
-=====================================  ===============================  =========================  =========================  =============================  ==================================  =========================
+=====================================  =========  =========  ==========================  =======================
+\                                           kiel      other                other client                    ratio
+=====================================  =========  =========  ==========================  =======================
+Consume                                6,800,000    800,000                   kiel-pure         8.8 (7.4–12) [1]
+\                                                   500,000                    aiokafka           13 (11–13) [1]
+\                                                 1,100,000   confluent-kafka (asyncio)        6.2 (4.8–9.7) [1]
+\                                                 1,400,000  confluent-kafka (blocking)        4.5 (4.1–6.5) [1]
+\                                                   170,000                kafka-python           41 (39–64) [1]
+Consume 1 KiB values                     880,000    740,000  confluent-kafka (blocking)  1.2 (0.44–2.2), tie [1]
+Consume batches of one                 2,800,000     60,000                   kiel-pure           56 (47–69) [1]
+\                                                   300,000                    aiokafka        9.3 (7.3–9.5) [1]
+\                                                   780,000  confluent-kafka (blocking)        3.6 (2.6–4.7) [1]
+Consume transactions of one            1,900,000    590,000  confluent-kafka (blocking)        4.0 (3.2–5.4) [1]
+Consume JSON                             560,000    180,000                    aiokafka        3.1 (3.1–3.5) [1]
+\                                                   270,000  confluent-kafka (blocking)        2.1 (2.0–2.9) [1]
+Consume gzip                           2,700,000    500,000  confluent-kafka (blocking)        5.4 (4.6–5.6) [1]
+Consume snappy                         4,800,000  1,200,000  confluent-kafka (blocking)        5.0 (3.3–5.3) [1]
+Consume lz4                            5,300,000    870,000  confluent-kafka (blocking)        6.1 (3.7–7.5) [1]
+Consume zstd                           4,400,000  1,200,000  confluent-kafka (blocking)        3.6 (2.9–4.6) [1]
+Consume over TLS                       2,400,000  1,200,000  confluent-kafka (blocking)        2.1 (2.0–2.6) [1]
+Consume over a 20 ms link              1,300,000  1,000,000  confluent-kafka (blocking)        1.3 (1.1–1.3) [1]
+Produce                                1,400,000    660,000                   kiel-pure        2.0 (1.9–3.4) [1]
+\                                                   110,000                    aiokafka           15 (12–18) [1]
+\                                                   820,000  confluent-kafka (blocking)        1.7 (1.7–2.1) [1]
+\                                                    32,000                kafka-python           48 (39–69) [1]
+Produce over TLS                       1,700,000  1,000,000  confluent-kafka (blocking)        1.6 (1.3–1.6) [1]
+Produce 1 kB values over a 20 ms link     99,000     32,000                    aiokafka        3.1 (2.8–3.2) [1]
+\                                                    37,000  confluent-kafka (blocking)        2.6 (2.5–2.7) [1]
+Produce transactions of 10,000           610,000    450,000  confluent-kafka (blocking)      1.4 (1.017–1.9) [1]
+=====================================  =========  =========  ==========================  =======================
+
+[1] Fewer than 5 runs were recorded, so this is an estimate.
 
 .. end bulk
 
 .. begin latency
 
-=============================================  ================  =============  ==================  ===================  =========================  ========================  ==========================
-\                                                          kiel      kiel-pure            aiokafka  aiokafka (yielding)  confluent-kafka (asyncio)  confluent-kafka (thread)  confluent-kafka (blocking)
-=============================================  ================  =============  ==================  ===================  =========================  ========================  ==========================
-Produce and await one at a time (p50)          0.37 (0.36–0.38)                   0.44 (0.40–0.46)                           0.40 (0.35–0.41), tie          0.34 (0.25–0.35)            0.23 (0.22–0.26)
-Produce and consume 200 records/s (p50)          1.1 (0.82–1.4)                 1.3 (1.2–1.4), tie                            0.93 (0.89–1.3), tie
-Produce 500 records/s over a 20 ms link (p50)        25 (25–25)                         32 (32–33)                                                                                            32 (31–36)
-Consume in a web server (event-loop lag, p99)     2.4 (1.8–3.0)  4.9 (4.6–5.3)        100 (69–120)          11 (9.4–11)              7.8 (6.9–7.9)
-Consume in a web server (HTTP response, p99)      4.5 (3.4–7.3)   9.8 (9.4–10)        120 (80–120)           21 (16–25)                 18 (15–29)
-=============================================  ================  =============  ==================  ===================  =========================  ========================  ==========================
+=============================================  ====  =====  ==========================  ==========================
+\                                              kiel  other                other client                       ratio
+=============================================  ====  =====  ==========================  ==========================
+Produce and await one at a time (p50)          0.37   0.44                    aiokafka        0.87 (0.79–0.91) [1]
+\                                                     0.40   confluent-kafka (asyncio)  0.97 (0.87–1.043), tie [1]
+\                                                     0.34    confluent-kafka (thread)           1.1 (1.1–1.5) [1]
+\                                                     0.23  confluent-kafka (blocking)           1.6 (1.5–1.7) [1]
+Produce and consume 200 records/s (p50)         1.1    1.3                    aiokafka    0.83 (0.58–1.1), tie [1]
+\                                                     0.93   confluent-kafka (asyncio)     1.2 (0.62–1.5), tie [1]
+Produce 500 records/s over a 20 ms link (p50)    25     32                    aiokafka        0.77 (0.75–0.77) [1]
+\                                                       32  confluent-kafka (blocking)        0.78 (0.70–0.78) [1]
+Consume in a web server (event-loop lag, p99)   2.4    4.9                   kiel-pure        0.52 (0.36–0.55) [1]
+\                                                      100                    aiokafka     0.020 (0.018–0.043) [1]
+\                                                       11         aiokafka (yielding)        0.22 (0.17–0.31) [1]
+\                                                      7.8   confluent-kafka (asyncio)        0.30 (0.23–0.43) [1]
+Consume in a web server (HTTP response, p99)    4.5    9.8                   kiel-pure        0.46 (0.36–0.69) [1]
+\                                                      120                    aiokafka     0.037 (0.027–0.092) [1]
+\                                                       21         aiokafka (yielding)        0.18 (0.16–0.46) [1]
+\                                                       18   confluent-kafka (asyncio)        0.19 (0.16–0.48) [1]
+=============================================  ====  =====  ==========================  ==========================
+
+[1] Fewer than 5 runs were recorded, so this is an estimate.
 
 .. end latency
 
 .. begin resources
 
-===============================================  ===============================  ==========  ================  =========================  ==========================  ============
-\                                                                           kiel   kiel-pure          aiokafka  confluent-kafka (asyncio)  confluent-kafka (blocking)  kafka-python
-===============================================  ===============================  ==========  ================  =========================  ==========================  ============
-Import the client (ms)                                              120 (86–130)              85 (61–100), tie                                          7.5 (6.4–8.3)
-Consume (peak MiB)                                                    40 (40–42)  47 (43–56)        46 (46–52)                 92 (92–93)                  89 (87–92)    67 (67–68)
-Idle group member (CPU ms/s)                                       3.0 (2.7–3.1)                 3.6 (3.3–3.7)              1.4 (1.2–1.5)
-1,000 handlers of 100 ms (records/s)                         9,400 (9,300–9,600)
-1,000 handlers of 100 ms, Zipf keys (records/s)                1,200 (950–1,600)
-Consume 10 partitions (records/s)                7,300,000 (5,800,000–7,700,000)
-Consume 1,000 partitions (records/s)             1,900,000 (1,700,000–2,100,000)
-Produce bursts, unsampled trace (CPU µs/record)                       15 (13–19)
-Produce bursts, sampled trace (CPU µs/record)                         70 (70–80)
-===============================================  ===============================  ==========  ================  =========================  ==========================  ============
+===============================================  ===================================  =====  ==========================  ====================
+\                                                                               kiel  other                other client                 ratio
+===============================================  ===================================  =====  ==========================  ====================
+Import the client (ms)                                                           120     85                    aiokafka   1.2 (1.011–1.9) [1]
+\                                                                                       7.5  confluent-kafka (blocking)        14 (13–17) [1]
+Consume (peak MiB)                                                                40     47                   kiel-pure  0.85 (0.75–0.92) [1]
+\                                                                                        46                    aiokafka  0.87 (0.77–0.92) [1]
+\                                                                                        92   confluent-kafka (asyncio)  0.44 (0.43–0.45) [1]
+\                                                                                        89  confluent-kafka (blocking)  0.45 (0.43–0.48) [1]
+\                                                                                        67                kafka-python  0.59 (0.59–0.62) [1]
+Idle group member (CPU ms/s)                                                     3.0    3.6                    aiokafka  0.83 (0.81–0.87) [1]
+\                                                                                       1.4   confluent-kafka (asyncio)     2.2 (2.1–2.3) [1]
+1,000 handlers of 100 ms (records/s)                         9,400 (9,300–9,600) [1]
+1,000 handlers of 100 ms, Zipf keys (records/s)                1,200 (950–1,600) [1]
+Consume 10 partitions (records/s)                7,300,000 (5,800,000–7,700,000) [1]
+Consume 1,000 partitions (records/s)             1,900,000 (1,700,000–2,100,000) [1]
+Produce bursts, unsampled trace (CPU µs/record)                       15 (13–19) [1]
+Produce bursts, sampled trace (CPU µs/record)                         70 (70–80) [1]
+===============================================  ===================================  =====  ==========================  ====================
+
+[1] Fewer than 5 runs were recorded, so this is an estimate.
 
 .. end resources
 
+.. begin offset_records
+
+There is no result.
+
+.. end offset_records
+
 .. begin avro
 
-=======================  ==============  =============  ================
-\                                  kiel       baseline             ratio
-=======================  ==============  =============  ================
-Produce dicts             21 (21–24) µs  22 (21–25) µs               tie
-Consume dicts            10 (9.8–11) µs  30 (29–31) µs  0.34 (0.31–0.37)
-Produce pydantic models   30 (27–37) µs  28 (26–29) µs               tie
-Consume pydantic models   18 (15–18) µs  64 (39–67) µs  0.28 (0.22–0.48)
-=======================  ==============  =============  ================
+=======================  =====  ========  =========================
+\                         kiel  baseline                      ratio
+=======================  =====  ========  =========================
+Produce dicts            21 µs     22 µs   0.97 (0.83–1.2), tie [1]
+Consume dicts            10 µs     30 µs       0.34 (0.32–0.36) [1]
+Produce pydantic models  30 µs     28 µs  1.024 (0.97–1.5), tie [1]
+Consume pydantic models  18 µs     64 µs       0.28 (0.22–0.48) [1]
+=======================  =====  ========  =========================
+
+[1] Fewer than 5 runs were recorded, so this is an estimate.
 
 .. end avro
 
 .. begin share_group
 
-================================  =========================================  ===================================  ================
-\                                                                      kiel                             baseline             ratio
-================================  =========================================  ===================================  ================
-limit 10: throughput                          3,600 (3,100–3,800) records/s        1,900 (1,700–2,300) records/s     1.9 (1.3–2.3)
-limit 10: CPU time per record                                 43 (41–59) µs                        23 (22–24) µs     1.8 (1.7–2.7)
-limit 10: CPU time floor                                      21 (20–26) µs                        23 (22–24) µs               tie
-limit 100: throughput                     97,000 (94,000–110,000) records/s     15,000 (14,000–17,000) records/s     6.5 (5.7–8.0)
-limit 100: CPU time per record                             3.7 (3.1–3.8) µs                     4.2 (4.0–5.0) µs  0.87 (0.61–0.95)
-limit 100: CPU time floor                                  2.3 (2.2–2.3) µs                     4.2 (4.0–5.0) µs  0.53 (0.43–0.58)
-limit 500: throughput                   570,000 (530,000–670,000) records/s  160,000 (140,000–240,000) records/s     3.5 (2.2–4.8)
-limit 500: CPU time per record                          0.83 (0.68–0.85) µs                     1.5 (1.1–1.7) µs  0.57 (0.41–0.81)
-limit 2,000: throughput           1,900,000 (1,900,000–2,100,000) records/s  500,000 (380,000–600,000) records/s     3.9 (3.1–5.5)
-limit 2,000: CPU time per record                        0.25 (0.25–0.27) µs                   0.92 (0.76–1.3) µs  0.27 (0.20–0.36)
-================================  =========================================  ===================================  ================
+================================  ===================  =================  ========================
+\                                                kiel           baseline                     ratio
+================================  ===================  =================  ========================
+limit 10: throughput                  3,600 records/s    1,900 records/s         1.8 (1.6–1.9) [1]
+limit 10: CPU time per record                   43 µs              23 µs         1.9 (1.8–2.5) [1]
+limit 10: CPU time floor                        21 µs              23 µs  0.91 (0.89–1.1), tie [1]
+limit 100: throughput                97,000 records/s   15,000 records/s         6.8 (6.3–6.8) [1]
+limit 100: CPU time per record                 3.7 µs             4.2 µs      0.78 (0.73–0.89) [1]
+limit 100: CPU time floor                      2.3 µs             4.2 µs      0.51 (0.46–0.57) [1]
+limit 500: throughput               570,000 records/s  160,000 records/s         3.5 (2.8–3.8) [1]
+limit 500: CPU time per record                0.83 µs             1.5 µs      0.57 (0.51–0.65) [1]
+limit 2,000: throughput           1,900,000 records/s  500,000 records/s         3.9 (3.5–4.9) [1]
+limit 2,000: CPU time per record              0.25 µs            0.92 µs      0.27 (0.22–0.33) [1]
+================================  ===================  =================  ========================
+
+[1] Fewer than 5 runs were recorded, so this is an estimate.
 
 .. end share_group
 
 .. begin browser_streams
 
-===================================================  ================  ================  ================
-\                                                                kiel          baseline             ratio
-===================================================  ================  ================  ================
-SSE, 1,000 pages: CPU time                              26 (23–27) µs     35 (31–45) µs  0.77 (0.50–0.85)
-SSE, 1,000 pages: p99 delay                             33 (31–35) ms    42 (40–120) ms  0.79 (0.26–0.89)
-SSE, 5,000 pages: CPU time                              29 (20–31) µs     48 (33–55) µs  0.61 (0.37–0.92)
-SSE, 5,000 pages: p99 delay                          180 (120–190) ms  410 (210–420) ms  0.45 (0.28–0.89)
-WebSocket, 1,000 pages: CPU time                        38 (36–38) µs     64 (60–69) µs  0.60 (0.52–0.64)
-WebSocket, 1,000 pages: p99 delay                       44 (43–47) ms   120 (70–130) ms  0.36 (0.32–0.67)
-WebSocket, 5,000 pages: CPU time                        31 (27–33) µs     82 (64–82) µs  0.38 (0.32–0.51)
-WebSocket, 5,000 pages: p99 delay                    170 (150–180) ms  520 (480–540) ms  0.33 (0.27–0.37)
-SSE, 1,000 resuming pages: longest live delay        270 (270–350) ms  330 (300–350) ms               tie
-SSE, 1,000 new pages: longest live delay             380 (240–400) ms  260 (230–310) ms               tie
-WebSocket, 1,000 resuming pages: longest live delay  500 (490–610) ms  600 (410–640) ms               tie
-WebSocket, 1,000 new pages: longest live delay       540 (470–580) ms  590 (510–600) ms               tie
-===================================================  ================  ================  ================
+===================================================  ======  ========  ==========================
+\                                                      kiel  baseline                       ratio
+===================================================  ======  ========  ==========================
+SSE, 1,000 pages: CPU time                            26 µs     35 µs        0.65 (0.59–0.85) [1]
+SSE, 1,000 pages: p99 delay                           33 ms     42 ms        0.74 (0.28–0.89) [1]
+SSE, 5,000 pages: CPU time                            29 µs     48 µs        0.61 (0.56–0.61) [1]
+SSE, 5,000 pages: p99 delay                          180 ms    410 ms        0.46 (0.44–0.55) [1]
+WebSocket, 1,000 pages: CPU time                      38 µs     64 µs        0.56 (0.56–0.64) [1]
+WebSocket, 1,000 pages: p99 delay                     44 ms    120 ms        0.39 (0.33–0.61) [1]
+WebSocket, 5,000 pages: CPU time                      31 µs     82 µs        0.40 (0.38–0.42) [1]
+WebSocket, 5,000 pages: p99 delay                    170 ms    520 ms        0.33 (0.30–0.33) [1]
+SSE, 1,000 resuming pages: longest live delay        270 ms    330 ms  0.89 (0.76–1.044), tie [1]
+SSE, 1,000 new pages: longest live delay             380 ms    260 ms     1.4 (0.78–1.7), tie [1]
+WebSocket, 1,000 resuming pages: longest live delay  500 ms    600 ms   1.016 (0.79–1.2), tie [1]
+WebSocket, 1,000 new pages: longest live delay       540 ms    590 ms    0.92 (0.78–1.1), tie [1]
+===================================================  ======  ========  ==========================
+
+[1] Fewer than 5 runs were recorded, so this is an estimate.
 
 .. end browser_streams

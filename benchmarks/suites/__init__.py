@@ -3,7 +3,7 @@
 A module defines ``TITLE`` and ``DESCRIPTION`` for its output, and ``measure(port, smoke)``. `port` belongs to a local
 Kafka broker, and `smoke` requests the smallest useful size. The function returns a list of dicts with ``label``,
 ``value``, ``unit`` and, as an optional goal, ``at_least`` or ``at_most``. A row that is a comparison
-also has the other side's value as ``baseline``. A value or goal is a number, or a list with a number per run. A
+also has the other side's value as ``baseline``. A value or goal is a number, or a list with a number per round. A
 published row has lists, and the durations of its runs in ``seconds`` and ``baseline_seconds``.
 
 ``make bench`` runs the PUBLISHED suites, and the performance page shows their rows that have ``is_published``. The
@@ -14,7 +14,7 @@ import pkgutil
 from typing import Any, Dict, List
 
 NAMES = [module.name for module in pkgutil.iter_modules(__path__) if not module.name.startswith("_")]
-PUBLISHED = ["avro", "share_group", "browser_streams"]
+PUBLISHED = ["offset_records", "avro", "share_group", "browser_streams"]
 
 # {metric: value}, including "seconds"
 Run = Dict[str, float]

@@ -238,7 +238,7 @@ async def _compare(bench: ShareBenchmark, limit: int, rounds: int) -> List[Row]:
     rows = [
         throughput,
         published_row("CPU time per record", "µs", "cpu_us", ours, theirs),
-        {"label": "broker's ceiling", "value": ceiling, "baseline": throughput["baseline"], "unit": "records/s"},
+        {"label": "broker's ceiling", "value": ceiling, "unit": "records/s"},
     ]
     if floor:
         rows.append(published_row("CPU time floor", "µs", "cpu_us", floor, theirs))

@@ -1,4 +1,4 @@
-"""How the benchmarks time a run and round its figures."""
+"""How the benchmarks time a run and round and compare its figures."""
 
 import types
 
@@ -15,8 +15,32 @@ def test_two_significant_digits(value, text):
     assert figures.two_digits(value) == text
 
 
-def test_ranges_that_touch_when_rounded_are_a_tie():
-    assert figures.comparison(figures.Figure.of([90, 101]), figures.Figure.of([104, 120])) == "tie"
+@pytest.mark.parametrize(
+    "ours, theirs, text",
+    [
+        pytest.param([220, 120, 230], [130, 70, 150], "1.7 (1.5–1.7)", id="machine drifts"),
+        pytest.param([10, 20, 90], [20, 80, 100], "0.50 (0.25–0.90)", id="median of ratios"),
+        pytest.param([2, 2, 2, 2, 0.9], [1] * 5, "2.0 (0.90–2.0), tie", id="one round disagrees"),
+        pytest.param([1, 2, 3], [1, 1, 1], "2.0 (1.000–3.0), tie", id="range starts at 1"),
+        pytest.param([1, 1, 1], [1, 2, 4], "0.50 (0.25–1.000), tie", id="range ends at 1"),
+        pytest.param([103, 200, 300], [100] * 3, "2.0 (1.030–3.0)", id="rounding makes no tie"),
+        pytest.param([2, 4, 100], [1, 2], "2.0 (2.0–2.0)", id="peer failed in last round"),
+    ],
+)
+def test_ratio_compares_within_each_round(ours, theirs, text):
+    assert str(figures.Ratio(figures.Figure(ours), figures.Figure(theirs))) == text
+
+
+def test_live_latency_excludes_the_warm_up(monkeypatch):
+    now = 0
+    clocks = dict.fromkeys(["perf_counter", "process_time", "monotonic"], lambda: now)
+    monkeypatch.setattr(meter, "time", types.SimpleNamespace(**clocks))
+    run = meter.Meter(1000, 2)
+    for _ in run.passes():
+        run.add_live([{"sent_at": -60}])
+        now = 2
+        assert not run.add_live([{"sent_at": 1.5}, {"sent_at": 1.75}, {"sent_at": 2}])
+    assert (run.result()["latency_ms"], run.result()["latency_p99_ms"]) == (250, 500)
 
 
 @pytest.mark.parametrize("total, passes", [(100000, 1), (500, 4)])

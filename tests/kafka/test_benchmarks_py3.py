@@ -19,8 +19,9 @@ MACHINE = {
 
 
 def measured(rate, **figures):
-    """The results of three rounds: the middle one has these figures."""
-    return [dict(figures, rate=factor * rate, cpu_us=factor * 1e6 / rate, seconds=2) for factor in (1.2, 1, 0.9)]
+    """The results of five rounds: the median has these figures."""
+    factors = 1.2, 1, 0.9, 1, 1
+    return [dict(figures, rate=factor * rate, cpu_us=factor * 1e6 / rate, seconds=2) for factor in factors]
 
 
 RESULTS = {
@@ -42,7 +43,7 @@ def test_failed_scenario_keeps_the_other_results(tmpdir, monkeypatch, capsys):
     needs.kafka()
     monkeypatch.setitem(SCENARIOS, "consume-6", SCENARIOS["consume-6"]._replace(job={"work": "missing"}))
     path = str(tmpdir.join("results.json"))
-    working = ["yield-grouped", "yield-managed", "service-io", "service-txn", "produce-many"]
+    working = ["yield-grouped", "yield-managed", "live-500", "service-io", "service-txn", "produce-many"]
     options = ["--smoke", "--clients", "kiel", "--only", ",".join(["consume-6"] + working), "--save", path]
     assert main(options) == 1
     assert capsys.readouterr().out.endswith("no result: consume-6, kiel\n")
@@ -57,6 +58,17 @@ def test_timeout_is_reported_but_is_no_error(kafka, monkeypatch, capsys):
     assert capsys.readouterr().out.endswith("no result: import, kiel\nno result: share_group, kiel\n")
 
 
+@pytest.mark.release
+def test_live_traffic_rows_are_published(kafka, tmpdir):
+    path = str(tmpdir.join("results.json"))
+    options = ["--smoke", "--only", "live-500,offset_records", "--save", path, "--port", str(kafka.port(1))]
+    assert main(options) == 0
+    saved = report.load(path)
+    assert all(saved["results"]["live-500"].values())
+    tables = "".join(report.rst(saved))
+    assert tables.count("500 records/s (p99 ms)") == 2 and "Offset records" in tables
+
+
 def test_avro_and_share_group_rows_are_published(kafka, tmpdir):
     path = str(tmpdir.join("results.json"))
     assert main(["--smoke", "--only", "avro,share_group", "--save", path, "--port", str(kafka.port(1))]) == 0
@@ -65,11 +77,11 @@ def test_avro_and_share_group_rows_are_published(kafka, tmpdir):
         assert label in tables
 
 
-def test_rerun_replaces_only_its_own_results(tmpdir):
+def test_rerun_replaces_whole_scenarios_so_that_rounds_stay_paired(tmpdir):
     path = str(tmpdir.join("results.json"))
     report.save(path, MACHINE, RESULTS, {})
     report.save(path, MACHINE, {"quiet": {"kiel": [{"quiet_ms": 1}]}}, {})
-    quiet = {"kiel": [{"quiet_ms": 1}], "aiokafka": [{"quiet_ms": 2.5}]}
+    quiet = {"kiel": [{"quiet_ms": 1}]}
     assert report.load(path)["results"] == dict(RESULTS, quiet=quiet)
 
 
@@ -87,24 +99,31 @@ def test_publish_rewrites_the_readme_figures(tmpdir):
     results = dict(RESULTS, loop={"kiel": measured(1, delay_p99_ms=4), "aiokafka": [{"delay_p99_ms": 80}]})
     text, tables = publish(tmpdir, (MACHINE, results))
     assert text.startswith("Before") and text.endswith("After") and "stale" not in text
-    assert "4.0 (4.0–4.0) ms with kiel; 80 ms [1] with aiokafka.\n\n[1] " + report.FEW_RUNS in text
-    assert "Produce bursts of 1,000 8.0 (7.2–9.6) 4.0 (3.6–4.8)" in tables
+    assert "4.0 ms with kiel; 80 with aiokafka, ratio 0.050 [1].\n\n[1] " + report.FEW_RUNS in text
+    assert "Produce bursts of 1,000 8.0 4.0 confluent-kafka (blocking) 2.0 (2.0–2.0)" in tables
 
 
-def test_overlapping_ranges_are_published_as_a_tie(tmpdir):
-    close = {"kiel": measured(100), "aiokafka": measured(120)}
-    distinct = {"kiel": measured(100), "aiokafka": measured(50)}
-    text, tables = publish(tmpdir, (MACHINE, {"yield-grouped": close, "yield-managed": distinct}))
-    assert "GroupedConsumer (records/s) 100 (90–120) 120 (110–140), tie Managed" in tables
-    assert "ManagedConsumer (records/s) 100 (90–120) 50 (45–60) Grouped" in tables
-    assert "120 (110–140) records/s with aiokafka (a tie)." in text and "50 (45–60) records/s with aiokafka." in text
+def test_tie_is_published_only_if_the_rounds_disagree(tmpdir):
+    mixed = {"kiel": measured(100), "aiokafka": measured(100)[::-1]}
+    overlapping = {"kiel": measured(110), "aiokafka": measured(100)}
+    text, tables = publish(tmpdir, (MACHINE, {"yield-grouped": mixed, "yield-managed": overlapping}))
+    assert "GroupedConsumer (records/s) 100 100 aiokafka 1.000 (0.83–1.2), tie Managed" in tables
+    assert "ManagedConsumer (records/s) 110 100 aiokafka 1.1 (1.1–1.1) Grouped" in tables
+    assert "100 with aiokafka, ratio 1.000 (0.83–1.2), tie." in text
     assert "[" not in text + tables
+
+
+@pytest.mark.parametrize("rate, is_marked", [(490, False), (400, True)])
+def test_live_run_that_missed_its_rate_has_a_footnote(tmpdir, rate, is_marked):
+    runs = [{"rate": rate, "cpu_us": 400, "seconds": 2}]
+    for page in publish(tmpdir, (MACHINE, {"live-500": {"kiel": runs}})):
+        assert (report.MISSED_RATE in page) == is_marked
 
 
 def test_each_table_has_the_notes_of_its_own_markers(tmpdir):
     short = {"service-io": {"kiel": [dict(run, seconds=1.9) for run in measured(100)]}}
     readme, tables = publish(tmpdir, (MACHINE, RESULTS), (dict(MACHINE, date="2026-12-02"), short))
-    assert "1 ms [1] 100 (90–120)" in tables and "[1] " + report.SHORT_RUNS in tables
+    assert "1 ms [1] 10,000 (9,000–12,000)" in tables and "[1] " + report.SHORT_RUNS in tables
     for part in [readme] + tmpdir.join("measured.inc").read_text("utf-8").split(".. begin"):
         assert set(re.findall(r" \[(\d)\]", part)) == set(re.findall(r"\n\[(\d)\] ", part))
 
@@ -139,8 +158,8 @@ def test_python_build_is_recorded(monkeypatch, arguments, ending):
 def test_goals():
     lines = list(goals.lines(RESULTS))
     assert [line.rsplit("; measured ", 1)[1] for line in lines] == [
-        "2.0 (1.5–2.7): tie", "0.80: NOT MET", "4.0 (3.0–5.3): tie", "4.0 (4.0–4.0): met", "30 (30–30): NOT MET",
-        "0.56 (0.56–0.56): met", "2.0 (1.5–2.7): tie", "600 (540–720): met",
+        "2.0 (2.0–2.0): NOT MET", "0.80: NOT MET", "4.0 (4.0–4.0): met", "4.0 (4.0–4.0): met", "30 (30–30): NOT MET",
+        "0.56 (0.56–0.56): met", "2.0 (2.0–2.0): NOT MET", "600 (540–720): met",
     ]  # fmt: skip
     assert lines[1].startswith("Idle group member, CPU") and "at most 0.5 times that of aiokafka" in lines[1]
 
@@ -148,13 +167,14 @@ def test_goals():
 @pytest.mark.parametrize(
     "rate, outcome",
     [
-        (200, "2.0 (1.5–2.7): met"),
-        (110, "1.1 (0.82–1.5), a tie between the two: tie"),
-        (50, "0.50 (0.38–0.67): NOT MET"),
+        (200, "2.0 (1.7–2.4): met"),
+        (110, "1.1 (0.92–1.3), tie: tie"),
+        (50, "0.50 (0.42–0.60): NOT MET"),
     ],
 )
-def test_goal_is_decided_only_by_distinct_ranges(rate, outcome):
-    results = {"produce-many": {"kiel": measured(rate), "confluent-kafka": measured(100), "aiokafka": measured(10)}}
+def test_goal_is_decided_only_if_all_rounds_agree(rate, outcome):
+    ours = measured(rate)[::-1]
+    results = {"produce-many": {"kiel": ours, "confluent-kafka": measured(100), "aiokafka": measured(10)}}
     (line,) = goals.lines(results)
     assert line.endswith("measured " + outcome)
 
@@ -162,15 +182,15 @@ def test_goal_is_decided_only_by_distinct_ranges(rate, outcome):
 def test_suite_marks_rows_from_a_single_run():
     rows = [
         {"label": "once", "value": [1], "baseline": [2], "unit": "s"},
-        {"label": "distinct", "value": [1, 2, 3], "baseline": [4, 4, 5], "unit": "s"},
-        {"label": "close", "value": [1, 2, 3], "baseline": [3, 4, 5], "unit": "s", "at_most": [3, 4, 5]},
+        {"label": "distinct", "value": [1, 2, 3, 2, 2], "baseline": [2, 4, 5, 4, 4], "unit": "s"},
+        {"label": "close", "value": [1, 2, 5, 2, 2], "baseline": [4] * 5, "unit": "s", "at_most": [4] * 5},
         {"label": "alone", "value": 1, "unit": "s", "at_most": 1},
     ]
     lines = report.suite_text({"title": "Stalls", "description": "", "rows": rows}).splitlines()[-5:]
     assert [" ".join(line.split()) for line in lines] == [
-        "once 1.0 s [1] 2.0 s [1] 0.50",
-        "distinct 2.0 (1.0–3.0) s 4.0 (4.0–5.0) s 0.50 (0.20–0.75)",
-        "close 2.0 (1.0–3.0) s 4.0 (3.0–5.0) s tie at most 4.0 (3.0–5.0): tie",
+        "once 1.0 s 2.0 s 0.50 [1]",
+        "distinct 2.0 s 4.0 s 0.50 (0.50–0.60)",
+        "close 2.0 s 4.0 s 0.50 (0.25–1.2), tie at most 4.0 (4.0–4.0): tie",
         "alone 1.0 s [1] at most 1.0: met",
         "[1] " + report.FEW_RUNS,
     ]
@@ -183,8 +203,9 @@ def test_tables_have_figures_but_no_goals(tmpdir):
     report.write(saved, str(tmpdir))
     text = tmpdir.join("measured.inc").read_text("utf-8")
     rows = [" ".join(line.split()) for line in text.splitlines()]
-    assert "Consume 2,000,000 600,000 200,000 500,000" in [re.sub(r" \(.*?\)", "", row) for row in rows]
-    assert "Produce bursts of 1,000 8.0 (7.2–9.6) 4.0 (3.6–4.8)" in rows
-    assert "Idle group member (CPU ms/s) 2.0 [1] 2.5 [1]" in rows
+    assert "Consume 2,000,000 600,000 kiel-pure 3.3 (3.3–3.3)" in rows
+    assert "\\ 200,000 aiokafka 10 (10–10)" in rows
+    assert "Produce bursts of 1,000 8.0 4.0 confluent-kafka (blocking) 2.0 (2.0–2.0)" in rows
+    assert "Idle group member (CPU ms/s) 2.0 2.5 aiokafka 0.80 [1]" in rows
     assert "join 2.0 s [1]" in rows and "internal" not in text and "MET" not in text
     assert "at most 1.0: NOT MET" in report.suite_text(suite)

@@ -13,13 +13,13 @@ from benchmarks.meter import Meter
 from benchmarks.orders import HEADERS
 
 
-def _member(job: Any) -> Any:
+def _member(job: Any, reset: str = "earliest") -> Any:
     return aiokafka.AIOKafkaConsumer(
         *job.topics,
         bootstrap_servers=job.brokers,
         group_id=job.group,
         value_deserializer=orjson.loads,
-        auto_offset_reset="earliest",
+        auto_offset_reset=reset,
     )
 
 
@@ -31,6 +31,14 @@ async def values(job: Any, meter: Meter) -> None:
                 for record in records:
                     record.value["id"]
             if not meter.add(sum(map(len, by_partition.values()))):
+                return
+
+
+async def live(job: Any, meter: Meter) -> None:
+    async with _member(job, "latest") as consumer:
+        while True:
+            by_partition = await consumer.getmany(timeout_ms=1000, max_records=BATCH)
+            if not meter.add_live([record.value for records in by_partition.values() for record in records]):
                 return
 
 

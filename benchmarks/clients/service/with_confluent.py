@@ -29,6 +29,19 @@ def _member(job: Any, **settings: Any) -> Any:
     return contextlib.closing(consumer)
 
 
+def live(job: Any, meter: Meter) -> None:
+    """This uses ``poll()``, because ``consume()`` would wait for a full batch."""
+    with _member(job, **{"auto.offset.reset": "latest"}) as consumer:
+        while True:
+            message = consumer.poll(1)
+            if message is None:
+                continue
+            if message.error():
+                raise confluent_kafka.KafkaException(message.error())
+            if not meter.add_live([orjson.loads(message.value())]):
+                return
+
+
 def batches(job: Any, meter: Meter) -> None:
     with _member(job) as consumer:
         while True:

@@ -41,6 +41,19 @@ async def values(job: Any, meter: Meter) -> None:
         await _consume_loop(consumer, job.topics[0], meter)
 
 
+@gen.coroutine
+def _live_loop(consumer: Any, topic: str, meter: Meter) -> Generator[Any, Any, None]:
+    while True:
+        orders = yield consumer.consume(topic)
+        if not meter.add_live(orders):
+            return
+
+
+async def live(job: Any, meter: Meter) -> None:
+    async with kiel.GroupedConsumer(job.brokers, job.group, [job.zookeeper], **job.settings) as consumer:
+        await _live_loop(consumer, job.topics[0], meter)
+
+
 async def batches(job: Any, meter: Meter) -> None:
     async with _member(job) as consumer:
         while True:
