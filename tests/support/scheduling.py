@@ -16,6 +16,7 @@ LONGEST = [
     "tests/docs/test_install_py3.py",
     "tests/protocol/records/test_compiled.py",
     "tests/cancellation/test_cancellation_py3.py",
+    "tests/programs/test_ordinary_programs_py3.py",
     "tests/zookeeper/test_allocator.py",
     "tests/kafka/test_zookeeper_ensemble.py",
     "tests/kafka/test_exactly_once_faults_py3.py",

@@ -1,0 +1,93 @@
+"""Ordinary programs run well: they lose, repeat and delay no record, log no false warning and fail no probe.
+
+``application.py`` has the programs, ``deployment.py`` the events, and ``expectations.py`` the exact limits.
+"""
+
+import collections
+import itertools
+import multiprocessing
+
+import pytest
+
+from tests.programs import application, deployment, expectations
+from tests.simulation.command import HASH_SEED
+
+Row = collections.namedtuple("Row", "consumer loop commits event")
+
+CHOICES = Row(
+    consumer=["grouped", "grouped_with_topics", "eager", "cooperative", "kip_848"],
+    loop=["one_topic", "topics_in_turn", "loop_per_topic", "sleeping", "process"],
+    commits=["automatic", "manual", "timer", "transactions", "never"],
+    event=["rolling_deploy", "added_partitions", "backlog", "long_stall"],
+)
+
+# Some faults need three or four choices together, so add rows rather than rearranging these.
+TABLE = """
+    grouped              one_topic       automatic     added_partitions
+    grouped              one_topic       manual        backlog
+    grouped              one_topic       never         long_stall
+    grouped              topics_in_turn  automatic     rolling_deploy
+    grouped              topics_in_turn  timer         added_partitions
+    grouped              loop_per_topic  transactions  rolling_deploy
+    grouped              sleeping        transactions  added_partitions
+    grouped              process         automatic     long_stall
+    grouped_with_topics  one_topic       manual        rolling_deploy
+    grouped_with_topics  topics_in_turn  transactions  backlog
+    grouped_with_topics  loop_per_topic  timer         long_stall
+    grouped_with_topics  sleeping        never         added_partitions
+    grouped_with_topics  process         automatic     backlog
+    eager                one_topic       timer         rolling_deploy
+    eager                one_topic       never         rolling_deploy
+    eager                topics_in_turn  manual        long_stall
+    eager                loop_per_topic  automatic     backlog
+    eager                sleeping        manual        rolling_deploy
+    eager                process         transactions  added_partitions
+    cooperative          one_topic       manual        added_partitions
+    cooperative          topics_in_turn  timer         rolling_deploy
+    cooperative          loop_per_topic  never         backlog
+    cooperative          sleeping        automatic     long_stall
+    cooperative          process         transactions  rolling_deploy
+    kip_848              one_topic       transactions  long_stall
+    kip_848              topics_in_turn  never         rolling_deploy
+    kip_848              loop_per_topic  manual        added_partitions
+    kip_848              sleeping        timer         backlog
+    kip_848              process         automatic     rolling_deploy
+"""
+ROWS = [Row(*line.split()) for line in TABLE.strip().splitlines()]
+
+
+def is_possible(row):
+    """process() makes its own commits, and its transactions require a ManagedConsumer."""
+    if row.loop != "process" or row.commits == "automatic":
+        return True
+    return row.commits == "transactions" and row.consumer in application.MANAGED_CONSUMERS
+
+
+POSSIBLE_ROWS = [row for row in map(Row._make, itertools.product(*CHOICES)) if is_possible(row)]
+
+
+def pairs(rows):
+    return {pair for row in rows for pair in itertools.combinations(row, 2)}
+
+
+@pytest.fixture(scope="module")
+def interpreter():
+    """A process with a fixed string hash seed, in which a row repeats exactly."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("PYTHONHASHSEED", HASH_SEED)
+        pool = multiprocessing.get_context("spawn").Pool(1)
+    with pool:
+        yield pool
+
+
+def test_table_covers_every_possible_pair():
+    assert set(ROWS) <= set(POSSIBLE_ROWS)
+    assert pairs(ROWS) == pairs(POSSIBLE_ROWS)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("row", ROWS, ids="-".join)
+def test_program_runs_well(interpreter, row):
+    seen = interpreter.apply(deployment.observe, [row])
+    problems = expectations.problems(row, seen)
+    assert not problems, "\n".join([f"event: {seen.event_began_at:.0f} to {seen.event_ended_at:.0f} s", *problems])
