@@ -93,7 +93,7 @@ def test_who_has_no_partition_waits_quietly_and_one_takes_over(zookeeper, group)
 
 @pytest.mark.slow
 @on_loop()
-def test_a_batch_in_hand_is_waited_for_and_no_longer_than_told_to(zookeeper, group):
+def test_a_batch_in_hand_is_waited_for_and_no_longer_than_told_to(zookeeper, group, logbook):
     with scripted_group(brokers=1) as cluster:
         first = yield grouped_member_of(cluster, zookeeper, group, rebalance_drain_ms=1000)
         batch = []
@@ -106,6 +106,7 @@ def test_a_batch_in_hand_is_waited_for_and_no_longer_than_told_to(zookeeper, gro
         # What was in hand comes again elsewhere.
         (moved,) = owned(second)
         yield until(lambda: second.values == [record.value for record in batch if record.partition == moved])
+        logbook.expect("with %d unacknowledged records" % len(second.values))
         yield [second.stop(), first.close()]
 
 

@@ -56,6 +56,7 @@ def test_member_leaves_after_max_poll_interval_and_rejoins_at_its_next_call(zook
         yield [resumed.stop(), other.stop()]
         assert resumed.values == resumed.told == []
     logbook.expect(LEFT)
+    logbook.expect("with 1 unacknowledged records")
 
 
 @pytest.mark.slow

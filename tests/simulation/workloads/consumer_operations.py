@@ -8,10 +8,12 @@ import kiel
 from kiel.protocol.coordinator import GROUP as GROUP_KEY
 from tests.simulation.faults.scope import overridden
 from tests.simulation.history import record_id
-from tests.simulation.workloads.groups import GROUP, INPUT, OUTPUT, connect_consumer
+from tests.simulation.workloads.groups import GROUP, INPUT, OUTPUT, connect_consumer, consumer_settings
 from tests.simulation.workloads.operation import CLOSE_MS, Operation, step
 
 MAX_POLL_MS = 5000
+# A cooperative rebalance takes a few heartbeats. Its rebalance_drain_ms is longer than this.
+HANDOVER_SECONDS = 20
 TRANSACTION_STEPS = ("fence_producer", "abandon_commit", "misuse_transaction", "read_ahead")
 
 
@@ -55,7 +57,9 @@ class ConsumerOperation(Operation):
         self._producer = None
         self._before_commit = None
         excluded = [] if self._is_transactional else [*TRANSACTION_STEPS]
-        self.choose_steps(excluded + ["delete_topic"] * (not self._has_pattern))
+        self.choose_steps([*excluded, "scale_out_two_topics"] + ["delete_topic"] * (not self._has_pattern))
+        if not self._falls_back:
+            self.steps.append("scale_out_two_topics")
         world.settings.client.update(metadata_max_age_ms=3000, api_timeout_ms=3000)
         self._reads_ahead = False
         self._assignor = {}
@@ -238,6 +242,49 @@ class ConsumerOperation(Operation):
             await asyncio.sleep(1.5)
             self.write_to_each_partition(2)
             await asyncio.sleep(self.random.choice([2, MAX_POLL_MS / 1000 + 1]))
+
+    @step("a member that reads two busy topics in turn handed partitions over")
+    async def scale_out_two_topics(self):
+        """This uses a group of its own. The ledger checks that the handover skips and repeats nothing."""
+        await self.process.run(asyncio.ensure_future, self._hand_over(self.process, ["left", "right"]))
+
+    async def _hand_over(self, process, topics):
+        def join():
+            settings = consumer_settings(process, rebalance_drain_ms=30000, max_poll_interval_ms=300000)
+            if "membership_protocol" in settings:
+                # An eager member retains no partitions.
+                settings["membership_protocol"] = kiel.CooperativeStickyProtocol
+            return process.connect(kiel.ManagedConsumer, "two-topics", topics, **settings)
+
+        async def read(consumer, topic, timeout_ms):
+            values = await consumer.consume(topic, timeout_ms=timeout_ms)
+            for value in values:
+                self.ledger.done(record_id(value))
+            return values
+
+        async def read_in_turn(consumer):
+            for topic in topics:
+                self.write_to_each_partition(1, topic)
+                await asyncio.sleep(0.3)
+                await read(consumer, topic, 3000)
+
+        for topic in topics:
+            self.state.ensure_topic(topic, 2)
+        first = await join()
+        await first.wait_until_ready()
+        await read_in_turn(first)
+        second = await join()
+        deadline = self.world.now() + HANDOVER_SECONDS
+        while not any(second.allocation.values()):
+            await read_in_turn(first)
+        if self.world.now() > deadline:
+            self.history.violate("revocation delayed", "the rebalance waited for batches of retained partitions")
+        for consumer in first, second:
+            await consumer.wait_until_ready()
+            for topic in topics:
+                while await read(consumer, topic, 1000):
+                    pass
+        await asyncio.gather(first.close(acknowledge=True), second.close(acknowledge=True))
 
     @step("a member came back with the assignment of an old generation")
     async def suspend_member(self):
