@@ -479,7 +479,7 @@ class PollLoops:
         if self.habits.pauses:
             operators.append(self._repeat(self._pause, self.random.choice(kinds)))
         if self.habits.sets_bounds:
-            operators.append(self._repeat(self._stop_at, self.random.choice(kinds)))
+            operators.append(self._set_bounds(self.random.choice(kinds)))
         if replaces_records(self.world):
             # The consumer then learns of a new leader while a response of the former one may be in flight.
             operators.append(self._repeat(self._refresh_metadata, "fault"))
@@ -536,6 +536,12 @@ class PollLoops:
             if loop_topic in completed:
                 self.world.history.reach(SEEK_CANCELLED)
 
+    async def _set_bounds(self, kind):
+        if not (self.consumer.closing or self.world.have_faults_ended):
+            # A job sets its bound before it has any partitions.
+            await self._stop_at(self.random.choice(sorted(self.world.settings.topics)), None)
+        await self._repeat(self._stop_at, kind)
+
     async def _stop_at(self, topic, _):
         # The records of a completed call precede the bound, but the loop would note them after it.
         if any(call.done() for call in self._calls.values()):
@@ -543,7 +549,7 @@ class PollLoops:
         ends = {}
         for partition in range(self.world.settings.topics[topic]):
             end = self.world.cluster.state.log(topic, partition).end
-            position = self.consumer.offsets[topic].get(partition, end)
+            position = self.consumer.offsets[topic].get(partition, 0)
             ends[partition] = self.random.randint(min(position, end), end + 1)
             self.note(events.BOUNDED, (topic, partition), ends[partition])
         done = self.consumer.stop_at(topic, ends)
