@@ -509,6 +509,7 @@ class BaseConsumer(OffsetLookup):
         A group member first waits for its assignment, and moves only its own partitions.
 
         :raises UsageError: the topic is not subscribed, or has no such partition
+        :raises UnknownTopicError: the topic does not exist
         :raises DeadlineError: a partition's leader does not answer for `api_timeout_ms`
         """
         return self._seek_by(topic, partitions, EARLIEST)

@@ -359,13 +359,23 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
     def _start_seek(self, topic, partitions, look_up):
         group = self._group
         seek = MemberSeek(group, topic, partitions)
+
+        @gen.coroutine
+        def look_up_existing(assigned):
+            if topic not in self.cluster.topics:
+                # This raises for a misspelled topic, which would otherwise look like an empty assignment.
+                yield self._topic_offsets(topic).partitions()
+            raise gen.Return((yield look_up(assigned)))
+
         # A rebalance waits for callbacks, overrides and batches, so those must not wait for the rebalance.
-        is_calling_back = self._is_calling_back() or topic in self._assignment.starting.steps
-        if is_calling_back or (group.member is not None and group.unfinished_work() is not None):
+        if self._is_calling_back() or topic in self._assignment.starting.steps:
+            # An error for a topic that is yet to be created would hold the other topics' partitions.
             return seek.start(self._tasks, futures.resolved(None), look_up)
-        assigned = AssignmentReadiness(self, topic).wait()
-        seek.done.add_done_callback(lambda _: futures.resolve(assigned, None))
-        return seek.start(self._tasks, assigned, look_up)
+        if group.member is not None and group.unfinished_work() is not None:
+            return seek.start(self._tasks, futures.resolved(None), look_up_existing)
+        joined = AssignmentReadiness(self, topic).wait()
+        seek.done.add_done_callback(lambda _: futures.resolve(joined, None))
+        return seek.start(self._tasks, joined, look_up_existing)
 
     def _start_bound(self, offsets, end):
         readiness = AssignmentReadiness(self, offsets.topic)

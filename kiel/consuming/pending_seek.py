@@ -1,12 +1,14 @@
 """A seek whose offsets must be looked up first."""
 
 from tornado import gen
-from tornado.concurrent import Future
 
 from kiel import escaping, futures
+from kiel.consuming.handover import BatchFuture
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Dict, Iterator, List, Optional, Set  # noqa: F401
+
+    from tornado.concurrent import Future  # noqa: F401
 
     from kiel.background_tasks import BackgroundTasks  # noqa: F401
     from kiel.consuming.consume_call import PartitionSource  # noqa: F401
@@ -28,7 +30,7 @@ class PendingSeek(object):
     def __init__(self, source, topic, partitions):
         # type: (PartitionSource, str, Optional[Set[int]]) -> None
         self.topic = topic
-        self.done = Future()  # type: Future[None]
+        self.done = BatchFuture()  # cancellable on Python 2.7 too
         self.awaits_assignment = True
         self._source = source
         self._assignment = source.assignment

@@ -145,6 +145,25 @@ def test_aborted_transaction_does_not_undo_a_pending_seek(cluster, connect):
 
 
 @on_loop()
+def test_cancelled_seek_skips_nothing(connect):
+    consumer = yield connect()
+    assert consumer.seek_to_end("parts").cancel()
+    assert (yield drain(consumer)) == [1, 5, 7, 8, 9]
+    yield consumer.close()
+
+
+@every_consumer
+@on_loop()
+def test_seek_in_a_missing_topic_raises(cluster, connect, logbook):
+    cluster.delete_topic("parts")
+    consumer = yield connect()
+    with pytest.raises(kiel.UnknownTopicError, match="parts"):
+        yield consumer.seek_to_end("parts")
+    yield consumer.close()
+    logbook.allow("parts")
+
+
+@on_loop()
 def test_failed_lookup_skips_nothing(cluster, connect):
     consumer = yield connect(api_timeout_ms=1000)
     yield consumer.wait_until_ready()

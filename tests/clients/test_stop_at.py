@@ -4,6 +4,7 @@ import pytest
 from tornado import gen
 
 import kiel
+from kiel import clock
 from kiel.consuming.consume_call import CallArguments
 from kiel.consuming.stop_condition import StopCondition
 from tests.support import ranges
@@ -309,14 +310,12 @@ def test_invalid_arguments_raise_at_once(connect):
 @single
 @on_loop()
 def test_timed_call_returns_when_its_stop_condition_ends_it(connect):
-    checks = []
-
     class AtOnce(StopCondition):
         def ends_call(self, delivery):
-            checks.append(delivery)
             return True
 
     consumer = yield connect()
+    began = clock.now()
     assert (yield consumer._start_call(CallArguments("parts", timeout_ms=500, until=AtOnce()))) == []
-    assert len(checks) == 1
+    assert clock.now() - began < 0.5
     yield consumer.close()
