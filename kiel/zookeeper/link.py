@@ -149,7 +149,7 @@ class Link(object):
         self._tell()
 
     def _replace_session(self):
-        log.warning(
+        log.info(
             "ZooKeeper at %s no longer has this member's session, because it expired or the servers lost their data; "
             "starting a new session",
             self._hosts,

@@ -28,7 +28,7 @@ async def subscriber(topic):
     return allocator
 
 
-def test_each_member_restores_its_partitions_after_data_loss(rig, logbook):
+def test_each_member_restores_its_partitions_after_data_loss(rig):
     async def main():
         members = [await subscriber("a"), await subscriber("b")]
         rig._server.lose_data()
@@ -40,7 +40,6 @@ def test_each_member_restores_its_partitions_after_data_loss(rig, logbook):
             await each.stop()
 
     rig.loop.run_until_complete(main())
-    logbook.expect("no longer has this member's session")
 
 
 def test_member_keeps_its_session_while_only_a_lagging_server_responds(rig):

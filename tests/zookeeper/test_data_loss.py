@@ -46,7 +46,6 @@ def check_outage_and_data_loss(servers, logbook, **options):
     assert member.errors == []
     yield stop(member)
     logbook.expect("has not responded for the session timeout")
-    logbook.expect("no longer has this member's session")
 
 
 @on_loop(timeout=300)
