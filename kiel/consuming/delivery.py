@@ -53,7 +53,7 @@ class _Begun(object):
     __slots__ = ("moves", "position", "count")
 
     def __init__(self, reader):
-        self.moves, self.position, self.count = reader.progress.moves, reader.position, 0
+        self.moves, self.position, self.count = reader.progress.moves, reader.progress.position, 0
 
 
 class Delivery(object):
@@ -95,9 +95,9 @@ class Delivery(object):
         A partition whose position the application set in the meantime isn't among them.
         """
         return {
-            reader.partition: (reader.position, begun.count)
+            reader.partition: (reader.progress.position, begun.count)
             for reader, begun in self._begun.items()
-            if reader.progress.moves == begun.moves and reader.position != begun.position
+            if reader.progress.moves == begun.moves and reader.progress.position != begun.position
         }
 
     def rewind(self):

@@ -364,7 +364,10 @@ class Fetcher(object):
     @property
     def bytes_held(self):
         """What is fetched and not handed out yet, and what requests under way may bring."""
-        return self._ready.bytes_held + self._open_batches.size + sum(loop.reserved for loop in self.loops.values())
+        total = self._ready.bytes_held + self._open_batches.size
+        for loop in self.loops.values():
+            total += loop.reserved
+        return total
 
     def readers_in_use(self):
         """Like ``readers``, without the topics that are assigned but not in use."""

@@ -20,7 +20,8 @@ class TopicIncarnations(object):
         """The reader has delivered records up to the offset `end`."""
         if reader.topic_id != NO_UUID:
             ends = self._ends.setdefault(reader.topic, {}).setdefault(reader.topic_id, {})
-            ends[reader.partition] = max(end, ends.get(reader.partition, 0))
+            if end > ends.get(reader.partition, 0):
+                ends[reader.partition] = end
 
     def is_stale(self, reader, offset):
         # type: (PartitionReader, int) -> bool
