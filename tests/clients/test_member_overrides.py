@@ -397,7 +397,10 @@ def test_idle_member_does_not_delay_a_rebalance(member):
 def test_rebalance_waits_for_unacknowledged_or_uncommitted_records_and_logs_why(member, autocommit, reason, logbook):
     with scripted_group(1) as cluster:
         busy = yield member(cluster, autocommit=autocommit, rebalance_drain_ms=1000)
-        yield next_batch(busy)
+        # The batch must include whichever partition moves.
+        while len({record.partition for record in (yield busy.consume_records("t"))}) < 2:
+            busy.give_back()
+            yield gen.sleep(0.1)
         if not autocommit:
             busy.acknowledge()
         other = Bearing((yield member(cluster)), "t")
@@ -405,7 +408,7 @@ def test_rebalance_waits_for_unacknowledged_or_uncommitted_records_and_logs_why(
         assert logbook.expect(reason) and busy.allocation == {"t": [0, 1]}
         busy.acknowledge()
         yield busy.commit_offsets()
-        yield until(lambda: other.values, 5)
+        yield until(lambda: other.consumer.allocation.get("t"), 5)
         yield [busy.close(), other.stop()]
 
 
