@@ -69,12 +69,11 @@ class RevocationGate(object):
         assignment = self._assignment
         if not uncommitted:
             return False
-        if any(partition in self._last_batches.get(topic, ()) for topic, partition in uncommitted):
-            return True
-        if not assignment.has_unacked():
-            # It may commit only after more records, which the rebalance withholds.
-            return False
-        if assignment.taken is not None:
-            return True
+        is_in_last_batch = any(partition in self._last_batches.get(topic, ()) for topic, partition in uncommitted)
+        is_busy = assignment.has_unacked()
+        has_callback = self._group.rebalance_listener.pre_rebalance_callback is not None
+        if assignment.taken is not None or (assignment.uncommitted.has_committed and not has_callback):
+            # An idle application may commit older batches only after more records, which the rebalance withholds.
+            return is_in_last_batch or is_busy
         # A callback can commit during the revocation, and some applications never commit.
-        return assignment.uncommitted.has_committed and self._group.rebalance_listener.pre_rebalance_callback is None
+        return is_in_last_batch and is_busy

@@ -133,9 +133,25 @@ def test_partitions_move_although_every_batch_blocks_event_loop(kind):
 
 @pytest.mark.parametrize("kind", KINDS)
 @on_loop()
+def test_rebalance_does_not_wait_for_application_that_never_commits(kind):
+    with group_of(kind) as group:
+        first = yield group.join(autocommit=False)
+        yield group.hold_batch(first, "a")
+        first.acknowledge("a")
+        second = yield group.join(["a"], autocommit=False)
+        yield group.read(first, ["b"], lambda: owned(second))
+        assert not owned(first) & owned(second)
+        yield group.close()
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@on_loop()
 def test_call_for_idle_topic_does_not_revoke_before_manual_commit(kind):
     with group_of(kind) as group:
         first = yield group.join(autocommit=False)
+        yield group.hold_batch(first, "a")
+        first.acknowledge("a")
+        yield first.commit_offsets()
         yield group.hold_batch(first, "a")
         first.acknowledge("a")
         second = yield group.join(["a"], autocommit=False)
@@ -143,9 +159,25 @@ def test_call_for_idle_topic_does_not_revoke_before_manual_commit(kind):
             yield first.consume("b")
         yield first.consume("b")
         yield first.commit_offsets()
-        assert (yield first.committed("a")) == {0: 1, 1: 1}
+        assert (yield first.committed("a")) == {0: 2, 1: 2}
         while not owned(second):
             yield first.consume("b")
+        yield group.close()
+
+
+@on_loop()
+def test_busy_member_with_callback_awaits_commit_of_last_batch():
+    with group_of("cooperative") as group:
+        group.cluster.create_topic("idle")
+        first = yield group.join(TOPICS + ["idle"], autocommit=False, pre_rebalance_callback=lambda *_: None)
+        for topic in TOPICS:
+            yield group.hold_batch(first, topic)
+        first.acknowledge("a")
+        second = yield group.join(["a"], autocommit=False)
+        yield first.consume("idle", timeout_ms=5000)
+        yield first.commit_offsets()
+        assert (yield first.committed("a")) == {0: 1, 1: 1}
+        yield until(lambda: owned(second))
         yield group.close()
 
 

@@ -340,7 +340,7 @@ def acknowledgements_are_committed_in_time(history):
 
 
 def idle_offsets_are_recommitted(history):
-    """Manual: "kiel recommits each committed offset within offset_refresh_ms"."""
+    """Manual: "kiel recommits each stored offset, unchanged, within offset_refresh_ms"."""
     intervals = dict(history.subjects(RECOMMITS, 0, math.inf))
     for partition in partitions(history) if intervals else ():
         stored = [each for each in partition.events if each.kind in (events.STORED, events.STORED_LATE)]
