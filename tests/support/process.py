@@ -113,7 +113,8 @@ class Server(object):
 
     def stop(self, number=signal.SIGTERM, timeout=60):
         """Send a signal that it ends by: its exit code. AssertionError if it runs `timeout` seconds later."""
-        self._process.send_signal(number)
+        if self.running:
+            self._process.send_signal(number)
         end = time.time() + timeout
         while self.running:
             assert time.time() < end, "it runs %g s after signal %d" % (timeout, number)
