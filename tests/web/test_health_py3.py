@@ -313,6 +313,7 @@ def test_hung_consumer_fails_liveness_after_leaving_group(on_scripted_cluster, l
 
     on_scripted_cluster(scenario)
     logbook.expect("left the group")
+    logbook.expect("with 1 unacknowledged records")
 
 
 def test_hung_single_consumer_fails_liveness(on_scripted_cluster):
