@@ -10,7 +10,7 @@ from kiel.clients import internal_api
 from kiel.coordination.assigned_topics import AssignedTopics
 from kiel.coordination.error_pacing import AGAIN_SECONDS
 from kiel.coordination.subscription import Subscription
-from kiel.exc import UnknownTopicError, UsageError
+from kiel.exc import NoOffsetsError, UnknownTopicError, UsageError
 from kiel.protocol.consumer_group_describe import ConsumerGroupDescribeRequest
 
 if False:  # Python 2.7 has no typing module.
@@ -296,6 +296,7 @@ class GroupReadiness(PositionReadiness):
             return "the assignment of topic %s in group %s" % (awaited, group.name)
         if scope.stores_every_start:
             group.used.store_starts(topics)
+            self._require_offsets(topics)
         for topic, partition in group.starts.uncommitted():
             if topic in topics:
                 return "the commit of the starting offset of %s[%d]" % (topic, partition)
@@ -321,6 +322,15 @@ class GroupReadiness(PositionReadiness):
             return True
         is_online = reader.leader.loop is not None and reader.leader.failures < MAX_UNUSED_FAILURES
         return reader.error is None and (is_online or self._group.used.stores_start(reader.topic))
+
+    def _require_offsets(self, topics):
+        # type: (Set[str]) -> None
+        """With ``auto_offset_reset="none"``, raise for a topic that has no start to store."""
+        readers = self._group.assignment.fetcher.readers
+        for topic in sorted(topics.intersection(readers)):
+            for reader in readers[topic].values():
+                if isinstance(reader.error, NoOffsetsError) and not reader.is_in_use:
+                    raise reader.error
 
     def _has_assignment(self, topics):
         # type: (Set[str]) -> bool

@@ -164,6 +164,18 @@ def test_explicit_wait_before_any_call_stores_every_permitted_start():
     run(scenario)
 
 
+def test_missing_offsets_are_raised_only_until_a_topic_is_in_use():
+    async def scenario(shared):
+        consumer = await shared.member(auto_offset_reset="none")
+        with pytest.raises(kiel.NoOffsetsError):
+            await consumer.wait_until_ready()
+        consumer.seek("views", 0, 0)
+        await consumer.wait_until_ready()
+        assert await consumer.consume("views") == [0]
+
+    run(scenario)
+
+
 @pytest.mark.parametrize("api", ["offset_fetch", "offset", "fetch"])
 def test_forbidden_topic_raises_only_once_it_is_used(api):
     async def scenario(shared):
