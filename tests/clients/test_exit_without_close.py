@@ -79,6 +79,8 @@ for each in members:
     for connection in each.cluster._connections.values():
         connection._stream.socket = silent[0]
 members[0].allocator.link._bridge._client._connection._submit = lambda *_: None
+# kazoo's thread is still running, and may print a traceback while Python 2.7 clears its modules.
+last_hooks.append(lambda: os._exit(0))
 """
 
 ALL_GROUPS = {"zookeeper", "classic", "consumer", "static"} | ({"share"} if six.PY3 else set())
