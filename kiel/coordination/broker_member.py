@@ -217,7 +217,9 @@ class BrokerMember(Member):
     def assignment_for(self, topics):
         # type: (Set[str]) -> Optional[FrozenSet[TP]]
         subscribed, assigned = self.machine.latest_assignment()
-        return frozenset(tp for tp in assigned if tp[0] in topics) if topics <= subscribed else None
+        if not subscribed or not topics <= subscribed:
+            return None
+        return frozenset(tp for tp in assigned if tp[0] in topics)
 
     def has_departed(self):
         # type: () -> bool

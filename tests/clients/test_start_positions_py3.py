@@ -440,3 +440,20 @@ def test_tag_and_padding_preserve_the_metadata_of_process():
     metadata = commit_metadata.CommitMetadata(5, 1, [(7, 9)], {5: 2})
     text = commit_metadata.padded(5, group_start.write(commit_metadata.write(metadata), start), 4096)
     assert (commit_metadata.read(text, 5, 10), group_start.read(text)) == (metadata, start)
+
+
+def test_member_is_not_ready_before_joining_when_its_pattern_gains_a_first_match(group, logbook):
+    group.cluster.push_errors("group_coordinator", ["COORDINATOR_NOT_AVAILABLE"] * 10000)
+
+    async def scenario():
+        async with group.member(topics=re.compile("refunds"), metadata_max_age_ms=1000) as consumer:
+            ready = consumer.wait_until_ready()
+            group.cluster.create_topic("refunds")
+            await until(lambda: consumer.subscribed)
+            await asyncio.sleep(0.1)
+            assert not ready.done()
+            group.cluster.clear_errors("group_coordinator")
+            await ready
+
+    run(scenario())
+    logbook.allow("no topic matches")
