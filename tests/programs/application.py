@@ -170,7 +170,10 @@ class TransactionalProcess(Program):
 
 
 class TransactionPerPartition(Program):
-    """Kafka cannot fence a GroupedConsumer, so each input partition has its own producer."""
+    """Kafka cannot fence a GroupedConsumer, so each input partition has its own producer.
+
+    The manual tells a fenced instance to restart. This one only raises, so no row combines it with a stall.
+    """
 
     def __init__(self, *arguments):
         super().__init__(*arguments)
