@@ -117,8 +117,8 @@ def test_manual_commit_carries_leader_epoch_of_delivered_record(logbook):
             consumer.seek("t", 0, offset)
             yield consumer.commit_offsets()
             assert (committed(cluster)[0], epochs[T0]) == (offset, epoch)
-        logbook.allow("does not include the current batch")
         yield consumer.close()
+        logbook.allow("does not include the current batch")
 
 
 @on_loop()

@@ -362,7 +362,7 @@ def test_aborted_first_transaction_redelivers_records_acknowledged_before_a_reba
 
     async def scenario():
         producer = kiel.Producer(group.cluster.brokers, transactional_id=group.name)
-        async with producer, group.member(autocommit=False) as consumer:
+        async with producer, group.member(autocommit=False, rebalance_drain_ms=1000) as consumer:
             await consumer.wait_until_ready()
             group.produce("aborted", 0)
             with pytest.raises(kiel.KielError):

@@ -141,6 +141,7 @@ def test_cancelled_commit_is_not_repeated():
         member = await new_member(cluster, TPS[:1])
         consumer = SimpleNamespace(auto_commit_interval_ms=1)
         offsets = SimpleNamespace(shortest_refused_text=None, default_metadata="", commits=Commits(0, lambda _: 0))
+        offsets.refresh = SimpleNamespace(end_transaction=lambda tps: None, note=lambda tp, offset: None)
         starts = SimpleNamespace(tagged=lambda topic, metadata, limit: metadata)
         group = SimpleNamespace(name="g", offsets=offsets, starts=starts)
         context = SimpleNamespace(consumer=consumer, group=group, tracker=member.tracker, errors=RecurringErrors("g"))
