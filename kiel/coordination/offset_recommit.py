@@ -186,6 +186,12 @@ class OffsetRecommitter(object):
             self._due.requeue(tp)
         self._log_failures([error for tp, error in failures.items() if self._assignment.fetcher.is_in_use(tp[0])])
 
+    def _is_being_committed(self, tp):
+        # type: (TP) -> bool
+        """Whether auto commit is retrying a newer offset. A recommit could undo an attempt that arrives late."""
+        commits = self._group_offsets.commits
+        return bool(self._client.autocommit and commits.is_in_doubt(tp) and commits.is_left(tp))
+
     def _select_unchanged(self, fetched):
         # type: (Dict[TP, Optional[Committed]]) -> Dict[TP, Committed]
         """Return the offsets to recommit now, and reschedule the others."""
@@ -193,6 +199,8 @@ class OffsetRecommitter(object):
         for tp, committed in fetched.items():
             if committed is None:
                 self.note(tp, NO_OFFSET)
+            elif self._is_being_committed(tp):
+                self._due.requeue(tp)
             elif self._due.is_same(tp, committed.offset):
                 unchanged[tp] = committed
             else:

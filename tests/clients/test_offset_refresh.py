@@ -63,6 +63,21 @@ def test_member_recommits_idle_offsets_before_kafka_2_1():
 
 
 @on_loop()
+def test_older_offset_is_not_recommitted_while_auto_commit_retries_a_newer_one():
+    with scripted_group(brokers=1, versions=scripted.KAFKA_2_0) as cluster:
+        cluster.group("g").offsets.update({T0: (1, ""), T1: (2, "")})
+        consumer = yield member_of(cluster, offset_refresh_ms=1000)
+        yield until(lambda: cluster.group("g").commits)
+        cluster.brokers[0].on("offset_commit", Error(code("REQUEST_TIMED_OUT")), times=10)
+        earlier = len(cluster.seen("offset_commit"))
+        consumer.seek("t", 0, 3)
+        yield until(lambda: committed(cluster)[0] == 3)
+        sent = [each for seen in cluster.seen("offset_commit")[earlier:] for each in seen.body.topics[0].partitions]
+        assert {each.committed_offset for each in sent if each.partition_index == 0} == {3}
+        yield consumer.close()
+
+
+@on_loop()
 def test_member_does_not_recommit_idle_offsets_since_kafka_2_1():
     with scripted_group(brokers=1) as cluster:
         commit_all(cluster)
