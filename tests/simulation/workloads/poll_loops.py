@@ -522,6 +522,10 @@ class PollLoops:
         # The records of a completed call precede the seek, but the loop would note them after it.
         if completed and not cancels:
             return
+        # A cancellation returns records, but does not undo the end of a bounded loop.
+        calls = [self._calls[each] for each in completed]
+        if any(not call.cancelled() and isinstance(call.exception(), StopAsyncIteration) for call in calls):
+            return
         log = self.world.cluster.state.log(topic, partition)
         position = self.consumer.position(topic, partition)
         if position is None:
