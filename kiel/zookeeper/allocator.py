@@ -516,13 +516,9 @@ class PartitionAllocator(object):
     @gen.coroutine
     def _apply_assignment(self, session_id):
         if session_id == self.link.session_id and self.link.session.state != "lost":
-            has_list_changed = self._allocated != self.partitions
             self._allocated = self.partitions
             self._fire("allocated")
             self._take_share(self._assignment.own_partitions())
-            if has_list_changed:
-                # A GroupedConsumer compares the list with its metadata, even if its own partitions are the same.
-                self._consumer_callbacks[0]()
             yield self._assignment.publish()
 
     def _take_share(self, tps):
@@ -532,7 +528,7 @@ class PartitionAllocator(object):
             log.debug("group %s: allocated partitions: %s", self.group_name, self.allocation)
             self._on_rebalance()
         else:
-            # Another member may have begun to read a topic.
+            # A GroupedConsumer also follows the partition list, and the topics that other members read.
             self._consumer_callbacks[0]()
 
 
