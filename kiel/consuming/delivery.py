@@ -151,12 +151,10 @@ class Delivery(object):
             # Such a reader is ahead of its turn, so it only finishes its open batch.
             is_finishing = reader.is_over_limit
             while self.wants_more and reader.can_deliver and (reader.open_bytes or not is_finishing):
-                begun = self._begun.get(reader)
-                if begun is None or begun.moves != reader.progress.moves:
-                    if begun is not None and reader.partition in dict(self.runs):
-                        # acknowledge() and give_back() could not tell the records before a seek from those after it.
-                        break
-                    self._begun[reader] = _Begun(reader)
+                if self._has_moved_after_delivery(reader):
+                    # An acknowledgement or give_back() could not tell the records before the seek from those after it.
+                    break
+                self._begin(reader)
                 piece = reader.peek()
                 if piece is None:
                     break
@@ -172,6 +170,10 @@ class Delivery(object):
             if not self.wants_more:
                 # (Who is asked for now would have to wait for another turn.)
                 return
+
+    def _has_moved_after_delivery(self, reader):
+        begun = self._begun.get(reader)
+        return begun is not None and begun.moves != reader.progress.moves and reader.partition in dict(self.runs)
 
     def _begin(self, reader):
         begun = self._begun.get(reader)
