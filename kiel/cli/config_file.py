@@ -88,7 +88,7 @@ def read(cluster, options, flags, inherit=True):
             )
         if option not in _LITERAL:
             value = _unquoted(_COMMENT.sub("", value).strip() if option in _STRUCTURED else value)
-        found[option] = _parse_boolean(path, name, value) if option in flags else value
+        found[option] = _parse_boolean(path, name, value) if value and option in flags else value
     return {option: value for option, value in found.items() if value != ""}
 
 

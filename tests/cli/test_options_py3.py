@@ -55,6 +55,10 @@ def test_invalid_config_file_is_reported_without_password(text, line, message, r
     assert message in str(caught.value) and "xyzzy" not in str(caught.value)
 
 
+def test_empty_boolean_overrides_the_default_section(resolve_options):
+    assert not resolve_options(TWO_CLUSTERS + "tls =\n", "--cluster far").tls
+
+
 def test_missing_brokers_error_names_environment_variable(resolve_options):
     with pytest.raises(ConfigurationError, match="KIEL_BROKERS"):
         resolve_options("", "")
