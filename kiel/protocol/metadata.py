@@ -71,3 +71,7 @@ class MetadataRequest(Request):
         Field("include_cluster_authorized_operations", Boolean, since=8, until=10),
         Field("include_topic_authorized_operations", Boolean, since=8),
     )
+
+    def least_version(self):
+        """Earlier versions cannot disable topic auto-creation."""
+        return (0, self.kafka) if self.allow_auto_topic_creation else (4, "0.11")
