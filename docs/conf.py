@@ -9,8 +9,11 @@ import kiel  # noqa: E402
 project = "kiel"
 copyright = "kiel's authors"
 version = release = kiel.__version__
-extensions = ["sphinx.ext.autodoc", "settings_table", "transitions"]
+extensions = ["sphinx.ext.autodoc", "settings_table", "signatures", "transitions"]
 html_theme = "furo"
+html_static_path = ["_static"]
+html_css_files = ["manual.css"]
+highlight_language = "none"  # blocks without a language are commands or output
 html_search_scorer = os.path.join(EXTENSIONS, "search_scorer.js")
 smartquotes = False  # quoted values and messages must survive copying
 exclude_patterns = ["_build"]

@@ -10,7 +10,7 @@ from docutils.statemachine import StringList
 
 import kiel
 
-HEADER = ("Setting", "Default", "Meaning", "Java and librdkafka")
+HEADER = ("Setting", "Default", "Meaning (Java and librdkafka properties)")
 OTHER_MILLISECONDS = ("max_wait_time", "ack_timeout")
 
 
@@ -28,13 +28,13 @@ def format_default(name: str, value: Any) -> str:
     if value is inspect.Parameter.empty:
         return "required"
     if isinstance(value, tuple):
-        return ", ".join("``%s``" % each.__name__ for each in value)
+        return ", ".join("``%s``" % each.__name__ for each in value) or "``()``"
     if isinstance(value, str):
         return '``"%s"``' % value
     if value is None or isinstance(value, bool):
         return "``%r``" % value
     if name.endswith("_ms") or name in OTHER_MILLISECONDS:
-        return f"{value:,} ms"
+        return f"{value:,}\N{NO-BREAK SPACE}ms"
     for unit, size in ("MiB", 1 << 20), ("KiB", 1 << 10):
         if name.endswith("_bytes") and value % size == 0:
             return f"{value // size} {unit}"
@@ -47,9 +47,12 @@ def rows(module_name: str, class_name: str) -> Iterator[List[str]]:
         if setting.is_reused:
             continue
         names = ["``%s``" % each for each in setting.properties]
-        names += ["``%s`` †" % each for each in setting.also]
+        names += ["``%s``\N{NO-BREAK SPACE}†" % each for each in setting.also]
         default = format_default(setting.name, defaults[setting.name])
-        yield ["``%s``" % setting.name, default, setting.meaning, ", ".join(names)]
+        meaning = setting.meaning
+        if names:
+            meaning += " (%s)" % ", ".join(names)
+        yield ["``%s``" % setting.name, default, meaning]
 
 
 class SettingsTable(Directive):
