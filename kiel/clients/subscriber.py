@@ -27,7 +27,7 @@ class Subscriber(object):
     @futures.public_coroutine
     def subscribe(self, topics):
         # type: (Any) -> None
-        """Replace the subscription with a list of topics or a compiled regular expression.
+        """Replace the subscription with a list of topics or, except in a share group, a compiled regular expression.
 
         It takes effect immediately, and waits for nothing; await ``wait_until_ready()`` for the new partitions. No more
         records of a removed topic are delivered, and its unacknowledged batch is not committed. You can call it before

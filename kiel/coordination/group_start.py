@@ -1,8 +1,8 @@
 """When a consumer group began to read a topic, and how its commit metadata stores that.
 
 The tag is `` kiel-start=TIME,PARTITIONS,TAKEOVER``, with the fields of GroupStart as decimal integers. It ends kiel's
-default metadata. In the metadata of ``process()``, it follows the deflated data inside the base64 encoding. Earlier
-versions ignore it in both places.
+default metadata. In the metadata of ``process()``, it follows the deflated data inside the base64 encoding. Early
+builds of kiel 0.10 ignore it in both places.
 """
 
 import base64

@@ -31,7 +31,7 @@ MAX_NAMED = 20
 NOT_ASSIGNED = "not assigned, because allocator_fn fails; fix the AllocationError"
 NO_SUBSCRIBER = "not assigned, because every subscriber has exceeded max_poll_interval_ms"
 NOT_CLAIMED = (
-    "assigned to %s, which has not claimed it; that member may run an earlier kiel version whose allocator "
+    "assigned to %s, which has not claimed it; that member may run kiel 0.10 with an allocator that "
     "disagrees, or its allocator fails, its event loop is blocked or ZooKeeper denies it access"
 )
 NOT_RELEASED = (

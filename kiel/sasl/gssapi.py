@@ -30,7 +30,7 @@ class GSSAPI(Mechanism):
     obtains tickets and renews them before they expire. Kerberos calls run in a thread, because they may contact the
     KDC.
 
-    :param service: the brokers' service name, "kafka" in kafka/broker.example.com@EXAMPLE.COM
+    :param service: the brokers' service name, "kafka" in ``kafka/broker.example.com@EXAMPLE.COM``
     :param principal: the client principal, if not the default one
     :param keytab: path of the principal's keytab
     """
