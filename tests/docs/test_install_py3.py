@@ -1,5 +1,7 @@
-"""Installs each kind of distribution in a fresh virtual environment and runs the manual's first program."""
+"""Installs each kind of distribution in a fresh virtual environment and runs the introductory programs."""
 
+import asyncio
+import contextlib
 import os
 import re
 import shutil
@@ -10,7 +12,9 @@ import tempfile
 import pytest
 
 from tests.docs import blocks
+from tests.docs.web_application import WebApplication
 from tests.support import needs
+from tests.support.waiting import until
 
 CURRENT = "%d.%d" % sys.version_info[:2]
 OTHER_VERSIONS = [
@@ -81,9 +85,19 @@ def test_pure_wheel_is_offered_only_to_python_2(clone):
     assert [path.name.split("-", 2)[2] for path in (clone / "dist").glob("*-any.whl")] == ["py2-none-any.whl"]
 
 
-# make dist has already compiled the clone once.
-@pytest.mark.parametrize("from_git", [False, pytest.param(True, marks=pytest.mark.soak)], ids=["wheel", "git"])
-def test_sdist_and_wheels_install_and_run_the_first_program(clone, version, from_git, tmp_path):
+async def check_readme_service(python, cluster):
+    """Run the README's second program. smoke_test.py runs the first."""
+    _, service = blocks.python("README.md")
+    with contextlib.closing(WebApplication(service, cluster.brokers[0], [python, "-I"])) as application:
+        await until(lambda: application.fetch_json("/health/alive"), describe=application.log)
+        assert await application.fetch_json("/orders", "item=book") == {"item": "book"}
+        await cluster.caught_up("billing", "orders", timeout_ms=120000)
+        assert application.stop() == 0
+        assert "billed: {'item': 'book'}" in application.log()
+
+
+@pytest.mark.parametrize("from_git", [False, True], ids=["wheel", "git"])
+def test_installed_package_runs_the_introductory_programs(clone, version, from_git, tmp_path, kiel_cluster):
     call(interpreter(version), "-m", "venv", tmp_path / "env")
     python = tmp_path / "env/bin/python"
     program = tmp_path / "program.py"
@@ -104,3 +118,5 @@ def test_sdist_and_wheels_install_and_run_the_first_program(clone, version, from
     install(sdist, "pure", CC="false")
     install("git+file://%s" % clone if from_git else wheel, "compiled", "--force-reinstall", "--no-deps")
     call(python, clone / ".ci/smoke_test.py")
+    kiel_cluster.create_topic("orders")
+    asyncio.run(check_readme_service(python, kiel_cluster))

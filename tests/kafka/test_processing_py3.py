@@ -168,7 +168,9 @@ class MixedMembers(ProcessorPool):
         return [each for each in self.running if each.args[0] != "sh"]
 
 
-@pytest.fixture(scope="module", params=earlier_version.COMMITS)
+@pytest.fixture(
+    scope="module", params=[*earlier_version.COMMITS, pytest.param(earlier_version.FORMAT_6, marks=pytest.mark.release)]
+)
 def earlier(request, tmp_path_factory):
     return earlier_version.export(str(tmp_path_factory.mktemp("earlier")), request.param)
 

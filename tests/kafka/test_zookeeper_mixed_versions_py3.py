@@ -1,4 +1,4 @@
-"""Members of three kiel versions share a group on a ZooKeeper ensemble, while members and servers are killed."""
+"""Members of four kiel versions share a group on a ZooKeeper ensemble, while members and servers are killed."""
 
 import contextlib
 import time
@@ -13,7 +13,7 @@ from tests.support.zookeeper_ensemble import ZooKeeperEnsemble
 
 pytestmark = [pytest.mark.kafka, pytest.mark.soak, pytest.mark.timeout(900)]
 
-EARLIER = "1454756a", "1191baa"
+EARLIER = "b6c3f02d", "1454756a", "1191baa"
 SEED = 1454
 ELECTION_SECONDS = 180
 
@@ -58,7 +58,7 @@ def test_mixed_versions_lose_nothing_and_never_have_two_owners(kafka, tmpdir, re
         finally:
             yield ensemble.disconnect()
     events = trial.events
-    record_property("figures", "Three kiel versions on a ZooKeeper ensemble: %s" % trial.summary())
+    record_property("figures", "Four kiel versions on a ZooKeeper ensemble: %s" % trial.summary())
     assert group_log.losses(events, trial.flow.appended) == []
     assert group_log.disorders(events) == []
     assert group_log.double_owners(events) == []
