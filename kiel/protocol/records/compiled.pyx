@@ -75,7 +75,7 @@ cdef class Record:
     :ivar offset: the offset within the partition
     :ivar timestamp: milliseconds since 1970 (UTC), or -1 if the record has no timestamp
     :ivar timestamp_type: "create" if the producer set the timestamp, "append" if the broker did
-    :ivar key: bytes or None
+    :ivar key: bytes, the result of the consumer's `key_deserializer`, or None
     :ivar value: the deserialized value, or None for a tombstone
     :ivar headers: a list of (name, value) pairs; a name is a string, and a value is bytes or None
     """
