@@ -7,46 +7,38 @@ raise ConnectionError for it in your handler.
 
    * - Library
      - Add
-     - Bad records that also match
    * - psycopg 3
      - ``psycopg.OperationalError``
-     - A value too large for its index. Add ``psycopg.errors.ProgramLimitExceeded`` to ``dont_retry``.
    * - psycopg2
      - ``psycopg2.OperationalError``
-     - A value too large for its index. Add ``psycopg2.errors.ProgramLimitExceeded`` to ``dont_retry``.
    * - asyncpg
      - ``asyncpg.ConnectionDoesNotExistError``, ``asyncpg.CannotConnectNowError``, ``socket.gaierror``
-     -
    * - PyMySQL, aiomysql
      - ``pymysql.OperationalError``
-     - Some invalid values, such as a date (``error.args[0] == 1292``). Raise ``kiel.Reject`` for those codes.
    * - SQLAlchemy, Django
      - The driver's classes
-     - The same as for the driver.
    * - PyMongo
      - ``pymongo.errors.AutoReconnect``
-     -
    * - redis-py
      - ``redis.ConnectionError``
-     -
    * - Elasticsearch
      - ``elasticsearch.ConnectionError``
-     -
    * - Tornado's AsyncHTTPClient
      - ``tornado.simple_httpclient.HTTPStreamClosedError``, ``tornado.simple_httpclient.HTTPTimeoutError``, ``socket.gaierror``
-     -
    * - httpx
      - ``httpx.NetworkError``, ``httpx.RemoteProtocolError``
-     -
    * - aiohttp
      - ``aiohttp.ClientConnectionError``, ``aiohttp.ClientPayloadError``
-     -
    * - requests
      - ``requests.ConnectionError``, ``requests.exceptions.ChunkedEncodingError``
-     -
    * - boto3
      - ``botocore.exceptions.EndpointConnectionError``, ``botocore.exceptions.ConnectionClosedError``
-     -
    * - grpcio
      - ``grpc.RpcError``
-     - Every status matches. Raise ``kiel.Reject`` if ``error.code()`` blames the record, as INVALID_ARGUMENT does.
+
+Some bad records also match:
+
+- psycopg 3: A value too large for its index. Add ``psycopg.errors.ProgramLimitExceeded`` to ``dont_retry``.
+- psycopg2: A value too large for its index. Add ``psycopg2.errors.ProgramLimitExceeded`` to ``dont_retry``.
+- PyMySQL, aiomysql: Some invalid values, such as a date (``error.args[0] == 1292``). Raise ``kiel.Reject`` for those codes.
+- grpcio: Every status matches. Raise ``kiel.Reject`` if ``error.code()`` blames the record, as INVALID_ARGUMENT does.

@@ -221,9 +221,11 @@ CLIENTS = {
 
 def read_table():
     """Return the introduction, and {library: (its "Add" cell, its note)}."""
-    introduction, _header, *rows = TABLE.read_text(encoding="utf-8").split("\n   * - ")
+    table, *items = TABLE.read_text(encoding="utf-8").split("\n- ")
+    notes = dict(item.split(": ", 1) for item in items)
+    introduction, _header, *rows = table.split("\n   * - ")
     cells = [row.split("\n     -") for row in rows]
-    return introduction, {library: (add, note) for library, add, note in cells}
+    return introduction, {library: (add, notes.get(library, "")) for library, add in cells}
 
 
 def classes_in(text):

@@ -403,6 +403,26 @@ def test_zookeeper_rebalance_keeps_readiness(on_scripted_cluster, zookeeper):
     on_scripted_cluster(scenario)
 
 
+@pytest.mark.slow
+@pytest.mark.real_time
+def test_zookeeper_outage_fails_neither_probe(brokers, kiel_zookeeper, logbook):
+    async def scenario():
+        options = dict(topics=["orders"], zk_session_timeout_ms=4000)
+        consumer = kiel.GroupedConsumer(brokers, "billing", kiel_zookeeper.hosts, **options)
+        try:
+            await consumer.connect()
+            await consumer.wait_until_ready()
+            assert health.problems(consumer) == []
+            kiel_zookeeper.close()
+            await until(lambda: consumer.health()["state"] == "silent")
+            assert health.problems(consumer) == []
+        finally:
+            await consumer.close(timeout_ms=100)
+
+    asyncio.run(scenario())
+    logbook.expect("ZooKeeper")
+
+
 @pytest.mark.parametrize("kind", [HealthHandler, MetricsHandler])
 @pytest.mark.parametrize("wrap", [lambda client: client, lambda client: filter(None, [client]), lambda _: [None]])
 def test_invalid_clients_argument_is_rejected(kind, wrap):

@@ -353,7 +353,7 @@ def _may_be_alone(history, job_id, before, call):
 
     Manual: "An outage is partial for a record once another call has succeeded since its first outage error".
     Manual: "To find out, each repeated failure of a batch also retries one record alone".
-    Manual: "After four starts without progress, kiel runs records one at a time".
+    Manual: "After three starts without progress, kiel runs records one at a time".
     """
     others = [each for each in history.calls if each.process == call.process and each not in (before, call)]
     has_others = any(before.began_at <= each.ended_at and each.began_at <= call.began_at for each in others)
