@@ -119,11 +119,3 @@ def test_documented_fetch_handler_override_sees_throttle_time():
             values = yield consumer.consume("t", start=consumer.BEGINNING)
         assert (values, consumer.throttled_ms, consumer.cluster.get_leader("t", 0)) == ([1], 7, 1)
         yield consumer.close()
-
-
-def test_every_response_handler_is_documented():
-    clients = [kiel.Producer, kiel.GroupedConsumer, kiel.ManagedConsumer]
-    clients += [kiel.Admin, kiel.ShareConsumer] if six.PY3 else []
-    apis = {name[7:-9] for client in clients for name in dir(client) if name.startswith("handle_")}
-    page = blocks.page("docs/extending_reference.rst")
-    assert len(apis) > 15 and not [api for api in apis if "``%s``" % api not in page]

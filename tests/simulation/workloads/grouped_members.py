@@ -280,7 +280,7 @@ class Ownership:
         )
 
     def _is_cut_short(self, process, tenure):
-        """Manual: "close() waits for its last commit for at least half of its timeout_ms"."""
+        """Manual: "close() allows its last commit at least half of its timeout_ms"."""
         starts = {each.kind: each.start for each in self._world.history.conditions if each.subject == process.name}
         return CLOSING in starts and (starts[CLOSING] + starts[CLOSE_EXPIRED]) / 2 <= tenure.end < math.inf
 
