@@ -149,11 +149,16 @@ class StopAt(TopicBound):
         tasks.when_ended(self._watch_progress(tasks), self._task_ended)
         pause = POLL_SECONDS
         while not (self.done.done() or self._consumer.closing):
+            self._raise_if_denied()
             self.is_delivered = self._is_delivered()
             if self.is_delivered:
                 yield self._try_to_finish()
             yield tasks.sleep_unless_closing(pause)
             pause = min(2 * pause, MAX_POLL_SECONDS) if self.is_delivered else POLL_SECONDS
+
+    def _raise_if_denied(self):
+        # type: () -> None
+        """A group member raises here if the broker denies access to its group."""
 
     def _is_delivered(self):
         # type: () -> bool

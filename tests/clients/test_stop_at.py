@@ -283,6 +283,26 @@ def test_failure_reaches_the_future_and_the_waiting_call(cluster, connect, logbo
     logbook.expect("was not committed")
 
 
+@every_group
+@on_loop()
+def test_denied_group_fails_the_future_until_access_is_granted(cluster, connect):
+    cluster.produce("parts", 1)
+    apis = "join_group", "consumer_group_heartbeat", "offset_fetch"
+    for api in apis:
+        cluster.push_errors(api, ["GROUP_AUTHORIZATION_FAILED"] * 1000)
+    consumer = yield connect()
+    done = consumer.stop_at("parts")
+    for future in consumer.consume("parts", timeout_ms=FOREVER_MS), done:
+        with pytest.raises(kiel.AuthorizationError):
+            yield future
+    for api in apis:
+        cluster.clear_errors(api)
+    if isinstance(consumer, kiel.ManagedConsumer):
+        # A GroupedConsumer retries in real time, so it may have queued another error.
+        assert (yield drain(consumer)) == [1]
+    yield consumer.close()
+
+
 @pytest.mark.parametrize("method, text", [("close", "closed"), ("unsubscribe", "unsubscribed")])
 @on_loop()
 def test_unfinished_range_and_seek_fail_when_the_topic_ends(connect, method, text):
