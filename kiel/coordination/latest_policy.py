@@ -201,9 +201,10 @@ class LatestPolicy(object):
         doubt = Doubt(UNTAGGED_COMMITS, EARLIEST) if start.is_takeover else None
         return Lookup(start.time if has_begun else LATEST, LATEST, doubt)
 
-    def without_commits(self, topic, has_begun):
-        # type: (str, bool) -> Lookup
-        return Lookup(LATEST, LATEST, Doubt(NO_COMMIT, self.group_starts[topic].time if has_begun else EARLIEST))
+    def without_commits(self):
+        # type: () -> Lookup
+        """The previous owner may not have read records that precede this member's start, so all are in doubt."""
+        return Lookup(LATEST, LATEST, Doubt(NO_COMMIT, EARLIEST))
 
 
 def _now():

@@ -240,7 +240,7 @@ class StartPositions(object):
         # Only the first owner reads an added partition from its beginning.
         if added is not None and self.chosen(tp) is None and not policy.has_had_owner(tp):
             return added
-        return policy.without_commits(tp[0], has_begun)
+        return policy.without_commits()
 
     @gen.coroutine
     def _look_up(self, lookup, tps, tenures, failed):

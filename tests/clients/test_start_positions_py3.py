@@ -163,6 +163,21 @@ def test_member_without_autocommit_warns_until_the_group_has_committed(group, lo
     assert "skips 3 records" in second
 
 
+def test_warning_counts_unread_records_that_are_older_than_the_new_owner(group, logbook):
+    async def scenario():
+        async with group.member(autocommit=False) as first:
+            await first.wait_until_ready()
+            group.produce("unread", 0, 1)
+            async with group.member(autocommit=False) as second:
+                await second.wait_until_ready()
+                logbook.expect(NO_COMMIT)
+                await first.close()
+                await until(lambda: second.offsets[TOPIC] == {0: 2, 1: 2})
+
+    run(scenario())
+    logbook.expect("skips 2 records in 1 partitions")
+
+
 def test_eager_rebalance_does_not_repeat_an_uncommitted_reset(group, logbook):
     group.cluster.create_topic("refunds")
 
