@@ -7,6 +7,7 @@ from tornado import gen
 
 from kiel import clock, escaping
 from kiel.groups.protocol import by_topic
+from kiel.log_once import LogOnce
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Deque, Dict, FrozenSet, List, Set  # noqa: F401
@@ -45,6 +46,11 @@ NOT_USED = (
 )
 TOPIC_NOT_POLLED = "owned by this member, whose application has stopped calling consume() for this topic"
 
+NOT_FOUND = (
+    "group %s: topic %s was not found; check its name and ACLs. Noticing a new topic can take metadata_max_age_ms, "
+    "unless you list it in `topics`"
+)
+
 
 def claim_seconds(session_seconds):
     # type: (float) -> float
@@ -72,6 +78,7 @@ class UnreadPartitions(object):
         self._unowned_since = {}  # type: Dict[TP, float]
         self._awaited_since = {}  # type: Dict[TP, float]
         self._unused_since = {}  # type: Dict[str, float]  # for the topics that only other members read
+        self._missing_log = LogOnce(log)
         self.causes = {}  # type: Dict[TP, str]
         self.own_causes = {}  # type: Dict[TP, str]
 
@@ -84,6 +91,7 @@ class UnreadPartitions(object):
             if self._group.client.closing:
                 return
             self._check_own()
+            self._check_missing()
             try:
                 yield self._check()
             except KazooException as error:
@@ -103,6 +111,17 @@ class UnreadPartitions(object):
             unowned.update((topic, number) for number in self._allocator.shared.get(topic, set()) - owned)
         if not self._group.client.closing:
             self._note(unowned, frozenset(tp for tp in self._awaited() if self._group.used.includes(tp[0])))
+
+    def _check_missing(self):
+        # type: () -> None
+        """Report the requested topics that the cluster does not list. The Subscription reports those in `topics`."""
+        group = self._group
+        subscription = group.subscription
+        if subscription.awaits_metadata:
+            return
+        for topic in filter(None, group.used.read_at):
+            if subscription.covers(topic) and not subscription.follows(topic):
+                self._missing_log.warning(NOT_FOUND, group.name, topic, key=topic)
 
     def _next_topics(self):
         # type: () -> List[str]

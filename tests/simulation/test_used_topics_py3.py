@@ -298,3 +298,12 @@ def test_topic_whose_loop_has_ended_is_reported_unless_it_is_paused(logbook):
 
     run(scenario)
     assert len(logbook.expect("stopped calling consume() for this topic")) == 1
+
+
+def test_consuming_a_missing_topic_warns_once(logbook):
+    async def scenario(shared):
+        await shared.member("orders", "odrers")
+        await asyncio.sleep(30)
+
+    run(scenario)
+    assert len(logbook.expect("topic odrers was not found")) == 1
