@@ -415,6 +415,8 @@ class BaseConsumer(OffsetLookup):
         Use it when handling a batch fails. The first `handled` records are acknowledged instead of redelivered.
         """
         self.check_usable()
+        if topic is not None:
+            settings.check_topic(topic)
         settings.whole("handled", handled)
         topics = self._source.batches_to_end(topic)
         if handled and len(topics) > 1:
@@ -568,7 +570,8 @@ class BaseConsumer(OffsetLookup):
         :param end: a datetime, a timedelta before now, or {partition: offset}, which omits the other partitions. By
             default, the current ``end_offsets``
         :raises ClosedError: the consumer closes first
-        :raises KielError: the ends cannot be looked up, or a commit is refused. A waiting call raises this too
+        :raises KielError: the ends cannot be looked up, a commit is refused, or access to the group is denied. A
+            waiting call raises this too
         """
         if end is None:
             end = LATEST
@@ -633,6 +636,7 @@ class BaseConsumer(OffsetLookup):
 
     def paused(self, topic):
         """Return the topic's paused partitions as a sorted list, including those that are not assigned."""
+        settings.check_topic(topic)
         known = set(self._source.possible_partitions(topic)).union(self._fetcher.readers.get(topic, ()))
         return sorted(each for each in known if (topic, each) in self._fetcher.paused)
 
@@ -642,6 +646,7 @@ class BaseConsumer(OffsetLookup):
         The end offset is the high watermark, or the last stable offset with "read_committed".
         """
         self.check_usable()
+        settings.check_topic(topic)
         return {
             number: self._fetcher.lag(reader)
             for number, reader in self._fetcher.readers.get(topic, {}).items()
@@ -659,14 +664,18 @@ class BaseConsumer(OffsetLookup):
         """
         self.check_usable()
         topic = settings.check_topic(topic)
-        raise gen.Return((yield self._topic_offsets(topic).find_all(LATEST)))
+        with self._interrupted_by_close():
+            found = yield self._topic_offsets(topic).find_all(LATEST)
+        raise gen.Return(found)
 
     @futures.public_coroutine
     def beginning_offsets(self, topic):
         """Like ``end_offsets``, but return each partition's log start offset."""
         self.check_usable()
         topic = settings.check_topic(topic)
-        raise gen.Return((yield self._topic_offsets(topic).find_all(EARLIEST)))
+        with self._interrupted_by_close():
+            found = yield self._topic_offsets(topic).find_all(EARLIEST)
+        raise gen.Return(found)
 
     def metrics(self):
         """Return the client's metrics, with per-partition counts under ``consumed`` and per-topic ``skipped``."""

@@ -229,9 +229,9 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
         ``pre_rebalance_callback`` may commit the partitions being revoked. A cancelled call may still commit.
 
         :raises DeadlineError: retries did not succeed within `api_timeout_ms`
-        :raises UsageError: a partition is not assigned to this consumer
+        :raises UsageError: a partition in `offsets` is not assigned to this consumer, as after a rebalance
         :raises ConfigurationError: the offsets or metadata are invalid
-        :raises CommitFailedError: a partition was revoked or lost before the commit, or its topic was recreated
+        :raises CommitFailedError: a partition is revoked or lost during the commit, or its topic was recreated
         :raises UnknownTopicError: the topic was deleted
         :raises BrokerError: a non-retriable error; the partitions that the broker accepted are committed
         """
@@ -283,13 +283,14 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
         self.check_usable()
         topic = settings.check_topic(topic)
         yield self._first_connection.require()
-        if partitions is None:
-            partitions = yield self.cluster.topic(topic, self.api_timeout_ms)
-        else:
-            partitions = arguments.partitions(topic, partitions)
-            yield self._check_known(topic, partitions)
-        tps = {(topic, partition) for partition in partitions}
-        found = yield self._group.offsets.fetch(tps, self.api_timeout_ms / 1000.0)
+        with self._interrupted_by_close():
+            if partitions is None:
+                partitions = yield self.cluster.topic(topic, self.api_timeout_ms)
+            else:
+                partitions = arguments.partitions(topic, partitions)
+                yield self._check_known(topic, partitions)
+            tps = {(topic, partition) for partition in partitions}
+            found = yield self._group.offsets.fetch(tps, self.api_timeout_ms / 1000.0)
         raise gen.Return({partition: each and each.offset for (_, partition), each in found.items()})
 
     @gen.coroutine

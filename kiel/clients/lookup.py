@@ -1,11 +1,13 @@
 """Looking offsets up: what every client that asks brokers for offsets shares."""
+import contextlib
+
 from tornado import gen
 
-from kiel import clock, futures
+from kiel import clock, futures, settings
 from kiel.clients.client import Client
 from kiel.clients.times import milliseconds
 from kiel.consuming import offsets, retriable_errors
-from kiel.exc import BrokerConnectionError, DeadlineError, KielError
+from kiel.exc import BrokerConnectionError, ConfigurationError, DeadlineError, KielError
 from kiel.protocol import errors
 
 
@@ -28,16 +30,27 @@ class OffsetLookup(Client):
         :returns: {topic: {partition: OffsetAndTimestamp, or None if there is no such record}}
         """
         self.check_usable()
+        _check_times(times)
         wanted = {
             (topic, partition): milliseconds(time)
             for topic, partitions in times.items()
             for partition, time in partitions.items()
         }
-        found = yield self._find_offsets(wanted)
+        with self._interrupted_by_close():
+            found = yield self._find_offsets(wanted)
         answer = {topic: {} for topic in times}
         for (topic, partition), result in found.items():
             answer[topic][partition] = result if result.offset >= 0 else None
         raise gen.Return(answer)
+
+    @contextlib.contextmanager
+    def _interrupted_by_close(self):
+        """Raise ClosedError in place of the connection error or timeout that ``close()`` causes in a lookup."""
+        try:
+            yield
+        except KielError:
+            self.check_usable()
+            raise
 
     @futures.public_coroutine
     def _find_offsets(self, wanted, in_part=False, uncommitted=False):
@@ -87,6 +100,15 @@ class OffsetLookup(Client):
             if isinstance(result, KielError) and errors.lookup(result.code).reaction == errors.REFRESH_METADATA:
                 self.heal_cluster = True
         return found
+
+
+def _check_times(times):
+    if not (hasattr(times, "items") and all(hasattr(each, "items") for each in times.values())):
+        raise ConfigurationError("times must be {topic: {partition: time}}, not %s" % settings.describe(times))
+    for topic, partitions in times.items():
+        settings.check_topic(topic)
+        for partition in partitions:
+            settings.whole("a partition of %s" % topic, partition)
 
 
 def _is_unreachable(error):

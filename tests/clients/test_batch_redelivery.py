@@ -158,3 +158,12 @@ def test_determine_offsets_leaves_no_acknowledged_offset_after_the_position():
         consumer.acknowledge("t")
         assert (consumer.offsets["t"], consumer.acknowledged) == ({0: 0, 1: 0}, {})
         yield consumer.close()
+
+
+@on_loop()
+def test_give_back_rejects_a_count_in_place_of_the_topic():
+    with scripted_group(brokers=1) as cluster:
+        consumer = yield consumer_of(cluster)
+        with pytest.raises(ConfigurationError, match="topic must be a string"):
+            consumer.give_back(3)
+        yield consumer.close()

@@ -1,4 +1,4 @@
-"""close() between two requests of a background task ends that task without an error in the log."""
+"""close() ends a background lookup without an error in the log, and an awaited one with ClosedError."""
 
 import pytest
 from tornado import gen
@@ -61,3 +61,29 @@ def test_background_task_error_is_logged_unless_close_caused_it(error, is_closin
     assert len(errors_in(caplog)) == is_logged
     if is_logged:
         logbook.expect("a background task failed")
+
+
+LOOKUPS = {
+    "beginning_offsets": lambda consumer: consumer.beginning_offsets("parts"),
+    "end_offsets": lambda consumer: consumer.end_offsets("parts"),
+    "offsets_for_times": lambda consumer: consumer.offsets_for_times({"parts": {0: 0}}),
+    "committed": lambda consumer: consumer.committed("parts"),
+}
+
+
+@pytest.mark.parametrize("awaits_metadata", [False, True])
+@pytest.mark.parametrize("name", sorted(LOOKUPS))
+@on_loop()
+def test_pending_lookup_raises_closed_error(cluster, name, awaits_metadata):
+    consumer = yield connected(kiel.ManagedConsumer(cluster.brokers, "g", ["events"]))
+    yield consumer.wait_until_ready()
+    cluster.push_errors("offset", ["NOT_LEADER_OR_FOLLOWER"] * 1000)
+    cluster.push_errors("offset_fetch", ["COORDINATOR_LOAD_IN_PROGRESS"] * 1000)
+    if awaits_metadata:
+        cluster.topic_error("parts", "LEADER_NOT_AVAILABLE")
+    cluster.track_requests()
+    lookup = LOOKUPS[name](consumer)
+    yield until(lambda: awaits_metadata or cluster.requests("offset") or cluster.requests("offset_fetch"))
+    yield consumer.close()
+    with pytest.raises(exc.ClosedError):
+        yield lookup

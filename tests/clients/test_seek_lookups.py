@@ -207,3 +207,15 @@ def test_seek_to_an_offset_before_the_assignment_names_wait_until_ready(cluster)
     with pytest.raises(kiel.UsageError, match="wait_until_ready"):
         consumer.seek("parts", 0, 0)
     yield consumer.close()
+
+
+@on_loop()
+def test_lookups_reject_arguments_of_the_wrong_shape(connect):
+    consumer = yield connect()
+    for times in "parts", {"parts": 5}, {("parts", 0): 5}, {"parts": {"0": 5}}:
+        with pytest.raises(kiel.ConfigurationError, match="partition"):
+            yield consumer.offsets_for_times(times)
+    for method in consumer.lag, consumer.paused:
+        with pytest.raises(kiel.ConfigurationError, match="topic must be a string"):
+            method(["parts"])
+    yield consumer.close()
