@@ -531,6 +531,12 @@ class Connection(object):
         if self.state != "ready" or self._stream.closed() or self._stream.writing():
             return
         try:
+            self.socket.getpeername()
+        except EnvironmentError as error:
+            # IOLoop.close(all_fds=True) closes the socket without notifying its stream.
+            log.info("cannot send the %s request to the broker at %s at exit: %s", request.api, self.address, error)
+            return
+        try:
             correlation_id, data = self._conversation.send(request, self.version_for(request))
             self.socket.settimeout(max(0, deadline - clock.now()))
             self.socket.sendall(data)

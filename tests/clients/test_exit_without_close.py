@@ -109,3 +109,7 @@ def test_exit_of_a_forked_child_keeps_the_parents_membership(kiel_zookeeper):
 
 def test_exit_does_not_wait_for_unresponsive_servers(kiel_zookeeper):
     assert groups_with_members_after(UNRESPONSIVE, kiel_zookeeper) == ALL_GROUPS
+
+
+def test_exit_is_quiet_after_the_event_loop_has_closed_its_sockets(kiel_zookeeper):
+    assert "zookeeper" not in groups_with_members_after("loop.close(all_fds=True)", kiel_zookeeper)
