@@ -197,7 +197,7 @@ class BaseConsumer(OffsetLookup):
 
     @subclass_overrides.default
     def check_topic(self, topic):
-        """Raise unless the topic may be consumed. Every call that names a topic runs this, and awaits a coroutine."""
+        """Raise unless the topic may be consumed. Calls that consume a named topic run this, and await a coroutine."""
 
     @subclass_overrides.default
     @gen.coroutine
