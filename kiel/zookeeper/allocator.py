@@ -27,7 +27,7 @@ from kiel.zookeeper.owner_cleanup import OwnerCleanup
 from kiel.zookeeper.owners import Owners
 from kiel.zookeeper.party import Party
 from kiel.zookeeper.shared_set import SharedSet
-from kiel.zookeeper.validation import check_hosts, check_name, invalid_options
+from kiel.zookeeper.validation import check_hosts, check_name, check_pairs, invalid_options
 
 log = escaping.logger(__name__)
 
@@ -78,7 +78,7 @@ class PartitionAllocator(object):
         {member: {topic: [numbers]}}. Its result should depend only on its arguments. Members whose results differ
         warn and follow one of them
     :param on_rebalance: called without arguments when ``allocation`` may have changed, or a partition was released
-    :param topics: the topics that this member subscribes to; None for all
+    :param topics: a list of the topics that this member subscribes to; None for all
     :param session_timeout_ms: ZooKeeper session timeout, after which an unresponsive member's partitions are
         reassigned. Servers allow 4,000 to 40,000 by default
     :param zk_options: a dict of additional KazooClient arguments: ``auth_data``, ``default_acl``, ``use_ssl``, ...
@@ -164,8 +164,9 @@ class PartitionAllocator(object):
         if self._is_stopped:
             raise UsageError("this allocator was stopped; create a new one")
         if self._state != "new":
+            seeds = shares.join(seed_partitions)
             self._seed_source, self._seed_counts = seed_partitions, _counts(seed_partitions)
-            yield self._add_seeds(shares.join(seed_partitions), timeout_ms)
+            yield self._add_seeds(seeds, timeout_ms)
             return
         error = yield self._begin(seed_partitions, timeout_ms)
         if error is not None:
@@ -192,8 +193,8 @@ class PartitionAllocator(object):
         """Start joining. Return None once this member has joined, or the KielError that says why it has not yet."""
         if self._is_stopped:
             raise ClosedError("the allocator was stopped before it connected to ZooKeeper at %s" % self.hosts)
-        self._seed_source, self._seed_counts = seed_partitions, _counts(seed_partitions)
         self._seeds = set(shares.join(seed_partitions))
+        self._seed_source, self._seed_counts = seed_partitions, _counts(seed_partitions)
         if os.getpid() != self._creator_pid:
             # Each child of a fork is a member of its own.
             self.consumer_name = loop_affinity.name_in_this_process(self.consumer_name, self._creator_pid)
@@ -233,7 +234,10 @@ class PartitionAllocator(object):
 
     @gen.coroutine
     def stop(self):
-        """Close the ZooKeeper session. Other members take over this member's partitions immediately."""
+        """Close the ZooKeeper session. Other members take over this member's partitions immediately.
+
+        Later calls that add or remove partitions do nothing.
+        """
         was_running = self._state not in ("new", "stopped")
         self._fire("stop")
         if not was_running:
@@ -275,6 +279,7 @@ class PartitionAllocator(object):
 
         `on_rebalance` is called when another member releases one of the requested partitions.
         """
+        places = check_pairs(places)
         session_id, taken, unanswered = self.link.session_id, set(), set()
         for asked in _portions(places):
             mine = None
@@ -301,6 +306,7 @@ class PartitionAllocator(object):
     @gen.coroutine
     def release(self, places):
         """Release (topic, partition) pairs. Completes when other members can claim them, or the session ends."""
+        places = check_pairs(places)
         session_id = self.link.session_id
         for asked in _portions(places):
             while not self._is_stopped and session_id is not None and session_id == self.link.session_id:
@@ -312,7 +318,7 @@ class PartitionAllocator(object):
         return self._news.wait(0 if self._is_stopped else AGAIN_SECONDS)
 
     def want(self, topics):
-        """Replace this member's subscription with `topics`; None subscribes to all."""
+        """Replace this member's subscription with a list of topics; None subscribes to all."""
         if topics != self._topics:
             self._topics = topics
             self._look_again()
@@ -383,6 +389,8 @@ class PartitionAllocator(object):
 
     @futures.public_coroutine
     def _change(self, added, removed):
+        if self._state == "new":
+            raise UsageError("group %s: call the allocator's start() before changing its partitions" % self.group_name)
         self._seeds |= added
         self._seeds -= removed
         while not self._is_stopped:

@@ -5,7 +5,7 @@ import itertools
 from six.moves import reprlib
 
 from kiel import awaitable_results, callback_errors, settings
-from kiel.exc import AllocationError
+from kiel.exc import AllocationError, ConfigurationError
 
 if False:  # Python 2.7 has no typing module.
     from typing import Dict, List, Sequence  # noqa: F401
@@ -37,8 +37,11 @@ def split(partition):
 
 def join(partitions):
     """{"topic:number"} of {topic: numbers}."""
-    named = [(settings.plain_string(topic), numbers) for topic, numbers in partitions.items()]
-    return {"%s:%d" % (topic, number) for topic, numbers in named for number in numbers}
+    try:
+        named = [(settings.plain_string(topic), numbers) for topic, numbers in partitions.items()]
+        return {"%s:%d" % (topic, number) for topic, numbers in named for number in numbers}
+    except (AttributeError, TypeError):
+        raise ConfigurationError("partitions must be {topic: [numbers]}, not %s" % reprlib.repr(partitions))
 
 
 def share_out(allocator_fn, members, tps):

@@ -1,14 +1,18 @@
-"""Validates ZooKeeper addresses, options and znode names."""
+"""Validates ZooKeeper addresses, options, znode names and partitions."""
 
+import numbers
 import re
 
 from kazoo.hosts import collect_hosts
+from six.moves import reprlib
 
 from kiel import settings
 from kiel.exc import ConfigurationError
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Tuple  # noqa: F401
+    from typing import Any, List, Tuple  # noqa: F401
+
+    from kiel.type_aliases import TP  # noqa: F401
 
 
 def check_hosts(given):
@@ -49,3 +53,15 @@ def check_name(what, name):
             % what
         )
     return name
+
+
+def check_pairs(given):
+    # type: (Any) -> List[TP]
+    """Return the (topic, partition) pairs as a list, or raise ConfigurationError."""
+    if hasattr(given, "__iter__"):
+        tps = list(given)
+        if all(isinstance(tp, tuple) and len(tp) == 2 and isinstance(tp[1], numbers.Number) for tp in tps):
+            return tps
+    raise ConfigurationError(
+        'places must be (topic, partition) pairs, such as [("orders", 0)], not %s' % reprlib.repr(given)
+    )
