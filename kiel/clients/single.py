@@ -147,9 +147,12 @@ class SingleConsumer(Subscriber, BaseConsumer):
         :param until: ``SingleConsumer.END`` ends the loop at the ``end_offsets`` as of its first step. A dict
             {partition: offset} ends it before those offsets, and omits other partitions. The next call resumes with
             the records that follow. If the consumer closes before the end, the loop raises ClosedError.
+            It requires a `topic`.
         """
         if until is None:
             return super(SingleConsumer, self).records(topic, start)
+        if topic is None:
+            raise ConfigurationError("until requires a topic; call records(topic, until=...) for each topic")
         topic = settings.check_topic(topic)
         start_call = functools.partial(self._request_record, topic, start)
         return RecordIterator(self, start_call, TopicBound(self, self._source, topic, _check_until(until)))

@@ -17,6 +17,9 @@ log = escaping.logger(__name__)
 
 def check_messages(messages):
     """Refuse or report an iterable whose items are not the messages that it holds."""
+    if not hasattr(messages, "__iter__") and not hasattr(messages, "__getitem__"):
+        text = "messages must be a synchronous iterable, not %s; pass a list, or call produce() for each message"
+        raise ConfigurationError(text % type(messages).__name__)
     if hasattr(type(messages), "columns") and hasattr(messages, "to_dict"):
         raise ConfigurationError('iterating a DataFrame does not return its rows; pass frame.to_dict("records")')
     if isinstance(messages, (six.text_type, bytes, dict)):

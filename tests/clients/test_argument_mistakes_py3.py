@@ -248,6 +248,24 @@ def test_produce_many_does_not_mistake_container_for_messages(kiel_cluster, logb
     logbook.expect("use produce() for a single message")
 
 
+def test_produce_many_requires_a_synchronous_iterable(kiel_cluster):
+    async def rows():
+        yield 1
+
+    class Indexed:
+        def __getitem__(self, index):
+            return [1, 2][index]
+
+    async def produce():
+        async with kiel.Producer(kiel_cluster.brokers) as producer:
+            for messages in None, rows, rows():
+                with pytest.raises(kiel.ConfigurationError, match="synchronous iterable"):
+                    await producer.produce_many("t", messages)
+            return await producer.produce_many("t", Indexed())
+
+    assert asyncio.run(produce()) == 2
+
+
 def test_bytes_serializer_refuses_an_array_of_objects():
     class Array(array.array):
         dtype = types.SimpleNamespace(hasobject=False)

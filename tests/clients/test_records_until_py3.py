@@ -347,6 +347,8 @@ def test_invalid_until_or_unknown_topic_raises(cluster):
             for until in BEGINNING, 5, "end", {0: -1}, {"0": 1}:
                 with pytest.raises(kiel.ConfigurationError, match="until"):
                     consumer.records("events", until=until)
+            with pytest.raises(kiel.ConfigurationError, match="until requires a topic"):
+                consumer.records(until=consumer.END)
             for call in consumer.end_offsets("missing"), read(consumer, "missing"):
                 with pytest.raises(kiel.UnknownTopicError):
                     await call
