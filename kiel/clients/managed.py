@@ -65,7 +65,8 @@ class ManagedConsumer(GroupConsumer):
         rolling deploy. Members learn of a rebalance only from heartbeat responses, and moving partitions are stalled
         until all members know
     :param max_poll_interval_ms: maximum time between ``consume`` calls before this member leaves the group
-    :param rebalance_max_retries: a call raises RebalanceError after this many consecutive failures to join
+    :param rebalance_max_retries: a call raises RebalanceError after this many consecutive failures to join. After
+        the first successful join, retriable errors do not count
     :param rebalance_backoff_ms: backoff between those attempts, and (at least one second) after an error was raised
     :param rebalance_drain_ms: when several topics are consumed concurrently, how long a rebalance waits for all
         delivered batches to be acknowledged
