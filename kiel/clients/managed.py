@@ -68,8 +68,8 @@ class ManagedConsumer(GroupConsumer):
     :param rebalance_max_retries: a call raises RebalanceError after this many consecutive failures to join. After
         the first successful join, retriable errors do not count
     :param rebalance_backoff_ms: backoff between those attempts, and (at least one second) after an error was raised
-    :param rebalance_drain_ms: when several topics are consumed concurrently, how long a rebalance waits for all
-        delivered batches to be acknowledged
+    :param rebalance_drain_ms: when several topics are consumed, how long a rebalance waits for the batches that
+        contain records of the revoked partitions
     :param pre_rebalance_callback: callback (consumer, revoked), called with a set of (topic, partition) before they are
         revoked gracefully. With `autocommit`, offsets that it acknowledges are committed. It may be a coroutine
     :param post_rebalance_callback: callback (consumer, old, new), called with the previous and the current assignment

@@ -43,7 +43,8 @@ class Subscriber(object):
         # type: (Any) -> Any
         """Remove all topics. A group member commits and leaves its group, and ``subscribe`` makes it join again.
 
-        The call waits for that, except in a handler or a rebalance callback.
+        The call waits for that, except in a handler or a rebalance callback. A GroupedConsumer releases its
+        partitions, but keeps its member znode.
         """
         if self._may_change():
             self._replace(None)
