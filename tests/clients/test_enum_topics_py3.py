@@ -66,6 +66,27 @@ async def test_producer_uses_the_subject_of_the_value(kiel_cluster, kiel_registr
         assert await producer.produce_many(Names.ORDERS, [2]) == 1
 
 
+@pytest.mark.real_time
+@async_test
+async def test_records_of_the_old_subject_still_decode(kiel_cluster, kiel_registry):
+    """On Python 3.11, kiel 0.10 wrote these bytes and registered their schemas under the member's name."""
+    assert kiel_registry.register("Names.ORDERS-value", '"int"') == 1
+    assert kiel_registry.register("Names.ORDERS-key", '"string"') == 2
+    kiel_cluster.produce("orders", b"\0\0\0\0\x01\x0e", key=b"\0\0\0\0\x02\x06ada", serializer=bytes)
+    registry = Registry(kiel_registry.url)
+    values = Avro(registry, "long")
+    async with kiel.SingleConsumer(
+        kiel_cluster.brokers, deserializer=values, key_deserializer=Avro(registry)
+    ) as reader:
+        (record,) = await until(lambda: reader.consume_records(Names.ORDERS, reader.BEGINNING))
+        assert (record.key, record.value) == ("ada", 7)
+
+        async with kiel.Producer(kiel_cluster.brokers, values) as producer:
+            await producer.produce(Names.ORDERS, 8)
+        assert await until(lambda: reader.consume(Names.ORDERS)) == [8]
+    assert kiel_registry.subjects()["orders-value"] == [3]
+
+
 def test_table_stores_the_value():
     assert str(kiel.Table("localhost", Names.ORDERS).topic) == "orders"
 
