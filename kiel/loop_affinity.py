@@ -88,6 +88,18 @@ def call_soon(loop, callback):
         loop.add_callback(callback)
 
 
+def call_on(loop, callback):
+    # type: (Any, Callable[[], None]) -> None
+    """Call `callback` now if the caller runs on the IOLoop `loop`, and otherwise schedule it there.
+
+    A coroutine that starts in another thread fails or never finishes.
+    """
+    if running() is getattr(loop, "asyncio_loop", loop):
+        callback()
+    else:
+        loop.add_callback(callback)
+
+
 class _UnknownThread(object):
     _thread_id = None
 

@@ -149,10 +149,20 @@ class Client(object):
         if before is None or self._has_given_up or (before.done() and before.exception() is not None):
             self._has_given_up = False
             self._connecting = futures.keep_quiet(self._connect_after(before))
+        elif not self._home.is_here():
+            return self._connect_from_another_loop()
         self._await_connection.add(asked)
         asked.add_done_callback(self._asked_no_more)
         self._connecting.add_done_callback(lambda ended: futures.pass_on(ended, asked))
         return asked
+
+    def _connect_from_another_loop(self):
+        """Return the outcome of the existing attempt, whose Future cannot wake the caller's event loop."""
+        if not self._connecting.done():
+            if self._home.is_running_in_another_thread():
+                return self._home.ask(self.connect)
+            self._check_process()
+        return futures.resolved(None)
 
     def _asked_no_more(self, asked):
         """A call of connect() has ended; the last one that is cancelled ends the attempt."""
@@ -166,7 +176,9 @@ class Client(object):
     def _connect_after(self, before):
         """Connect, unless an attempt `before` that was given up has succeeded after all."""
         if before is not None:
-            yield futures.ended([before])
+            # A finished attempt may belong to an event loop that has ended.
+            if not before.done():
+                yield futures.ended([before])
             if before.exception() is None:
                 return
         if self._has_given_up:

@@ -28,6 +28,7 @@ if False:  # Python 2.7 has no typing module.
     from kiel.consuming.stop_condition import StopCondition  # noqa: F401
     from kiel.coordination.group_context import GroupContext  # noqa: F401
     from kiel.coordination.transaction_input import TransactionInput  # noqa: F401
+    from kiel.loop_affinity import LoopAffinity  # noqa: F401
     from kiel.metrics.latency_histograms import LatencyHistograms  # noqa: F401
     from kiel.producing.intake import Intake  # noqa: F401
     from kiel.producing.outcomes import Outcomes  # noqa: F401
@@ -74,6 +75,21 @@ def is_on_loop(client):
     # type: (Client) -> bool
     """Whether the caller runs on the client's event loop."""
     return client._is_on_loop()
+
+
+def check_loop(client):
+    # type: (Client) -> None
+    """Raise UsageError if the client was connected on another event loop or before a fork. It may be closed."""
+    client._check_process()
+
+
+def other_running_loop(client):
+    # type: (Client) -> Optional[LoopAffinity]
+    """Return the client's event loop if another thread of this process is running it."""
+    home = client._home
+    if home is None or home.is_inherited():
+        return None
+    return home if home.is_running_in_another_thread() else None
 
 
 def is_stranded(client):

@@ -2,7 +2,7 @@
 
 from tornado import gen
 
-from kiel import clock, futures
+from kiel import clock, futures, loop_affinity
 from kiel.consuming import offsets
 from kiel.exc import KielError
 from kiel.protocol.list_offsets import LATEST
@@ -52,7 +52,8 @@ class EndOffsets(object):
         if topic is not None and not self._fetcher.is_in_use(topic):
             self._topics.add(topic)
         if not self._is_running:
-            self._tasks.spawn(self._run())
+            self._is_running = True
+            loop_affinity.call_on(self._client.loop, lambda: self._tasks.spawn(self._run()))
 
     @staticmethod
     def is_fresh(reader):
@@ -62,7 +63,6 @@ class EndOffsets(object):
     @gen.coroutine
     def _run(self):
         # type: () -> Any
-        self._is_running = True
         try:
             while clock.now() < self._wanted_until and not self._client.closing:
                 yield self.refresh()

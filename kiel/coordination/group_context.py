@@ -5,7 +5,7 @@ import logging
 import six
 from tornado import gen
 
-from kiel import clock, escaping, futures, settings
+from kiel import clock, escaping, futures, loop_affinity, settings
 from kiel.consuming.consume_call import PartitionSource
 from kiel.coordination.error_pacing import AGAIN_SECONDS, ErrorPacing
 from kiel.coordination.group_offsets import GroupOffsets
@@ -404,7 +404,7 @@ class GroupContext(PartitionSource):
     def acknowledged(self):
         # type: () -> None
         if self.member is not None and self.polling.is_awaited:
-            self.member.acknowledged()
+            loop_affinity.call_on(self.client.loop, self.member.acknowledged)
 
     def committable(self):
         # type: () -> Optional[Dict[str, Dict[int, int]]]

@@ -50,3 +50,7 @@ def test_producer_and_transaction_refuse_calls(kiel_cluster):
 
     asyncio.run(scenario())
     assert kiel_cluster.values("orders") == [1]
+
+
+def test_admin_refuses_the_call_that_returns_a_future():
+    assert_refused(kiel.Admin("localhost").offsets_for_times, {"orders": {0: 0}})

@@ -6,7 +6,7 @@ import asyncio
 import datetime
 from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Tuple, Union
 
-from kiel import settings
+from kiel import futures, settings
 from kiel.clients.admin.argument_validation import Selection, partition_list, partition_values
 from kiel.clients.admin.groups import GroupAdmin, OffsetAndMetadata, partition_error, with_metadata
 from kiel.clients.admin.per_resource_results import (
@@ -139,6 +139,7 @@ class OffsetAdmin(GroupAdmin):
             found = by_topic(checked(results, first_error(results)))
             return {topic: found.get(topic, {}) for topic in times}
 
+        futures.require_event_loop()
         # A Future, as the consumers' method returns.
         return asyncio.ensure_future(look_up())
 

@@ -392,6 +392,7 @@ class ShareConsumer(ProcessOwner, Subscriber, Client):
         """
         from kiel.clients.share.processing import ShareProcessing
 
+        self._check_process()
         self._check_idle()
         arguments = dict(options, concurrency=concurrency)
         call = ShareProcessing(self, self._client_settings(), handler, arguments, self._fetcher, self._holds)

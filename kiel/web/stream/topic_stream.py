@@ -192,9 +192,15 @@ class TopicStream:
 
     async def close(self) -> None:
         """Disconnect all browsers and stop consuming."""
+        consumer = self._consumer
+        if consumer.loop is not None and not internal_api.is_on_loop(consumer):
+            # The tasks and the browsers belong to the stream's event loop, which ignores this if it has ended.
+            consumer.loop.add_callback(self.close)
+            await consumer.close()
+            return
         self._stop()
         # Every step starts before the first await, so cancelling this call leaves nothing open.
-        closing = futures.keep_quiet(self._consumer.close())
+        closing = futures.keep_quiet(consumer.close())
         starting = [] if self._starting is None else [self._starting]
         for task in starting:
             task.cancel()
