@@ -593,7 +593,10 @@ class BaseConsumer(OffsetLookup):
         return TopicOffsets(self, topic, self._find_offsets)
 
     def position(self, topic, partition):
-        """Return the offset of the partition's next record to deliver, or None if it is not known yet."""
+        """Return the offset of the partition's next record to deliver, or None if it is not known yet.
+
+        :raises UsageError: the partition is not assigned
+        """
         early = self._source.early_seeks.get(topic, {})
         return early[partition] if partition in early else self._reader(topic, partition).position
 

@@ -170,8 +170,8 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
     def check_topic(self, topic):
         """Raise UsageError unless this consumer is subscribed to the topic.
 
-        Every call that names a topic runs this, and awaits a coroutine. If a coroutine raises NoOffsetsError, the call
-        logs that and returns an empty batch.
+        Calls that consume a named topic run this, and await a coroutine. If a coroutine raises NoOffsetsError, the
+        call logs that and returns an empty batch.
         """
         self._subscription.check(topic)
 
@@ -278,7 +278,8 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
     def committed(self, topic, partitions=None):
         """Return {partition: the group's committed offset, or None} for `partitions`, by default all of the topic.
 
-        Raises UsageError if a partition does not exist.
+        Raises UsageError if a partition does not exist. Without `partitions`, a missing topic raises UnknownTopicError
+        after `api_timeout_ms`.
         """
         self.check_usable()
         topic = settings.check_topic(topic)
@@ -545,6 +546,8 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
         - ``heartbeat_age_ms`` (ManagedConsumer): the time since the coordinator's last response; None before the first
         - ``refused``, ``connection_error``: see :meth:`Client.health <kiel.clients.client.Client.health>`
         - ``processing``: present while ``process()`` is running
+
+        While ``state`` is "connecting", ``member_id``, ``coordinator_id`` and the class-specific keys may be absent.
         """
         found, member = super(GroupConsumer, self).health(), self._group.member
         if self._processing is not None:

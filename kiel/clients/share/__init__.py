@@ -383,8 +383,9 @@ class ShareConsumer(ProcessOwner, Subscriber, Client):
         """Call `handler` for each :class:`~kiel.ShareRecord`, concurrently, and accept the record when it returns.
 
         The `options` are those of :meth:`ManagedConsumer.process`, except for `ordering`, `retry_later_ms`,
-        `retry_topic`, `transactional_id` and `serializer`. Retries run under a renewed lock, and `max_attempts` counts
-        within one delivery. Then `on_failure` applies: "dead-letter" writes the record to ``dlq.GROUP.TOPIC`` and
+        `retry_topic`, `transactional_id`, `serializer` and `key_serializer`.
+        Retries run under a renewed lock, and `max_attempts` counts within one delivery.
+        Then `on_failure` applies: "dead-letter" writes the record to ``dlq.GROUP.TOPIC`` and
         accepts it, "skip" and a callback reject it, and "raise" releases it.
 
         A record runs alone on its last two deliveries. If process() ends during the last one, "dead-letter" also writes
