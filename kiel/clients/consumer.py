@@ -639,7 +639,6 @@ class BaseConsumer(OffsetLookup):
 
     def paused(self, topic):
         """Return the topic's paused partitions as a sorted list, including those that are not assigned."""
-        settings.check_topic(topic)
         known = set(self._source.possible_partitions(topic)).union(self._fetcher.readers.get(topic, ()))
         return sorted(each for each in known if (topic, each) in self._fetcher.paused)
 
@@ -649,7 +648,6 @@ class BaseConsumer(OffsetLookup):
         The end offset is the high watermark, or the last stable offset with "read_committed".
         """
         self.check_usable()
-        settings.check_topic(topic)
         return {
             number: self._fetcher.lag(reader)
             for number, reader in self._fetcher.readers.get(topic, {}).items()

@@ -215,7 +215,12 @@ def test_lookups_reject_arguments_of_the_wrong_shape(connect):
     for times in "parts", {"parts": 5}, {("parts", 0): 5}, {"parts": {"0": 5}}:
         with pytest.raises(kiel.ConfigurationError, match="partition"):
             yield consumer.offsets_for_times(times)
-    for method in consumer.lag, consumer.paused:
-        with pytest.raises(kiel.ConfigurationError, match="topic must be a string"):
-            method(["parts"])
+    yield consumer.close()
+
+
+@on_loop()
+def test_lag_and_paused_are_empty_for_a_blank_topic(connect):
+    consumer = yield connect()
+    assert consumer.lag("") == {}
+    assert consumer.paused("") == []
     yield consumer.close()
