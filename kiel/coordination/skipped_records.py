@@ -24,7 +24,10 @@ log = escaping.logger("kiel.coordination.start_positions")
 Doubt = collections.namedtuple("Doubt", ("reason", "since"))
 
 OLD_TIMESTAMPS = "the partitions are new to the group, but the records' timestamps precede its start"
-NO_COMMIT = "with autocommit=False, the group's start is not stored until its first commit"
+NO_COMMIT = (
+    "with autocommit=False, the group's start is not stored until its first commit, so the count may include records "
+    "that precede the group"
+)
 UNTAGGED_COMMITS = "the topic's other commits do not show whether the partitions were added after the group started"
 NO_OFFSET = (
     "they were produced after the group's start, but its offsets there have expired, were deleted or were never "
