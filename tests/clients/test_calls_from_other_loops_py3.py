@@ -7,6 +7,7 @@ import pytest
 import kiel
 from kiel.web import TopicStream
 from tests.support.schemas import async_test
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.embedded, pytest.mark.real_time]
 
@@ -72,6 +73,20 @@ async def test_share_consumer_refuses_process(kiel_cluster):
     async with kiel.ShareConsumer(kiel_cluster.brokers, "billing", ["orders"]) as consumer:
         with pytest.raises(kiel.UsageError, match="another event loop"):
             await on_other_loop(lambda: consumer.process(print))
+
+
+def test_stream_can_be_created_before_its_loop(kiel_cluster):
+    kiel_cluster.create_topic("orders")
+    stream = TopicStream(kiel_cluster.brokers, "orders")
+
+    async def main():
+        await asyncio.gather(stream.connect(), stream.connect())
+        async with stream:
+            kiel_cluster.produce("orders", 1)
+            await until(lambda: stream.failure or stream.offsets == {0: 1})
+            assert stream.failure is None
+
+    asyncio.run(main())
 
 
 def test_stream_closes_after_its_loop_has_ended(kiel_cluster, logbook):

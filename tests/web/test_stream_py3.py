@@ -160,7 +160,7 @@ def test_close_completes_during_fanout_write_pass(brokers, iterations):
         stream = TopicStream(brokers, "flights")
         await stream.connect()
         await asyncio.sleep(0.05)
-        stream._fanout._wakeup.set()
+        stream._fanout._wakeup.ring()
         for _ in range(iterations):
             await asyncio.sleep(0)
         closing = asyncio.ensure_future(stream.close())

@@ -6,7 +6,7 @@ import asyncio
 import itertools
 from typing import Callable, Dict, Hashable, Iterable, List
 
-from kiel import clock, escaping
+from kiel import clock, escaping, futures
 from kiel.constants import SLICE_SECONDS
 from kiel.log_once import LogOnce
 from kiel.web.stream.buffer import Entry
@@ -41,8 +41,8 @@ class Fanout:
         self._by_key: Dict[Hashable, Subscribers] = {}
         self._pending: Subscribers = {}
         self._catching_up: Subscribers = {}  # those that wait for a turn, in order
-        self._wakeup = asyncio.Event()
-        self._pass_ended = asyncio.Event()
+        self._wakeup = futures.Bell()
+        self._pass_ended = futures.Bell()
         self._log_once = LogOnce(log)
 
     def __len__(self) -> int:
@@ -88,7 +88,7 @@ class Fanout:
         """Include a subscriber in the next write pass, or queue it for a turn if it is catching up."""
         if subscriber in self._all:
             (self._catching_up if subscriber.is_catching_up else self._pending)[subscriber] = None
-            self._wakeup.set()
+            self._wakeup.ring()
 
     async def publish(self, entries: List[Entry]) -> None:
         """Distribute entries immediately, then wait until there is capacity for more. It never waits for a socket."""
@@ -104,10 +104,9 @@ class Fanout:
                     if not subscriber.inbox or subscriber.inbox[-1] is not entry:
                         subscriber.inbox.append(entry)
                         self.wake(subscriber)
-        self._wakeup.set()
+        self._wakeup.ring()
         while _is_any_starved(itertools.chain(self._pending, self._catching_up)):
-            self._pass_ended.clear()
-            await self._pass_ended.wait()
+            await self._pass_ended.wait(None)
 
     async def write(self) -> None:
         """Run write passes, and serve the subscribers that are catching up in between, until cancelled."""
@@ -115,13 +114,12 @@ class Fanout:
         while True:
             if not self._pending and not self._catching_up:
                 # A starved subscriber may have disconnected.
-                self._pass_ended.set()
-                self._wakeup.clear()
-                await self._wakeup.wait()
+                self._pass_ended.ring()
+                await self._wakeup.wait(None)
             if self._pending and clock.now() >= next_pass:
                 next_pass = await self._write_pass()
             self._catch_up()
-            self._pass_ended.set()
+            self._pass_ended.ring()
             await asyncio.sleep(0 if self._catching_up else max(0.0, next_pass - clock.now()))
 
     async def _write_pass(self) -> float:

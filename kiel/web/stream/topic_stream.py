@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Callable, Dict, Iterable, List, Optional, Sequence, Set, Tuple, Union
 
 from kiel import Record, awaitable_results, clock, escaping, futures, settings
@@ -101,10 +101,14 @@ class TopicStream:
         self._waiting = 0  # browsers in `catch_up`
         self._ends_requested_at = float("-inf")
         self._connect_was_called = False
-        self._connecting = asyncio.Lock()
         self._starting: Optional[asyncio.Future[None]] = None  # the task of connect_in_background
         self.problem: Optional[str] = None  # why the stream is stalled
         self.failure: Optional[str] = None  # why it has stopped permanently
+
+    @cached_property
+    def _connecting(self) -> asyncio.Lock:
+        """Before Python 3.10, a Lock binds to an event loop at creation, and the constructor may precede the loop."""
+        return asyncio.Lock()
 
     async def __aenter__(self) -> TopicStream:
         await self.connect()
