@@ -64,6 +64,26 @@ loop.run_sync(lambda: None)
     "autoreload": "loop.run_sync(lambda: [hook() for hook in autoreload._reload_hooks + [lambda: os._exit(0)]])",
 }
 
+# The event loop and the consume loops outlive kiel's exit hook, until each member has ended or joined again.
+SLOW_EXIT = """
+leaving = {each: each.health()["generation"] for each in members[1:3] + members[4:]}
+settled = threading.Event()
+
+@gen.coroutine
+def consume(member, generation):
+    health = member.health()
+    while health["state"] != "left" and health["generation"] <= generation:
+        yield member.consume("t", timeout_ms=20)
+        health = member.health()
+
+loop.add_callback(lambda: loop.add_future(gen.multi([consume(*each) for each in leaving.items()]), finish))
+last_hooks.append(settled.wait)
+
+def finish(loops):
+    settled.set()
+    loops.result()
+"""
+
 FORK = """
 if os.fork():
     os.wait()
@@ -100,6 +120,10 @@ def groups_with_members_after(ending, zookeeper):
 @pytest.mark.parametrize("ending", sorted(ENDINGS))
 def test_only_the_static_member_stays(kiel_zookeeper, ending):
     assert groups_with_members_after(ENDINGS[ending], kiel_zookeeper) == {"static"}
+
+
+def test_members_do_not_rejoin_during_a_slow_exit(kiel_zookeeper):
+    assert groups_with_members_after(SLOW_EXIT + ENDINGS["daemon thread"], kiel_zookeeper) == {"static"}
 
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork()")
