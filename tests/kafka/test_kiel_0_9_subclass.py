@@ -30,7 +30,8 @@ class OriginalConsumer(clients.GroupedConsumer):
 
     @gen.coroutine
     def check_topic(self, topic):
-        if not self.allocation[topic]:
+        # Every member restarts its allocator at least once, even if its assignment precedes its first call.
+        if not self.allocation[topic] or not self.calls["restart"]:
             self.calls["restart"] += 1
             self.coordinator_id = None
             yield self.allocator.start(self.cluster.topics)
