@@ -645,7 +645,8 @@ class BaseConsumer(OffsetLookup):
     def lag(self, topic):
         """Return the consumer lag as {partition: end offset minus position, or None if unknown}.
 
-        The end offset is the high watermark, or the last stable offset with "read_committed".
+        The end offset is the high watermark, or the last stable offset with "read_committed". For a partition that is
+        not being fetched, the first call returns None and starts to look it up.
         """
         self.check_usable()
         return {

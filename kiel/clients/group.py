@@ -7,7 +7,7 @@ from tornado import gen
 
 from kiel import clock, futures, loop_affinity, settings
 from kiel.clients.assignment_readiness import AssignmentReadiness
-from kiel.clients.attribute_snapshots import ReportingSet
+from kiel.clients.attribute_snapshots import CommittableOffsets, ReportingSet
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.process_owner import ProcessOwner
 from kiel.clients.readiness import POLL_SECONDS, GroupReadiness
@@ -142,12 +142,14 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
         """A new dict {topic: {partition: offset of the first unacknowledged record}}, which is always safe to store.
 
         It has the assigned partitions whose starting offset is known, and is empty while ``process()`` is running.
+        You can look up a topic that is not :ref:`in use <topics-in-use>` with ``[topic]``, but the keys omit it.
         """
         if self._group.offsets is None or self._group.is_processing:
             return {}
         self._assignment.report_cursors()
         positions = self._group.offsets.step.positions()
-        return {topic: offsets for topic, offsets in positions.items() if self._group.used.stores_start(topic)}
+        unused = {topic: positions.pop(topic) for topic in list(positions) if not self._group.used.stores_start(topic)}
+        return CommittableOffsets(positions, unused) if unused else positions
 
     @property
     def topics_to_commit(self):
@@ -221,6 +223,8 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
     def commit_offsets(self, offsets=None, metadata=None):
         """Commit {topic: {partition: offset of the next record}}; by default, the acknowledged offsets.
 
+        Under "latest", the default also stores the start position of each partition in use that has no commit.
+
         `metadata` is the commit metadata, by default "committed by NAME" and the :ref:`group's start <group-start>`. It
         is omitted if it is too large for the broker. A string as the only argument is taken as `metadata`. The offset
         of a delivered record is committed with its leader epoch, so that the next consumer can detect log truncation.
@@ -262,8 +266,11 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
         if not is_automatic:
             for topic, _ in tps:
                 self._group.use_topic(topic)
+        seconds = self.api_timeout_ms / 1000.0
         if tps:
-            yield self._group.offsets.commit(tps, text, self.api_timeout_ms / 1000.0, is_automatic=is_automatic)
+            yield self._group.offsets.commit(tps, text, seconds, is_automatic=is_automatic)
+        if offsets is None and self._group.starts.awaiting_manual_commit():
+            yield self._group.starts.commit_manually(text, seconds)
 
     def _transaction_input(self):
         """Return the TransactionInput through which a transaction commits this consumer's offsets."""

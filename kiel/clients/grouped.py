@@ -203,8 +203,10 @@ class GroupedConsumer(GroupConsumer):
 
     def _rebalance(self):
         """Claim and revoke partitions as allocated. The inherited ``consume`` reads those that the member owns."""
+        used = self._group.used
+        used.read_by_others = self.allocator._read_by_others(self.allocator.shared)
         # A partition's next owner may read a topic that this member does not, and must find its start.
-        self._group.used.store_starts(self.allocator._read_by_others(self.allocator.shared))
+        used.store_starts(used.read_by_others)
         self._group.member.news()
         self._partition_list.follow_zookeeper()
 

@@ -22,11 +22,15 @@ if False:  # Python 2.7 has no typing module.
 INTERVAL_SECONDS = 1.0
 KEEP_SECONDS = 60.0
 
+# No fetch reports the end of a topic that is not in use, so its lookups then continue at this interval.
+UNUSED_INTERVAL_SECONDS = 5.0
+
 # Partitions per request.
 MAX_PARTITIONS = 500
 
 # How long a result stays valid.
 FRESH_SECONDS = 2.0
+UNUSED_FRESH_SECONDS = 30.0
 
 
 class EndOffsets(object):
@@ -58,18 +62,32 @@ class EndOffsets(object):
     @staticmethod
     def is_fresh(reader):
         # type: (PartitionReader) -> bool
-        return clock.now() < reader.leader.end_known_at + FRESH_SECONDS
+        seconds = FRESH_SECONDS if reader.is_in_use else UNUSED_FRESH_SECONDS
+        return clock.now() < reader.leader.end_known_at + seconds
 
     @gen.coroutine
     def _run(self):
         # type: () -> Any
+        unused_due = float("-inf")
         try:
-            while clock.now() < self._wanted_until and not self._client.closing:
-                yield self.refresh()
+            while not self._client.closing:
+                now = clock.now()
+                is_wanted = now < self._wanted_until
+                self._discard_obsolete_topics()
+                if not (is_wanted or self._topics):
+                    break
+                if is_wanted or now >= unused_due:
+                    unused_due = now + UNUSED_INTERVAL_SECONDS
+                    yield self.refresh()
                 yield self._tasks.sleep_unless_closing(INTERVAL_SECONDS)
         finally:
             self._is_running = False
-            self._topics.clear()
+
+    def _discard_obsolete_topics(self):
+        # type: () -> None
+        for topic in list(self._topics):
+            if self._fetcher.is_in_use(topic) or topic not in self._fetcher.readers:
+                self._topics.discard(topic)
 
     def refresh(self):
         # type: () -> Future[None]

@@ -143,6 +143,10 @@ class OffsetRecommitter(object):
         self._in_transaction.update(tps)
         return self._in_flight.isdisjoint(tps)
 
+    def is_in_transaction(self, tp):
+        # type: (TP) -> bool
+        return tp in self._in_transaction
+
     def end_transaction(self, tps):
         # type: (Iterable[TP]) -> None
         self._in_transaction.difference_update(tps)

@@ -19,7 +19,7 @@ from kiel.coordination import group_start, skipped_records
 from kiel.coordination.commits import Committed, is_passing
 from kiel.coordination.latest_policy import PARTITIONS_PER_REQUEST, LatestPolicy
 from kiel.coordination.partition_lists import chunks, describe, sort
-from kiel.exc import KielError, NoOffsetsError
+from kiel.exc import BrokerError, KielError, NoOffsetsError
 from kiel.groups.protocol import by_topic
 from kiel.protocol.list_offsets import EARLIEST, LATEST
 
@@ -386,7 +386,7 @@ class StartPositions(object):
             self._commits.acknowledge(tp, offset)
             self._offsets.commit_now(tp)
         elif tp in self._choices and not self._commits.has_committed(tp):
-            # process() commits it: a separate commit could arrive after one of its transactions, and undo that.
+            # process() or commit_offsets() commits it: a separate commit could undo a later transaction.
             self._commits.urgent.add(tp)
 
     def chosen(self, tp):
@@ -406,6 +406,38 @@ class StartPositions(object):
             offset = self.chosen(tp)
             if not (offset is None or self._commits.is_left(tp) or self._commits.has_committed(tp)):
                 self.started(tp, offset, LATEST)
+
+    def awaiting_manual_commit(self):
+        # type: () -> Dict[TP, int]
+        """Return the start positions that ``commit_offsets()`` stores in addition to the acknowledged offsets."""
+        if self._group.commits_starts or self._consumer.auto_offset_reset != "latest":
+            return {}
+        starts = {}
+        for tp in self._commits.urgent:
+            reader = self._assignment.reader(tp)
+            if reader is None or not reader.is_in_use or tp[0] not in self._consumer.cluster.topics:
+                continue
+            offset = self.chosen(tp)
+            if offset is not None and not self._offsets.refresh.is_in_transaction(tp):
+                starts[tp] = offset
+        return starts
+
+    @gen.coroutine
+    def commit_manually(self, metadata, seconds):
+        # type: (str, float) -> Any
+        """Commit those positions. A failure is only logged, because the application's own offsets are committed."""
+        starts = self.awaiting_manual_commit()
+        try:
+            # An automatic commit never replaces one that the application has requested.
+            yield self._offsets.commit(starts, metadata, seconds, is_automatic=True)
+        except KielError as error:
+            failed = self._commits.urgent.intersection(starts)
+            if isinstance(error, BrokerError):
+                # The broker would refuse every later commit too.
+                self._commits.urgent -= failed
+            if failed:
+                text = "group %s: could not commit the start position of %s; a new owner may start at the end: %s"
+                log.warning(text, self._group.name, describe(failed), error)
 
     def uncommitted(self):
         # type: () -> Iterator[TP]

@@ -17,6 +17,7 @@ class UsedTopics(object):
 
     - ``is_on_demand``: the application passed no `topics`
     - ``read_at`` is {topic that the application has used: when its latest consume call ended, or None}
+    - ``read_by_others`` are the topics that other members use
     - ``on_change`` are called when topics have come into use
     """
 
@@ -26,6 +27,7 @@ class UsedTopics(object):
         self._subscription = group.subscription
         self.is_on_demand = False
         self.read_at = {}  # type: Dict[Optional[str], Optional[float]]
+        self.read_by_others = set()  # type: Set[str]
         self.on_change = []  # type: List[Callable[[], None]]
         self._stored = set()  # type: Set[str]  # topics whose starts are committed even if they are not in use
 
@@ -42,6 +44,17 @@ class UsedTopics(object):
     def is_empty(self):
         # type: () -> bool
         return self.is_on_demand and self._subscription.is_all and not self.read_at
+
+    def is_monitored(self, topic):
+        # type: (str) -> bool
+        """Whether the liveness probe expects this member to read the topic.
+
+        A member that uses only some of the group's topics may be the other version in a rolling deploy. A restart
+        would not change that, so UnreadPartitions only reports it.
+        """
+        if self.is_empty:
+            return topic in self.read_by_others
+        return self.includes(topic)
 
     def published(self):
         # type: () -> Union[List[str], bool]

@@ -18,6 +18,7 @@ from kiel.clients.managed import ManagedConsumer
 from kiel.clients.producer import Producer
 from kiel.clients.share import ShareConsumer
 from kiel.clients.table import Table
+from kiel.consuming.partition import PartitionReader
 from kiel.exc import ConfigurationError, UsageError, ZooKeeperError
 from kiel.processing.partition_state import RUNNING, WAITING
 from kiel.share.member import SESSION_SECONDS
@@ -239,7 +240,7 @@ def _consumer_positions(
 ) -> Dict[TP, object]:
     """The position of each partition with pending records that the application could consume."""
     excluded = _deserializer_outages(health).union(in_doubt)
-    readers = internal_api.assignment(consumer).fetcher.readers_in_use()
+    readers = _monitored_readers(consumer)
     excluded.update((topic, partition) for topic in readers for partition in consumer.paused(topic))
     excluded.update((topic, each.partition) for topic in readers for each in readers[topic].values() if each.is_stopped)
     return {
@@ -249,6 +250,14 @@ def _consumer_positions(
         # With infrequent probes, the lag of a partition with a full prefetch buffer is unknown.
         if (readers[topic][partition].buffer.size if lag is None else lag) and (topic, partition) not in excluded
     }
+
+
+def _monitored_readers(consumer: BaseConsumer) -> Dict[str, Dict[int, PartitionReader]]:
+    readers: Dict[str, Dict[int, PartitionReader]] = internal_api.assignment(consumer).fetcher.readers
+    if not isinstance(consumer, GroupConsumer):
+        return readers
+    used = internal_api.group_context(consumer).used
+    return {topic: held for topic, held in readers.items() if used.is_monitored(topic)}
 
 
 def _oldest_locks(health: Dict[str, Any]) -> Dict[TP, object]:

@@ -307,3 +307,124 @@ def test_consuming_a_missing_topic_warns_once(logbook):
 
     run(scenario)
     assert len(logbook.expect("topic odrers was not found")) == 1
+
+
+async def liveness_problems(consumers, seconds):
+    """Probe every 10 s, and return all reported problems."""
+    found = []
+    for _ in range(seconds // 10):
+        await asyncio.sleep(10)
+        found += check_health(consumers, "alive", stuck_ms=30000)["problems"]
+    return found
+
+
+def test_member_that_reads_nothing_fails_liveness_once_records_are_waiting(logbook):
+    async def scenario(shared):
+        broken = await shared.member()
+        working = await shared.member("orders")
+        shared.produce("clicks", 1)
+        assert await liveness_problems([working, broken], 60) == []
+        shared.produce("orders", 1)
+        assert await liveness_problems([working, broken], 30) == []
+        found = await liveness_problems([broken], 20)
+        assert found and all("orders[" in each for each in found)
+        broken.pause("orders")
+        assert await liveness_problems([working, broken], 10) == []
+        assert shared.fetched == shared.committed == {"orders"}
+
+    run(scenario)
+    logbook.expect("has never requested the topic")
+
+
+def test_slow_deploy_that_adds_a_topic_fails_no_liveness_probe(logbook):
+    async def scenario(shared):
+        old = await shared.member("orders")
+        new = await shared.member("orders", "refunds")
+        restarted = await shared.member("orders")
+        await asyncio.sleep(5)
+        shared.produce("refunds", 1)
+        assert await liveness_problems([old, new, restarted], 80) == []
+
+    run(scenario)
+    logbook.expect("has never requested the topic")
+
+
+def test_member_that_has_yet_to_read_an_occasional_topic_passes_liveness(logbook):
+    async def scenario(shared):
+        first = await shared.member("orders")
+        second = await shared.member("orders")
+        await asyncio.sleep(5)
+        shared.produce("refunds", 1)
+        assert await first.consume("refunds")
+        assert await liveness_problems([second], 80) == []
+
+    run(scenario)
+    logbook.expect("has never requested the topic")
+
+
+def test_committable_offsets_has_unused_topics_but_committing_it_omits_them():
+    async def scenario(shared):
+        consumer = await shared.member("orders", autocommit=False, auto_offset_reset="earliest")
+        offsets = consumer.committable_offsets
+        assert offsets["clicks"] == {0: 0, 1: 0}
+        with pytest.raises(KeyError):
+            offsets["unassigned"]
+        await consumer.commit_offsets(offsets)
+        await asyncio.sleep(3)
+        assert shared.fetched == shared.committed == {"orders"}
+
+    run(scenario)
+
+
+def test_infrequent_lag_calls_return_numbers_without_using_the_topics():
+    async def scenario(shared):
+        consumer = await shared.member("orders")
+        for topic in consumer.allocation:
+            consumer.lag(topic)
+        for count in (1, 2):
+            await asyncio.sleep(100)
+            shared.produce("clicks", count)
+            await asyncio.sleep(10)
+            assert consumer.lag("clicks") == {0: count, 1: count}
+        assert shared.fetched == shared.committed == {"orders"}
+
+    run(scenario)
+
+
+def test_manual_commit_stores_the_start_of_a_quiet_topic_in_use(logbook):
+    async def scenario(shared):
+        first = await shared.member("orders", "refunds", autocommit=False)
+        await first.commit_offsets({"orders": {0: 0}})
+        assert shared.committed == {"orders"}
+        await asyncio.gather(first.commit_offsets({"orders": {1: 0}}), first.commit_offsets())
+        assert await first.committed("orders") == {0: 0, 1: 0, 2: 1, 3: 1}
+        assert shared.committed == {"orders", "refunds"}
+        await first.close()
+        shared.produce("refunds", 1)
+        await shared.member("refunds", autocommit=False)
+        await until(lambda: shared.received == [1, 1, 1])
+
+    run(scenario)
+    logbook.allow("not stored until its first commit")
+
+
+def test_manual_commit_stores_no_start_under_earliest():
+    async def scenario(shared):
+        consumer = await shared.member(topics=["orders"], autocommit=False, auto_offset_reset="earliest")
+        await consumer.commit_offsets()
+        assert shared.committed == set()
+
+    run(scenario)
+
+
+def test_denied_start_position_does_not_fail_a_manual_commit(logbook):
+    async def scenario(shared):
+        shared.deny("refunds", "offset_commit")
+        consumer = await shared.member("orders", "refunds", autocommit=False)
+        await consumer.commit_offsets()
+        await consumer.commit_offsets()
+        assert shared.committed == {"orders"}
+
+    run(scenario)
+    assert len(logbook.expect("could not commit the start position of 3 partitions: refunds")) == 1
+    logbook.allow("not stored until its first commit")
