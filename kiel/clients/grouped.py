@@ -5,6 +5,7 @@ from tornado import gen
 
 from kiel import settings
 from kiel.clients.group import GroupConsumer
+from kiel.coordination import missing_topics
 from kiel.coordination.group_offsets import LANE
 from kiel.coordination.partition_list import PartitionList
 from kiel.coordination.zookeeper_member import ZookeeperMember
@@ -151,6 +152,8 @@ class GroupedConsumer(GroupConsumer):
         self.cluster.on_change.append(self._follow_metadata)
         self._subscription.on_change.append(lambda _: self._follow_metadata())
         self._tasks.spawn(self._subscription.look_for_missing(self, self._tasks, list))
+        if self._group.used.is_on_demand:
+            self._tasks.spawn(missing_topics.watch(self._group))
         # There may have been news of the topics as well as of the group.
         self._follow_metadata()
         self._rebalance()

@@ -281,6 +281,15 @@ class Cluster(ConnectionPool):
             log.debug("metadata request for %s failed: %s", ", ".join(sorted(names)), error)
 
     @gen.coroutine
+    def _has_any(self, names):
+        """Whether a refresh would find one of these topics. It caches nothing, so no call raises a topic's error."""
+        answer, _ = yield self._ask_anyone(sorted(names), self._candidates(), False)
+        if answer is None:
+            raise gen.Return(False)
+        _close_bootstrap(answer)
+        raise gen.Return(any(not topic.error_code and self._is_followed(topic) for topic in answer.response.topics))
+
+    @gen.coroutine
     def verify(self, broker_id, names):
         """Return the broker's Connection after comparing its cluster id and its ids of these topics with the cache.
 

@@ -30,6 +30,11 @@ class TimedCall(ConsumeCall):
         # type: (Consumer, PartitionSource, Optional[str], Delivery, float) -> None
         super(TimedCall, self).__init__(consumer, source, topic, delivery)
         self._expires_at = clock.now() + timeout_ms / 1000.0
+        self._timeout_ms = timeout_ms
+
+    def _wait_ms(self):
+        # type: () -> float
+        return self._timeout_ms
 
     def _run(self, start, start_up, until, wait=None):
         # type: (Start, StartUp, Optional[StopCondition], Optional[ConsumeTimeout]) -> Iterator[Wait]

@@ -87,6 +87,8 @@ class GroupContext(PartitionSource):
         self.last_report = ()  # type: Any  # a new 1-tuple for each reported error
         self._omitted_batches = OmittedBatchWarning(self)
         self._errors = ErrorPacing()
+        # Whether it has had a whole, non-empty assignment since it joined the group or changed its subscription
+        self._was_assigned = False
         self._idle_check = RebalanceWaitMonitor(self)
         assignment.on_acknowledged.append(self._commit_acknowledged)
 
@@ -238,6 +240,7 @@ class GroupContext(PartitionSource):
 
     def _subscription_changed(self, removed):
         # type: (Set[str]) -> None
+        self._was_assigned = False
         self.subscription.note_assigned(self.assignment.fetcher.readers)
         self.assignment.stop_delivering(self.subscription.covers, removed)
         for topic in removed:
@@ -262,13 +265,22 @@ class GroupContext(PartitionSource):
         self.used.retain(self._follows)
         self._release_incarnations()
 
+    def note_assignment(self):
+        # type: () -> None
+        """A rebalance may have completed."""
+        self.starts.note_assignment()
+        if self.ownership.tps:
+            self._was_assigned = self.has_assignment
+        elif not (self.member.is_assigned or self.member.is_rebalancing):
+            self._was_assigned = False
+
     def member_changed(self):
         # type: () -> None
         """Apply a possible change in the member's assigned, revoked or withheld partitions."""
         if self.member.in_doubt:
             # Calls in progress must not deliver records that they took from these partitions.
             self.assignment.take_back(self.member.in_doubt)
-        self.starts.note_assignment()
+        self.note_assignment()
         self.ownership.withhold()
         self.polling.await_application(self.member.awaits_application)
         self._idle_check.follow(self.member.awaits_application and not self.client.closing)
@@ -287,6 +299,9 @@ class GroupContext(PartitionSource):
     @property
     def has_assignment(self):
         # type: () -> bool
+        """A call does not wait for a later rebalance, which may itself be waiting for the application's next call."""
+        if self._was_assigned:
+            return True
         subscription = self.subscription
         return subscription.is_empty or bool(self.member.is_current and not subscription.awaits_metadata)
 

@@ -46,10 +46,7 @@ NOT_USED = (
 )
 TOPIC_NOT_POLLED = "owned by this member, whose application has stopped calling consume() for this topic"
 
-NOT_FOUND = (
-    "group %s: topic %s was not found; check its name and ACLs. Noticing a new topic can take metadata_max_age_ms, "
-    "unless you list it in `topics`"
-)
+NOT_FOUND = "group %s: topic %s was not found; check its name and ACLs. Waiting for it to be created"
 
 
 def claim_seconds(session_seconds):
@@ -114,14 +111,8 @@ class UnreadPartitions(object):
 
     def _check_missing(self):
         # type: () -> None
-        """Report the requested topics that the cluster does not list. The Subscription reports those in `topics`."""
-        group = self._group
-        subscription = group.subscription
-        if subscription.awaits_metadata:
-            return
-        for topic in filter(None, group.used.read_at):
-            if subscription.covers(topic) and not subscription.follows(topic):
-                self._missing_log.warning(NOT_FOUND, group.name, topic, key=topic)
+        for topic in self._group.used.missing():
+            self._missing_log.warning(NOT_FOUND, self._group.name, topic, key=topic)
 
     def _next_topics(self):
         # type: () -> List[str]

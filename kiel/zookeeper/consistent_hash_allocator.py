@@ -18,7 +18,8 @@ def steady_allocator(members, partitions):
     # type: (Sequence[Text], Sequence[Text]) -> Dict[Text, Dict[Text, List[int]]]
     """An `allocator_fn` that moves few partitions when members or partitions are added or removed.
 
-    The members' partition counts differ by at most one.
+    The members' partition counts differ by at most one. That includes topics that nobody reads, so pass ``topics=`` to
+    a GroupedConsumer.
 
     :param members: the names of the members, sorted
     :param partitions: "topic:number" of each partition, sorted

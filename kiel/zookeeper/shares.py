@@ -126,6 +126,8 @@ def _check(allocator_fn, members, wanted, given):
     faults += [(tp, "unassigned") for tp in wanted - seen]
     named = ", ".join("%s[%d] (%s)" % (tp + (what,)) for tp, what in sorted(faults, key=repr)[:MOST_NAMED])
     shape = _expected_shape(min(members), min(wanted))
+    if {topic for topic, _ in wanted} - {topic for topic, _ in seen}:
+        shape += ". To allocate only some of the cluster's topics, pass topics=[...]"
     raise AllocationError("allocator %s returned an invalid assignment: %s; %s" % (_name(allocator_fn), named, shape))
 
 

@@ -94,7 +94,7 @@ def trimmed_application(application, kiel_cluster):
     return application
 
 
-@with_blocks("docs/consuming.rst", "while serving:\n    for")
+@with_blocks("docs/consuming.rst", "await consumer.close()")
 def test_consume_loop_example_handles_each_record_once(application, code):
     async def scenario():
         async with application.producing("events"):
@@ -279,6 +279,20 @@ def test_table_example_prints_the_latest_value(application, kiel_cluster, code):
     program = code[0].replace("localhost:9092", application.brokers[0])
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
     assert (done.stdout, done.stderr) == ("4 None 1\n", "")
+
+
+@pytest.mark.parametrize("block", range(3))
+@with_blocks("docs/consuming.rst", "async def read", "consumer.subscribe(", "urgent")
+def test_loops_over_several_topics_read_beside_an_idle_topic(application, kiel_cluster, code, block):
+    async def scenario():
+        kiel_cluster.create_topic("refunds")
+        async with kiel.SingleConsumer(application.brokers, max_wait_time=100) as consumer:
+            async with application.producing("orders"):
+                consumer.subscribe(["orders", "refunds"])
+                await application.run_block(code[block], consumer=consumer)
+
+    asyncio.run(scenario())
+    assert application.has_handled_each_once()
 
 
 @with_blocks("docs/consuming.rst", "stop_at")

@@ -59,3 +59,8 @@ def test_wrong_shape_error_shows_the_right_shape(result):
     message = refused(result)
     assert "{member: {topic: [partition numbers]}}" in message
     assert '{"a": {"t": [0]}}' in message
+
+
+def test_allocation_that_omits_a_whole_topic_suggests_topics():
+    with pytest.raises(AllocationError, match="pass topics="):
+        share_out(lambda members, partitions: {"a": {"t": [0, 1, 2]}}, MEMBERS, PARTITIONS + ["other:0"])

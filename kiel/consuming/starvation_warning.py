@@ -1,0 +1,81 @@
+"""Reports a loop that calls several topics in turn, and so makes one topic's backlog wait for the idle ones."""
+
+from kiel import clock, escaping
+from kiel.log_once import LogOnce
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Dict, Iterable, Set  # noqa: F401
+
+    from kiel.consuming.fetcher import Fetcher  # noqa: F401
+
+log = escaping.logger(__name__)
+
+# A backlog is reported if it spends most of such a period behind calls that time out.
+PERIOD_SECONDS = 20.0
+
+STARVED = (
+    "topic %s has a backlog, but its loop spent %d of the last %d s waiting for records of %s; run one loop per topic, "
+    "call consume_records() without a topic, or pass a short timeout_ms (logged once)"
+)
+
+
+class _Backlog(object):
+    def __init__(self):
+        # type: () -> None
+        self.since = clock.now()
+        self.waited = 0.0
+        self.idle_topics = set()  # type: Set[str]  # whose calls have timed out since this topic's last batch
+
+
+class StarvationWarning(object):
+    """Follows the calls that name a topic. Only calls that alternate without overlapping count as one loop."""
+
+    def __init__(self, fetcher):
+        # type: (Fetcher) -> None
+        self._fetcher = fetcher
+        self._backlogs = {}  # type: Dict[str, _Backlog]
+        self._log_once = LogOnce(log)
+
+    def timed_out(self, topic, seconds):
+        # type: (str, float) -> None
+        """A call has returned no records after `seconds`."""
+        self._backlogs.pop(topic, None)
+        for name, backlog in list(self._backlogs.items()):
+            if topic in backlog.idle_topics:
+                # The loop has skipped that topic, so the application reads it only occasionally, or elsewhere.
+                del self._backlogs[name]
+            else:
+                backlog.idle_topics.add(topic)
+                backlog.waited += seconds
+
+    def delivered(self, topic, partitions, was_concurrent):
+        # type: (str, Iterable[int], bool) -> None
+        """A call has returned records of `partitions`. It `was_concurrent` if it began during another call."""
+        if was_concurrent or not self._has_backlog(topic, partitions):
+            self._backlogs.pop(topic, None)
+            return
+        backlog = self._backlogs.get(topic)
+        if backlog is None:
+            self._backlogs[topic] = _Backlog()
+        elif backlog.idle_topics:
+            self._check(topic, backlog)
+            backlog.idle_topics.clear()
+
+    def _has_backlog(self, topic, partitions):
+        # type: (str, Iterable[int]) -> bool
+        readers = self._fetcher.readers.get(topic, {})
+        for partition in partitions:
+            if partition in readers and readers[partition].lag:
+                return True
+        return bool(self._fetcher.has_buffered(topic))
+
+    def _check(self, topic, backlog):
+        # type: (str, _Backlog) -> None
+        seconds = clock.now() - backlog.since
+        if seconds < PERIOD_SECONDS:
+            return
+        del self._backlogs[topic]
+        if backlog.waited > seconds / 2:
+            idle = ", ".join(sorted(backlog.idle_topics))
+            # Concurrent calls wait at the same time.
+            self._log_once.warning(STARVED, topic, min(backlog.waited, seconds), seconds, idle, key=topic)

@@ -1,0 +1,36 @@
+"""Looks for the topics that a GroupedConsumer without `topics` requests by name, and that the cluster does not list."""
+
+from tornado import gen
+
+from kiel.coordination.subscription import MISSING_SECONDS
+from kiel.protocol.metadata import MetadataRequest
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any  # noqa: F401
+
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
+
+# Before this version of Metadata (Kafka 0.11), a request that names a topic may create it.
+NO_AUTO_CREATION = 4
+
+# Such brokers must list all topics instead, which costs more.
+LISTING_SECONDS = 5.0
+
+
+@gen.coroutine
+def watch(group):
+    # type: (GroupContext) -> Any
+    """Refresh the metadata as soon as one of those topics exists, until the consumer closes."""
+    cluster = group.client.cluster
+    seconds = MISSING_SECONDS
+    while True:
+        yield group.tasks.sleep_unless_closing(seconds)
+        if group.client.closing:
+            return
+        missing = group.used.missing()
+        if not missing:
+            continue
+        must_list = (cluster.spoken_by_all(MetadataRequest.key) or 0) < NO_AUTO_CREATION
+        seconds = LISTING_SECONDS if must_list else MISSING_SECONDS
+        if must_list or (yield cluster._has_any(missing)):  # noqa: SLF001 - it is not part of Cluster's public API
+            yield cluster.heal()
