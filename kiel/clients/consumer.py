@@ -404,7 +404,7 @@ class BaseConsumer(OffsetLookup):
         """
         if not self._source.may_acknowledge():
             return
-        for name in self._source.batches_to_end(topic):
+        for name in self._source.batches_to_acknowledge(topic):
             self._source.batch_ended(name, is_handled=True)
             self._assignment.acknowledge(name, self._assignment.pop_unacked(name))
         self._source.acknowledged()
@@ -418,7 +418,7 @@ class BaseConsumer(OffsetLookup):
         if topic is not None:
             settings.check_topic(topic)
         settings.whole("handled", handled)
-        topics = self._source.batches_to_end(topic)
+        topics = list(self._assignment.unacked) if topic is None else [topic]
         if handled and len(topics) > 1:
             raise UsageError("topics %s have unacknowledged batches; `handled` requires a topic" % ", ".join(topics))
         for name in topics:

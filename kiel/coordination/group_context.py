@@ -404,10 +404,10 @@ class GroupContext(PartitionSource):
         )
         return False
 
-    def batches_to_end(self, topic):
+    def batches_to_acknowledge(self, topic):
         # type: (Optional[str]) -> List[str]
-        """A rebalance callback cannot end a batch of retained partitions, which a loop may still be handling."""
-        topics = super(GroupContext, self).batches_to_end(topic)
+        """A rebalance callback cannot acknowledge a batch of retained partitions, which a loop may still be handling."""
+        topics = super(GroupContext, self).batches_to_acknowledge(topic)
         if self.member is None or self.is_processing or not self.ownership.is_callback_caller:
             return topics
         if topic is not None and (self.assignment.is_awaited(topic) or self.assignment.taken is not None):

@@ -229,7 +229,6 @@ def test_callback_leaves_batch_of_retained_partitions_to_its_loop(kind):
         consumer.acknowledge()
         yield gen.sleep(0.01)
         consumer.acknowledge("b")
-        consumer.give_back()
         yield consumer.commit_offsets()
         committed.set()
         yield finished.wait()
@@ -259,4 +258,28 @@ def test_revocation_at_drain_limit_warns_with_record_count(logbook, kind):
         count = 2 if kind == "eager" else 4 - len(owned(first))
         (text,) = logbook.expect("with %d unacknowledged records" % count)
         assert "max_poll_records" in text
+        yield group.close()
+
+
+@pytest.mark.parametrize("arguments, count", [((), 2), (("b",), 2), (("b", 1), 1)])
+@pytest.mark.parametrize("callback", ["pre_rebalance_callback", "post_rebalance_callback"])
+@pytest.mark.parametrize("kind", INCREMENTAL)
+@on_loop()
+def test_callback_gives_back_batch_of_retained_partitions(kind, callback, arguments, count):
+    given_back = locks.Event()
+
+    def abandon(consumer, *partitions):
+        setattr(consumer, callback, None)
+        consumer.give_back(*arguments)
+        given_back.set()
+
+    with group_of(kind) as group:
+        first = yield group.join()
+        yield group.hold_batch(first, "b")
+        setattr(first, callback, abandon)
+        yield group.join(["a"])
+        yield given_back.wait()
+        assert sum(first.offsets["b"].values()) == 2 - count
+        records = yield first.consume_records("b", timeout_ms=60000)
+        assert records[0].offset == 0
         yield group.close()
