@@ -1,7 +1,7 @@
 """Decides when partitions can be revoked gracefully, for every kind of consumer group."""
 
 if False:  # Python 2.7 has no typing module.
-    from typing import AbstractSet, Collection, Dict, Optional  # noqa: F401
+    from typing import AbstractSet, Collection, Dict, Optional, Set  # noqa: F401
 
     from kiel.coordination.group_context import GroupContext  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
@@ -16,6 +16,8 @@ class RevocationGate(object):
         self._assignment = group.assignment
         # {topic: the partitions of its last batch}. A commit may follow until the application requests the next batch.
         self._last_batches = {}  # type: Dict[str, Collection[int]]
+        # The topics of which the application has committed a delivered record, manually or in a transaction
+        self._committed_topics = set()  # type: Set[str]
 
     def batch_delivered(self, topic):
         # type: (str) -> None
@@ -28,6 +30,16 @@ class RevocationGate(object):
             self._last_batches.clear()
         else:
             self._last_batches.pop(topic, None)
+
+    def note_commit(self, offsets):
+        # type: (Dict[TP, int]) -> None
+        """Call this before the Assignment's UncommittedOffsets learns of the commit."""
+        first = self._assignment.uncommitted.first
+        self._committed_topics.update(tp[0] for tp, offset in offsets.items() if offset > first.get(tp, offset))
+
+    def forget_commits(self, topic):
+        # type: (str) -> None
+        self._committed_topics.discard(topic)
 
     def allows(self, tps, is_polling=False):
         # type: (AbstractSet[TP], bool) -> bool
@@ -67,13 +79,22 @@ class RevocationGate(object):
         # type: (Collection[TP]) -> bool
         """Whether an application with a call in progress is still going to commit these partitions."""
         assignment = self._assignment
+        is_committer = bool(self._committed_topics) or assignment.taken is not None
+        if is_committer:
+            uncommitted = [tp for tp in uncommitted if self._commits_topic(tp[0])]
         if not uncommitted:
             return False
         is_in_last_batch = any(partition in self._last_batches.get(topic, ()) for topic, partition in uncommitted)
         is_busy = assignment.has_unacked()
         has_callback = self._group.rebalance_listener.pre_rebalance_callback is not None
-        if assignment.taken is not None or (assignment.uncommitted.has_committed and not has_callback):
+        if assignment.taken is not None or (is_committer and not has_callback):
             # An idle application may commit older batches only after more records, which the rebalance withholds.
             return is_in_last_batch or is_busy
         # A callback can commit during the revocation, and some applications never commit.
         return is_in_last_batch and is_busy
+
+    def _commits_topic(self, topic):
+        # type: (str) -> bool
+        """Whether the application has committed the topic before, or its open transaction may do so."""
+        transaction = self._assignment.taken
+        return topic in self._committed_topics or (transaction is not None and transaction.may_commit(topic))

@@ -283,3 +283,39 @@ def test_callback_gives_back_batch_of_retained_partitions(kind, callback, argume
         records = yield first.consume_records("b", timeout_ms=60000)
         assert records[0].offset == 0
         yield group.close()
+
+
+@pytest.mark.parametrize("is_busy", [False, True])
+@pytest.mark.parametrize("kind", INCREMENTAL)
+@on_loop()
+def test_rebalance_awaits_no_commit_of_topic_that_is_never_committed(kind, is_busy):
+    with group_of(kind) as group:
+        group.cluster.create_topic("idle")
+        first = yield group.join(TOPICS + ["idle"], autocommit=False)
+        for topic in TOPICS:
+            yield group.hold_batch(first, topic)
+        first.acknowledge("a" if is_busy else None)
+        # The commit of a start position covers no record.
+        yield first.commit_offsets({"a": {0: 0, 1: 0}, "b": {0: 1, 1: 1}})
+        second = yield group.join(["a"], autocommit=False)
+        while not owned(second):
+            yield first.consume("idle")
+        assert (yield first.committed("a")) == {0: 0, 1: 0}
+        yield group.close()
+
+
+@on_loop()
+def test_rebalance_awaits_no_transaction_that_excludes_the_topic():
+    with group_of("eager") as group:
+        producer = yield connected(Producer(group.cluster.brokers, transactional_id="id"))
+        first = yield group.join(autocommit=False)
+        yield group.hold_batch(first, "a")
+        first.acknowledge("a")
+        second = yield group.join(["a"], autocommit=False)
+        while not owned(second):
+            transaction = producer.transaction(first, topics=["b"])
+            yield transaction.begin()
+            yield first.consume("b")
+            yield transaction.commit()
+        assert not any((yield first.committed("a")).values())
+        yield [group.close(), producer.close()]
