@@ -247,6 +247,30 @@ def test_automatic_commit_cannot_acknowledge_the_batch_in_progress(member, logbo
         logbook.expect("acknowledge() is ignored")
 
 
+@pytest.mark.parametrize("topic", ["t", None])
+@on_loop()
+def test_only_the_loop_acknowledges_while_a_commit_override_yields(member, logbook, topic):
+    calls, batches = [], []
+
+    @gen.coroutine
+    def commit_offsets(self):
+        calls.append(len(batches))
+        yield until(lambda: len(batches) == 3)
+        self.acknowledge()
+        yield Managed.commit_offsets(self)
+
+    with scripted_group(1) as cluster:
+        consumer = yield member(cluster, {"commit_offsets": commit_offsets})
+        for number in range(3):
+            if number == 2:
+                yield until(lambda: calls)
+            batches.append((yield consumer.consume_records(topic, max_records=1, timeout_ms=60000)))
+        yield until(lambda: any(committed(cluster).values()))
+        yield consumer.close()
+        assert sum(committed(cluster).values()) == 2
+        logbook.expect("acknowledge() is ignored")
+
+
 @on_loop()
 def test_commit_override_waits_for_determine_offsets(member):
     events = []
