@@ -1,0 +1,125 @@
+"""The Tornado guide's loops read one busy and three idle topics through an upgrade, a deploy and a rollback."""
+
+import json
+import os
+import sys
+import time
+
+import pytest
+from tornado import gen, ioloop
+
+import kiel
+from tests.docs import blocks
+from tests.support import commands, earlier_version, process
+from tests.support.loop import on_loop
+from tests.support.waiting import until
+
+RECORDS_PER_SECOND = 2000
+PARTITIONS = 6
+
+MEMBER = """
+import json, sys, time
+from tornado import ioloop
+import kiel
+
+broker, zookeeper, topics, settings = json.loads(sys.argv[1])
+handled = open("handled", "a", 1)
+logging.basicConfig()
+
+@gen.coroutine
+def handle(number):
+    handled.write("%f %d\\n" % (time.time(), number))
+
+@gen.coroutine
+def main():
+    member = kiel.GroupedConsumer([broker], topics[0], [zookeeper], **settings)
+    yield member.connect()
+    loops = [consume_until_closed(member, topic, handle) for topic in topics]
+    yield member.wait_until_ready()
+    open("ready", "w").close()
+    yield kiel.run_until_stopped(member, *loops)
+
+ioloop.IOLoop.current().run_sync(main)
+"""
+
+
+class Deploy(object):
+    def __init__(self, *arguments):
+        self._arguments = json.dumps(arguments)
+        self.members = []
+        self.sent_at = []
+        self.is_producing = True
+
+    @gen.coroutine
+    def start_member(self, root):
+        member = process.Server("kiel-member-")
+        self.members.append(member)
+        program = blocks.files("docs/tornado.rst")["background.py"] + MEMBER
+        member.start(["env", "PYTHONPATH=" + root, sys.executable, "-c", program, self._arguments])
+        yield until(lambda: os.path.exists(os.path.join(member.directory, "ready")), 60, describe=member.log)
+
+    @gen.coroutine
+    def stop_oldest(self):
+        member = next(each for each in self.members if each.running)
+        assert (yield ioloop.IOLoop.current().run_in_executor(None, member.stop)) == 0, member.log()
+
+    @gen.coroutine
+    def produce(self, producer, topic):
+        began = time.time()
+        while self.is_producing:
+            sending = [gen.sleep(0.05)]
+            for number in range(len(self.sent_at), int((time.time() - began) * RECORDS_PER_SECOND)):
+                self.sent_at.append(time.time())
+                sending.append(producer.produce(topic, number, partition=number % PARTITIONS))
+            yield sending
+
+    def handled(self):
+        """Return [(time, record number)] in the order of handling."""
+        rows = []
+        for member in self.members:
+            with open(os.path.join(member.directory, "handled")) as lines:
+                rows += [line.split() for line in lines if line.endswith("\n")]
+        return sorted((float(at), int(number)) for at, number in rows)
+
+    def until_handled(self, count):
+        return until(lambda: {number for _, number in self.handled()}.issuperset(range(count)), 60, interval=1)
+
+
+@pytest.mark.release
+@pytest.mark.timeout(400)
+@pytest.mark.parametrize("kind", ["defaults", "guide"])
+@on_loop(timeout=380)
+def test_upgrade_deploy_and_rollback_handle_each_record_once(kafka, zookeeper, tmpdir, record_property, kind):
+    earlier = earlier_version.export(str(tmpdir), earlier_version.FORMAT_7)
+    topics = ["deploy-%s-%d" % (kind, number) for number in range(4)]
+    for topic in topics + ["deploy-%s-unread" % kind]:
+        kafka.create_topic(topic, partitions=PARTITIONS)
+    settings = {}
+    if kind == "guide":
+        settings = dict(topics=topics, auto_offset_reset="earliest", max_poll_records=50, connect_in_background=True)
+    deploy = Deploy(kafka.bootstrap[0], zookeeper.address, topics, settings)
+    producer = kiel.Producer(kafka.bootstrap)
+    try:
+        yield producer.connect()
+        for _ in range(2):
+            yield deploy.start_member(earlier)
+        producing = deploy.produce(producer, topics[0])
+        for root in [commands.ROOT] * 4 + [earlier] * 2:
+            yield deploy.start_member(root)
+            yield deploy.stop_oldest()
+            yield deploy.until_handled(len(deploy.sent_at) + RECORDS_PER_SECOND)
+        deploy.is_producing = False
+        yield producing
+        yield deploy.until_handled(len(deploy.sent_at))
+        handled = deploy.handled()
+    finally:
+        deploy.is_producing = False
+        for member in deploy.members:
+            member.close()
+        yield producer.close()
+    for partition in range(PARTITIONS):
+        numbers = [number for _, number in handled if number % PARTITIONS == partition]
+        assert numbers == list(range(partition, len(deploy.sent_at), PARTITIONS))
+    delays = sorted(at - deploy.sent_at[number] for at, number in handled)
+    figures = kind, len(handled), delays[len(delays) // 2], delays[-1]
+    record_property("figures", "Deploy (%s): %d records, median delay %.2f s, longest stall %.1f s" % figures)
