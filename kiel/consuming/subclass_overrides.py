@@ -1,6 +1,8 @@
 """Calls a subclass's overrides of the consumer's steps, and reports the customizations that kiel cannot honour."""
 
 import functools
+import inspect
+import sys
 
 from tornado import gen
 
@@ -70,6 +72,17 @@ class SubclassOverrides(object):
         ):
             return futures.keep_quiet(self.result_of("check_topic", result))
         return None
+
+    def seek(self, topic, partition, offset):
+        # type: (str, int, int) -> None
+        """Call ``seek`` for a rewind, which can neither fail nor wait for a native coroutine."""
+        if sys.version_info >= (3, 5) and inspect.iscoroutinefunction(self._consumer.seek):
+            return
+        try:
+            callback_errors.call("seek()", self._consumer.seek, topic, partition, offset)
+        except Exception as error:  # an override may raise anything
+            text = "seek() failed for %s[%d]; rewinding to offset %d without it: %r"
+            self.warnings.warning(text, topic, partition, offset, error, key=("seek", topic))
 
     @gen.coroutine
     def call(self, name, *arguments):
