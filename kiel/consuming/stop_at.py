@@ -8,6 +8,7 @@ from kiel import clock, escaping, futures
 from kiel.consuming.handover import BatchFuture
 from kiel.consuming.stop_condition import TopicBound
 from kiel.exc import ClosedError, UsageError
+from kiel.protocol.list_offsets import LATEST
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Dict, Iterator, List, Optional, Tuple, Union  # noqa: F401
@@ -75,7 +76,8 @@ class StopAt(TopicBound):
         self.done = BoundFuture(self.remove)
         self.is_delivered = False
         self._end = end
-        self._offsets = offsets
+        # Only the default end stops at an open transaction. A time must not, because the next window starts there.
+        self._offsets = offsets if end == LATEST else offsets.uncommitted()
         self._fetcher = source.assignment.fetcher
 
     def start(self, tasks, connected):
@@ -137,6 +139,10 @@ class StopAt(TopicBound):
             text = "stop_at() lists partitions %r, which topic %s does not have"
             raise UsageError(text % (sorted(missing), self._topic))
         raise gen.Return(self._end)
+
+    def _look_up(self):
+        # type: () -> Future[Dict[int, int]]
+        return futures.keep_quiet(self._offsets.find_all(LATEST))
 
     # -- finishing
 

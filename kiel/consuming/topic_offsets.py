@@ -1,5 +1,7 @@
 """Looks up the offsets of one topic's partitions, for `start`, seeks and bounds."""
 
+import functools
+
 from tornado import gen
 
 from kiel.consuming.standalone_assignment import MIN_METADATA_WAIT_MS
@@ -25,6 +27,11 @@ class TopicOffsets(object):
         self.topic = topic
         self._consumer = consumer
         self._find_offsets = find_offsets
+
+    def uncommitted(self):
+        # type: () -> TopicOffsets
+        """Return a copy whose lookups see beyond open transactions, whatever the consumer's isolation level."""
+        return TopicOffsets(self._consumer, self.topic, functools.partial(self._find_offsets, uncommitted=True))
 
     @gen.coroutine
     def partitions(self):

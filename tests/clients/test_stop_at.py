@@ -1,5 +1,7 @@
 """stop_at() with consume(). The tests that sleep run on the virtual clock."""
 
+import time
+
 import pytest
 from tornado import gen
 
@@ -73,6 +75,25 @@ def test_range_ends_after_markers_and_before_an_open_transaction(cluster, connec
     yield consumer.seek_to_beginning("parts")
     assert (yield drain(consumer, max_records=1, timeout_ms=FOREVER_MS)) == ["commit"]
     assert consumer.acknowledged["parts"][0] == 4
+    yield [consumer.close(), producer.close()]
+
+
+@pytest.mark.parametrize("connect", ["single", "classic"], indirect=True)
+@pytest.mark.parametrize("outcome, expected", [("commit", [4, 5]), ("abort", [4])])
+@pytest.mark.parametrize("later_ages", [[], [1]])
+@on_loop(90)
+def test_time_bound_waits_for_an_open_transaction(cluster, connect, logbook, outcome, expected, later_ages):
+    producer = yield transact(cluster, 0)
+    transaction = yield producer.transaction().begin()
+    yield transaction.produce("parts", 5, partition=0, timestamp=int((time.time() - 5 * 3600) * 1000))
+    produce_ages(cluster, 0, 4, *later_ages)
+    consumer = yield connect(isolation_level="read_committed")
+    yield consumer.seek_to_beginning("parts")
+    draining = drain(consumer, consumer.stop_at("parts", hours(2)))
+    yield until(lambda: logbook.lines() or draining.done(), interval=1)
+    logbook.expect("an open transaction precedes it")
+    yield getattr(transaction, outcome)()
+    assert (yield draining) == expected
     yield [consumer.close(), producer.close()]
 
 
