@@ -34,7 +34,11 @@ COMMIT_PENDING = "the offset commit has not succeeded yet"
 PROCESSING = "process() has not finished and committed the records; health() shows retries and the circuit breaker"
 OTHER_MEMBER = (
     "another member has not committed the range; it may have crashed, have stopped at an earlier end without closing, "
-    "or be another client that does not commit. `kiel groups describe` shows the owner"
+    "or be another client that does not commit. `kiel groups describe` shows the owner. If members stay open after a "
+    "range, as in a job over several topics, pass the same end time to stop_at() in all of them"
+)
+OTHER_MANUAL_MEMBER = OTHER_MEMBER + (
+    ". With autocommit=False, every member must also call commit_offsets() after an empty batch"
 )
 LOOKUP_FAILED = "the group's progress is unknown: %s"
 
@@ -109,7 +113,8 @@ class GroupStopAt(StopAt):
                 raise
             self.awaited = dict.fromkeys(others, (LOOKUP_FAILED % type(error).__name__, None))
             return
-        self.awaited = {partition: (OTHER_MEMBER, start) for partition, start in starts.items()}
+        cause = OTHER_MEMBER if self._group.commits_starts else OTHER_MANUAL_MEMBER
+        self.awaited = {partition: (cause, start) for partition, start in starts.items()}
         # A rebalance or a seek may have occurred meanwhile.
         if not starts and self._is_own_finished(readers):
             self._finish()

@@ -257,6 +257,33 @@ def test_new_members_with_manual_commits_finish_with_nothing_to_read(cluster, co
     logbook.expect("not stored until its first commit")
 
 
+@on_loop(90)
+def test_members_that_await_each_others_first_commit_log_the_remedy(cluster, connect, logbook):
+    produce_ages(cluster, 0, 2)
+    produce_ages(cluster, 1, 1)
+    members = yield two_members(connect, autocommit=False, auto_offset_reset="latest")
+    draining = [drain(each) for each in members]
+    yield until(lambda: any("has waited" in line for line in logbook.lines()), interval=1)
+    yield [each.commit_offsets() for each in members]
+    assert (yield draining) == [[], []]
+    yield [each.close() for each in members]
+    logbook.expect("call commit_offsets() after an empty batch")
+    logbook.expect("not stored until its first commit")
+
+
+@on_loop(90)
+def test_member_that_awaits_an_earlier_end_logs_the_remedy(cluster, connect, logbook):
+    early, late = yield two_members(connect)
+    yield drain(early)
+    produce_ages(cluster, 0, 2)
+    late.stop_at("parts")
+    yield until(logbook.lines, interval=1)
+    (line,) = logbook.expect("pass the same end time to stop_at()")
+    assert "autocommit" not in line
+    assert (yield [drain(each, each.stop_at("parts", hours(1))) for each in (early, late)]) == [[2], []]
+    yield [early.close(), late.close()]
+
+
 @single
 @on_loop(60)
 def test_long_wait_names_paused_partitions_and_unwritten_offsets(cluster, connect, logbook):
