@@ -263,6 +263,8 @@ class Fetcher(object):
                         each.delay_until(clock.now() + ERROR_PAUSE_SECONDS)
                 self.wake()
                 self.last_error = topic, error
+                for bound in self.bounds.values():
+                    bound.note_error(error)
                 return error
         return None
 

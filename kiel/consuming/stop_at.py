@@ -7,7 +7,7 @@ from tornado import gen
 from kiel import clock, escaping, futures
 from kiel.consuming.handover import BatchFuture
 from kiel.consuming.stop_condition import TopicBound
-from kiel.exc import ClosedError, UsageError
+from kiel.exc import AuthorizationError, ClosedError, UsageError
 from kiel.protocol.list_offsets import LATEST
 
 if False:  # Python 2.7 has no typing module.
@@ -75,6 +75,7 @@ class StopAt(TopicBound):
         super(StopAt, self).__init__(consumer, source, offsets.topic, None)
         self.done = BoundFuture(self.remove)
         self.is_delivered = False
+        self._denial = None  # type: Optional[AuthorizationError]
         self._end = end
         # Only the default end stops at an open transaction. A time must not, because the next window starts there.
         self._offsets = offsets if end == LATEST else offsets.uncommitted()
@@ -155,16 +156,19 @@ class StopAt(TopicBound):
         tasks.when_ended(self._watch_progress(tasks), self._task_ended)
         pause = POLL_SECONDS
         while not (self.done.done() or self._consumer.closing):
-            self._raise_if_denied()
+            if self._denial is not None:
+                raise self._denial
             self.is_delivered = self._is_delivered()
             if self.is_delivered:
                 yield self._try_to_finish()
             yield tasks.sleep_unless_closing(pause)
             pause = min(2 * pause, MAX_POLL_SECONDS) if self.is_delivered else POLL_SECONDS
 
-    def _raise_if_denied(self):
-        # type: () -> None
-        """A group member raises here if the broker denies access to its group."""
+    def note_error(self, error):
+        # type: (Exception) -> None
+        """A denied group fails the range. That waits for the next check, so that a call can take the queued error."""
+        if isinstance(error, AuthorizationError) and error.name == "GROUP_AUTHORIZATION_FAILED":
+            self._denial = error
 
     def _is_delivered(self):
         # type: () -> bool

@@ -432,6 +432,8 @@ class GroupContext(PartitionSource):
         # type: (Exception) -> None
         """Queue `error` for a waiting call or the next one."""
         self.last_report = (error,)
+        for bound in self.assignment.fetcher.bounds.values():
+            bound.note_error(error)
         if self._errors.put(error):
             self.tasks.spawn(self._wake_when_due())
 

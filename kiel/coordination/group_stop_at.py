@@ -9,8 +9,7 @@ from tornado import gen
 from kiel import futures
 from kiel.consuming.stop_at import StopAt
 from kiel.coordination.commits import is_passing
-from kiel.exc import AuthorizationError, KielError, UnknownTopicError
-from kiel.protocol import errors
+from kiel.exc import KielError, UnknownTopicError
 from kiel.protocol.list_offsets import EARLIEST, LATEST
 
 if False:  # Python 2.7 has no typing module.
@@ -25,8 +24,6 @@ if False:  # Python 2.7 has no typing module.
 
 # The time limit for finding a record in other members' partitions. The next check tries again.
 PROBE_SECONDS = 25.0
-
-GROUP_AUTHORIZATION_FAILED = errors.named("GROUP_AUTHORIZATION_FAILED").code
 
 NOT_JOINED = "this member is waiting for its assignment"
 NO_MANUAL_COMMIT = "delivered records are not committed; with autocommit=False, call commit_offsets()"
@@ -59,7 +56,6 @@ class GroupStopAt(StopAt):
         self._new_probe = new_probe
         self._targets = {}  # type: Dict[int, int]  # the offsets that other members must commit
         self._record_offsets = {}  # type: Dict[int, int]  # a record that the probe has found in each partition
-        self._earlier_errors = self._last_errors()
 
     @gen.coroutine
     def _find_ends(self):
@@ -80,19 +76,6 @@ class GroupStopAt(StopAt):
     def _assigned(self):
         # type: () -> List[int]
         return list(self._fetcher.readers.get(self._topic, ()))
-
-    def _last_errors(self):
-        # type: () -> List[Any]
-        """A denied group fails a ManagedConsumer's join, and a GroupedConsumer's lookup of its positions."""
-        _, partition_error = self._fetcher.last_error
-        return list(self._group.last_report) + [partition_error]
-
-    def _raise_if_denied(self):
-        # type: () -> None
-        for error in self._last_errors():
-            is_denied = isinstance(error, AuthorizationError) and error.code == GROUP_AUTHORIZATION_FAILED
-            if is_denied and error not in self._earlier_errors:
-                raise error
 
     def _is_delivered(self):
         # type: () -> bool
