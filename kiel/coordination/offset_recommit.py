@@ -11,11 +11,12 @@ import itertools
 from tornado import gen
 
 from kiel import clock, escaping, futures
+from kiel.coordination.partition_lists import chunks
 from kiel.groups import verdict
 from kiel.log_once import LogOnce
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Collection, Dict, Iterable, Iterator, List, Optional, Set  # noqa: F401
+    from typing import Any, Callable, Collection, Dict, Iterable, Iterator, List, Optional, Set  # noqa: F401
 
     from kiel.coordination.commits import Committed  # noqa: F401
     from kiel.coordination.group_context import GroupContext  # noqa: F401
@@ -23,11 +24,17 @@ if False:  # Python 2.7 has no typing module.
     from kiel.exc import KielError  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
+    Fetched = Dict[TP, Optional[Committed]]
+
 log = escaping.logger(__name__)
 
 # The refresh interval is divided into STEPS. Each step covers up to AT_A_TIME partitions, or more if necessary.
 STEPS = 60
 AT_A_TIME = 100
+
+# close() recommits this many partitions per request, and waits this long for their committed offsets.
+CLOSE_AT_A_TIME = 500
+CLOSE_FETCH_SECONDS = 1.0
 
 # Stands for a committed offset that is missing, or has not been fetched yet
 NO_OFFSET = -1
@@ -69,6 +76,11 @@ class RecommitSchedule(object):
         # type: (TP) -> None
         self._uncertain.pop(tp, None)
         self._known.pop(tp, None)
+
+    def is_fresh(self, tp):
+        # type: (TP) -> bool
+        """Whether this member has recently committed the offset, or found that there is none."""
+        return tp in self._known
 
     def is_same(self, tp, offset):
         # type: (TP, int) -> bool
@@ -159,7 +171,7 @@ class OffsetRecommitter(object):
             yield self._tasks.sleep_unless_closing(self._seconds / STEPS)
             if not self._client.closing and self._group_offsets.are_forgotten():
                 yield futures.in_slices(self._add_started_partitions())
-                yield self._recommit(self._due.next(clock.now()))
+                yield self._recommit(self._due.next(clock.now()), self._select_unchanged)
 
     def _add_started_partitions(self):
         # type: () -> Iterator[None]
@@ -171,21 +183,85 @@ class OffsetRecommitter(object):
             yield None
 
     @gen.coroutine
-    def _recommit(self, tps):
-        # type: (List[TP]) -> Any
+    def before_close(self, tps, deadline):
+        # type: (Iterable[TP], float) -> Any
+        """Recommit the idle ones of `tps` that no step has reached, as in a job that is shorter than a step.
+
+        This follows the application's last commit. At the start of a job, it could undo a subclass's first one.
+        """
+        if self._group_offsets.are_in_zookeeper or not self._group_offsets.are_forgotten():
+            return
+        idle = yield futures.in_slices(self._idle_partitions(tps))
+        try:
+            for some in chunks(idle, CLOSE_AT_A_TIME):
+                yield self._recommit_before(some, deadline)
+        except gen.TimeoutError:
+            log.info("group %s: timed out recommitting idle offsets before closing", self._client.group_name)
+
+    def _idle_partitions(self, tps):
+        # type: (Iterable[TP]) -> Iterator[Optional[List[TP]]]
+        """Collect, in short steps, the partitions without a delivered record whose offset is of unknown age."""
+        idle = []
+        for tp in tps:
+            reader = self._assignment.reader(tp)
+            if reader is not None and not reader.progress.taken_records:
+                may_have_offset = reader.is_in_use or tp in self._due
+                if may_have_offset and not self._due.is_fresh(tp):
+                    idle.append(tp)
+            yield None
+        yield idle
+
+    @gen.coroutine
+    def _recommit_before(self, tps, deadline):
+        # type: (List[TP], float) -> Any
+        """Abandon a slow fetch. Wait for a commit that was sent, because it must precede the next owner's."""
+        fetch_deadline = min(deadline, clock.now() + CLOSE_FETCH_SECONDS)
+        selected = {}  # type: Dict[TP, Committed]
+
+        def select(fetched):
+            # type: (Fetched) -> Dict[TP, Committed]
+            if clock.now() < fetch_deadline:
+                selected.update(self._select_at_close(fetched))
+            return selected
+
+        recommitting = self._recommit(tps, select)
+        self._tasks.spawn(recommitting)
+        try:
+            yield futures.within(fetch_deadline - clock.now(), recommitting)
+        except gen.TimeoutError:
+            if not selected:
+                raise
+            yield futures.within(deadline - clock.now(), recommitting)
+
+    def _select_at_close(self, fetched):
+        # type: (Fetched) -> Dict[TP, Committed]
+        """A commit that is in doubt may still arrive, and the writer of a changed offset may still be active."""
+        unchanged = {}
+        for tp, committed in fetched.items():
+            if committed is None or self._group_offsets.commits.is_in_doubt(tp):
+                continue
+            if tp not in self._due or self._due.is_same(tp, committed.offset):
+                unchanged[tp] = committed
+        return unchanged
+
+    @gen.coroutine
+    def _recommit(self, tps, select):
+        # type: (List[TP], Callable[[Fetched], Dict[TP, Committed]]) -> Any
+        sent = set()
         for tp in tps:
             if not self._group_offsets.commits.holds(tp):
                 self._due.forget(tp)
             elif tp in self._in_transaction:
                 self._due.requeue(tp)
-            else:
-                self._in_flight.add(tp)
-        if not self._in_flight:
+            elif tp not in self._in_flight:
+                sent.add(tp)
+        if not sent:
             return
+        self._in_flight |= sent
         try:
-            failures = yield self._group_offsets.commit_again(self._in_flight, self._select_unchanged)
+            failures = yield self._group_offsets.commit_again(sent, select)
         finally:
-            self._in_flight = set()
+            self._in_flight -= sent
         for tp in failures:
             self._due.requeue(tp)
         self._log_failures([error for tp, error in failures.items() if self._assignment.fetcher.is_in_use(tp[0])])
@@ -197,7 +273,7 @@ class OffsetRecommitter(object):
         return bool(self._client.autocommit and commits.is_in_doubt(tp) and commits.is_left(tp))
 
     def _select_unchanged(self, fetched):
-        # type: (Dict[TP, Optional[Committed]]) -> Dict[TP, Committed]
+        # type: (Fetched) -> Dict[TP, Committed]
         """Return the offsets to recommit now, and reschedule the others."""
         unchanged = {}
         for tp, committed in fetched.items():

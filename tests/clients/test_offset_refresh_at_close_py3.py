@@ -1,0 +1,122 @@
+"""close() recommits the offsets of idle partitions, so that they do not expire between the runs of a short job."""
+
+import asyncio
+import contextlib
+
+import pytest
+
+import kiel
+from kiel import clock
+from kiel.coordination import offset_recommit
+from tests.support.clients import member_of
+from tests.support.intercepting_proxy import InterceptingProxy
+from tests.support.ranges import drain
+from tests.support.schemas import async_test
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.embedded
+
+
+@contextlib.asynccontextmanager
+async def coordinator(cluster, offsets):
+    """Yield a proxy for the coordinator of a group that has committed `offsets`. Each partition has one record."""
+    cluster.set_coordinator("group", "g", 1)
+    for partition in 0, 1:
+        cluster.produce("parts", partition, partition=partition)
+    async with kiel.Admin(cluster.brokers) as admin:
+        await admin.set_offsets("g", {"parts": offsets})
+    async with InterceptingProxy(cluster.brokers[0], ["offset_commit", "offset_fetch"]) as proxy:
+        yield proxy
+
+
+async def ready_member(cluster, proxy, group_protocol="consumer", **options):
+    options.update(group_protocol=group_protocol, address_map=proxy.address_map)
+    member = await member_of(cluster, topics=["parts"], **options)
+    await member.wait_until_ready()
+    return member
+
+
+def commits(proxy):
+    """Return the (partition, offset) of every commit, sorted."""
+    sent = [each for request in proxy.seen["offset_commit"] for each in request.topics[0].partitions]
+    return sorted((each.partition_index, each.committed_offset) for each in sent)
+
+
+@pytest.mark.parametrize("protocol, expected", [("consumer", [(0, 1), (1, 1)]), ("classic", [(0, 1)])])
+@async_test
+async def test_job_recommits_an_idle_offset_if_it_would_expire(cluster, protocol, expected):
+    async with coordinator(cluster, {0: 0, 1: 1}) as proxy:
+        async with await ready_member(cluster, proxy, protocol) as member:
+            await drain(member)
+        assert commits(proxy) == expected
+
+
+@pytest.mark.real_time
+@async_test
+async def test_zookeeper_member_recommits_in_several_requests(cluster, kiel_zookeeper, monkeypatch):
+    monkeypatch.setattr(offset_recommit, "CLOSE_AT_A_TIME", 1)
+    monkeypatch.setattr(offset_recommit, "CLOSE_FETCH_SECONDS", 30)
+    async with coordinator(cluster, {0: 1, 1: 1}) as proxy:
+        member = kiel.GroupedConsumer(cluster.brokers, "g", kiel_zookeeper.hosts, address_map=proxy.address_map)
+        async with member:
+            await drain(member)
+        assert commits(proxy) == [(0, 1), (1, 1)]
+
+
+@async_test
+async def test_close_stores_no_position_with_manual_commits(cluster):
+    async with coordinator(cluster, {1: 0}) as proxy:
+        async with await ready_member(cluster, proxy, autocommit=False) as member:
+            await member.seek_to_end("parts")
+        assert commits(proxy) == [(1, 0)]
+
+
+@async_test
+async def test_close_leaves_an_offset_that_another_writer_has_changed(cluster):
+    async def change(request, forward):
+        response = await forward()
+        response.groups[0].topics[0].partitions[0].committed_offset = 1
+        return response
+
+    async with coordinator(cluster, {0: 0, 1: 0}) as proxy:
+        async with await ready_member(cluster, proxy):
+            proxy.hooks["offset_fetch"] = change
+        assert commits(proxy) == [(1, 0)]
+
+
+@async_test
+async def test_close_leaves_an_offset_whose_commit_is_in_doubt(cluster):
+    async with coordinator(cluster, {0: 0, 1: 0}) as proxy:
+        async with await ready_member(cluster, proxy, autocommit=False, api_timeout_ms=1000) as member:
+            cluster.push_errors("offset_commit", ["REQUEST_TIMED_OUT"] * 100)
+            with pytest.raises(kiel.DeadlineError):
+                await member.commit_offsets({"parts": {0: 1}})
+            cluster.clear_errors("offset_commit")
+            proxy.seen.clear()
+        assert commits(proxy) == [(1, 0)]
+
+
+@async_test
+async def test_close_abandons_an_unanswered_fetch(cluster):
+    async with coordinator(cluster, {0: 1}) as proxy:
+        async with await ready_member(cluster, proxy):
+            proxy.hooks["offset_fetch"] = lambda request, forward: asyncio.Future()
+            began = clock.now()
+        assert clock.now() - began < 2
+        assert commits(proxy) == []
+
+
+@async_test
+async def test_member_keeps_its_partitions_until_a_slow_recommit_is_answered(cluster):
+    async def delay(request, forward):
+        await asyncio.sleep(5)
+        return await forward()
+
+    async with coordinator(cluster, {0: 1}) as proxy:
+        member = await ready_member(cluster, proxy)
+        proxy.hooks["offset_commit"] = delay
+        closing = member.close()
+        await until(lambda: commits(proxy))
+        await asyncio.sleep(4)
+        assert member.allocation == {"parts": [0, 1]}
+        await closing
