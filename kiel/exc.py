@@ -157,7 +157,10 @@ class NoBrokersError(KielError):
 
 
 class NoOffsetsError(KielError):
-    """A partition has no valid offset to read from, and ``auto_offset_reset`` is "none"."""
+    """A partition has no valid offset to read from, and ``auto_offset_reset`` is "none".
+
+    ``stop_at()`` also raises it if an out-of-range reset has skipped retained records of its range.
+    """
 
 
 class DeadlineError(KielError):

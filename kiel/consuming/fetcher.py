@@ -17,6 +17,7 @@ from kiel.consuming.deserializer_holds import DeserializerHolds
 from kiel.consuming.end_offsets import EndOffsets
 from kiel.consuming.partition import APPLICATION, UNUSED, Gate, PartitionReader
 from kiel.consuming.ready_partitions import OpenBatches, ReadyPartitions, TopicWakeups
+from kiel.consuming.reset_gaps import ResetGaps
 from kiel.exc import BrokerError, KielError, NoOffsetsError, UnknownTopicError
 from kiel.log_once import INTERVAL_SECONDS, LogOnce
 from kiel.metrics.consumer_counts import ConsumerCounts
@@ -77,6 +78,7 @@ class Fetcher(object):
         self.end_offsets = EndOffsets(client, tasks, self)
         self._topic_ids = {}
         self._untils = {}  # {topic: the StopCondition of its last call, if that had one}
+        self.reset_gaps = ResetGaps()
         self.bounds = {}  # {topic: StopAt}, which takes precedence
         self.seeks = []  # the PendingSeeks, oldest first
 
@@ -436,6 +438,7 @@ class Fetcher(object):
             each.pop(topic, None)
         self.gone.discard(topic)
         self.read_counts.forget(topic)
+        self.reset_gaps.forget(topic)
         for each in (self.skip_warnings, self.holds.warnings):
             each.discard(topic)
         self._client._durations.forget(HANDLER, topic)
@@ -461,6 +464,7 @@ class Fetcher(object):
         log.info("topic %s was deleted and recreated; consuming it from the beginning", topic)
         for reader in self.readers[topic].values():
             reader.seek_by(EARLIEST)
+        self.reset_gaps.forget(topic)
         self.assignment.topic_recreated(topic)
 
 

@@ -95,6 +95,7 @@ class PendingSeek(object):
             self._assignment.seek(reader, offset)
         elif not self._source.seek_unassigned(self.topic, partition, offset):
             return False
+        self._fetcher.reset_gaps.discard(self.topic, partition)
         seeks = self._fetcher.seeks
         for earlier in seeks[: seeks.index(self)]:
             if earlier.topic == self.topic:

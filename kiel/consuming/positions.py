@@ -81,6 +81,8 @@ class Positions(object):
             timestamp = reader.progress.reset
             if reader.progress.reset_from is not None:
                 _log_reset(reader, result.offset, oldest)
+                first = 0 if isinstance(oldest, KielError) else oldest.offset
+                self._fetcher.reset_gaps.add(reader.topic, reader.partition, first, result.offset)
                 reader.progress.note_reset(reader.progress.reset_from, result.offset)
                 timestamp = None
             reader.seek(result.offset, result.leader_epoch)

@@ -7,7 +7,7 @@ from tornado import gen
 from kiel import clock, escaping, futures
 from kiel.consuming.handover import BatchFuture
 from kiel.consuming.stop_condition import TopicBound
-from kiel.exc import AuthorizationError, ClosedError, UsageError
+from kiel.exc import AuthorizationError, ClosedError, NoOffsetsError, UsageError
 from kiel.protocol.list_offsets import LATEST
 
 if False:  # Python 2.7 has no typing module.
@@ -43,6 +43,11 @@ HELD = "the deserializer is failing or slow; see health()"
 NOT_WRITTEN = "the end offset has not been written yet, or an open transaction precedes it"
 NOT_FETCHED = "no records arrive; the topic or its leader may be unavailable"
 UNACKNOWLEDGED = "the last batch is not acknowledged; call consume() again, or acknowledge()"
+
+SKIPPED = (
+    "stop_at() did not read the whole range of topic %s: an out-of-range reset skipped retained records in %d "
+    'partition(s), from {partition: offset} %r. Seek back to read them, and set auto_offset_reset="earliest"'
+)
 
 
 class BoundFuture(BatchFuture):
@@ -87,6 +92,7 @@ class StopAt(TopicBound):
         previous = self._fetcher.bounds.get(self._topic)
         # A pending call may have taken records beyond the bound.
         self._assignment.take_back({(self._topic, each) for each in self._fetcher.readers.get(self._topic, ())})
+        self._fetcher.reset_gaps.begin_range(self._topic, self._fetcher.readers.get(self._topic, {}))
         self._fetcher.bounds[self._topic] = self
         self._fetcher.apply_limits(self._topic)
         if previous is not None:
@@ -189,9 +195,14 @@ class StopAt(TopicBound):
 
     def _finish(self):
         # type: () -> None
-        if not self.done.done():
-            self.done.set_result(None)
-            self._end_calls()
+        if self.done.done():
+            return
+        skipped = self._fetcher.reset_gaps.end_range(self._topic, self.limit)
+        if skipped:
+            named = dict(sorted(skipped.items())[:MAX_NAMED])
+            raise NoOffsetsError(SKIPPED % (self._topic, len(skipped), named))
+        self.done.set_result(None)
+        self._end_calls()
 
     # -- long waits
 

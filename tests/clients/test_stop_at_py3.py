@@ -171,3 +171,20 @@ def test_open_circuit_breaker_keeps_the_range_unfinished(cluster, connect, logbo
     logbook.expect("parts[0]: process() has not finished")
     logbook.expect("circuit breaker")
     logbook.allow("the database is down")
+
+
+def test_process_handles_the_rest_of_a_range_that_a_reset_has_cut(cluster, connect, logbook):
+    async def main():
+        cluster.produce_many("parts", range(4), partition=0)
+        cluster.produce("parts", "other", partition=1)
+        async with kiel.Admin(cluster.brokers) as admin:
+            await admin.set_offsets("g", {"parts": {0: 0, 1: 0}})
+        cluster.delete_records("parts", 0, 2)
+        seen = []
+        with pytest.raises(kiel.NoOffsetsError):
+            await process_range(await connect(auto_offset_reset="latest"), lambda record: seen.append(record.value))
+        assert seen == ["other"]
+
+    run(main())
+    logbook.expect("out of range")
+    logbook.allow("did not read the whole range")
