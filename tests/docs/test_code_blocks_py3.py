@@ -17,8 +17,10 @@ from tests.docs import blocks
 from tests.docs.application import Application, StopConsuming
 from tests.support.admin import wait_for_partitions
 from tests.support.certificates import STORE_PASSWORD, Authority
+from tests.support.clients import member_of
 from tests.support.secrets import PASSWORD
 from tests.support.token_issuer import TokenIssuer
+from tests.support.waiting import until
 
 PAGES = ["README.md"] + sorted(
     "docs/" + name for name in os.listdir(os.path.join(blocks.ROOT, "docs")) if name.endswith(".rst")
@@ -293,6 +295,35 @@ def test_loops_over_several_topics_read_beside_an_idle_topic(application, kiel_c
 
     asyncio.run(scenario())
     assert application.has_handled_each_once()
+
+
+@with_blocks("docs/consumer_reference.rst", "midnight")
+def test_members_that_start_apart_finish_a_job_over_two_topics(kiel_cluster, code):
+    application = Application(kiel_cluster.brokers)
+    topics = ["orders", "events"]
+    midnight = datetime.datetime(2021, 1, 1)
+
+    def produce(number, **options):
+        for topic in topics:
+            for partition in 0, 1:
+                kiel_cluster.produce(topic, {"number": number}, partition=partition, **options)
+
+    def member():
+        return member_of(kiel_cluster, topics=topics)
+
+    async def main():
+        async with await member() as early, await member() as late:
+            await until(lambda: all(len(each.allocation["orders"]) == 1 for each in (early, late)))
+            first = asyncio.ensure_future(application.run_block(code[0], consumer=early, midnight=midnight))
+            await until(lambda: application.handled)
+            produce(2)
+            await asyncio.gather(first, application.run_block(code[0], consumer=late, midnight=midnight))
+
+    for topic in topics:
+        kiel_cluster.create_topic(topic, 2)
+    produce(1, timestamp=1600000000000)
+    asyncio.run(main())
+    assert application.handled == [1] * 4
 
 
 @with_blocks("docs/consuming.rst", "stop_at")
