@@ -407,7 +407,7 @@ class GroupContext(PartitionSource):
 
     def batches_to_acknowledge(self, topic):
         # type: (Optional[str]) -> List[str]
-        """A rebalance callback cannot acknowledge a batch of retained partitions, which a loop may still be handling."""
+        """A rebalance callback cannot acknowledge a batch of retained partitions, which may still be in use."""
         topics = super(GroupContext, self).batches_to_acknowledge(topic)
         if self.member is None or self.is_processing or not self.ownership.is_callback_caller:
             return topics

@@ -319,3 +319,40 @@ def test_rebalance_awaits_no_transaction_that_excludes_the_topic():
             yield transaction.commit()
         assert not any((yield first.committed("a")).values())
         yield [group.close(), producer.close()]
+
+
+@gen.coroutine
+def commit_first_batch(group, member, topic):
+    yield group.hold_batch(member, topic)
+    member.acknowledge(topic)
+    yield member.commit_offsets()
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@on_loop()
+def test_call_without_topic_ends_wait_for_manual_commit(kind):
+    with group_of(kind) as group:
+        first = yield group.join(autocommit=False)
+        yield commit_first_batch(group, first, "a")
+        yield group.hold_batch(first, "a")
+        first.acknowledge("a")
+        second = yield group.join(["a"], autocommit=False)
+        while not owned(second):
+            yield first.consume_records()
+        assert (yield first.committed("a")) == {0: 1, 1: 1}
+        yield group.close()
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@on_loop()
+def test_waiting_member_leaves_commit_to_its_callback(kind):
+    with group_of(kind) as group:
+        first = yield group.join(autocommit=False, pre_rebalance_callback=lambda member, _: member.commit_offsets())
+        yield commit_first_batch(group, first, "a")
+        yield group.hold_batch(first, "a")
+        first.acknowledge("a")
+        second = yield group.join(["a"], autocommit=False)
+        while not owned(second):
+            yield first.consume("b")
+        assert (yield first.committed("a")) == {0: 2, 1: 2}
+        yield group.close()

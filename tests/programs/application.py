@@ -7,13 +7,21 @@ import logging
 
 import kiel
 import kiel.web
-from tests.programs.servers import BROKERS, GROUP, OUTPUT, TOPICS, ZK_HOSTS
+from tests.programs.servers import BROKERS, GROUP, OUTPUT, SMALL_TOPICS, TOPICS, ZK_HOSTS
 
 log = logging.getLogger(__name__)
 
 RECORD_SECONDS = 0.02
 SLEEP_SECONDS = 10
 COMMIT_TIMER_SECONDS = 5
+# This is less than rebalance_drain_ms, so the next call acknowledges the batch in time.
+OCCASIONAL_SECONDS = 25
+
+TOPICS_BY_TRAFFIC = {
+    "even": TOPICS,
+    "one_busy": [*TOPICS, "coupons", "disputes"],
+    "six_topics": [*TOPICS, *SMALL_TOPICS],
+}
 
 GROUPED_CONSUMERS = ("grouped", "grouped_with_topics")
 MANAGED_CONSUMERS = {
@@ -24,7 +32,7 @@ MANAGED_CONSUMERS = {
 
 
 def topics_of(row):
-    return TOPICS[:1] if row.loop == "one_topic" else TOPICS
+    return TOPICS[:1] if row.loop == "one_topic" else TOPICS_BY_TRAFFIC[row.traffic]
 
 
 def create(row, name, on_handled):
@@ -66,7 +74,11 @@ class Program:
         await self._loop()
 
     async def consume_batch(self, topic):
-        await self.handle(await self.consumer.consume(topic))
+        if topic is None:
+            values = [record.value for record in await self.consumer.consume_records()]
+        else:
+            values = await self.consumer.consume(topic)
+        await self.handle(values)
 
     async def handle(self, values):
         await asyncio.sleep(RECORD_SECONDS * len(values))
@@ -93,6 +105,18 @@ class Program:
 
     async def loop_per_topic(self):
         await asyncio.gather(*[self.one_topic(topic) for topic in self.topics])
+
+    async def any_topic(self):
+        await self.one_topic(None)
+
+    async def occasional(self):
+        async def read_occasionally(topic):
+            await self.consume_batch(topic)
+            while not self.stopping.is_set():
+                await self.sleep_unless_stopping(OCCASIONAL_SECONDS)
+                await self.consume_batch(topic)
+
+        await asyncio.gather(self.one_topic(TOPICS[0]), read_occasionally(TOPICS[1]))
 
     async def sleeping(self):
         while not self.stopping.is_set():
@@ -125,10 +149,12 @@ class ManualCommits(NoCommits):
         await commit(self.consumer)
 
 
-class TimerCommits(Program):
+class CallbackCommits(Program):
     def settings(self):
         return {"autocommit": False, "pre_rebalance_callback": lambda consumer, revoked: commit(consumer)}
 
+
+class TimerCommits(CallbackCommits):
     async def serve(self):
         await asyncio.gather(super().serve(), self.commit_periodically())
 
@@ -215,6 +241,7 @@ async def commit(consumer):
 COMMITS = {
     "automatic": Program,
     "manual": ManualCommits,
+    "callback": CallbackCommits,
     "timer": TimerCommits,
     "transactions": Transactions,
     "never": NoCommits,

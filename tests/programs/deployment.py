@@ -4,6 +4,7 @@ import asyncio
 import collections
 import dataclasses
 import gc
+import itertools
 import logging
 import math
 
@@ -25,6 +26,8 @@ BACKLOG_SECONDS = 50
 # Each partition gets a record at this interval, which is short enough that consume() returns no empty batch.
 FEED_SECONDS = 0.7
 QUIET_FEED_SECONDS = 10
+# With one busy topic, a second one is fed once in this many intervals. The others stay empty.
+RARE_FEED_INTERVALS = 25
 PROBE_SECONDS = 5
 TIMEOUT_SECONDS = 900
 
@@ -60,7 +63,7 @@ class Observations:
 
 def observe(row):
     """Run a row of the table, and return its Observations."""
-    return servers.simulate(lambda world: Deployment(world, row).run())
+    return servers.simulate(lambda world: Deployment(world, row).run(), topics=application.topics_of(row))
 
 
 class WarningCollector(logging.Handler):
@@ -184,15 +187,21 @@ class Deployment:
     # Records
 
     async def _feed(self):
-        while True:
-            self._produce(1)
+        for interval in itertools.count():
+            self._produce(1, feeds_rare_topic=interval % RARE_FEED_INTERVALS == 0)
             await asyncio.sleep(self._feed_interval)
 
-    def _produce(self, count):
-        """Append `count` records to each input partition, and one to each partition of the other topics."""
+    def _produce(self, count, feeds_rare_topic=True):
+        """Append `count` records to each active input partition, and one to each partition of the other topics."""
         records = self._seen.records
+        inputs = application.topics_of(self._row)
+        idle = []
+        if self._row.traffic == "one_busy":
+            idle = inputs[2:] if feeds_rare_topic else inputs[1:]
         for topic, partition in self._cluster.partitions():
-            if topic in application.topics_of(self._row):
+            if topic in idle:
+                continue
+            if topic in inputs:
                 values = [b"%d" % (len(records) + index) for index in range(count)]
                 records.extend(Record(topic, partition, self._now()) for _ in values)
                 self._cluster.append(topic, partition, values)

@@ -1,7 +1,7 @@
 """What every program may expect. Each function takes a Row and its Observations, and yields the problems."""
 
 from tests.programs import servers
-from tests.programs.application import COMMIT_TIMER_SECONDS, SLEEP_SECONDS, topics_of
+from tests.programs.application import COMMIT_TIMER_SECONDS, OCCASIONAL_SECONDS, SLEEP_SECONDS, topics_of
 from tests.programs.deployment import FEED_SECONDS, STALL_SECONDS
 
 # A rebalance takes a heartbeat and a few batches.
@@ -63,24 +63,26 @@ def transactions_write_each_record_once(row, seen):
 
 def no_record_is_late(row, seen):
     handled = [record for record in seen.records if record.handled_at]
-    late = [record for record in handled if _delay(row, seen, record) > _longest_delay(row)]
+    late = [record for record in handled if _delay(row, seen, record) > _longest_delay(row, record.topic)]
     if late:
         yield f"delayed {_describe(late)} by up to {max(_delay(row, seen, record) for record in late):.0f} s"
 
 
 def _delay(row, seen, record):
     """Return how long a record waited, apart from the time that the event made it wait."""
-    is_in_added_partition = record.partition >= servers.PARTITION_COUNTS[record.topic]
+    is_in_added_partition = record.partition >= servers.ALL_PARTITION_COUNTS[record.topic]
     if is_in_added_partition or row.event in ("backlog", "long_stall"):
         return record.handled_at[0] - max(record.produced_at, seen.event_ended_at)
     return record.handled_at[0] - record.produced_at
 
 
-def _longest_delay(row):
+def _longest_delay(row, topic=None):
     """This is less than rebalance_drain_ms, so a rebalance that waits for that limit makes records late."""
     if row.loop == "sleeping":
         # A moving partition waits for both of its owners.
         return REBALANCE_SECONDS + 2 * SLEEP_SECONDS
+    if row.loop == "occasional" and topic == servers.TOPICS[1]:
+        return REBALANCE_SECONDS + 2 * OCCASIONAL_SECONDS
     return REBALANCE_SECONDS
 
 

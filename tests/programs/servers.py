@@ -23,20 +23,24 @@ TOPICS = ["orders", "refunds"]
 OUTPUT = "invoices"
 # Other teams write to these, and no program asks for them.
 OTHER_TOPICS = ["clicks", "views"]
+# Some of these have fewer partitions than the group has members.
+SMALL_TOPICS = {"coupons": 2, "disputes": 1, "payouts": 2, "rates": 1}
 PARTITION_COUNTS = {"orders": 4, "refunds": 3, "invoices": 1, "clicks": 2, "views": 1}
+ALL_PARTITION_COUNTS = {**PARTITION_COUNTS, **SMALL_TOPICS}
 
 # This is the default of Kafka. The embedded cluster has a shorter one.
 GROUP_CONFIGS = {GROUP: {"consumer.heartbeat.interval.ms": "5000"}}
-SETTINGS = types.SimpleNamespace(
-    kafka="4", brokers=1, topics=PARTITION_COUNTS, group_configs=GROUP_CONFIGS, socket_request_max_bytes=None
-)
 
 
-def simulate(main, seed=0):
-    """Return the result of ``await main(world)``."""
+def simulate(main, seed=0, topics=()):
+    """Return the result of ``await main(world)``. The cluster has `topics` in addition to the usual ones."""
+    counts = {topic: ALL_PARTITION_COUNTS[topic] for topic in [*PARTITION_COUNTS, *topics]}
+    settings = types.SimpleNamespace(
+        kafka="4", brokers=1, topics=counts, group_configs=GROUP_CONFIGS, socket_request_max_bytes=None
+    )
     loop = VirtualLoop()
     network = Network(loop, random.Random(seed), latency=0.001, send_buffer_bytes=65536, faults_end_at=math.inf)
-    history = History(SETTINGS)
+    history = History(settings)
     history.now = loop.time
 
     async def run():

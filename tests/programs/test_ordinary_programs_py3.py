@@ -12,13 +12,14 @@ import pytest
 from tests.programs import application, deployment, expectations
 from tests.simulation.command import HASH_SEED
 
-Row = collections.namedtuple("Row", "consumer loop commits event")
+Row = collections.namedtuple("Row", "consumer loop commits event traffic", defaults=["even"])
 
 CHOICES = Row(
     consumer=["grouped", "grouped_with_topics", "eager", "cooperative", "kip_848"],
     loop=["one_topic", "topics_in_turn", "loop_per_topic", "sleeping", "process"],
     commits=["automatic", "manual", "timer", "transactions", "never"],
     event=["rolling_deploy", "added_partitions", "backlog", "long_stall"],
+    traffic=["even"],
 )
 
 # Some faults need three or four choices together, so add rows rather than rearranging these.
@@ -55,6 +56,20 @@ TABLE = """
 """
 ROWS = [Row(*line.split()) for line in TABLE.strip().splitlines()]
 
+# These rows have further choices. Covering all their pairs would take too much CPU time.
+SEVERAL_TOPICS_TABLE = """
+    grouped              loop_per_topic  automatic     rolling_deploy  one_busy
+    grouped              loop_per_topic  callback      rolling_deploy  one_busy
+    grouped              topics_in_turn  automatic     rolling_deploy  six_topics
+    grouped              topics_in_turn  callback      rolling_deploy  even
+    grouped_with_topics  any_topic       automatic     rolling_deploy  six_topics
+    eager                any_topic       callback      rolling_deploy  one_busy
+    eager                occasional      manual        rolling_deploy  even
+    cooperative          topics_in_turn  callback      rolling_deploy  even
+    kip_848              any_topic       manual        rolling_deploy  even
+"""
+SEVERAL_TOPICS_ROWS = [Row(*line.split()) for line in SEVERAL_TOPICS_TABLE.strip().splitlines()]
+
 
 def is_possible(row):
     """process() makes its own commits, and its transactions require a ManagedConsumer."""
@@ -86,7 +101,7 @@ def test_table_covers_every_possible_pair():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("row", ROWS, ids="-".join)
+@pytest.mark.parametrize("row", ROWS + SEVERAL_TOPICS_ROWS, ids="-".join)
 def test_program_runs_well(interpreter, row):
     seen = interpreter.apply(deployment.observe, [row])
     problems = expectations.problems(row, seen)
