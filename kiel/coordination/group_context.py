@@ -1,7 +1,5 @@
 """Connects the components of a consumer group member, and queues their errors for the application."""
 
-import logging
-
 import six
 from tornado import gen
 
@@ -24,7 +22,6 @@ if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Collection, Dict, List, Optional, Set, Union  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401
-    from tornado.ioloop import IOLoop  # noqa: F401
 
     from kiel.background_tasks import BackgroundTasks  # noqa: F401
     from kiel.consuming.assignment import Assignment, Processor  # noqa: F401
@@ -44,9 +41,6 @@ _NOT_SET_UP = None  # type: Any
 
 # While calls end one after another, Polling reports the application's absence again at this interval.
 SAY_AGAIN_SECONDS = 0.5
-
-# A consume loop is usually back sooner, so its partitions are revoked during a call rather than between two.
-GRACE_SECONDS = 1.0
 
 
 class GroupContext(PartitionSource):
@@ -89,7 +83,6 @@ class GroupContext(PartitionSource):
         self._errors = ErrorPacing()
         # Whether it has had a whole, non-empty assignment since it joined the group or changed its subscription
         self._was_assigned = False
-        self._idle_check = RebalanceWaitMonitor(self)
         assignment.on_acknowledged.append(self._commit_acknowledged)
 
     def set_up(self, member, callback_seconds, commit_seconds, keeps_offsets_in_zookeeper=False):
@@ -102,10 +95,9 @@ class GroupContext(PartitionSource):
         self.starts = StartPositions(self)
         self.ownership = Ownership(self, callback_seconds, commit_seconds)
         self.polling = Polling(
-            client.loop,
+            self.revocation_gate,
             self.assignment.has_calls,
             self.assignment.has_unacked,
-            client.rebalance_drain_ms / 1000.0,
             lambda: self.member.poll_started(),
             lambda: self.member.poll_ended(),
         )
@@ -160,7 +152,7 @@ class GroupContext(PartitionSource):
     def overdue_work(self):
         # type: () -> Optional[str]
         """Describe the unfinished work for which a rebalance has waited longer than ``rebalance_drain_ms``."""
-        return self.unfinished_work() if self._idle_check.is_overdue else None
+        return self.unfinished_work() if self.revocation_gate.has_warned else None
 
     @property
     def is_ready_to_revoke(self):
@@ -283,17 +275,14 @@ class GroupContext(PartitionSource):
             self.assignment.take_back(self.member.in_doubt)
         self.note_assignment()
         self.ownership.withhold()
-        self.polling.await_application(self.member.awaits_application)
-        self._idle_check.follow(self.member.awaits_application and not self.client.closing)
+        self.revocation_gate.follow(self.member.awaits_application)
         self.assignment.fetcher.wake()
 
     def stop(self):
         # type: () -> None
         """Stop the timers, and log any pending warning."""
         self._omitted_batches.report()
-        if self.member is not None:
-            self.polling.stop()
-            self._idle_check.follow(False)
+        self.revocation_gate.stop()
 
     # -- the PartitionSource
 
@@ -364,7 +353,7 @@ class GroupContext(PartitionSource):
         if topic is None:
             self.subscription.raise_refusal(self.assignment.fetcher.readers, has_records)
         self.revocation_gate.forget_batch(topic)
-        if self.polling.is_awaited and self.revocation_gate.allows(self.member.draining):
+        if self.revocation_gate.is_waiting and self.revocation_gate.allows(self.member.draining):
             self.member.application_idle()
         self.polling.looks(topic, has_records)
         # The poll may have restarted a failed member.
@@ -419,7 +408,7 @@ class GroupContext(PartitionSource):
 
     def acknowledged(self):
         # type: () -> None
-        if self.member is not None and self.polling.is_awaited:
+        if self.revocation_gate.is_waiting:
             loop_affinity.call_on(self.client.loop, self.member.acknowledged)
 
     def committable(self):
@@ -458,30 +447,30 @@ class GroupContext(PartitionSource):
 class Polling(object):
     """Tells when the application comes and goes, with calls for several topics at once.
 
-    One coroutine may wait for a batch while another handles one. Such a call counts only once a rebalance
-    ``is_overdue``, which means that it has waited `drain_seconds` for the application.
+    One coroutine may wait for a batch while another handles one. Such a call counts only once a rebalance is
+    overdue.
 
+    :param gate: the RevocationGate, which times the rebalance
     :param is_waiting: whether any call is under way
     :param is_holding: whether any batch is in the application's hands
     :param came: called when the application waits and has none in its hands
     :param went: called when it doesn't any more, and now and then when calls end one after another
     """
 
-    def __init__(self, loop, is_waiting, is_holding, drain_seconds, came, went):
-        # type: (IOLoop, Callable[[], bool], Callable[[], bool], float, Callback, Callback) -> None
-        self._is_waiting, self._is_holding, self._drain_seconds = is_waiting, is_holding, drain_seconds
+    def __init__(self, gate, is_waiting, is_holding, came, went):
+        # type: (RevocationGate, Callable[[], bool], Callable[[], bool], Callback, Callback) -> None
+        self._gate = gate
+        self._is_waiting, self._is_holding = is_waiting, is_holding
         self._came, self._went = came, went
-        self.is_here = self.is_awaited = False
+        self.is_here = False
         self._taking = set()  # type: Set[Optional[str]]
         self._went_at, self._created_at = float("-inf"), clock.now()
-        self._drain_alarm = clock.Alarm(loop, self._overdue)
-        self.is_overdue = False
 
     def looks(self, key, takes):
         # type: (Optional[str], bool) -> None
         """A call looks for records, and is about to take some, or not."""
         if takes:
-            if self.is_awaited:
+            if self._gate.is_waiting:
                 # It has come back for more: what a rebalance waits for, though there is something else to hand out.
                 self.consider()
             self._taking.add(key)
@@ -512,7 +501,7 @@ class Polling(object):
     def consider(self):
         # type: () -> None
         """See whether the application is here now."""
-        if not self.is_here and self._is_waiting() and (self.is_overdue or self.is_free):
+        if not self.is_here and self._is_waiting() and (self._gate.is_overdue or self.is_free):
             self.is_here = True
             self._came()
 
@@ -522,66 +511,3 @@ class Polling(object):
         if self.is_here or (again and now - self._went_at >= SAY_AGAIN_SECONDS):
             self.is_here, self._went_at = False, now
             self._went()
-
-    def await_application(self, waits):
-        # type: (bool) -> None
-        """Say whether a rebalance waits for the application; this is said again and again."""
-        self.is_awaited = waits
-        if waits and not self._drain_alarm.is_set and not self.is_overdue:
-            self._drain_alarm.set_in(self._drain_seconds)
-        elif not waits:
-            self.stop()
-
-    def _overdue(self):
-        # type: () -> None
-        self.is_overdue = True
-        self.consider()
-
-    def stop(self):
-        # type: () -> None
-        self.is_overdue = False
-        self._drain_alarm.stop()
-
-
-class RebalanceWaitMonitor(object):
-    """Examines the application every GRACE_SECONDS while a rebalance waits for its next call.
-
-    The rebalance proceeds if the application has no unfinished work. Otherwise the wait is logged.
-    """
-
-    def __init__(self, group):
-        # type: (GroupContext) -> None
-        self._group = group
-        self._alarm = clock.Alarm(lambda: group.client.loop, self._check)
-        self._since = 0.0
-        self._level = logging.NOTSET
-
-    def follow(self, is_awaited):
-        # type: (bool) -> None
-        """Start or stop the checks."""
-        if is_awaited and not self._alarm.is_set:
-            self._since = clock.now()
-            self._level = logging.NOTSET
-            self._alarm.set_in(GRACE_SECONDS)
-        elif not is_awaited:
-            self._alarm.stop()
-
-    @property
-    def is_overdue(self):
-        # type: () -> bool
-        return self._alarm.is_set and self._level == logging.WARNING
-
-    def _check(self):
-        # type: () -> None
-        group = self._group
-        work = group.unfinished_work()
-        self._alarm.set_in(GRACE_SECONDS)
-        if work is None or group.revocation_gate.allows(group.member.draining):
-            group.member.application_idle()
-            return
-        waited = clock.now() - self._since
-        level = logging.WARNING if waited * 1000 > group.client.rebalance_drain_ms + 1000 else logging.INFO
-        if level > self._level:
-            self._level = level
-            text = "group %s: a rebalance has waited %d s for the application's next call, because it has %s"
-            log.log(level, text, group.name, waited, work)

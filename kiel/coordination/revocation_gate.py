@@ -1,14 +1,29 @@
 """Decides when partitions can be revoked gracefully, for every kind of consumer group."""
 
+import logging
+
+from kiel import clock, escaping
+
 if False:  # Python 2.7 has no typing module.
     from typing import AbstractSet, Collection, Dict, Optional, Set  # noqa: F401
 
     from kiel.coordination.group_context import GroupContext  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
+# Applications configure logging for a delayed rebalance under this name.
+log = escaping.logger("kiel.coordination.group_context")
+
+# A consume loop is usually back sooner, so its partitions are revoked during a call rather than between two.
+GRACE_SECONDS = 1.0
+
 
 class RevocationGate(object):
-    """A revocation waits only for work on its own partitions. With several topics, some batch is always outstanding."""
+    """A revocation waits only for work on its own partitions. With several topics, some batch is always outstanding.
+
+    ``is_waiting`` is true while a rebalance waits for the application, and ``is_overdue`` once that has lasted
+    ``rebalance_drain_ms``. Kafka's groups then revoke during the next call. A ZooKeeper member needs no call, so its
+    state machine revokes at that deadline.
+    """
 
     def __init__(self, group):
         # type: (GroupContext) -> None
@@ -18,6 +33,69 @@ class RevocationGate(object):
         self._last_batches = {}  # type: Dict[str, Collection[int]]
         # The topics of which the application has committed a delivered record, manually or in a transaction
         self._committed_topics = set()  # type: Set[str]
+        self.is_waiting = False
+        self.is_overdue = False
+        self._waiting_since = 0.0
+        self._logged_level = logging.NOTSET
+        self._deadline_alarm = clock.Alarm(lambda: group.client.loop, self._deadline_passed)
+        self._check_alarm = clock.Alarm(lambda: group.client.loop, self._check)
+
+    # -- timing
+
+    def follow(self, is_waiting):
+        # type: (bool) -> None
+        """Start or stop timing a rebalance that waits for the application. A repeated call keeps the deadline."""
+        if not is_waiting:
+            self.stop()
+        elif not self.is_waiting:
+            self.is_waiting = True
+            self._waiting_since = clock.now()
+            self._deadline_alarm.set_in(self._drain_seconds)
+            self._check_alarm.set_in(GRACE_SECONDS)
+        if self._group.client.closing:
+            self._check_alarm.stop()
+
+    def stop(self):
+        # type: () -> None
+        self.is_waiting = False
+        self.is_overdue = False
+        self._logged_level = logging.NOTSET
+        self._deadline_alarm.stop()
+        self._check_alarm.stop()
+
+    @property
+    def has_warned(self):
+        # type: () -> bool
+        """Whether the current wait has outlasted the deadline, and was logged as a warning."""
+        return self._logged_level == logging.WARNING
+
+    @property
+    def _drain_seconds(self):
+        # type: () -> float
+        return self._group.client.rebalance_drain_ms / 1000.0
+
+    def _deadline_passed(self):
+        # type: () -> None
+        self.is_overdue = True
+        self._group.polling.consider()
+
+    def _check(self):
+        # type: () -> None
+        """Let the rebalance proceed if the application has no unfinished work. Otherwise log the wait."""
+        group = self._group
+        work = group.unfinished_work()
+        self._check_alarm.set_in(GRACE_SECONDS)
+        if work is None or self.allows(group.member.draining):
+            group.member.application_idle()
+            return
+        waited = clock.now() - self._waiting_since
+        level = logging.WARNING if waited > self._drain_seconds + GRACE_SECONDS else logging.INFO
+        if level > self._logged_level:
+            self._logged_level = level
+            text = "group %s: a rebalance has waited %d s for the application's next call, because it has %s"
+            log.log(level, text, group.name, waited, work)
+
+    # -- the application's progress
 
     def batch_delivered(self, topic):
         # type: (str) -> None
@@ -41,6 +119,8 @@ class RevocationGate(object):
         # type: (str) -> None
         self._committed_topics.discard(topic)
 
+    # -- decisions
+
     def allows(self, tps, is_polling=False):
         # type: (AbstractSet[TP], bool) -> bool
         """Whether a call is in progress during which `tps` may be revoked.
@@ -49,7 +129,7 @@ class RevocationGate(object):
         """
         if not (is_polling or self._assignment.has_calls()):
             return False
-        return self._group.polling.is_overdue or self.unfinished_work(tps, is_polling=True) is None
+        return self.is_overdue or self.unfinished_work(tps, is_polling=True) is None
 
     def unfinished_work(self, tps, is_polling):
         # type: (AbstractSet[TP], bool) -> Optional[str]

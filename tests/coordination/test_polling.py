@@ -1,5 +1,6 @@
 """When a rebalance may count on the application: on a clock that the tests set."""
 from kiel.coordination.group_context import SAY_AGAIN_SECONDS, Polling
+from kiel.coordination.revocation_gate import RevocationGate
 
 DRAIN_SECONDS = 30
 
@@ -28,18 +29,29 @@ class Clock(object):
 
 
 class Application(object):
-    """It waits and holds as a test says; ``said`` is what the group heard of it."""
+    """It waits and holds as a test says; ``said`` is what the group heard of it.
+
+    It also plays the gate's group and client.
+    """
+
+    assignment = None
+    closing = False
+    rebalance_drain_ms = DRAIN_SECONDS * 1000
 
     def __init__(self, monkeypatch):
         self.waits = self.holds = False
         self.said = []
         self.clock = Clock()
         monkeypatch.setattr("kiel.clock.now", self.clock.now)
+        # tests/clients covers the gate's periodic check, which needs a real member.
+        monkeypatch.setattr("kiel.coordination.revocation_gate.GRACE_SECONDS", float("inf"))
+        self.client = self
+        self.loop = self.clock
+        self.gate = RevocationGate(self)
         self.polling = Polling(
-            self.clock,
+            self.gate,
             lambda: self.waits,
             lambda: self.holds,
-            DRAIN_SECONDS,
             lambda: self.said.append("came"),
             lambda: self.said.append("went"),
         )
@@ -122,9 +134,9 @@ def test_who_is_away_goes_silently(monkeypatch):
 def test_a_rebalance_waits_no_longer_than_it_is_told_to(monkeypatch):
     app = Application(monkeypatch)
     app.waits = app.holds = True
-    app.polling.await_application(True)
+    app.gate.follow(True)
     app.clock.pass_by(DRAIN_SECONDS - 1)
-    app.polling.await_application(True)
+    app.gate.follow(True)
     app.polling.consider()
     assert app.said == []
     app.clock.pass_by(1)
@@ -134,9 +146,9 @@ def test_a_rebalance_waits_no_longer_than_it_is_told_to(monkeypatch):
 def test_a_rebalance_that_has_waited_long_enough_takes_the_first_call(monkeypatch):
     app = Application(monkeypatch)
     app.holds = True
-    app.polling.await_application(True)
+    app.gate.follow(True)
     app.clock.pass_by(DRAIN_SECONDS)
-    app.polling.await_application(True)
+    app.gate.follow(True)
     assert app.said == [] and app.clock.timers == {}
     app.waits = True
     app.polling.looks("t", True)
@@ -146,13 +158,13 @@ def test_a_rebalance_that_has_waited_long_enough_takes_the_first_call(monkeypatc
 def test_when_nothing_waits_for_it_any_more_what_is_held_counts_again(monkeypatch):
     app = Application(monkeypatch)
     app.holds = True
-    app.polling.await_application(True)
+    app.gate.follow(True)
     app.clock.pass_by(DRAIN_SECONDS)
-    app.polling.await_application(False)
+    app.gate.follow(False)
     app.waits = True
     app.polling.consider()
     assert app.said == []
-    app.polling.await_application(True)
+    app.gate.follow(True)
     app.clock.pass_by(DRAIN_SECONDS)
     assert app.said == ["came"]
 
@@ -160,11 +172,11 @@ def test_when_nothing_waits_for_it_any_more_what_is_held_counts_again(monkeypatc
 def test_a_rebalance_that_is_over_in_time_leaves_no_timer(monkeypatch):
     app = Application(monkeypatch)
     app.waits = app.holds = True
-    app.polling.await_application(True)
-    app.polling.await_application(False)
+    app.gate.follow(True)
+    app.gate.follow(False)
     assert app.clock.timers == {}
-    app.polling.await_application(True)
-    app.polling.stop()
+    app.gate.follow(True)
+    app.gate.stop()
     assert app.clock.timers == {}
     app.clock.pass_by(DRAIN_SECONDS)
     assert app.said == []
