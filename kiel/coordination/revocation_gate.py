@@ -3,9 +3,10 @@
 import logging
 
 from kiel import clock, escaping
+from kiel.groups.protocol import by_topic
 
 if False:  # Python 2.7 has no typing module.
-    from typing import AbstractSet, Collection, Dict, Optional, Set  # noqa: F401
+    from typing import AbstractSet, Collection, Dict, FrozenSet, Optional, Set  # noqa: F401
 
     from kiel.coordination.group_context import GroupContext  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
@@ -31,7 +32,7 @@ class RevocationGate(object):
         self._assignment = group.assignment
         # {topic: the partitions of its last batch}. A commit may follow until the application requests the next batch.
         self._last_batches = {}  # type: Dict[str, Collection[int]]
-        # The topics of which the application has committed a delivered record, manually or in a transaction
+        # The topics of which the application has committed a delivered record, outside its rebalance callbacks
         self._committed_topics = set()  # type: Set[str]
         self.is_waiting = False
         self.is_overdue = False
@@ -94,6 +95,7 @@ class RevocationGate(object):
             self._logged_level = level
             text = "group %s: a rebalance has waited %d s for the application's next call, because it has %s"
             log.log(level, text, group.name, waited, work)
+        group.member.acknowledged()
 
     # -- the application's progress
 
@@ -112,6 +114,8 @@ class RevocationGate(object):
     def note_commit(self, offsets):
         # type: (Dict[TP, int]) -> None
         """Call this before the Assignment's UncommittedOffsets learns of the commit."""
+        if self._group.ownership.is_calling_back:
+            return
         first = self._assignment.uncommitted.first
         self._committed_topics.update(tp[0] for tp, offset in offsets.items() if offset > first.get(tp, offset))
 
@@ -130,6 +134,28 @@ class RevocationGate(object):
         if not (is_polling or self._assignment.has_calls()):
             return False
         return self.is_overdue or self.unfinished_work(tps, is_polling=True) is None
+
+    def revocable_early(self, tps):
+        # type: (AbstractSet[TP]) -> FrozenSet[TP]
+        """Return those of `tps` whose topics are finished, for a member that can revoke in several steps.
+
+        Topics first wait GRACE_SECONDS for each other, so that an ordinary rebalance has one commit and one callback.
+        """
+        if not self.is_waiting or clock.now() < self._waiting_since + GRACE_SECONDS:
+            return frozenset()
+        uncommitted = {tp[0] for tp in self._assignment.uncommitted.first if tp in tps}
+        # The commit that follows another topic's batch may cover these too, even if a call has intervened.
+        awaiting_commit = {topic for topic in uncommitted if self._commits_topic(topic)}
+        is_polling = self._assignment.has_calls()
+        finished = set()  # type: Set[TP]
+        for topic, partitions in by_topic(tps).items():
+            moving = {(topic, partition) for partition in partitions}
+            if topic not in awaiting_commit and self.unfinished_work(moving, is_polling) is None:
+                finished |= moving
+        # Unused topics alone do not justify a callback in the middle of a batch.
+        if not any(self._group.used.includes(topic) for topic, _ in finished):
+            return frozenset()
+        return frozenset(finished)
 
     def unfinished_work(self, tps, is_polling):
         # type: (AbstractSet[TP], bool) -> Optional[str]

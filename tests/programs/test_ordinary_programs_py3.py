@@ -62,6 +62,8 @@ SEVERAL_TOPICS_TABLE = """
     grouped              loop_per_topic  callback      rolling_deploy  one_busy
     grouped              topics_in_turn  automatic     rolling_deploy  six_topics
     grouped              topics_in_turn  callback      rolling_deploy  even
+    grouped              occasional      automatic     rolling_deploy  even
+    grouped              occasional      callback      rolling_deploy  even
     grouped_with_topics  any_topic       automatic     rolling_deploy  six_topics
     eager                any_topic       callback      rolling_deploy  one_busy
     eager                occasional      manual        rolling_deploy  even
