@@ -262,6 +262,9 @@ class OffsetRecommitter(object):
             failures = yield self._group_offsets.commit_again(sent, select)
         finally:
             self._in_flight -= sent
+        if self._client.cluster.stopped:
+            # close() has ended the requests, which is no refusal by the broker.
+            return
         for tp in failures:
             self._due.requeue(tp)
         self._log_failures([error for tp, error in failures.items() if self._assignment.fetcher.is_in_use(tp[0])])
