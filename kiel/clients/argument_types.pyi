@@ -54,6 +54,7 @@ class DeliverySettings(ClientSettings, Generic[_K], total=False):
     max_decompressed_bytes: int
     rack: str | None
     max_poll_records: int | None
+    fetch_interval_ms: float
 
 class ReaderSettings(DeliverySettings[_K], total=False):
     max_wait_time: float
@@ -77,6 +78,7 @@ class TableSettings(ClientSettings, total=False):
     max_decompressed_bytes: int
     rack: str | None
     max_poll_records: int | None
+    fetch_interval_ms: float
 
 class BlockingSettings(ClientSettings, total=False):
     serializer: Serializer | None

@@ -76,6 +76,8 @@ SETTINGS = (
     Setting("key_deserializer", DESERIALIZER, "The same for keys; None means bytes", also=["key.deserializer"]),
     Setting("max_wait_time", Number(floor=1), "Poll timeout", ["fetch.max.wait.ms", "fetch.wait.max.ms"]),
     Setting("min_bytes", Integer(floor=1), "Minimum fetch size", ["fetch.min.bytes"]),
+    # The attribute is private, because an existing subclass may use this name for the pause in its own loop.
+    Setting("fetch_interval_ms", Number(), "Pause between fetches when caught up", attribute="_fetch_interval_ms"),
     Setting(
         "max_bytes", Integer(1, 2 ** 31 - 1), "Fetch size per partition",
         ["max.partition.fetch.bytes", "fetch.message.max.bytes"],
@@ -116,6 +118,7 @@ class BaseConsumer(OffsetLookup):
         the partition is held at that record and retried with backoff; see ``health``.
     :param max_wait_time: milliseconds that ``consume`` waits for records. Fetch requests wait half as long for
         `min_bytes`, so a partition that becomes fetchable, for example after ``seek``, is read in the same call.
+        That wait is at least 50 ms, however short `max_wait_time` is.
     :param min_bytes: the broker answers a fetch as soon as it has this many bytes.
     :param max_bytes: the fetch size per partition, and the approximate limit on the decompressed size of a returned
         batch. A single larger record is still delivered.
@@ -137,6 +140,11 @@ class BaseConsumer(OffsetLookup):
         :doc:`kiel.schemas </schemas>`.
     :param max_poll_records: the default `max_records` of ``consume`` and ``consume_records``. With None, only
         `max_bytes` limits a batch.
+    :param fetch_interval_ms: the pause before the next fetch from a broker, after a response with records leaves all
+        its partitions caught up. It :ref:`saves CPU time <tuning>`, but new records and ``lag`` can be this much
+        later. A backlog, a new partition, a seek to another offset, ``resume`` and ``close`` do not wait. The maximum
+        is half of `max_wait_time`, and only the constructor sets it. Without a fetch session (Kafka 1.1), it has no
+        effect on a broker that serves more than 250 of the consumer's partitions.
     """
 
     __class_getitem__ = classmethod(generic_classes.subscript)
@@ -160,11 +168,17 @@ class BaseConsumer(OffsetLookup):
         rack=None,
         key_deserializer=None,
         max_poll_records=None,
+        fetch_interval_ms=0,
         **client_options
     ):
         super(BaseConsumer, self).__init__(brokers, **client_options)
         self.name = u"%s@%s:%d-%s" % (self.client_id, platform.node(), os.getpid(), uuid.uuid4().hex[:8])
         settings.apply(self, SETTINGS, locals())
+        if fetch_interval_ms > max_wait_time / 2.0:
+            raise ConfigurationError(
+                "fetch_interval_ms (%s) must be at most half of max_wait_time (%s); lower it, or raise max_wait_time"
+                % (fetch_interval_ms, max_wait_time)
+            )
         self.deserializer = self.deserializer or from_json
         self._deserializers = _RAW
         self.max_bytes = min(max_bytes, MAX_FETCH_BYTES)

@@ -86,6 +86,11 @@ class Fetcher(object):
     def prefetch_bytes(self):
         return self._client.prefetch_bytes
 
+    @property
+    def fetch_interval_ms(self):
+        # type: () -> float
+        return self._client._fetch_interval_ms
+
     def start(self):
         self._client.cluster.on_change.append(self._metadata_changed)
         self._tasks.spawn(self._tend())

@@ -23,6 +23,7 @@ _SETTINGS = {
     "heartbeat_interval_ms": _GROUP_CONFIG % ("share.heartbeat.interval.ms", 5000),
     "autocommit": _AUTOMATIC,
     "auto_commit_interval_ms": _AUTOMATIC,
+    "fetch_interval_ms": "it fetches only on demand, so pause between consume() calls instead",
     "prefetch_bytes": "nothing is prefetched; use max_records and max_bytes",
 }
 
