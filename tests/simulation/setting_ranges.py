@@ -11,6 +11,7 @@ from tests.simulation.world import log_uniform
 DEFAULT_SHARE = 0.5
 # Few faults last as long as a default timeout, so shorter ones get more of the seeds.
 DEFAULT_TIMEOUT_SHARE = 0.2
+FETCH_INTERVAL_SHARE = 0.2
 
 # A tuple is (lowest, highest), and a list has choices.
 CLIENT = dict(
@@ -58,6 +59,11 @@ DEFAULTS = {name: default_of(name) for name in (*CLIENT, *PRODUCER, *CONSUMER)}
 def draw(random, ranges):
     """Return a value for each setting."""
     return {name: _draw_one(random, name, values) for name, values in ranges.items()}
+
+
+def draw_fetch_interval(random):
+    """Every workload gets this setting. Its maximum is half of the lowest max_wait_time in CONSUMER."""
+    return random.choice([5, 20, 100, 250]) if random.random() < FETCH_INTERVAL_SHARE else 0
 
 
 def _draw_one(random, name, values):

@@ -125,6 +125,7 @@ def choose(seed):
         settings.brokers = max(2, settings.brokers)
     if workload.is_varied:
         _draw_from_ranges(settings, source, workload.fixed_settings)
+    settings.consumer["fetch_interval_ms"] = setting_ranges.draw_fetch_interval(random.Random(f"{seed} fetch interval"))
     return settings
 
 

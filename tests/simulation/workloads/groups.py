@@ -78,6 +78,7 @@ def consumer_settings(process, **settings):
     chosen = process.world.settings
     defaults = dict(deserializer=bytes, auto_offset_reset="earliest", isolation_level="read_committed")
     settings = {**defaults, **chosen.consumer, **_ASSIGNORS[chosen.assignor], **settings}
+    settings["fetch_interval_ms"] = min(settings["fetch_interval_ms"], settings["max_wait_time"] / 2)
     if chosen.assignor == "KIP-848":
         # The group's config replaces it.
         del settings["heartbeat_interval_ms"]

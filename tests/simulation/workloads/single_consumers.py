@@ -67,7 +67,7 @@ class Reader(PollLoops):
 
     def _connect(self, kind):
         chosen = self.world.settings.consumer
-        names = "auto_offset_reset", "isolation_level", "max_wait_time", "min_bytes", "max_bytes"
+        names = "auto_offset_reset", "isolation_level", "max_wait_time", "min_bytes", "max_bytes", "fetch_interval_ms"
         return self.process.connect(kind, **{name: chosen[name] for name in names}, **self.reading_settings())
 
     def _note_start(self, tp):

@@ -170,6 +170,7 @@ class Application:
             on_change=callback if reader.has_callback else None,
             isolation_level="read_committed" if reader.reads_committed else "read_uncommitted",
             max_wait_time=max_wait_time,
+            fetch_interval_ms=self._world.settings.consumer["fetch_interval_ms"],
             max_bytes=self._random.choice([100, 2**20]),
             **settings,
         )
