@@ -11,6 +11,9 @@ from typing import Any, Dict, List, Optional, Sequence
 RUNS = 5
 RUN_SECONDS = 2
 
+# If the rounds disagree on the winner, and their ratios differ by more than this factor, they only measured noise.
+MAX_TIE_SPREAD = 5
+
 # {scenario: {client: [{metric: value} for each round]}}
 Results = Dict[str, Dict[str, List[Dict[str, Any]]]]
 
@@ -45,14 +48,28 @@ class Figure:
 
 
 class Ratio(Figure):
-    """The ratio in each round that both clients completed. A client that fails runs in no later round."""
+    """The ratio in each round that both clients completed. A client that fails runs in no later round.
+
+    ``ours`` and ``theirs`` are the values of the round with the median ratio. Of two middle rounds, the lower counts.
+    """
 
     def __init__(self, ours: Figure, theirs: Figure) -> None:
         super().__init__([our / their for our, their in zip(ours.samples, theirs.samples)])
+        middle = (self.runs - 1) // 2
+        self.median, self.ours, self.theirs = sorted(zip(self.samples, ours.samples, theirs.samples))[middle]
+        self._includes_one = self.low <= 1 <= self.high
+        self.is_inconclusive = self._includes_one and self.high > MAX_TIE_SPREAD * self.low
 
     def __str__(self) -> str:
-        is_tie = self.low <= 1 <= self.high
-        return super().__str__() + (", tie" if is_tie else "")
+        return super().__str__() + self._remark()
+
+    def without_range(self) -> str:
+        return self._format(self.median) + self._remark()
+
+    def _remark(self) -> str:
+        if self.is_inconclusive:
+            return ", inconclusive"
+        return ", tie" if self._includes_one else ""
 
     def _format(self, value: float) -> str:
         # "1.0" would hide whether the range includes 1.

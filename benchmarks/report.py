@@ -22,6 +22,7 @@ from benchmarks.scenarios import (
     CONFLUENT_THREAD,
     CONSUME_LOOPS,
     DISPATCH,
+    FETCH_INTERVAL,
     KAFKA_PYTHON,
     KIEL,
     LIVE,
@@ -71,7 +72,9 @@ LIVE_ROWS = [
     for figure, unit in (("cpu_us", "CPU µs/record"), ("latency_ms", "p50 ms"), ("latency_p99_ms", "p99 ms"))
     for each in LIVE
 ]
-MIN_BYTES_ROWS = LIVE_ROWS + [("quiet", "quiet_ms", "CPU ms/s")]
+# Tuned clients are compared only with kiel's defaults, never with an untuned peer.
+TUNED_CLIENTS = {FETCH_INTERVAL: "``fetch_interval_ms``", MIN_BYTES: "``min_bytes``"}
+TUNING_ROWS = LIVE_ROWS + [("quiet", "quiet_ms", "CPU ms/s")]
 # The tables: {name of the marker in measured.inc: [(scenario, figure, unit or None)]}
 TABLES = {
     "consume-loop": [(each.name, "rate", "records/s") for each in CONSUME_LOOPS]
@@ -99,8 +102,8 @@ HEADLINES = [
     ("CPU time per record, caught up at 500 records/s", "live-500", "cpu_us", "µs"),
 ]
 HEADLINE_CLIENTS = {
-    AIOKAFKA: "aiokafka", YIELDING: "aiokafka plus a `sleep(0)` after each batch",
-    CONFLUENT_AIO: "confluent-kafka's asyncio consumer", CONFLUENT: "blocking confluent-kafka",
+    AIOKAFKA: "aiokafka", YIELDING: "aiokafka with `sleep(0)` per batch",
+    CONFLUENT_AIO: "confluent-kafka (asyncio)", CONFLUENT: "confluent-kafka (blocking)",
 }  # fmt: skip
 
 
@@ -147,13 +150,16 @@ def _markers(saved, name, footnotes):
 def _cell(figure, footnotes, unit=None):
     """Return a figure with its range. In a comparison, only the ratio has one."""
     cell = "%s %s" % (figure, unit) if unit else str(figure)
-    return cell + footnotes.marker(FEW_RUNS) if figure.runs < figures.RUNS else cell
+    return cell + _few_runs_marker(figure, footnotes)
 
 
-def _comparison_cells(ours, theirs, footnotes):
-    """Return both medians and the per-round ratio."""
-    ratio = _cell(figures.Ratio(ours, theirs), footnotes)
-    return [figures.two_digits(ours.median), figures.two_digits(theirs.median), ratio]
+def _few_runs_marker(figure: figures.Figure, footnotes: Footnotes) -> str:
+    return footnotes.marker(FEW_RUNS) if figure.runs < figures.RUNS else ""
+
+
+def _comparison_cells(ratio, footnotes):
+    """Return both figures of the round with the median ratio, and the ratio."""
+    return [figures.two_digits(ratio.ours), figures.two_digits(ratio.theirs), _cell(ratio, footnotes)]
 
 
 def text(scenario, clients):
@@ -190,11 +196,14 @@ def _suite_headings(rows):
     return ["kiel", "baseline", "ratio"] if any("baseline" in row for row in rows) else ["measured"]
 
 
+def _suite_ratio(row: dict) -> figures.Ratio:
+    return figures.Ratio(figures.of_suite(row["value"]), figures.of_suite(row["baseline"]))
+
+
 def _suite_cells(row, footnotes):
-    sides = [figures.of_suite(row[key]) for key in ("value", "baseline") if key in row]
     if "baseline" not in row:
-        return [_cell(sides[0], footnotes, row["unit"])]
-    ours, theirs, ratio = _comparison_cells(*sides, footnotes)
+        return [_cell(figures.of_suite(row["value"]), footnotes, row["unit"])]
+    ours, theirs, ratio = _comparison_cells(_suite_ratio(row), footnotes)
     return ["%s %s" % (ours, row["unit"]), "%s %s" % (theirs, row["unit"]), ratio]
 
 
@@ -212,6 +221,12 @@ def _measured(saved, scenario, figure, clients):
     return figures.of_scenario(saved["results"], scenario, KIEL, figure), others
 
 
+def _conclusive_ratios(kiels: figures.Figure, others: dict) -> dict:
+    """Return {name: Ratio} for those of {name: Figure} whose comparison with kiel can be published."""
+    ratios = {name: figures.Ratio(kiels, other) for name, other in others.items()}
+    return {name: ratio for name, ratio in ratios.items() if not ratio.is_inconclusive}
+
+
 def _label(saved, scenario, unit, footnotes):
     return SCENARIOS[scenario].title + (" (%s)" % unit if unit else "") + _markers(saved, scenario, footnotes)
 
@@ -223,22 +238,25 @@ def _comparison_table(saved, chosen):
         kiels, others = _measured(saved, scenario, figure, PUBLISHED_CLIENTS)
         if kiels is None:
             continue
-        label = _label(saved, scenario, unit, footnotes)
         if not others:
-            rows.append([label, _cell(kiels, footnotes), "", "", ""])
-        for number, (name, other) in enumerate(others.items()):
-            ours, theirs, ratio = _comparison_cells(kiels, other, footnotes)
-            start = ["\\", ""] if number else [label, ours]
-            rows.append([*start, theirs, name, ratio])
+            rows.append([_label(saved, scenario, unit, footnotes), _cell(kiels, footnotes), "", "", ""])
+        for number, (name, ratio) in enumerate(_conclusive_ratios(kiels, others).items()):
+            label = "\\" if number else _label(saved, scenario, unit, footnotes)
+            ours, theirs, ratio_cell = _comparison_cells(ratio, footnotes)
+            rows.append([label, ours, theirs, name, ratio_cell])
     return _rst_table(rows, footnotes)
 
 
-def _min_bytes_table(saved):
-    rows, footnotes = [["\\", "tuned", "default", "ratio"]], Footnotes()
-    for scenario, figure, unit in MIN_BYTES_ROWS:
-        sides = [figures.of_scenario(saved["results"], scenario, client, figure) for client in (MIN_BYTES, KIEL)]
-        if all(sides):
-            rows.append([_label(saved, scenario, unit, footnotes), *_comparison_cells(*sides, footnotes)])
+def _tuning_table(saved):
+    rows, footnotes = [["\\", "setting", "tuned", "default", "ratio"]], Footnotes()
+    for scenario, figure, unit in TUNING_ROWS:
+        default, by_setting = _measured(saved, scenario, figure, TUNED_CLIENTS)
+        if default is None:
+            continue
+        for setting, tuned in by_setting.items():
+            ratio = figures.Ratio(tuned, default)
+            if not ratio.is_inconclusive:
+                rows.append([_label(saved, scenario, unit, footnotes), setting, *_comparison_cells(ratio, footnotes)])
     return _rst_table(rows, footnotes)
 
 
@@ -246,13 +264,15 @@ def _suite_table(saved, name):
     published = [row for row in (saved["suites"].get(name) or {}).get("rows", ()) if row.get("is_published")]
     rows, footnotes = [["\\", *_suite_headings(published)]], Footnotes()
     for row in published:
+        if "baseline" in row and _suite_ratio(row).is_inconclusive:
+            continue
         rows.append([row["label"] + _markers(saved, name, footnotes), *_suite_cells(row, footnotes)])
     return _rst_table(rows, footnotes)
 
 
 def rst(saved):
     """Yield the parts of measured.inc. docs/performance.rst includes each by its markers."""
-    parts = {"machine": _provenance(saved["machine"]), "min-bytes": _min_bytes_table(saved)}
+    parts = {"machine": _provenance(saved["machine"]), "tuning": _tuning_table(saved)}
     parts.update((name, _comparison_table(saved, chosen)) for name, chosen in TABLES.items())
     parts.update((name, _suite_table(saved, name)) for name in suites.PUBLISHED)
     for name, part in parts.items():
@@ -274,18 +294,23 @@ def write(saved, folder=DOCS):
 
 
 def _headlines(saved):
-    """Return the README's list of figures, and its footnotes."""
-    items, footnotes = [], Footnotes()
+    """Return the README's table of figures, and its footnotes."""
+    rows = [["", "kiel", "other", "other client", "ratio"], ["---", "---:", "---:", "---", "---:"]]
+    footnotes = Footnotes()
     for subject, scenario, figure, unit in HEADLINES:
         kiels, others = _measured(saved, scenario, figure, HEADLINE_CLIENTS)
         if kiels is None:
             continue
-        cells = ["%s %s with kiel" % (figures.two_digits(kiels.median), unit)]
-        for name, other in others.items():
-            _, theirs, ratio = _comparison_cells(kiels, other, footnotes)
-            cells.append("%s with %s, ratio %s" % (theirs, name, ratio))
-        items.append("- %s: %s.%s" % (subject, "; ".join(cells), _markers(saved, scenario, footnotes)))
-    return "\n%s\n" % "\n\n".join(["\n".join(items), *footnotes.notes()])
+        label = "%s (%s)%s" % (subject, unit, _markers(saved, scenario, footnotes))
+        ratios = _conclusive_ratios(kiels, others)
+        if not ratios:
+            rows.append([label, figures.two_digits(kiels.median), "", "", ""])
+        for name, ratio in ratios.items():
+            ratio_cell = ratio.without_range() + _few_runs_marker(ratio, footnotes)
+            rows.append([label, figures.two_digits(ratio.ours), figures.two_digits(ratio.theirs), name, ratio_cell])
+            label = ""
+    table = "\n".join("| %s |" % " | ".join(row) for row in rows)
+    return "\n\n%s\n\n" % "\n\n".join([table, *footnotes.notes()])
 
 
 def publish(path, folder=DOCS, readme=README):

@@ -28,6 +28,7 @@ AIOKAFKA, YIELDING, KAFKA_PYTHON = "aiokafka", "aiokafka-yielding", "kafka-pytho
 CONFLUENT_AIO, CONFLUENT_THREAD = "confluent-kafka-aio", "confluent-kafka-thread"
 FLOOR, BARE_LOOP = "floor", "bare-loop"
 MIN_BYTES, DISPATCH = "kiel-min-bytes", "dispatch-floor"
+FETCH_INTERVAL = "kiel-fetch-interval"
 
 Client = collections.namedtuple("Client", ("name", "job", "environment"))
 CLIENTS = collections.OrderedDict(
@@ -35,6 +36,7 @@ CLIENTS = collections.OrderedDict(
     for client in (
         Client(KIEL, {"module": "with_kiel"}, {}),
         Client(PURE, {"module": "with_kiel"}, {"KIEL_PURE": "1"}),
+        Client(FETCH_INTERVAL, {"module": "with_kiel", "settings": {"fetch_interval_ms": 20}}, {}),
         Client(MIN_BYTES, {"module": "with_kiel", "settings": {"min_bytes": 65536, "max_wait_time": 40}}, {}),
         Client(DISPATCH, {"module": "with_dispatch"}, {}),
         Client(CONFLUENT, {"module": "with_confluent", "tuned": True}, {}),
@@ -111,7 +113,7 @@ WEB = Scenario("loop", "Consume in a web server", SIX_PARTITIONS, ON_LOOP + (PUR
 
 def _live(rate):
     """A consumer that is caught up, as in most web applications."""
-    clients = (KIEL, AIOKAFKA, CONFLUENT, DISPATCH, MIN_BYTES)
+    clients = (KIEL, AIOKAFKA, CONFLUENT, DISPATCH, FETCH_INTERVAL, MIN_BYTES)
     job = dict(MEMBER, work="live", grouped=True, live_rate=rate, warm_up=0.25)
     return Scenario("live-%d" % rate, "{:,} records/s".format(rate), LIVE_ORDERS, clients, job)
 
@@ -170,7 +172,7 @@ def _others():
     job = {"work": "echo", "group": "echo"}
     yield Scenario("echo", "Produce and consume 200 records/s", ONE, ON_LOOP, job, (FLOOR,))
     job = {"work": "quiet", "seconds": 6, "group": "quiet"}
-    yield Scenario("quiet", "Idle group member", ONE, ON_LOOP + (MIN_BYTES,), job)
+    yield Scenario("quiet", "Idle group member", ONE, ON_LOOP + (FETCH_INTERVAL, MIN_BYTES), job)
     # A blocking client would need 1,000 threads, whose contention for the GIL would decide its figure.
     job = {"work": "handle", "group": "handlers", "handler_ms": 100, "warm_up": 3}
     yield Scenario("handle-waiting", "1,000 handlers of 100 ms", SIX_PARTITIONS, (KIEL,), job, (BARE_LOOP,))

@@ -4,59 +4,54 @@ Measured on 2026-12-31 with kiel 0.11.0 (compiled record codec); confluent-kafka
 
 .. end machine
 
-.. begin min-bytes
+.. begin tuning
 
-===============================  =====  =======  ===================
-\                                tuned  default                ratio
-===============================  =====  =======  ===================
-500 records/s (CPU µs/record)      160      940     0.16 (0.15–0.20)
-5,000 records/s (CPU µs/record)     32      120     0.27 (0.26–0.31)
-500 records/s (p50 ms)              31      2.2          14 (8.7–26)
-5,000 records/s (p50 ms)            20      5.6        3.7 (3.1–4.2)
-500 records/s (p99 ms)              58      5.6          10 (4.3–17)
-5,000 records/s (p99 ms)            35       14  2.7 (0.32–3.0), tie
-Idle group member (CPU ms/s)        26      3.2        8.2 (7.5–8.4)
-===============================  =====  =======  ===================
+===============================  =============  =====  =======  ================
+\                                      setting  tuned  default             ratio
+===============================  =============  =====  =======  ================
+500 records/s (CPU µs/record)    ``min_bytes``    150      940  0.16 (0.15–0.20)
+5,000 records/s (CPU µs/record)  ``min_bytes``     32      120  0.27 (0.26–0.31)
+500 records/s (p50 ms)           ``min_bytes``     31      2.2       14 (8.7–26)
+5,000 records/s (p50 ms)         ``min_bytes``     21      5.7     3.7 (3.1–4.2)
+500 records/s (p99 ms)           ``min_bytes``     58      5.6       10 (4.3–17)
+Idle group member (CPU ms/s)     ``min_bytes``     26      3.2     8.2 (7.5–8.4)
+===============================  =============  =====  =======  ================
 
-.. end min-bytes
+.. end tuning
 
 .. begin consume-loop
 
-===============================  ======  ======  ============  ================
-\                                  kiel   other  other client             ratio
-===============================  ======  ======  ============  ================
-GroupedConsumer (records/s)      75,000  62,000      aiokafka   1.7 (1.032–1.8)
-ManagedConsumer (records/s)      81,000  53,000      aiokafka     1.7 (1.3–1.9)
-GroupedConsumer (CPU µs/record)      13      16      aiokafka  0.61 (0.56–0.97)
-ManagedConsumer (CPU µs/record)      12      19      aiokafka  0.59 (0.52–0.71)
-===============================  ======  ======  ============  ================
+===============================  =======  ======  ============  ================
+\                                   kiel   other  other client             ratio
+===============================  =======  ======  ============  ================
+GroupedConsumer (records/s)      100,000  62,000      aiokafka   1.7 (1.032–1.8)
+ManagedConsumer (records/s)      100,000  61,000      aiokafka     1.7 (1.3–1.9)
+GroupedConsumer (CPU µs/record)      9.7      16      aiokafka  0.61 (0.56–0.97)
+ManagedConsumer (CPU µs/record)      9.6      16      aiokafka  0.59 (0.52–0.71)
+===============================  =======  ======  ============  ================
 
 .. end consume-loop
 
 .. begin live
 
-===============================  ====  =====  ==========================  =====================
-\                                kiel  other                other client                  ratio
-===============================  ====  =====  ==========================  =====================
-500 records/s (CPU µs/record)     940  1,100                    aiokafka      0.85 (0.75–0.996)
-\                                        220  confluent-kafka (blocking)          3.9 (3.8–4.6)
-\                                        470                       floor          1.9 (1.8–2.0)
-5,000 records/s (CPU µs/record)   120    120                    aiokafka   0.99 (0.91–1.1), tie
-\                                         50  confluent-kafka (blocking)          2.3 (2.1–2.5)
-\                                         77                       floor          1.5 (1.2–1.6)
-500 records/s (p50 ms)            2.2    2.3                    aiokafka   0.87 (0.62–1.1), tie
-\                                        1.4  confluent-kafka (blocking)    1.5 (0.85–2.1), tie
-\                                        1.4                       floor          1.3 (1.1–2.1)
-5,000 records/s (p50 ms)          5.6    4.9                    aiokafka          1.2 (1.1–1.4)
-\                                        3.2  confluent-kafka (blocking)          1.7 (1.4–2.2)
-\                                        3.6                       floor          1.4 (1.3–2.0)
-500 records/s (p99 ms)            5.6    6.0                    aiokafka   0.89 (0.63–1.7), tie
-\                                        7.8  confluent-kafka (blocking)  0.72 (0.053–2.1), tie
-\                                        5.7                       floor    1.3 (0.99–2.2), tie
-5,000 records/s (p99 ms)           14     10                    aiokafka    1.4 (0.080–12), tie
-\                                        7.9  confluent-kafka (blocking)     1.7 (0.82–17), tie
-\                                        9.7                       floor     1.3 (0.12–13), tie
-===============================  ====  =====  ==========================  =====================
+===============================  =====  =====  ==========================  ====================
+\                                 kiel  other                other client                 ratio
+===============================  =====  =====  ==========================  ====================
+500 records/s (CPU µs/record)      670    790                    aiokafka     0.85 (0.75–0.996)
+\                                1,200    310  confluent-kafka (blocking)         3.9 (3.8–4.6)
+\                                  670    350                       floor         1.9 (1.8–2.0)
+5,000 records/s (CPU µs/record)    110    120                    aiokafka  0.99 (0.91–1.1), tie
+\                                  120     50  confluent-kafka (blocking)         2.3 (2.1–2.5)
+\                                  110     77                       floor         1.5 (1.2–1.6)
+500 records/s (p50 ms)             3.6    4.1                    aiokafka  0.87 (0.62–1.1), tie
+\                                  1.7    1.1  confluent-kafka (blocking)   1.5 (0.85–2.1), tie
+\                                  1.7    1.3                       floor         1.3 (1.1–2.1)
+5,000 records/s (p50 ms)           4.6    4.0                    aiokafka         1.2 (1.1–1.4)
+\                                  4.6    2.6  confluent-kafka (blocking)         1.7 (1.4–2.2)
+\                                  5.1    3.6                       floor         1.4 (1.3–2.0)
+500 records/s (p99 ms)             5.3    6.0                    aiokafka  0.89 (0.63–1.7), tie
+\                                  3.7    2.8                       floor   1.3 (0.99–2.2), tie
+===============================  =====  =====  ==========================  ====================
 
 .. end live
 
@@ -65,32 +60,32 @@ ManagedConsumer (CPU µs/record)      12      19      aiokafka  0.59 (0.52–0.7
 =====================================  ====  =====  ==========================  =====================
 \                                      kiel  other                other client                  ratio
 =====================================  ====  =====  ==========================  =====================
-Consume batches                          11     42                   kiel-pure       0.21 (0.19–0.33)
-\                                               18                    aiokafka       0.57 (0.51–0.63)
-\                                               12   confluent-kafka (asyncio)   0.94 (0.83–1.1), tie
-\                                               10  confluent-kafka (blocking)  1.014 (0.89–1.4), tie
-Consume single records                   21     19                    aiokafka   0.86 (0.71–1.3), tie
-\                                              350   confluent-kafka (asyncio)    0.053 (0.043–0.082)
-\                                               12  confluent-kafka (blocking)          1.8 (1.3–2.9)
-Run a handler per record                 44     31                    aiokafka          1.7 (1.4–1.8)
-\                                               31   confluent-kafka (asyncio)          1.6 (1.2–1.8)
-\                                               15  confluent-kafka (blocking)          3.4 (2.8–3.7)
-Run 100 handlers that each await 1 ms   100     48                    aiokafka          1.6 (1.5–2.2)
-\                                               47   confluent-kafka (asyncio)          1.9 (1.6–2.2)
-Produce bursts of 1,000                  14     43                   kiel-pure       0.43 (0.29–0.50)
-\                                               36                    aiokafka       0.40 (0.30–0.48)
-\                                               24   confluent-kafka (asyncio)       0.58 (0.55–0.87)
-\                                               56    confluent-kafka (thread)       0.26 (0.22–0.30)
-\                                              9.5  confluent-kafka (blocking)          1.6 (1.3–2.0)
+Consume batches                         8.8     42                   kiel-pure       0.21 (0.19–0.33)
+\                                       7.5     13                    aiokafka       0.57 (0.51–0.63)
+\                                       7.5    7.9   confluent-kafka (asyncio)   0.94 (0.83–1.1), tie
+\                                       7.5    7.4  confluent-kafka (blocking)  1.014 (0.89–1.4), tie
+Consume single records                   21     25                    aiokafka   0.86 (0.71–1.3), tie
+\                                        21    400   confluent-kafka (asyncio)    0.053 (0.043–0.082)
+\                                        14    7.6  confluent-kafka (blocking)          1.8 (1.3–2.9)
+Run a handler per record                 39     24                    aiokafka          1.7 (1.4–1.8)
+\                                        60     39   confluent-kafka (asyncio)          1.6 (1.2–1.8)
+\                                        60     18  confluent-kafka (blocking)          3.4 (2.8–3.7)
+Run 100 handlers that each await 1 ms   110     65                    aiokafka          1.6 (1.5–2.2)
+\                                       110     56   confluent-kafka (asyncio)          1.9 (1.6–2.2)
+Produce bursts of 1,000                  12     27                   kiel-pure       0.43 (0.29–0.50)
+\                                        14     36                    aiokafka       0.40 (0.30–0.48)
+\                                        14     24   confluent-kafka (asyncio)       0.58 (0.55–0.87)
+\                                        14     56    confluent-kafka (thread)       0.26 (0.22–0.30)
+\                                        14    8.6  confluent-kafka (blocking)          1.6 (1.3–2.0)
 Produce from 50 tasks that each await    25     48                    aiokafka       0.51 (0.41–0.71)
-\                                               73    confluent-kafka (thread)       0.35 (0.28–0.56)
-Produce and await one at a time         350    520                    aiokafka       0.72 (0.57–0.84)
-\                                              700   confluent-kafka (asyncio)       0.50 (0.37–0.72)
-\                                              260    confluent-kafka (thread)    1.3 (0.78–1.7), tie
-\                                              150  confluent-kafka (blocking)          2.4 (2.2–3.2)
-Produce transactions of ten             210    310                    aiokafka       0.72 (0.56–0.92)
-\                                              310   confluent-kafka (asyncio)       0.69 (0.62–0.86)
-\                                              140  confluent-kafka (blocking)          1.5 (1.4–2.0)
+\                                        26     73    confluent-kafka (thread)       0.35 (0.28–0.56)
+Produce and await one at a time         380    520                    aiokafka       0.72 (0.57–0.84)
+\                                       380    750   confluent-kafka (asyncio)       0.50 (0.37–0.72)
+\                                       340    260    confluent-kafka (thread)    1.3 (0.78–1.7), tie
+\                                       350    140  confluent-kafka (blocking)          2.4 (2.2–3.2)
+Produce transactions of ten             210    290                    aiokafka       0.72 (0.56–0.92)
+\                                       210    300   confluent-kafka (asyncio)       0.69 (0.62–0.86)
+\                                       220    150  confluent-kafka (blocking)          1.5 (1.4–2.0)
 =====================================  ====  =====  ==========================  =====================
 
 .. end service-cpu
@@ -100,32 +95,32 @@ Produce transactions of ten             210    310                    aiokafka  
 =====================================  =========  =======  ==========================  ===================
 \                                           kiel    other                other client                ratio
 =====================================  =========  =======  ==========================  ===================
-Consume                                2,300,000  420,000                   kiel-pure        7.8 (4.2–8.7)
-\                                                 300,000                    aiokafka         8.0 (4.5–10)
-\                                                 460,000   confluent-kafka (asyncio)        4.7 (4.2–5.5)
-\                                                 550,000  confluent-kafka (blocking)        4.4 (3.6–5.1)
-\                                                  89,000                kafka-python           27 (22–39)
-Consume 1 KiB values                     530,000  360,000  confluent-kafka (blocking)  1.5 (0.70–1.8), tie
-Consume batches of one                 1,300,000   32,000                   kiel-pure           54 (29–72)
-\                                                 200,000                    aiokafka        6.7 (3.8–8.2)
-\                                                 470,000  confluent-kafka (blocking)        3.1 (2.0–3.3)
+Consume                                4,100,000  520,000                   kiel-pure        7.8 (4.2–8.7)
+\                                      2,400,000  300,000                    aiokafka         8.0 (4.5–10)
+\                                      2,100,000  450,000   confluent-kafka (asyncio)        4.7 (4.2–5.5)
+\                                      2,400,000  550,000  confluent-kafka (blocking)        4.4 (3.6–5.1)
+\                                      2,400,000   89,000                kafka-python           27 (22–39)
+Consume 1 KiB values                     810,000  550,000  confluent-kafka (blocking)  1.5 (0.70–1.8), tie
+Consume batches of one                 1,300,000   24,000                   kiel-pure           54 (29–72)
+\                                      2,200,000  340,000                    aiokafka        6.7 (3.8–8.2)
+\                                      1,400,000  460,000  confluent-kafka (blocking)        3.1 (2.0–3.3)
 Consume transactions of one            1,200,000  290,000  confluent-kafka (blocking)        4.1 (3.3–4.4)
-Consume JSON                             350,000   95,000                    aiokafka        3.1 (2.8–3.7)
-\                                                 200,000  confluent-kafka (blocking)        1.9 (1.3–5.2)
-Consume gzip                           1,200,000  320,000  confluent-kafka (blocking)        4.1 (3.0–5.2)
-Consume snappy                         1,900,000  540,000  confluent-kafka (blocking)        3.6 (3.0–4.4)
-Consume lz4                            2,800,000  620,000  confluent-kafka (blocking)        4.1 (2.7–5.3)
-Consume zstd                           2,500,000  650,000  confluent-kafka (blocking)        3.2 (2.4–4.6)
-Consume over TLS                       1,600,000  570,000  confluent-kafka (blocking)        2.6 (2.0–3.4)
+Consume JSON                             390,000  130,000                    aiokafka        3.1 (2.8–3.7)
+\                                        390,000  200,000  confluent-kafka (blocking)        1.9 (1.3–5.2)
+Consume gzip                             830,000  200,000  confluent-kafka (blocking)        4.1 (3.0–5.2)
+Consume snappy                         1,600,000  450,000  confluent-kafka (blocking)        3.6 (3.0–4.4)
+Consume lz4                            3,700,000  890,000  confluent-kafka (blocking)        4.1 (2.7–5.3)
+Consume zstd                           2,600,000  800,000  confluent-kafka (blocking)        3.2 (2.4–4.6)
+Consume over TLS                       1,500,000  550,000  confluent-kafka (blocking)        2.6 (2.0–3.4)
 Consume over a 20 ms link              1,100,000  580,000  confluent-kafka (blocking)        1.9 (1.4–2.2)
-Produce                                  660,000  280,000                   kiel-pure        2.2 (2.0–3.3)
-\                                                  67,000                    aiokafka          14 (8.9–16)
-\                                                 440,000  confluent-kafka (blocking)        1.5 (1.4–1.8)
-\                                                  20,000                kafka-python           36 (31–45)
-Produce over TLS                         680,000  490,000  confluent-kafka (blocking)  1.4 (0.73–1.7), tie
-Produce 1 kB values over a 20 ms link     90,000   29,000                    aiokafka        3.1 (2.7–3.4)
-\                                                  34,000  confluent-kafka (blocking)        2.6 (2.5–2.8)
-Produce transactions of 10,000           440,000  320,000  confluent-kafka (blocking)        1.5 (1.2–1.6)
+Produce                                  620,000  280,000                   kiel-pure        2.2 (2.0–3.3)
+\                                        870,000   64,000                    aiokafka          14 (8.9–16)
+\                                        660,000  440,000  confluent-kafka (blocking)        1.5 (1.4–1.8)
+\                                        620,000   17,000                kafka-python           36 (31–45)
+Produce over TLS                         680,000  470,000  confluent-kafka (blocking)  1.4 (0.73–1.7), tie
+Produce 1 kB values over a 20 ms link    100,000   33,000                    aiokafka        3.1 (2.7–3.4)
+\                                         93,000   35,000  confluent-kafka (blocking)        2.6 (2.5–2.8)
+Produce transactions of 10,000           460,000  310,000  confluent-kafka (blocking)        1.5 (1.2–1.6)
 =====================================  =========  =======  ==========================  ===================
 
 .. end bulk
@@ -135,22 +130,22 @@ Produce transactions of 10,000           440,000  320,000  confluent-kafka (bloc
 =============================================  ====  =====  ==========================  ====================
 \                                              kiel  other                other client                 ratio
 =============================================  ====  =====  ==========================  ====================
-Produce and await one at a time (p50)          0.55   0.69                    aiokafka      0.78 (0.66–0.96)
-\                                                     0.72   confluent-kafka (asyncio)  0.75 (0.53–1.1), tie
-\                                                     0.43    confluent-kafka (thread)   1.2 (0.73–1.5), tie
-\                                                     0.31  confluent-kafka (blocking)         1.8 (1.6–2.4)
-Produce and consume 200 records/s (p50)         1.4    1.6                    aiokafka  0.88 (0.77–1.1), tie
-\                                                      1.2   confluent-kafka (asyncio)         1.1 (1.1–1.3)
+Produce and await one at a time (p50)          0.47   0.61                    aiokafka      0.78 (0.66–0.96)
+\                                              0.59   0.78   confluent-kafka (asyncio)  0.75 (0.53–1.1), tie
+\                                              0.58   0.50    confluent-kafka (thread)   1.2 (0.73–1.5), tie
+\                                              0.59   0.32  confluent-kafka (blocking)         1.8 (1.6–2.4)
+Produce and consume 200 records/s (p50)         1.5    1.6                    aiokafka  0.88 (0.77–1.1), tie
+\                                               1.4    1.2   confluent-kafka (asyncio)         1.1 (1.1–1.3)
 Produce 500 records/s over a 20 ms link (p50)    25     33                    aiokafka      0.76 (0.75–0.77)
-\                                                       32  confluent-kafka (blocking)      0.78 (0.76–0.79)
-Consume in a web server (event-loop lag, p99)   5.1    7.1                   kiel-pure      0.60 (0.55–0.95)
-\                                                      220                    aiokafka   0.024 (0.017–0.043)
-\                                                       22         aiokafka (yielding)      0.22 (0.18–0.38)
-\                                                      9.4   confluent-kafka (asyncio)      0.51 (0.37–0.76)
+\                                                25     32  confluent-kafka (blocking)      0.78 (0.76–0.79)
+Consume in a web server (event-loop lag, p99)   5.3    8.8                   kiel-pure      0.60 (0.55–0.95)
+\                                               4.4    190                    aiokafka   0.024 (0.017–0.043)
+\                                               3.9     17         aiokafka (yielding)      0.22 (0.18–0.38)
+\                                               4.4    8.7   confluent-kafka (asyncio)      0.51 (0.37–0.76)
 Consume in a web server (HTTP response, p99)     10     14                   kiel-pure      0.74 (0.44–0.97)
-\                                                      230                    aiokafka   0.044 (0.023–0.063)
-\                                                       29         aiokafka (yielding)      0.36 (0.19–0.50)
-\                                                       13   confluent-kafka (asyncio)  0.68 (0.44–1.1), tie
+\                                               8.6    200                    aiokafka   0.044 (0.023–0.063)
+\                                               8.6     24         aiokafka (yielding)      0.36 (0.19–0.50)
+\                                               8.6     13   confluent-kafka (asyncio)  0.68 (0.44–1.1), tie
 =============================================  ====  =====  ==========================  ====================
 
 .. end latency
@@ -160,15 +155,15 @@ Consume in a web server (HTTP response, p99)     10     14                   kie
 ===============================================  ===============================  =====  ==========================  ===================
 \                                                                           kiel  other                other client                ratio
 ===============================================  ===============================  =====  ==========================  ===================
-Import the client (ms)                                                       160    150                    aiokafka  1.2 (0.88–1.6), tie
-\                                                                                    13  confluent-kafka (blocking)          12 (9.5–22)
+Import the client (ms)                                                       180    140                    aiokafka  1.2 (0.88–1.6), tie
+\                                                                            150     12  confluent-kafka (blocking)          12 (9.5–22)
 Consume (peak MiB)                                                            42     55                   kiel-pure     0.76 (0.71–0.79)
-\                                                                                    51                    aiokafka     0.82 (0.76–0.93)
-\                                                                                    90   confluent-kafka (asyncio)     0.47 (0.44–0.48)
-\                                                                                    87  confluent-kafka (blocking)     0.48 (0.44–0.53)
-\                                                                                    66                kafka-python     0.63 (0.61–0.66)
-Idle group member (CPU ms/s)                                                 3.2    4.1                    aiokafka     0.79 (0.77–0.83)
-\                                                                                   1.6   confluent-kafka (asyncio)        2.0 (1.9–2.1)
+\                                                                             42     51                    aiokafka     0.82 (0.76–0.93)
+\                                                                             42     90   confluent-kafka (asyncio)     0.47 (0.44–0.48)
+\                                                                             42     87  confluent-kafka (blocking)     0.48 (0.44–0.53)
+\                                                                             42     66                kafka-python     0.63 (0.61–0.66)
+Idle group member (CPU ms/s)                                                 2.7    3.4                    aiokafka     0.79 (0.77–0.83)
+\                                                                            3.0    1.5   confluent-kafka (asyncio)        2.0 (1.9–2.1)
 1,000 handlers of 100 ms (records/s)                         8,900 (7,200–9,500)
 1,000 handlers of 100 ms, Zipf keys (records/s)              1,300 (1,000–1,500)
 Consume 10 partitions (records/s)                3,300,000 (1,800,000–4,900,000)
@@ -194,10 +189,10 @@ Offset records, consuming 500 records/s from 6 partitions  59 records/s  1.2 rec
 =======================  =====  ========  =====================
 \                         kiel  baseline                  ratio
 =======================  =====  ========  =====================
-Produce dicts            40 µs     41 µs  1.017 (0.80–1.2), tie
-Consume dicts            13 µs     47 µs       0.29 (0.27–0.32)
-Produce pydantic models  48 µs     46 µs  1.038 (0.99–1.1), tie
-Consume pydantic models  22 µs     62 µs       0.33 (0.32–0.43)
+Produce dicts            40 µs     39 µs  1.017 (0.80–1.2), tie
+Consume dicts            13 µs     46 µs       0.29 (0.27–0.32)
+Produce pydantic models  48 µs     47 µs  1.038 (0.99–1.1), tie
+Consume pydantic models  23 µs     72 µs       0.33 (0.32–0.43)
 =======================  =====  ========  =====================
 
 .. end avro
@@ -207,16 +202,16 @@ Consume pydantic models  22 µs     62 µs       0.33 (0.32–0.43)
 ================================  =================  =================  ======================
 \                                              kiel           baseline                   ratio
 ================================  =================  =================  ======================
-limit 10: throughput                3,300 records/s    1,500 records/s           2.3 (1.7–2.4)
-limit 10: CPU time per record                 60 µs              33 µs           1.8 (1.4–2.2)
+limit 10: throughput                3,300 records/s    1,400 records/s           2.3 (1.7–2.4)
+limit 10: CPU time per record                 50 µs              28 µs           1.8 (1.4–2.2)
 limit 10: CPU time floor                      34 µs              33 µs   1.028 (0.95–1.4), tie
-limit 100: throughput              37,000 records/s   11,000 records/s           3.9 (3.0–6.2)
-limit 100: CPU time per record                11 µs             6.6 µs     1.5 (0.89–1.8), tie
-limit 100: CPU time floor                    6.7 µs             6.6 µs  0.98 (0.68–1.016), tie
-limit 500: throughput             180,000 records/s   84,000 records/s           2.1 (2.1–2.2)
-limit 500: CPU time per record               2.6 µs             3.1 µs        0.80 (0.75–0.85)
+limit 100: throughput              32,000 records/s    8,100 records/s           3.9 (3.0–6.2)
+limit 100: CPU time per record                12 µs             8.2 µs     1.5 (0.89–1.8), tie
+limit 100: CPU time floor                    6.4 µs             6.5 µs  0.98 (0.68–1.016), tie
+limit 500: throughput             170,000 records/s   80,000 records/s           2.1 (2.1–2.2)
+limit 500: CPU time per record               2.3 µs             2.8 µs        0.80 (0.75–0.85)
 limit 2,000: throughput           620,000 records/s  210,000 records/s           2.9 (2.1–3.7)
-limit 2,000: CPU time per record            0.79 µs             2.5 µs        0.32 (0.26–0.47)
+limit 2,000: CPU time per record            0.98 µs             3.0 µs        0.32 (0.26–0.47)
 ================================  =================  =================  ======================
 
 .. end share_group
@@ -226,18 +221,18 @@ limit 2,000: CPU time per record            0.79 µs             2.5 µs        
 ===================================================  ======  ========  ====================
 \                                                      kiel  baseline                 ratio
 ===================================================  ======  ========  ====================
-SSE, 1,000 pages: CPU time                            29 µs     43 µs      0.71 (0.53–0.78)
-SSE, 1,000 pages: p99 delay                           41 ms     54 ms      0.71 (0.36–0.82)
-SSE, 5,000 pages: CPU time                            29 µs     45 µs      0.62 (0.47–0.93)
-SSE, 5,000 pages: p99 delay                          170 ms    350 ms  0.47 (0.41–1.2), tie
-WebSocket, 1,000 pages: CPU time                      33 µs     60 µs      0.57 (0.49–0.59)
-WebSocket, 1,000 pages: p99 delay                     47 ms    100 ms      0.47 (0.41–0.74)
-WebSocket, 5,000 pages: CPU time                      25 µs     74 µs      0.40 (0.34–0.57)
-WebSocket, 5,000 pages: p99 delay                    150 ms    490 ms      0.33 (0.23–0.59)
-SSE, 1,000 resuming pages: longest live delay        410 ms    340 ms   1.3 (0.69–1.5), tie
-SSE, 1,000 new pages: longest live delay             370 ms    370 ms  0.91 (0.85–1.4), tie
-WebSocket, 1,000 resuming pages: longest live delay  500 ms    530 ms  0.96 (0.81–1.1), tie
-WebSocket, 1,000 new pages: longest live delay       460 ms    520 ms     0.91 (0.80–0.998)
+SSE, 1,000 pages: CPU time                            30 µs     43 µs      0.71 (0.53–0.78)
+SSE, 1,000 pages: p99 delay                           35 ms     49 ms      0.71 (0.36–0.82)
+SSE, 5,000 pages: CPU time                            31 µs     50 µs      0.62 (0.47–0.93)
+SSE, 5,000 pages: p99 delay                          180 ms    380 ms  0.47 (0.41–1.2), tie
+WebSocket, 1,000 pages: CPU time                      33 µs     58 µs      0.57 (0.49–0.59)
+WebSocket, 1,000 pages: p99 delay                     48 ms    100 ms      0.47 (0.41–0.74)
+WebSocket, 5,000 pages: CPU time                      31 µs     79 µs      0.40 (0.34–0.57)
+WebSocket, 5,000 pages: p99 delay                    150 ms    450 ms      0.33 (0.23–0.59)
+SSE, 1,000 resuming pages: longest live delay        420 ms    330 ms   1.3 (0.69–1.5), tie
+SSE, 1,000 new pages: longest live delay             400 ms    440 ms  0.91 (0.85–1.4), tie
+WebSocket, 1,000 resuming pages: longest live delay  570 ms    590 ms  0.96 (0.81–1.1), tie
+WebSocket, 1,000 new pages: longest live delay       510 ms    570 ms     0.91 (0.80–0.998)
 ===================================================  ======  ========  ====================
 
 .. end browser_streams

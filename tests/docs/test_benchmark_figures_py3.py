@@ -25,6 +25,9 @@ def test_two_significant_digits(value, text):
         pytest.param([1, 1, 1], [1, 2, 4], "0.50 (0.25–1.000), tie", id="range ends at 1"),
         pytest.param([103, 200, 300], [100] * 3, "2.0 (1.030–3.0)", id="rounding makes no tie"),
         pytest.param([2, 4, 100], [1, 2], "2.0 (2.0–2.0)", id="peer failed in last round"),
+        pytest.param([2, 4], [1, 1], "2.0 (2.0–4.0)", id="median is a real round"),
+        pytest.param([8, 140, 1200], [100] * 3, "1.4 (0.080–12), inconclusive", id="noise is no tie"),
+        pytest.param([2, 3, 40], [1] * 3, "3.0 (2.0–40)", id="wide range with one winner"),
     ],
 )
 def test_ratio_compares_within_each_round(ours, theirs, text):

@@ -66,7 +66,7 @@ def test_live_traffic_rows_are_published(kafka, tmpdir):
     saved = report.load(path)
     assert all(saved["results"]["live-500"].values())
     tables = "".join(report.rst(saved))
-    assert tables.count("500 records/s (p99 ms)") == 2 and "Offset records" in tables
+    assert tables.count("500 records/s (p99 ms)") == 3 and "Offset records" in tables
 
 
 def test_avro_and_share_group_rows_are_published(kafka, tmpdir):
@@ -99,7 +99,7 @@ def test_publish_rewrites_the_readme_figures(tmpdir):
     results = dict(RESULTS, loop={"kiel": measured(1, delay_p99_ms=4), "aiokafka": [{"delay_p99_ms": 80}]})
     text, tables = publish(tmpdir, (MACHINE, results))
     assert text.startswith("Before") and text.endswith("After") and "stale" not in text
-    assert "4.0 ms with kiel; 80 with aiokafka, ratio 0.050 [1].\n\n[1] " + report.FEW_RUNS in text
+    assert "(ms) | 4.0 | 80 | aiokafka | 0.050 [1] |\n\n[1] " + report.FEW_RUNS in text
     assert "Produce bursts of 1,000 8.0 4.0 confluent-kafka (blocking) 2.0 (2.0–2.0)" in tables
 
 
@@ -109,8 +109,37 @@ def test_tie_is_published_only_if_the_rounds_disagree(tmpdir):
     text, tables = publish(tmpdir, (MACHINE, {"yield-grouped": mixed, "yield-managed": overlapping}))
     assert "GroupedConsumer (records/s) 100 100 aiokafka 1.000 (0.83–1.2), tie Managed" in tables
     assert "ManagedConsumer (records/s) 110 100 aiokafka 1.1 (1.1–1.1) Grouped" in tables
-    assert "100 with aiokafka, ratio 1.000 (0.83–1.2), tie." in text
+    assert "| 100 | 100 | aiokafka | 1.000, tie |" in text
     assert "[" not in text + tables
+
+
+def rounds(metric, *values):
+    return [{metric: value} for value in values]
+
+
+def test_each_row_has_the_figures_of_its_median_round(tmpdir):
+    clients = {
+        "kiel": rounds("cpu_us", 10, 20, 30, 40, 50),
+        "aiokafka": rounds("cpu_us", 20, 80, 90, 50, 60),
+        "confluent-kafka": rounds("cpu_us", 8, 15, 10, 10, 25),
+        "kiel-fetch-interval": rounds("cpu_us", 1, 2, 9, 8, 20),
+    }
+    readme, tables = publish(tmpdir, (MACHINE, {"live-500": clients}))
+    assert "| 10 | 20 | aiokafka | 0.50 |\n|  | 50 | 25 | confluent-kafka (blocking) | 2.0 |" in readme
+    assert "10 20 aiokafka 0.50 (0.25–0.83) \\ 50 25 confluent-kafka (blocking) 2.0 (1.2–4.0)" in tables
+    assert "``fetch_interval_ms`` 8.0 40 0.20 (0.10–0.40)" in tables
+
+
+def test_inconclusive_comparison_is_not_published(tmpdir):
+    noisy = [1, 9, 10, 11, 120]
+    clients = dict.fromkeys(["aiokafka", "kiel-min-bytes"], rounds("cpu_us", *noisy))
+    clients.update({"kiel": rounds("cpu_us", *[10] * 5), "confluent-kafka": rounds("cpu_us", *[5] * 5)})
+    row = {"label": "noisy suite", "value": noisy, "baseline": [10] * 5, "unit": "s", "is_published": True}
+    report.save(str(tmpdir.join("results.json")), MACHINE, {}, {"avro": {"rows": [row]}})
+    readme, tables = publish(tmpdir, (MACHINE, {"live-500": clients}))
+    assert "(µs) | 10 | 5.0 | confluent-kafka" in readme
+    assert "(CPU µs/record) 10 5.0 confluent-kafka" in tables
+    assert "inconclusive" not in readme + tables and "tie" not in readme + tables
 
 
 @pytest.mark.parametrize("rate, is_marked", [(490, False), (400, True)])
@@ -204,7 +233,7 @@ def test_tables_have_figures_but_no_goals(tmpdir):
     text = tmpdir.join("measured.inc").read_text("utf-8")
     rows = [" ".join(line.split()) for line in text.splitlines()]
     assert "Consume 2,000,000 600,000 kiel-pure 3.3 (3.3–3.3)" in rows
-    assert "\\ 200,000 aiokafka 10 (10–10)" in rows
+    assert "\\ 2,000,000 200,000 aiokafka 10 (10–10)" in rows
     assert "Produce bursts of 1,000 8.0 4.0 confluent-kafka (blocking) 2.0 (2.0–2.0)" in rows
     assert "Idle group member (CPU ms/s) 2.0 2.5 aiokafka 0.80 [1]" in rows
     assert "join 2.0 s [1]" in rows and "internal" not in text and "MET" not in text
