@@ -23,11 +23,12 @@ TOPICS_BY_TRAFFIC = {
     "six_topics": [*TOPICS, *SMALL_TOPICS],
 }
 
-GROUPED_CONSUMERS = ("grouped", "grouped_with_topics")
+GROUPED_CONSUMERS = ("grouped", "grouped_with_topics", "grouped_tuned")
 MANAGED_CONSUMERS = {
     "eager": {},
     "cooperative": {"membership_protocol": kiel.CooperativeStickyProtocol},
     "kip_848": {"group_protocol": "consumer"},
+    "eager_tuned": {"fetch_interval_ms": 500},  # the maximum with the default max_wait_time
 }
 
 
@@ -61,6 +62,8 @@ class Program:
     def create_consumer(self, kind, **settings):
         if kind == "grouped":
             return kiel.GroupedConsumer(BROKERS, GROUP, ZK_HOSTS, **settings)
+        if kind == "grouped_tuned":
+            return kiel.GroupedConsumer(BROKERS, GROUP, ZK_HOSTS, fetch_interval_ms=20, **settings)
         if kind == "grouped_with_topics":
             return kiel.GroupedConsumer(BROKERS, GROUP, ZK_HOSTS, topics=self.topics, **settings)
         return kiel.ManagedConsumer(BROKERS, GROUP, self.topics, **MANAGED_CONSUMERS[kind], **settings)

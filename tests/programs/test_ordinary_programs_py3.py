@@ -72,6 +72,14 @@ SEVERAL_TOPICS_TABLE = """
 """
 SEVERAL_TOPICS_ROWS = [Row(*line.split()) for line in SEVERAL_TOPICS_TABLE.strip().splitlines()]
 
+FETCH_INTERVAL_TABLE = """
+    grouped_tuned        loop_per_topic  automatic     rolling_deploy    one_busy
+    grouped_tuned        topics_in_turn  manual        backlog           even
+    eager_tuned          one_topic       transactions  rolling_deploy    even
+    eager_tuned          process         automatic     added_partitions  even
+"""
+FETCH_INTERVAL_ROWS = [Row(*line.split()) for line in FETCH_INTERVAL_TABLE.strip().splitlines()]
+
 
 def is_possible(row):
     """process() makes its own commits, and its transactions require a ManagedConsumer."""
@@ -103,7 +111,7 @@ def test_table_covers_every_possible_pair():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("row", ROWS + SEVERAL_TOPICS_ROWS, ids="-".join)
+@pytest.mark.parametrize("row", ROWS + SEVERAL_TOPICS_ROWS + FETCH_INTERVAL_ROWS, ids="-".join)
 def test_program_runs_well(interpreter, row):
     seen = interpreter.apply(deployment.observe, [row])
     problems = expectations.problems(row, seen)
