@@ -269,9 +269,8 @@ class BaseConsumer(OffsetLookup):
             if count:
                 log.info(
                     "closing: the last %d records of %s were not acknowledged and will be redelivered; "
-                    "use close(acknowledge=True) or acknowledge(%r) if they were handled",
+                    "use close(acknowledge=True) only if all of them were handled, or the rest is lost",
                     count,
-                    topic,
                     topic,
                 )
 

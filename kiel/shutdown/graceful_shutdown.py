@@ -46,7 +46,10 @@ OVERRUN_SECONDS = 1.0
 # and consume again much later. With a short timeout, the fraction leaves consumers time to commit.
 ACKNOWLEDGE_WAIT_SECONDS = 3.0
 ACKNOWLEDGE_FRACTION = 0.8
-POLL_SECONDS = 0.02
+POLL_SECONDS = 0.01
+# After this part of that wait, calls stop waiting for records. Programs take an empty result to mean an idle topic,
+# so none comes earlier than with the default max_wait_time.
+END_CALLS_FRACTION = 1.0 / 3
 # A longer wait for acknowledgements is logged.
 LOG_AFTER_SECONDS = 0.5
 
@@ -245,16 +248,45 @@ def _pause_delivery(consumer):
 
 @gen.coroutine
 def _finish_records(consumer, parts, end):
-    # type: (Union[BaseConsumer, ShareConsumer], List[Future[Any]], float) -> Generator[Any, Any, None]
+    # type: (Union[GroupConsumer, ShareConsumer], List[Future[Any]], float) -> Generator[Any, Any, None]
     """Pause delivery and wait until delivered records are acknowledged, usually by the next consume()."""
     polls = 0
     log_at = clock.now() + LOG_AFTER_SECONDS
+    end_calls_at = clock.now() + _seconds_until(end) * END_CALLS_FRACTION
     # Poll twice: a call that found records before the first poll has delivered them by the second.
-    while polls < 2 and clock.now() < end and not consumer.closing and not all(each.done() for each in parts):
+    while polls < 2 and not consumer.closing and not all(each.done() for each in parts):
+        if clock.now() >= end:
+            _report_timeout(consumer)
+            return
         topics = ", ".join(_pause_delivery(consumer))
         polls = 0 if topics else polls + 1
         if topics and clock.now() > log_at:
-            text = "%s: waiting %.1f s more for unacknowledged records of %s; call acknowledge() after handling them"
+            text = "%s: waiting %.1f s more for unacknowledged records of %s"
             log.info(text, type(consumer).__name__, end - clock.now(), topics)
             log_at = float("inf")
+        if topics and clock.now() > end_calls_at:
+            _end_calls(consumer)
         yield gen.sleep(POLL_SECONDS)
+
+
+def _end_calls(consumer):
+    # type: (Union[GroupConsumer, ShareConsumer]) -> None
+    """Let a loop over several topics move on: it acknowledges a batch only when it reaches that topic again."""
+    if isinstance(consumer, GroupConsumer):
+        for call in list(internal_api.assignment(consumer).calls.values()):
+            call.end()
+
+
+def _report_timeout(consumer):
+    # type: (Union[GroupConsumer, ShareConsumer]) -> None
+    if isinstance(consumer, GroupConsumer):
+        # The revocation logs the warning, unless pre_rebalance_callback still commits the records.
+        internal_api.group_context(consumer).has_outlasted_shutdown = True
+        return
+    batch = internal_api.share_delivery(consumer).batch
+    if batch:
+        text = (
+            "share group %s: releasing a batch of %d records, whose unacknowledged records will be redelivered. "
+            "It outlasted the shutdown wait of run_until_stopped(); set max_poll_records to get smaller batches"
+        )
+        log.warning(text, consumer.group_name, sum(len(each.values) for each in batch))

@@ -1,0 +1,114 @@
+"""run_until_stopped() commits the batches that were handled, and reports those that outlast its wait."""
+
+import os
+import signal
+
+import pytest
+import six
+from tornado import gen
+
+import kiel
+from tests.support.clients import GROUP, connected, member_of
+from tests.support.loop import on_loop
+
+TOPICS = list("abcdef")
+
+
+@pytest.fixture
+def cluster(kiel_cluster):
+    for topic in TOPICS:
+        kiel_cluster.create_topic(topic, 1)
+        kiel_cluster.produce(topic, 0)
+    return kiel_cluster
+
+
+def join(cluster, **options):
+    return member_of(cluster, topics=TOPICS, auto_offset_reset="earliest", max_wait_time=1000, **options)
+
+
+@gen.coroutine
+def committed(cluster):
+    reader = yield join(cluster, autocommit=False)
+    offsets = yield {topic: reader.committed(topic) for topic in TOPICS}
+    yield reader.close()
+    raise gen.Return(offsets)
+
+
+@gen.coroutine
+def take_batches_and_signal(consumer, topics):
+    for topic in topics:
+        while not (yield consumer.consume(topic)):
+            pass
+    os.kill(os.getpid(), signal.SIGTERM)
+
+
+@gen.coroutine
+def hold_batch(consumer):
+    yield take_batches_and_signal(consumer, ["a"])
+    yield gen.sleep(3.5)
+
+
+@pytest.mark.parametrize("timeout_ms", [None, 60000])
+@on_loop()
+def test_loop_over_several_topics_commits_every_batch(cluster, timeout_ms):
+    consumer = yield join(cluster)
+
+    @gen.coroutine
+    def read():
+        yield take_batches_and_signal(consumer, TOPICS)
+        while True:
+            for topic in TOPICS:
+                yield consumer.consume(topic, timeout_ms=timeout_ms)
+
+    yield kiel.run_until_stopped(consumer, read())
+    assert (yield committed(cluster)) == {topic: {0: 1} for topic in TOPICS}
+
+
+@pytest.mark.parametrize("batch_seconds, max_empty_results", [(0.5, 0), (2, 100)])
+@on_loop()
+def test_loop_does_not_spin_while_another_finishes_its_batch(cluster, batch_seconds, max_empty_results):
+    consumer = yield join(cluster)
+    results = []
+
+    @gen.coroutine
+    def slow():
+        yield take_batches_and_signal(consumer, ["a"])
+        yield gen.sleep(batch_seconds)
+        yield consumer.consume("a")
+
+    @gen.coroutine
+    def idle():
+        while True:
+            results.append((yield consumer.consume("b", timeout_ms=60000)))
+
+    yield kiel.run_until_stopped(consumer, slow(), idle())
+    assert results.count([]) <= max_empty_results
+    assert (yield committed(cluster))["a"] == {0: 1}
+
+
+@on_loop()
+def test_unfinished_batch_is_reported_and_not_committed(cluster, logbook):
+    consumer = yield join(cluster)
+    yield kiel.run_until_stopped(consumer, hold_batch(consumer))
+    (warning,) = logbook.expect("revoked with 1 unacknowledged records")
+    assert "run_until_stopped()" in warning
+    assert not (yield committed(cluster)).get("a", {}).get(0)
+
+
+@on_loop()
+def test_batch_that_the_callback_commits_is_not_reported(cluster, logbook):
+    consumer = yield join(cluster, autocommit=False)
+    consumer.pre_rebalance_callback = lambda *_: consumer.commit_offsets(offsets={"a": {0: 1}})
+    yield kiel.run_until_stopped(consumer, hold_batch(consumer))
+    assert (yield committed(cluster))["a"] == {0: 1}
+    assert logbook.lines() == []
+
+
+@pytest.mark.skipif(six.PY2, reason="share groups need Python 3")
+@on_loop()
+def test_unfinished_batch_of_a_share_group_is_reported(cluster, logbook):
+    consumer = yield connected(kiel.ShareConsumer(cluster.brokers, GROUP, ["a"]))
+    yield consumer.wait_until_ready()
+    cluster.produce("a", 1)
+    yield kiel.run_until_stopped(consumer, hold_batch(consumer))
+    logbook.expect("releasing a batch of 1 records")
