@@ -8,6 +8,7 @@ from tornado.concurrent import Future
 
 from kiel import clock, signals
 from kiel.loop_affinity import original_parent_id
+from kiel.shutdown import child_signals
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, List  # noqa: F401
@@ -33,8 +34,9 @@ class StopTrigger(object):
 
     def __enter__(self):
         # type: () -> Future[str]
-        for number in signals.STOP_SIGNALS:
-            signals.add_handler(self._signal_loop, number, self._on_signal)
+        with child_signals.replacing_handlers():
+            for number in signals.STOP_SIGNALS:
+                signals.add_handler(self._signal_loop, number, self._on_signal)
         for task in self._tasks:
             task.add_done_callback(lambda _: self._trigger("an application task finished"))
         # Only forked workers watch their parent; other processes may outlive theirs.
@@ -46,6 +48,7 @@ class StopTrigger(object):
         # type: (*object) -> None
         self._stop_watching()
         signal.signal(signal.SIGINT, signal.default_int_handler)
+        child_signals.forget_handlers()
 
     def _on_signal(self, number):
         # type: (int) -> None
@@ -62,9 +65,10 @@ class StopTrigger(object):
         # type: (str) -> None
         if self._reason.done():
             return
-        self._stop_watching()
-        # Python's own KeyboardInterrupt would have asyncio.run wait for clients that are being closed.
-        signal.signal(signal.SIGINT, signal.SIG_DFL)
+        with child_signals.replacing_handlers():
+            self._stop_watching()
+            # Python's own KeyboardInterrupt would have asyncio.run wait for clients that are being closed.
+            signal.signal(signal.SIGINT, signal.SIG_DFL)
         self._reason.set_result(reason)
 
     def _stop_watching(self):

@@ -1,0 +1,66 @@
+"""A child that is forked under run_until_stopped() reacts to signals as it would without kiel."""
+
+import os
+import sys
+
+import pytest
+
+from tests.support import process
+from tests.support.group_trial import ROOT
+
+pytestmark = pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork()")
+
+PROGRAM = """
+import os, signal, kiel
+from tornado import gen, ioloop
+
+def handle(number):
+    signal.signal(number, lambda *_: os._exit(7))
+
+def signal_child(number):
+    # The child blocks in a system call, and gets the signal as early as possible.
+    child = os.fork()
+    if child == 0:
+        signal.alarm(30)
+        while True:
+            WAIT
+    os.kill(child, number)
+    return os.waitpid(child, 0)[1]
+
+@gen.coroutine
+def work():
+    yield gen.sleep(0.01)
+    DURING
+    installed = signal.getsignal(signal.SIGINT)
+    statuses = {signal_child(signal.NAME) for _ in range(10)}
+    yield gen.sleep(0.01)
+    assert signal.getsignal(signal.SIGINT) == installed, "a child's signal has started the shutdown"
+    os.write(1, str(sorted(statuses)).encode())
+    os.kill(os.getpid(), signal.SIGTERM)
+    yield gen.Future()
+
+BEFORE
+ioloop.IOLoop.current().run_sync(lambda: kiel.run_until_stopped(work()))
+"""
+
+# A Python handler does not interrupt a system call that starts just after the signal.
+POLL = "__import__('time').sleep(0.01)"
+HANDLED = b"[%d]" % (7 << 8)
+
+
+def wait_statuses(name, before="", during="", wait=POLL):
+    source = PROGRAM.replace("NAME", name).replace("BEFORE", before).replace("DURING", during).replace("WAIT", wait)
+    return process.run([sys.executable, "-c", source], cwd=ROOT)
+
+
+def test_sigterm_ends_only_the_child():
+    assert wait_statuses("SIGTERM", wait="os.read(os.pipe()[0], 1)") == b"[15]"
+
+
+@pytest.mark.parametrize("name", ["SIGINT", "SIGTERM"])
+def test_child_gets_the_handler_that_kiel_replaced(name):
+    assert wait_statuses(name, before="handle(signal.%s)" % name) == HANDLED
+
+
+def test_child_keeps_a_handler_that_replaced_kiels():
+    assert wait_statuses("SIGINT", during="handle(signal.SIGINT)") == HANDLED
