@@ -16,7 +16,7 @@ from tornado.http1connection import HTTP1Connection, HTTP1ConnectionParameters
 from tornado.httpclient import HTTPRequest, HTTPResponse
 from tornado.iostream import IOStream, SSLIOStream, StreamClosedError
 
-from kiel import clock, futures
+from kiel import clock, futures, settings
 from kiel.exc import text_of
 from kiel.http_proxy import ProxyError, ProxySelector
 
@@ -149,6 +149,7 @@ class _Attempt(object):
         self.error = None  # type: Optional[Exception]
         self._url = urlsplit(url)
         self._host = str(self._url.hostname)
+        self._server_name = settings.tls_server_name(self._host)
         self._port = self._url.port or (443 if self._url.scheme == "https" else 80)
         self._context = (context or ssl.create_default_context()) if self._url.scheme == "https" else None
         self._max_response_bytes = max_response_bytes
@@ -256,7 +257,7 @@ class _Attempt(object):
             sock = socket.socket(address[0])
             stream = IOStream(sock) if context is None else SSLIOStream(sock, ssl_options=context)
             self._streams.append(stream)
-            yield stream.connect(address[1], server_hostname=self._host)
+            yield stream.connect(address[1], server_hostname=self._server_name)
         except (EnvironmentError, ssl.CertificateError) as error:
             raise gen.Return((address, getattr(error, "real_error", None) or error))
         raise gen.Return((stream, None))
@@ -277,7 +278,7 @@ class _Attempt(object):
         # IOStream.start_tls() hides its stream until the handshake ends, so abort() could not close it.
         with contextlib.closing(stream.socket.dup()) as duplicate:
             stream.close()
-            wrapped = context.wrap_socket(duplicate, server_hostname=self._host, do_handshake_on_connect=False)
+            wrapped = context.wrap_socket(duplicate, server_hostname=self._server_name, do_handshake_on_connect=False)
         secured = SSLIOStream(wrapped, ssl_options=context)
         self._streams.append(secured)
         # This raises if the proxy has reset the connection. SSLIOStream would never start the handshake.

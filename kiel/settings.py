@@ -144,6 +144,12 @@ def identifier(name, value):
     return value
 
 
+def tls_server_name(host):
+    # type: (str) -> str
+    """Return the name for SNI and certificate verification. A trailing dot is only for DNS (RFC 6066, section 3)."""
+    return host[:-1] if host.endswith(".") else host
+
+
 def plain_string(value):
     # type: (Any) -> Any
     """Convert an instance of a string subclass to a built-in string, and return any other value unchanged.
