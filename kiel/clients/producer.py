@@ -407,7 +407,7 @@ class Producer(Client):
 
     @gen.coroutine
     def _read_many(self, many, tally, topic, messages, key, partition):
-        topic = _topic_name(topic)
+        _topic_name(topic)
         _check_partition(partition)
         check_messages(messages)
         yield many.read(tally, topic, messages, partition, settings.function("key", key) or self.key_maker)
@@ -551,6 +551,7 @@ class Producer(Client):
 
         Any thread may call this with a thread-safe `put`, and a `refuse` that replaces ``Outcomes.refuse``.
         """
+        given_topic = topic  # An Enum member's name may be its Schema Registry subject.
         try:
             if type(topic) is not str:
                 topic = _topic_name(topic)
@@ -571,14 +572,14 @@ class Producer(Client):
                     value = result_bytes(value)
                 may_be_serde = False
             else:
-                value = None if message is None else serialized(message, serializer, topic)
+                value = None if message is None else serialized(message, serializer, given_topic)
                 may_be_serde = isinstance(serializer, Serde)
             if key is None or type(key) is bytes and self.key_serializer is None:
                 partitioner_key = key
             elif type(key) is six.text_type and self.key_serializer is None:
                 key = partitioner_key = key.encode("utf-8")
             else:
-                key, partitioner_key = serialized_key(key, self.key_serializer, topic)
+                key, partitioner_key = serialized_key(key, self.key_serializer, given_topic)
             timestamp = math.trunc(time.time() * 1000.0) if timestamp is None else record_timestamp(timestamp)
             if headers is not None:
                 headers = records.to_headers(headers)

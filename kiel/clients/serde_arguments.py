@@ -163,6 +163,7 @@ class ByTopic(Serde):
         # type: (Any) -> Any
         """Return the topic's entry. A missing one is not a record's fault, so it raises SchemaError."""
         if topic not in self._entries:
+            topic = settings.plain_string(topic)
             try:
                 # A defaultdict supplies an entry for any topic.
                 given = self._given[topic]

@@ -104,3 +104,37 @@ async def test_single_consumer_delivers_the_value_as_topic(kiel_cluster, first_u
         topic = None if partitions else Names.ORDERS
         (record,) = await until(lambda: consumer.consume_records(topic, consumer.BEGINNING))
     assert str(record.topic) == "orders"
+
+
+formats_as_name = pytest.mark.skipif(format(Names.ORDERS) == "orders", reason="needs Python 3.11's Enum formatting")
+
+
+@formats_as_name
+@pytest.mark.real_time
+@pytest.mark.parametrize("register", [False, "latest"])
+@async_test
+async def test_producer_falls_back_to_the_old_subject(kiel_cluster, kiel_registry, logbook, register):
+    kiel_registry.register("Names.ORDERS-value", '"long"')
+    kiel_registry.register("Names.ORDERS-key", '"long"')
+    avro = Avro(Registry(kiel_registry.url), "long", register=register)
+    async with kiel.Producer(kiel_cluster.brokers, {"orders": avro}, key_serializer=avro) as producer:
+        await producer.produce(Names.ORDERS, None, key=1)
+        assert await producer.produce_many(Names.ORDERS, [2, 3]) == 2
+        producer.serializer = Avro(Registry(kiel_registry.url), "long", register=register)
+        await producer.produce(Names.ORDERS, 4)
+        with pytest.raises(kiel.KielError, match="subject dead-value"):
+            await producer.produce(Names.DEAD, 5)
+    logbook.expect("dead: 1 records cannot be sent")
+    assert len(logbook.expect("only in subject Names.ORDERS-key; register it in subject orders-key")) == 1
+    assert len(logbook.expect("only in subject Names.ORDERS-value")) == 2
+
+
+@formats_as_name
+@pytest.mark.real_time
+@async_test
+async def test_subject_of_the_value_precedes_the_old_subject(kiel_cluster, kiel_registry):
+    kiel_registry.register("Names.ORDERS-value", '"int"')
+    assert kiel_registry.register("orders-value", '"long"') == 2
+    async with kiel.Producer(kiel_cluster.brokers, Avro(Registry(kiel_registry.url))) as producer:
+        await producer.produce(Names.ORDERS, 7)
+    assert kiel_cluster.values("orders", deserializer=bytes) == [b"\0\0\0\0\x02\x0e"]
