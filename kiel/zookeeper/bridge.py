@@ -27,6 +27,9 @@ log = escaping.logger(__name__)
 # Seconds between two attempts to connect, at most
 MOST_PAUSE = 1.0
 
+# How long stop() may block if it cannot start a thread
+BLOCKING_STOP_SECONDS = 2.0
+
 # A server that is just starting may never answer an attempt to connect, and the session would end meanwhile. So that
 # many fit in its time-out, if each has so many seconds then.
 ATTEMPTS, LEAST_SECONDS = 3, 2.0
@@ -154,18 +157,26 @@ class Bridge(object):
     def stop(self):
         """A Future of the session's end."""
         self._has_ended = True
-        return self._do(self._stop_client)
+        try:
+            return self._do(self._stop_client)
+        except RuntimeError:  # Early releases of Python 3.12 start no thread at exit.
+            self._close_session(BLOCKING_STOP_SECONDS, is_requested=False)
+            self.leave_nobody_waiting()
+            return futures.resolved(None)
 
     def stop_before_exit(self, seconds):
         """Close a connected session, and block until it has ended, for at most `seconds`.
 
         kazoo's stop() has no timeout, and Python 3.12 cannot start a thread for it at exit.
         """
+        self._close_session(seconds, is_requested=self._has_ended)
+
+    def _close_session(self, seconds, is_requested):
         client, disconnected = self._client, threading.Event()
         client.add_listener(lambda _: disconnected.set())
         if not client.connected:
             return
-        if self._has_ended:
+        if is_requested:
             disconnected.wait(seconds)
             return
         self._has_ended = True

@@ -14,12 +14,21 @@ pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 PROGRAM = """
 import atexit, logging, os, sys, threading
-last_hooks = []
-atexit.register(lambda: [hook() for hook in last_hooks])
+own_hooks = []
+atexit.register(lambda: [hook() for hook in own_hooks])
 
 from tornado import autoreload, gen, ioloop
 import kiel
 from kiel.clients import exit_hooks
+
+# These run directly after kiel has left the groups, which no exit function does.
+last_hooks = []
+
+class LastMember(object):
+    at_exit = staticmethod(lambda: None)
+    leave_group = staticmethod(lambda _: [hook() for hook in last_hooks])
+
+exit_hooks._own_hooks = lambda find=exit_hooks._own_hooks: find() + [LastMember]
 
 logging.basicConfig(level=logging.ERROR)
 exit_hooks.LEAVE_SECONDS = 30  # for a busy machine
@@ -52,7 +61,7 @@ thread = threading.Thread(target=loop.start)
 thread.daemon = True
 thread.start()
 started.wait()
-last_hooks += [lambda: loop.add_callback(loop.stop), thread.join]
+last_hooks.append(lambda: os._exit(0))
 """,
     "unfinished close": """
 for each in members:
@@ -60,7 +69,7 @@ for each in members:
     loop.add_callback(each.close)
 loop.run_sync(lambda: None)
 """,
-    "later close": "last_hooks.append(lambda: loop.run_sync(lambda: [each.close() for each in members]))",
+    "later close": "own_hooks.append(lambda: loop.run_sync(lambda: [each.close() for each in members]))",
     "autoreload": "loop.run_sync(lambda: [hook() for hook in autoreload._reload_hooks + [lambda: os._exit(0)]])",
 }
 
@@ -82,6 +91,32 @@ last_hooks.append(settled.wait)
 def finish(loops):
     settled.set()
     loops.result()
+"""
+
+# The event loop is busy when kiel's exit hook starts.
+BUSY_LOOP = """
+import time
+busy = threading.Event()
+own_hooks += [lambda: loop.add_callback(lambda: [%s, busy.set(), time.sleep(0.5)]), busy.wait]
+"""
+
+OWN_SHUTDOWN = """
+@gen.coroutine
+def shut_down():
+    for each in members[:3]:
+        yield each.commit_offsets(offsets={"t": {0: 5}})
+        assert (yield each.committed("t")) == {0: 5}
+    yield [each.close() for each in members]
+
+own_hooks.append(lambda: loop.run_sync(shut_down))
+"""
+
+# As on Python 3.12.1
+NO_THREADS_AT_EXIT = """
+def refuse(thread):
+    raise RuntimeError("can't create new thread at interpreter shutdown")
+
+atexit.register(setattr, threading.Thread, "start", refuse)
 """
 
 FORK = """
@@ -120,6 +155,16 @@ def groups_with_members_after(ending, zookeeper):
 @pytest.mark.parametrize("ending", sorted(ENDINGS))
 def test_only_the_static_member_stays(kiel_zookeeper, ending):
     assert groups_with_members_after(ENDINGS[ending], kiel_zookeeper) == {"static"}
+
+
+@pytest.mark.parametrize("action", ["None", "loop.stop()"])
+def test_exit_waits_for_a_busy_event_loop_in_another_thread(kiel_zookeeper, action):
+    assert groups_with_members_after(ENDINGS["daemon thread"] + BUSY_LOOP % action, kiel_zookeeper) == {"static"}
+
+
+@pytest.mark.parametrize("limit", ["", NO_THREADS_AT_EXIT], ids=["threads", "no threads"])
+def test_exit_function_that_predates_the_import_commits_and_closes(kiel_zookeeper, limit):
+    assert groups_with_members_after(OWN_SHUTDOWN + limit, kiel_zookeeper) == {"static"}
 
 
 def test_members_do_not_rejoin_during_a_slow_exit(kiel_zookeeper):
