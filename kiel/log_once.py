@@ -11,6 +11,9 @@ if False:  # Python 2.7 has no typing module.
 # The usual `per_seconds` of a condition that can recur with every record or request
 INTERVAL_SECONDS = 10.0
 
+# A delay gets a warning after this long. A leader election or one step of a rolling restart takes less.
+WARN_AFTER_SECONDS = 5.0
+
 # With an interval, keys may be unbounded, such as error messages. The oldest are forgotten.
 MAX_KEYS = 1000
 

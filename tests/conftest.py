@@ -159,6 +159,9 @@ def logbook(request):
     if request.node.get_closest_marker("kafka"):
         # On a busy machine, a real broker can take more than five seconds to load a coordinator or elect a leader.
         book.allow(" has been refused for ")
+        # A real ZooKeeper can be as slow.
+        book.allow("cannot connect to ZooKeeper at")
+        book.allow("cannot confirm its session in time")
     assert book.lines() == []
     assert book.secrets == []
 
@@ -167,6 +170,13 @@ def logbook(request):
 def both_group_protocols(request, monkeypatch):
     """Run the test once per group protocol. It applies to consumers that tests.support creates."""
     monkeypatch.setitem(GROUP_OPTIONS, "group_protocol", request.param)
+
+
+@pytest.fixture
+def zookeeper_outage(logbook):
+    """Allow the warning that depends only on how long a real ZooKeeper stays unavailable."""
+    yield
+    logbook.allow("has not responded for the session timeout")
 
 
 @pytest.fixture

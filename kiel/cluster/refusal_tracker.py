@@ -6,6 +6,7 @@ resource, such as Fetch for one topic. It is logged once, however many of its pa
 
 from kiel import clock, escaping
 from kiel.cluster.remedies import remedy
+from kiel.log_once import WARN_AFTER_SECONDS
 from kiel.protocol import errors, response_codes
 
 if False:  # Python 2.7 has no typing module.
@@ -15,9 +16,6 @@ if False:  # Python 2.7 has no typing module.
     from kiel.protocol.schema import Response, Struct  # noqa: F401
 
 log = escaping.logger(__name__)
-
-# An ordinary start or leader change takes less than this.
-WARN_AFTER_SECONDS = 5.0
 
 # At most this much of a pause between two attempts counts as refused, so that two isolated errors cause no warning.
 COUNTED_PAUSE_SECONDS = 2.0

@@ -26,6 +26,7 @@ from kiel.zookeeper.link import Link
 from kiel.zookeeper.owner_cleanup import OwnerCleanup
 from kiel.zookeeper.owners import Owners
 from kiel.zookeeper.party import Party
+from kiel.zookeeper.session_heartbeat import BEATS
 from kiel.zookeeper.shared_set import SharedSet
 from kiel.zookeeper.validation import check_hosts, check_name, check_pairs, invalid_options
 
@@ -34,9 +35,6 @@ log = escaping.logger(__name__)
 # So many partitions are taken or released at once: kazoo can be told of no more than some hundred requests before it
 # has seen to them.
 AT_A_TIME = 100
-
-# The session is renewed so often in its time-out; kazoo's own pings come on top, but tell nobody.
-BEATS = 6
 
 # While it connects it looks so often whether ZooKeeper is there at all.
 LOOK_AGAIN_SECONDS = 0.1
@@ -179,6 +177,7 @@ class PartitionAllocator(object):
         error = yield self._begin(seed_partitions, warn_after_ms)
         if error is not None:
             log.warning("group %s: cannot join yet; retrying: %s", self.group_name, error)
+            self.link.mark_outage_reported()
         while self._state in JOINING:
             yield self._wait_for_news(AGAIN_SECONDS)
 
@@ -436,14 +435,14 @@ class PartitionAllocator(object):
     @gen.coroutine
     def _look(self):
         """Be heard of, and take in what is new."""
-        session_id, sent = self.link.session_id, clock.now()
+        session_id = self.link.session_id
         is_retry = self._failure is not None
         was_stale = is_retry or self._state in READ_DUE
         self._failure = None
         self._fire("read")
         try:
-            yield self._party.beat()
-            self.link.answered(session_id, sent)
+            if was_stale:
+                yield self.link.heartbeat.confirm()
             is_member = yield self._party.join(self._topics, self._reading) if was_stale else self._party.is_member()
             if was_stale and is_member:
                 yield self._read()

@@ -20,7 +20,7 @@ from tornado.concurrent import Future
 from kiel import escaping, futures
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Optional, Tuple  # noqa: F401
+    from typing import Any, FrozenSet, Optional, Tuple  # noqa: F401
 
 log = escaping.logger(__name__)
 
@@ -35,6 +35,11 @@ BLOCKING_STOP_SECONDS = 2.0
 ATTEMPTS, LEAST_SECONDS = 3, 2.0
 
 SESSION_TIMEOUT = "negotiated session timeout"
+
+# kazoo logs these as warnings for every attempt to connect. Link logs one warning for the whole outage instead.
+UNRESOLVED = "Cannot resolve"
+CONNECTION_ERRORS = ("Connection dropped", "Connection time-out", UNRESOLVED)
+RECONNECTING = CONNECTION_ERRORS + ("Transition to CONNECTING", "Failed connecting to Zookeeper")
 
 
 class _Watch(collections.namedtuple("_Watch", ("tell", "watch"))):
@@ -80,6 +85,16 @@ class Bridge(object):
     def is_nobody_there(self):
         """Whether all of its addresses have refused a connection, one after the other."""
         return self._log.refusals >= self._host_count
+
+    @property
+    def is_connected(self):
+        """Whether kazoo is connected now. A busy event loop calls `on_state` later."""
+        return self._client.connected
+
+    @property
+    def connection_error(self):
+        """kazoo's latest message about a failed connection, or None."""
+        return self._log.connection_error
 
     def start(self):
         """Begin to connect; `on_state` tells when that has worked, however long it takes."""
@@ -261,6 +276,8 @@ class KazooLogParser(logging.LoggerAdapter):  # type: ignore[type-arg]  # generi
 
     session_seconds = None  # type: Optional[float]
     refusals = 0
+    connection_error = None  # type: Optional[str]
+    _unresolved = frozenset()  # type: FrozenSet[str]
     max_level = logging.CRITICAL
 
     def log(self, level, text, *arguments, **options):  # type: ignore[override]
@@ -272,7 +289,19 @@ class KazooLogParser(logging.LoggerAdapter):  # type: ignore[type-arg]  # generi
         if level >= logging.WARNING:
             is_refusal = template.startswith("Connection dropped") and "refused" in _format(template, arguments)
             self.refusals = self.refusals + 1 if is_refusal else 0
+        if template.startswith(CONNECTION_ERRORS):
+            self.connection_error = _format(template, arguments)
+        if template.startswith(RECONNECTING) and not self._is_new_unknown_host(_format(template, arguments)):
+            level = min(level, logging.INFO)
         self.logger.log(min(level, self.max_level), text, *arguments, **options)
+
+    def _is_new_unknown_host(self, message):
+        # type: (str) -> bool
+        """A name that does not resolve before the first session may be misspelled, which the other hosts would hide."""
+        if self.session_seconds is not None or not message.startswith(UNRESOLVED) or message in self._unresolved:
+            return False
+        self._unresolved |= {message}
+        return True
 
     def warning(self, text, *arguments, **options):  # type: ignore[override]
         # type: (object, *Any, **Any) -> None

@@ -6,7 +6,9 @@ from kiel import clock, escaping, futures
 from kiel.log_once import LogOnce
 from kiel.zookeeper.bridge import Bridge
 from kiel.zookeeper.session import DOUBT_SECONDS, Session
+from kiel.zookeeper.session_heartbeat import SessionHeartbeat
 from kiel.zookeeper.session_probe import SessionProbe
+from kiel.zookeeper.stall_timer import LATE_CONFIRMATIONS, OUTAGE, StallTimer
 
 log = escaping.logger(__name__)
 
@@ -29,8 +31,10 @@ class Link(object):
         self._bridge = Bridge(hosts, session_seconds, options, self._state_changed)
         self._probe = SessionProbe(hosts, options, self._replace_session)
         self._member_path = None
+        self.heartbeat = None  # a SessionHeartbeat, once started
         self._news, self._has_ended = futures.Bell(), False
         self._alarm = clock.Alarm(lambda: self._loop, self._look_at_clock)
+        self._stalls = None  # a StallTimer, once started
         self._log_once = LogOnce(log)
         self.stop_deadline = float("inf")  # ``stop`` does not wait beyond this time
         self.call, self.transact = self._bridge.call, self._bridge.transact
@@ -42,7 +46,15 @@ class Link(object):
         """
         self._member_path = member_path
         self._loop = ioloop.IOLoop.current()
+        self.heartbeat = SessionHeartbeat(self, member_path)
+        self._stalls = StallTimer(self._warn_of_stall)
         self._bridge.start()
+        self._track_stall()
+
+    @property
+    def has_session(self):
+        """Whether it is connected, in a session that has been confirmed at least once."""
+        return self.is_connected and self.session.state != "lost" and not self._has_ended
 
     @property
     def session_id(self):
@@ -111,6 +123,8 @@ class Link(object):
         """End the session: whether that is done, or is still tried when STOP_SECONDS have passed."""
         self._has_ended = True
         self._alarm.stop()
+        self._track_stall()
+        self.heartbeat.stop()
         self._probe.stop()
         self._news.ring()
         is_heard = self.is_connected and self.session.state != "silent"
@@ -157,6 +171,7 @@ class Link(object):
         self._bridge.replace_client()
 
     def _tell(self):
+        self._track_stall()
         self._news.ring()
         self._on_change()
 
@@ -176,9 +191,42 @@ class Link(object):
 
     def _mention_silence(self, before):
         if self.session.state == "silent" and before != "silent":
+            log.info("the session with ZooKeeper at %s is unconfirmed; pausing delivery and commits", self._hosts)
+
+    def _track_stall(self):
+        self._stalls.update(self.session.state not in ("connected", "suspended") and not self._has_ended)
+
+    def mark_outage_reported(self):
+        """Log no warning for the current outage, because the caller has logged one."""
+        self._stalls.reported.add(OUTAGE)
+
+    def _warn_of_stall(self):
+        reported = self._stalls.reported
+        if OUTAGE in reported:
+            return
+        # By now, kazoo's thread has closed a connection on which it receives nothing.
+        if not self._bridge.is_connected:
+            reported.add(OUTAGE)
+            self._warn_of_outage()
+        elif self.session.is_in_doubt and not reported:
+            reported.add(LATE_CONFIRMATIONS)
+            log.warning(
+                "this member is connected to ZooKeeper at %s, but cannot confirm its session in time, so it pauses "
+                "delivery and commits. The event loop is busy or the responses are slow; move blocking calls to an "
+                "executor, or raise zk_session_timeout_ms",
+                self._hosts,
+            )
+
+    def _warn_of_outage(self):
+        error = self._bridge.connection_error
+        cause = "" if error is None else " (%s)" % error
+        if self.session.is_in_doubt:
             log.warning(
                 "ZooKeeper at %s has not responded for the session timeout of %g s; this member keeps its partitions, "
-                "but pauses delivery and commits until ZooKeeper confirms the session",
+                "but pauses delivery and commits until ZooKeeper confirms the session%s",
                 self._hosts,
                 self.session.timeout,
+                cause,
             )
+        else:
+            log.warning("cannot connect to ZooKeeper at %s; retrying%s", self._hosts, cause)

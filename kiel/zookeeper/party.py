@@ -4,7 +4,7 @@ import json
 import uuid
 
 import six
-from kazoo.exceptions import BadVersionError, KazooException, NodeExistsError, NoNodeError
+from kazoo.exceptions import KazooException, NodeExistsError, NoNodeError
 from tornado import gen
 
 from kiel import futures
@@ -34,19 +34,6 @@ class Party(object):
         self._wanted = {}  # as `members` gave it last
         self._reading = {}  # {name: the topics that it reads, or None for all}
         self._current = set()  # those of whom it is still so
-
-    @gen.coroutine
-    def beat(self):
-        """Have it known that this session lives, by a write that changes nothing.
-
-        Any server answers whoever reads, be it cut off from the one that counts the sessions' time; and that one
-        answers whoever says "sync" though it is cut off from all others. But a write takes most of them.
-        """
-        try:
-            yield self._link.call("set", self.node, b"", NO_VERSION)
-        except (BadVersionError, NoNodeError):
-            # (They have agreed on that.)
-            pass
 
     @gen.coroutine
     def join(self, topics, reading=()):

@@ -17,9 +17,9 @@ from tests.support.loop import on_loop
 from tests.support.relay import Relay
 from tests.support.waiting import failure, until
 from tests.support.zookeeper import LONG_SESSION_MS
-from tests.zookeeper.test_allocator import SILENT, count_on_less, restore_timeout
+from tests.zookeeper.test_allocator import count_on_less, restore_timeout
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("zookeeper_outage")]
 
 UNKNOWN_TOPIC_OR_PARTITION = 3
 
@@ -86,7 +86,6 @@ def test_consumer_stalls_during_long_zookeeper_outage_and_loses_no_records(zooke
             assert clock.now() < began + 30
             feed(cluster, [next(numbers)])
             yield gen.sleep(0.05)
-        logbook.expect(SILENT)
         # A commit that was sent just before the outage may still be in flight.
         for _ in range(20):
             yield gen.moment
@@ -135,12 +134,11 @@ def test_consumer_resumes_when_topic_vanishes_and_returns_during_zookeeper_pause
 
 
 @gen.coroutine
-def app_with_paused_zookeeper(cluster, zookeeper, group, logbook):
+def app_with_paused_zookeeper(cluster, zookeeper, group):
     """Pause ZooKeeper. The consumer assumes a shorter timeout than its session has, so the session survives."""
     app = yield an_app_at_work(cluster, zookeeper, group)
     pause_zookeeper(app.consumer, zookeeper)
     yield until(lambda: app.consumer.allocator.link.session.state == "silent")
-    logbook.expect(SILENT)
     raise gen.Return(app)
 
 
@@ -155,7 +153,7 @@ def resume_zookeeper(consumer, zookeeper):
 
 
 @on_loop()
-def test_pending_consume_delivers_nothing_while_session_is_in_doubt(zookeeper, group, logbook):
+def test_pending_consume_delivers_nothing_while_session_is_in_doubt(zookeeper, group):
     paused = []
 
     def read(value):
@@ -178,7 +176,6 @@ def test_pending_consume_delivers_nothing_while_session_is_in_doubt(zookeeper, g
         yield until(lambda: consumer.allocator.link.session.state == "silent")
         yield until(lambda: sum(reader.buffer.size for reader in consumer._fetcher.readers["t"].values()) > 0)
         assert (yield consumer.consume_records()) == []
-        logbook.expect(SILENT)
         resume_zookeeper(consumer, zookeeper)
         while len(values) < 1005:
             values += yield consumer.consume("t")
@@ -196,7 +193,7 @@ def test_disconnected_member_stops_consuming_when_its_partitions_are_reassigned(
             relay.block()
             second = Bearing((yield grouped_member_of(cluster, zookeeper, group)))
             yield until(lambda: are_shared(second))
-            logbook.expect(SILENT)
+            assert first.consumer.allocator.link.session.state == "silent"
             feed(cluster, range(20, 30))
             yield until(lambda: set(range(20, 30)) <= set(second.values))
             yield gen.sleep(0.3)
@@ -222,7 +219,6 @@ def test_close_waits_for_zookeeper_until_timeout_before_final_commit(zookeeper, 
             batch += yield consumer.consume("t", max_records=5 - len(batch))
         pause_zookeeper(consumer, zookeeper)
         yield until(lambda: consumer.allocator.link.session.state == "silent")
-        logbook.expect(SILENT)
         ended = consumer.close(acknowledge=True, timeout_ms=600000 if recovers else 2000)
         if recovers:
             yield gen.sleep(0.5)
@@ -236,9 +232,9 @@ def test_close_waits_for_zookeeper_until_timeout_before_final_commit(zookeeper, 
 
 
 @on_loop()
-def test_manual_commit_waits_while_session_is_in_doubt(zookeeper, group, logbook):
+def test_manual_commit_waits_while_session_is_in_doubt(zookeeper, group):
     with scripted_group(brokers=1) as cluster:
-        app = yield app_with_paused_zookeeper(cluster, zookeeper, group, logbook)
+        app = yield app_with_paused_zookeeper(cluster, zookeeper, group)
         committing = app.consumer.commit_offsets({"t": {0: 2}})
         yield gen.sleep(0.5)
         assert committed(cluster, group) == {0: 3, 1: 2} and not committing.done()
@@ -249,7 +245,7 @@ def test_manual_commit_waits_while_session_is_in_doubt(zookeeper, group, logbook
 
 
 @on_loop()
-def test_commit_waiting_for_connection_is_not_sent_while_session_is_in_doubt(zookeeper, group, logbook):
+def test_commit_waiting_for_connection_is_not_sent_while_session_is_in_doubt(zookeeper, group):
     with scripted_group(brokers=1) as cluster:
         options = dict(connect_timeout_ms=30000, request_timeout_ms=30000)
         consumer = yield grouped_member_of(cluster, zookeeper, group, **options)
@@ -269,7 +265,6 @@ def test_commit_waiting_for_connection_is_not_sent_while_session_is_in_doubt(zoo
         yield until(lambda: cluster.brokers[0].open_connections)
         yield gen.sleep(0.5)
         assert cluster.brokers[0].open_connections and committed(cluster, group) == before
-        logbook.expect(SILENT)
         cluster.brokers[0].on("connect", None)
         resume_zookeeper(consumer, zookeeper)
         yield until(lambda: committed(cluster, group) == {0: 3, 1: 2})
@@ -277,9 +272,9 @@ def test_commit_waiting_for_connection_is_not_sent_while_session_is_in_doubt(zoo
 
 
 @on_loop()
-def test_manual_commit_times_out_while_zookeeper_is_unresponsive(zookeeper, group, logbook):
+def test_manual_commit_times_out_while_zookeeper_is_unresponsive(zookeeper, group):
     with scripted_group(brokers=1) as cluster:
-        app = yield app_with_paused_zookeeper(cluster, zookeeper, group, logbook)
+        app = yield app_with_paused_zookeeper(cluster, zookeeper, group)
         app.consumer.api_timeout_ms = 500
         error = yield failure(app.consumer.commit_offsets({"t": {0: 2}}))
         assert isinstance(error, DeadlineError) and "ZooKeeper" in str(error)

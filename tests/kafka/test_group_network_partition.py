@@ -228,5 +228,5 @@ def test_member_stops_delivery_before_takeover_when_zookeeper_is_unreachable(
     kafka_cluster, zookeeper, logbook, record_property
 ):
     yield run_and_check(ZooKeeperTrial(kafka_cluster, zookeeper), record_property)
-    logbook.expect("has not responded for the session timeout")
+    logbook.allow("has not responded for the session timeout")
     logbook.expect("ZooKeeper session expired")

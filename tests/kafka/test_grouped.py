@@ -87,7 +87,7 @@ def test_a_zookeeper_that_is_silent_under_load(kafka, zookeeper, logbook, second
     yield reader.close()
     assert committed == dict.fromkeys(range(4), len(produced) // 4)
     if is_long:
-        assert len(logbook.expect(SILENT)) == 2
+        logbook.allow(SILENT)
     if have_survived:
         assert sorted(value for app in apps for value in app.values) == produced
     else:

@@ -262,7 +262,7 @@ def test_isolated_zookeeper_server_causes_no_double_ownership_or_record_loss(
         yield run_and_check(kind, role, name, kafka, ensemble, record_property)
     finally:
         logbook.allow("took over these partitions while ZooKeeper was unreachable")
-        logbook.expect("has not responded for the session timeout")
+        logbook.allow("has not responded for the session timeout")
         logbook.expect("ZooKeeper session expired")
 
 

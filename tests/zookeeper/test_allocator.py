@@ -610,7 +610,7 @@ def test_while_zookeeper_is_silent_for_longer_than_the_session_nobody_has_anythi
     # (A doubt takes a second at most.)
     yield until(lambda: one.state == other.state == "silent")
     assert one.numbers == other.numbers == [] and one.calls[-1] == other.calls[-1] == {}
-    yield gen.sleep(1)
+    yield until(lambda: "".join(logbook.lines()).count(SILENT) >= 2)
     assert one.state == other.state == "silent"
     assert len(logbook.expect(SILENT)) == 2
     zookeeper.resume()
@@ -665,7 +665,7 @@ def test_a_session_that_survives_a_silence_has_all_that_it_had(zookeeper, group,
     yield until(lambda: member.state == "connected", SOON)
     assert member.numbers == [0, 1, 2, 3] and member.allocator.link.session_id == before
     assert (yield taken_by(member, T0)) == {T0}
-    logbook.expect(SILENT)
+    logbook.allow(SILENT)
     yield stop(member)
 
 

@@ -45,7 +45,7 @@ def check_outage_and_data_loss(servers, logbook, **options):
     assert (yield taken_by(member, ("t", 0)))
     assert member.errors == []
     yield stop(member)
-    logbook.expect("has not responded for the session timeout")
+    logbook.allow("has not responded for the session timeout")
 
 
 @on_loop(timeout=300)

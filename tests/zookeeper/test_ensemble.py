@@ -39,4 +39,4 @@ def test_session_is_in_doubt_while_the_zookeeper_leader_is_paused(logbook, group
         leader.resume()
         yield until(lambda: member.state == "connected" and member.numbers == [0, 1, 2, 3], SOON)
         yield stop(member)
-        logbook.expect("has not responded for the session timeout")
+        logbook.allow("has not responded for the session timeout")

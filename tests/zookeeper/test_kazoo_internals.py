@@ -92,3 +92,17 @@ def test_session_timeout_is_found_whatever_the_order_of_the_log_arguments(log):
 def test_unexpected_log_message_reports_nothing_and_does_not_raise(log, message):
     log.warning(*message)
     assert (log.session_seconds, log.refusals) == (None, 0)
+
+
+@on_loop()
+def test_failed_attempts_to_connect_are_not_warnings(refusing_address, no_dns, caplog):
+    """Only a name that has never resolved is reported, once."""
+    caplog.set_level(logging.INFO, "kazoo")
+    bridge = Bridge(refusing_address + ",misspelled.invalid:2181", 2, {}, ignore)
+    bridge.start()
+    yield until(lambda: caplog.text.count("Cannot resolve misspelled.invalid") >= 3)
+    yield bridge.stop()
+    assert "Connection dropped" in caplog.text
+    assert bridge.connection_error in caplog.text
+    (warning,) = [each.getMessage() for each in caplog.records if each.levelno >= logging.WARNING]
+    assert "misspelled.invalid" in warning

@@ -1,0 +1,69 @@
+"""Confirms a ZooKeeper session with a write that always fails.
+
+Any server answers a read, even if it is cut off from the leader that expires sessions. A leader answers "sync" even if
+it is cut off from its followers. Only a write needs a quorum.
+
+A confirmation counts from when it was sent, so every event-loop iteration that it takes shortens its validity. This
+module therefore uses plain callbacks, and waits for no other request.
+"""
+
+import functools
+
+from kazoo.exceptions import BadVersionError, NoNodeError
+from tornado import ioloop
+from tornado.concurrent import Future
+
+from kiel import clock, futures
+from kiel.zookeeper.party import NO_VERSION
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Optional  # noqa: F401
+
+    from kiel.zookeeper.link import Link  # noqa: F401
+
+# Confirmations per session timeout. kazoo also pings, but does not report the responses.
+BEATS = 6
+
+
+class SessionHeartbeat(object):
+    """Writes to `path`, and reports each response to `link`. Call ``confirm`` after each new connection."""
+
+    def __init__(self, link, path):
+        # type: (Link, str) -> None
+        self._link = link
+        self._path = path
+        self._alarm = clock.Alarm(ioloop.IOLoop.current(), self._repeat)
+
+    def confirm(self):
+        # type: () -> Future[None]
+        """Confirm the session now, and then periodically. The Future has this request's KazooException, if any."""
+        # Only a response restarts the timer: kazoo does not detect a dead connection while requests keep coming.
+        self._alarm.stop()
+        confirmed = Future()  # type: Future[None]
+        on_response = functools.partial(self._on_response, confirmed, self._link.session_id, clock.now())
+        self._link.call("set", self._path, b"", NO_VERSION).add_done_callback(on_response)
+        return confirmed
+
+    def stop(self):
+        # type: () -> None
+        self._alarm.stop()
+
+    def _repeat(self):
+        # type: () -> None
+        if self._link.has_session:
+            # After a lasting failure the session is in doubt. The allocator then calls confirm() and reports the error.
+            futures.keep_quiet(self.confirm())
+
+    def _on_response(self, confirmed, session_id, sent_at, write):
+        # type: (Future[None], Optional[int], float, Future[Any]) -> None
+        error = write.exception()
+        if error is None or isinstance(error, (BadVersionError, NoNodeError)):
+            futures.resolve(confirmed, None)
+            self._link.answered(session_id, sent_at)
+        else:
+            futures.reject(confirmed, error)
+        due_at = sent_at + self._link.session.timeout / BEATS
+        if due_at <= clock.now():
+            self._repeat()
+        elif self._link.has_session:
+            self._alarm.set(due_at)
