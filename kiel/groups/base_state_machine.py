@@ -10,6 +10,7 @@ import collections
 from kiel.exc import BrokerConnectionError, BrokerError, RebalanceError, text_of
 from kiel.groups import verdict
 from kiel.groups.actions import Note, Revoke, Tell, Warn
+from kiel.log_once import WARN_AFTER_SECONDS
 from kiel.protocol import errors
 
 if False:  # Python 2.7 has no typing module.
@@ -98,6 +99,7 @@ class BaseStateMachine(object):
         self._restart_at = self._send_at
         self._leave_by = self._send_at
         self._failing_since = self._send_at
+        self._is_delay_logged = False
         self._renewed_until = float("-inf")
         self._rebalanced_at = self._renewed_until
         self._poll_deadline = None  # type: Optional[float]  # None while the application waits for records
@@ -345,6 +347,7 @@ class BaseStateMachine(object):
         # type: () -> None
         if not self._tries:
             self._failing_since = self.now
+            self._is_delay_logged = False
         self._tries += 1
 
     def _retry_request(self, error, trigger="retry"):
@@ -372,7 +375,9 @@ class BaseStateMachine(object):
         is_retriable = bool(verdict.word(error) == "retry")
         # RefusalTracker reports the brokers' errors.
         is_unreachable = is_retriable and not isinstance(error, BrokerError)
-        if self._tries == self.settings.max_retries and is_unreachable and not self.owned:
+        is_overdue = self._tries >= self.settings.max_retries and self.now >= self._failing_since + WARN_AFTER_SECONDS
+        if is_overdue and is_unreachable and not (self.owned or self._is_delay_logged):
+            self._is_delay_logged = True
             text = "group %s: could not rejoin yet; retrying: %s"
             self._actions.append(Warn(text % (self.settings.group, text_of(error))))
         return not is_retriable

@@ -62,12 +62,13 @@ class Committer:
             await self._changed.wait()
             self._changed.clear()
             self._hurried.clear()
+            started_at = clock.now()
             try:
                 await self._commit()
                 self._errors.succeeded(_STEP)
             except KielError as error:
                 if not isinstance(error, CommitFailedError):
-                    self._errors.retrying(_STEP, error)
+                    self._errors.request_failed(_STEP, error, started_at)
                 self._changed.set()
                 await asyncio.sleep(RETRY_SECONDS)
                 if any(self._group.starts.uncommitted()):

@@ -71,7 +71,7 @@ class ProcessingContext:
         self.retries = RetryTopics(options.names, topics, options.retry_later, lambda: consumer.subscribed)
         self.dead_letters = DeadLetters(options.names, topics) if options.on_failure == DEAD_LETTER else None
         self.reporter = EventReporter(options.on_event, durations, self.start_soon)
-        self.errors = RecurringErrors(self.group_name)
+        self.errors = RecurringErrors(self.group_name, self._is_outage)
         self.loop = asyncio.get_running_loop()
         # It may fail before the runner awaits it.
         self.stopped: asyncio.Future[None] = futures.keep_quiet(self.loop.create_future())
@@ -87,6 +87,9 @@ class ProcessingContext:
         It changes nothing, because an executor's thread may call it.
         """
         return not (self.is_halted or self.consumer.closing or self.stopped.done())
+
+    def _is_outage(self) -> bool:
+        return bool(self.consumer.cluster.is_out_of_reach)
 
     def forget(self, topic: str) -> List[str]:
         """Discard the state of an unsubscribed topic, and return the names of its retry topics."""
@@ -170,6 +173,9 @@ class GroupProcessingContext(ProcessingContext):
             and group.assignment.fetcher.may_deliver(source)
             and group.member.is_session_valid(clock.now())
         )
+
+    def _is_outage(self) -> bool:
+        return super()._is_outage() or bool(self.group.member.in_doubt)
 
     def is_owned(self, tp: TP) -> bool:
         """Whether a source partition is assigned, and neither being revoked nor lost."""

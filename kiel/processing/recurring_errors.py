@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import dataclasses
-from typing import Any, Dict, Hashable, List, Optional, Set, Tuple
+from typing import Any, Callable, Dict, Hashable, List, Optional, Set, Tuple
 
 from kiel import clock, escaping
-from kiel.log_once import INTERVAL_SECONDS, LogOnce
+from kiel.exc import BrokerConnectionError, BrokerError, DeadlineError, NoBrokersError, UncertainError
+from kiel.log_once import INTERVAL_SECONDS, WARN_AFTER_SECONDS, LogOnce
 from kiel.processing.events import summarize
 
 log = escaping.logger(__name__)
@@ -17,6 +18,15 @@ QUIET_SECONDS = 40.0
 # The same for an unreadable topic, which is fetched every second
 READABLE_SECONDS = 5.0
 
+_RETRYING = "group %s: %s failed; retrying: %s"
+
+
+def is_retriable(error: BaseException) -> bool:
+    """Whether a broker's restart or a leader election can cause this error."""
+    if isinstance(error, BrokerError):
+        return bool(error.retriable)
+    return isinstance(error, (BrokerConnectionError, DeadlineError, UncertainError)) and not error.permanent
+
 
 @dataclasses.dataclass
 class _Recurrence:
@@ -25,12 +35,18 @@ class _Recurrence:
     last_at: float
     expires_at: float
     callers: Set[Hashable]  # those for which the step has not succeeded since
+    started_at: float  # of the first failed attempt
+    is_delay_logged: bool = False
 
 
 class RecurringErrors:
-    """The failing steps, and the topics that a pattern matches but the member may not read."""
+    """The failing steps, and the topics that a pattern matches but the member may not read.
 
-    def __init__(self, group: str) -> None:
+    `is_outage` returns whether Kafka or ZooKeeper is unreachable, which the consumer logs itself.
+    """
+
+    def __init__(self, group: str, is_outage: Callable[[], bool] = lambda: False) -> None:
+        self._is_outage = is_outage
         self._group = group
         self._steps: Dict[Tuple[str, Hashable], _Recurrence] = {}
         self._unreadable: Dict[str, Tuple[str, float]] = {}  # {topic: (error, expiry)}
@@ -46,15 +62,34 @@ class RecurringErrors:
         caller: Hashable = None,
     ) -> None:
         """Log and keep the failure of a `step` that is repeated after `pause` seconds. The log prefers `detail`."""
+        self._keep(step, error, topic, pause, caller, clock.now())
+        self._warnings.warning(_RETRYING, self._group, step, detail or error, key=(step, topic, type(error)))
+
+    def request_failed(self, step: str, error: BaseException, started_at: float, pause: float = 0.0) -> None:
+        """Like ``retrying``, but log a retriable Kafka error only once, when it has outlasted a leader election."""
+        if not (is_retriable(error) or isinstance(error, NoBrokersError)):
+            return self.retrying(step, error, pause=pause)
+        recurrence = self._keep(step, error, None, pause, None, started_at)
+        if self._is_outage():
+            # The step gets its own warning only if it keeps failing after the outage.
+            recurrence.started_at = clock.now()
+        if clock.now() - recurrence.started_at < WARN_AFTER_SECONDS or recurrence.is_delay_logged:
+            log.debug(_RETRYING, self._group, step, error)
+        else:
+            recurrence.is_delay_logged = True
+            log.warning(_RETRYING, self._group, step, error)
+
+    def _keep(
+        self, step: str, error: BaseException, topic: Optional[str], pause: float, caller: Hashable, started_at: float
+    ) -> _Recurrence:
         now = clock.now()
         key = step, topic
         self._steps = {key: each for key, each in self._steps.items() if each.expires_at > now}
-        recurrence = self._steps.setdefault(key, _Recurrence("", now, now, now, set()))
+        recurrence = self._steps.setdefault(key, _Recurrence("", now, now, now, set(), started_at))
         recurrence.text, recurrence.last_at = summarize(error), now
         recurrence.expires_at = max(recurrence.expires_at, now + pause + QUIET_SECONDS)
         recurrence.callers.add(caller)
-        text = "group %s: %s failed; retrying: %s"
-        self._warnings.warning(text, self._group, step, detail or error, key=(key, type(error)))
+        return recurrence
 
     def succeeded(self, step: str, topic: Optional[str] = None, caller: Hashable = None) -> None:
         """End the error, unless the step still fails for another caller."""

@@ -88,13 +88,14 @@ class RetryConsumer:
             if self._failed.done():
                 self._failed.result()
             self._discard([tp for tp in self._due_times if self._reader.vanished(tp[0])])
+            started_at = clock.now()
             try:
                 # A retry topic can be recreated before its source partition has started.
                 sources = [*filter(self._tracker.has, self._tracker.sources()), *self._recreated.values()]
                 await self._discover(dict.fromkeys(filter(self._context.is_owned, sources)))
                 self._context.errors.succeeded(_LOOKUP)
             except KielError as error:
-                self._context.errors.retrying(_LOOKUP, error, pause=CHECK_SECONDS)
+                self._context.errors.request_failed(_LOOKUP, error, started_at, pause=CHECK_SECONDS)
             if clock.now() > committed_at + self._group.client.offset_refresh_ms / 1000.0:
                 # Kafka expires the offsets of unsubscribed topics even while the group has members.
                 committed_at = clock.now()

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import collections
+import logging
 import math
 from typing import TYPE_CHECKING, Any, Callable, Counter, Dict, FrozenSet, List, Optional, Protocol, Set, Tuple, Union
 
@@ -32,7 +33,7 @@ if TYPE_CHECKING:
 log = escaping.logger(__name__)
 
 
-# A connection error is logged after this many consecutive failures. RefusalTracker reports the brokers' errors.
+# A partition's UNKNOWN_SERVER_ERROR is reported after this many consecutive failures.
 QUIET_FAILURES = 8
 
 # A topic gets a warning when this many fetched bytes were over MAX_OVERFETCH times the size of the acquired records.
@@ -323,15 +324,13 @@ class ShareFetcher:
         may_be_deleted = error.name == "UNKNOWN_SERVER_ERROR" and failures < QUIET_FAILURES
         if may_be_deleted:
             self.refresh_metadata()
-        self.request_failed(error, error.retriable or may_be_deleted, failures)
+        elif not error.retriable:
+            self.report(error)
         self._delay(tp[:2])
         self.reroute()
 
-    def request_failed(self, error: BaseException, is_retriable: bool, earlier_failures: int) -> None:
-        if not is_retriable:
-            self.report(error)
-        elif earlier_failures >= QUIET_FAILURES and not isinstance(error, BrokerError):
-            self._warnings.warning("share group %s: cannot fetch; retrying: %s", self.client.group_name, error)
+    def unreachable(self, error: BaseException) -> None:
+        self._warnings.warning("share group %s: cannot fetch; retrying: %s", self.client.group_name, error)
 
     def report(self, error: BaseException) -> None:
         """Queue an error for the application."""
@@ -356,11 +355,14 @@ class ShareFetcher:
         text = "could not renew a lock, so slow records will be redelivered; check the group's "
         self._log_once.warning(text + "share.renew.acknowledge.enable (further refusals are not logged): %s", error)
 
-    def _acknowledgement_failed(self, tp: SharePartition, count: int, reason: str) -> None:
+    def _acknowledgement_failed(self, acquisition: Acquisition, count: int, reason: str) -> None:
+        tp = acquisition.tp
         for failed in (self._unreported, *self._flushes.values()):
             failed[tp[:2]] = reason
         text = "share group %s: could not acknowledge %d records of %s[%d], which may be redelivered: %s"
-        self._warnings.warning(text, self.client.group_name, count, tp.topic, tp.partition, reason, key=tp.topic)
+        level = logging.INFO if acquisition.is_routine_loss else logging.WARNING
+        group = self.client.group_name
+        self._warnings.log(level, text, group, count, tp.topic, tp.partition, reason, key=(tp.topic, level))
 
     # -- the application
 

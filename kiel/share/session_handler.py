@@ -11,7 +11,8 @@ from tornado import gen
 
 from kiel import clock, futures
 from kiel.connection.pending_requests import MAX_THROTTLE_SECONDS
-from kiel.exc import BrokerConnectionError, BrokerError, KielError, ProtocolError
+from kiel.exc import BrokerConnectionError, BrokerError, KielError, ProtocolError, RequestTimeoutError
+from kiel.log_once import WARN_AFTER_SECONDS
 from kiel.protocol import errors
 from kiel.share.lock_tracker import AckRange, Acks, LockTracker, SharePartition
 from kiel.share.record_decoder import ShareRecordDecoder
@@ -33,6 +34,9 @@ LANE = "share"
 
 # No broker locks this many offsets for one request.
 MAX_ACQUIRED_OFFSETS = 2**26
+
+# A broker that closes the connection twice within this time is not just restarting.
+RESTART_SECONDS = 60.0
 
 # Kafka's default quota.window.num times quota.window.size.seconds. A fetch within this time of a throttled one is
 # measured against the same traffic, and is likely to be throttled too.
@@ -58,6 +62,8 @@ class ShareSessionHandler:
         self.is_drained = False
         self.requested = 0
         self._failures = 0
+        self._warn_at = math.inf  # if the current failures last until then
+        self._disconnected_at = -math.inf
         self.not_before = -math.inf
         self.next_fetch = self.not_before
         self.fetched_at = self.not_before
@@ -86,7 +92,9 @@ class ShareSessionHandler:
         """The session ends with its connection, and the broker releases its records."""
         self.connection = None
         self.session.reset()
-        self.locks.lose(self.locks.acquisitions(), str(connection.cause))
+        is_restart = _is_closed_by_broker(connection.cause) and clock.now() > self._disconnected_at + RESTART_SECONDS
+        self._disconnected_at = clock.now()
+        self.locks.lose(self.locks.acquisitions(), str(connection.cause), is_routine=is_restart)
         self._fetcher.wake()
 
     # -- requests
@@ -253,7 +261,7 @@ class ShareSessionHandler:
         cluster = self._client.cluster
         if _is_leader_error(error):
             # Locks do not move with the leadership.
-            self.locks.lose(self.locks.acquisitions(tp), str(error))
+            self.locks.lose(self.locks.acquisitions(tp), str(error), is_routine=True)
             cluster.follow({tp[:2]: result.current_leader}, response.node_endpoints)
             if cluster.leader(*tp[:2]) not in (self._broker_id, None):
                 return
@@ -270,10 +278,17 @@ class ShareSessionHandler:
             self.locks.lose(self.locks.acquisitions(), str(error))
         if not is_retriable:
             self._client.cluster.disconnect(self._broker_id, LANE)
-        self._fetcher.request_failed(error, is_retriable, self._failures)
+            self._fetcher.report(error)
         self._back_off()
+        # RefusalTracker reports the brokers' errors.
+        if is_retriable and not isinstance(error, BrokerError) and clock.now() >= self._warn_at:
+            self._warn_at = math.inf
+            self._fetcher.unreachable(error)
 
     def _back_off(self) -> None:
+        # The Cluster logs an outage of all brokers.
+        if not self._failures or self._client.cluster.is_out_of_reach:
+            self._warn_at = clock.now() + WARN_AFTER_SECONDS
         self.locks.expire(clock.now())
         self.not_before = clock.now() + self._fetcher.tasks.backoff(self._failures)
         self._failures += 1
@@ -286,6 +301,12 @@ class ShareSessionHandler:
 def _acknowledge_code(result: PartitionData, is_fetch: bool) -> int:
     code: int = result.acknowledge_error_code if is_fetch else result.error_code
     return code
+
+
+def _is_closed_by_broker(cause: Optional[BaseException]) -> bool:
+    if isinstance(cause, RequestTimeoutError):
+        return False
+    return isinstance(cause, BrokerConnectionError) and cause.stage in ("read", "write")
 
 
 def _is_leader_error(error: BrokerError) -> bool:

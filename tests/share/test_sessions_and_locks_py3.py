@@ -68,7 +68,7 @@ async def test_acknowledgements_are_resent_after_the_share_session_is_reopened(q
 
 
 @scenario(ALL_BACKENDS)
-async def test_disconnect_fails_acknowledgements(queue, logbook):
+async def test_disconnect_fails_acknowledgements(queue):
     await queue.put([0])
     proxy, consumer = await queue.proxied()
     await next_batch(consumer)
@@ -77,7 +77,7 @@ async def test_disconnect_fails_acknowledgements(queue, logbook):
         proxy.hooks.clear()
 
     proxy.hooks["share_acknowledge"] = disconnect
-    await check_failed_acknowledgement(queue, consumer, logbook)
+    await check_failed_acknowledgement(queue, consumer)
 
 
 @scenario(partitions=2, record_lock_duration_ms=1000, renew_acknowledge_enable="false")
@@ -104,12 +104,12 @@ async def test_confirmed_acknowledgement_does_not_fail_with_another_partitions_e
 
 
 @scenario(brokers=2)
-async def test_leader_error_without_new_leader_refreshes_metadata(queue, logbook):
+async def test_leader_error_without_new_leader_refreshes_metadata(queue):
     await queue.put([0])
     consumer = await queue.consumer()
     await next_batch(consumer)
     queue.cluster.set_leader(queue.topic, 0, 2)
-    await check_failed_acknowledgement(queue, consumer, logbook)
+    await check_failed_acknowledgement(queue, consumer)
     assert not queue.cluster._store.state.broker(1).share_sessions
 
 

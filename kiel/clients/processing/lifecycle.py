@@ -5,27 +5,21 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any, Awaitable, Callable, Dict, Generic, Optional, TypeVar
 
-from kiel import compression, constants, escaping, futures
+from kiel import clock, compression, constants, escaping, futures
 from kiel.clients import internal_api
 from kiel.clients.admin import Admin
 from kiel.clients.producer import Producer
 from kiel.clients.serde_arguments import missing_entry
 from kiel.coordination import subscription
-from kiel.exc import (
-    BrokerConnectionError,
-    BrokerError,
-    ConfigurationError,
-    DeadlineError,
-    KielError,
-    NoBrokersError,
-    UncertainError,
-)
+from kiel.exc import ConfigurationError, KielError, NoBrokersError
+from kiel.log_once import WARN_AFTER_SECONDS, LogOnce
 from kiel.processing.base_runner import INITIAL_HEALTH, BaseRunner
 from kiel.processing.consumer_group_runner import wait_or_close
 from kiel.processing.context import ProcessingContext
 from kiel.processing.failure_producer import FailureProducer
 from kiel.processing.options import DEAD_LETTER, Options, check_handler
 from kiel.processing.record_feeder import RETRY_SECONDS
+from kiel.processing.recurring_errors import is_retriable
 from kiel.protocol.records import BatchBuilder
 
 if TYPE_CHECKING:
@@ -83,6 +77,8 @@ async def with_retries(consumer: GroupClient, topics: FailureProducer, step: Cal
 
     If no broker has ever been reachable, the address may be wrong, so that raises as ``connect()`` does.
     """
+    warn_at = clock.now() + WARN_AFTER_SECONDS
+    log_once = LogOnce(log)
     while not consumer.closing:
         try:
             await step()
@@ -90,16 +86,12 @@ async def with_retries(consumer: GroupClient, topics: FailureProducer, step: Cal
         except KielError as error:
             has_connected = topics.has_connected or internal_api.is_connected(consumer)
             is_unreachable = isinstance(error, NoBrokersError) and has_connected
-            if not (is_unreachable or _is_retriable(error)):
+            if not (is_unreachable or is_retriable(error)):
                 raise
-            log.warning("group %s: process() cannot start yet; retrying: %s", consumer.group_name, error)
+            if clock.now() >= warn_at:
+                text = "group %s: process() cannot start yet; retrying: %s"
+                log_once.warning(text, consumer.group_name, error, key=type(error))
         await internal_api.tasks(consumer).sleep_unless_closing(RETRY_SECONDS)
-
-
-def _is_retriable(error: KielError) -> bool:
-    if isinstance(error, BrokerError):
-        return bool(error.retriable)
-    return isinstance(error, (BrokerConnectionError, DeadlineError, UncertainError)) and not error.permanent
 
 
 class Preparation:
