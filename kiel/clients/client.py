@@ -493,11 +493,14 @@ class Client(object):
 
         - ``refused``: a list of the operations that brokers have :ref:`refused for five seconds <refused-requests>`,
           each as {"request", "resource", "partitions", "error", "refused_ms", "remedy"}
+        - ``throttled_ms``: {broker id: throttle time so far} for the brokers that have throttled this client for five
+          seconds in total, because of a quota. An entry ends after 15 s without throttling
         - ``connection_error``: the error of the last attempt, while `connect_in_background` has only failed
         """
         found = self._first_connection.health()
         if self.cluster is not None and not self.cluster.stopped:
             found.update(self.cluster.refusals.health())
+            found.update(self.cluster.throttles.health())
         return found
 
     def metrics(self):
@@ -509,6 +512,7 @@ class Client(object):
         for (broker_id, api), times in self._durations.snapshot(REQUEST).items():
             requests.setdefault(broker_id, {})[api] = times
         found = {"client_id": self.client_id, "brokers": dict(self._addresses), "requests": requests}
+        found["throttled_seconds"] = 0.0 if self.cluster is None else self.cluster.throttles.seconds
         if self._is_on_loop():
             found["loop_delay"] = loop_delay.of(self.loop).snapshot()
         return found

@@ -8,6 +8,7 @@ from kiel import clock, escaping, futures
 from kiel.cluster.connection_pool import Broker, ConnectionPool, no_brokers
 from kiel.cluster.lookup_queue import LookupQueue
 from kiel.cluster.refusal_tracker import RefusalTracker
+from kiel.cluster.throttle_tracker import ThrottleTracker
 from kiel.cluster.topic_metadata import API, TopicMetadataCache, read_partitions
 from kiel.exc import (
     LONGEST_TOPIC,
@@ -72,6 +73,7 @@ class Cluster(ConnectionPool):
         self.topic_ids, self.current_ids = self._topics.ids, self._topics.current_ids
         self.topic_names = self._topics.names
         self.refusals = RefusalTracker(self.topic_names)
+        self.throttles = ThrottleTracker(settings.client_id)
         self._missed_since = {}  # {topic that was there and isn't any more: since when}
         self.answers = 0  # about all topics that count, so far
         self.controller_id = None

@@ -45,6 +45,7 @@ OPERATIONS = Instrument("messaging.client.operation.duration", HISTOGRAM, "s", "
 PROCESSED = Instrument("messaging.process.duration", HISTOGRAM, "s", "Duration of process() handler calls")
 REFUSED = Instrument("kiel.producer.refused", COUNTER, "{message}", "Records rejected before being sent")
 ERRORS = Instrument("kiel.client.errors", COUNTER, "{error}", "Failures of any error.type, by operation")
+THROTTLED = Instrument("kiel.client.throttled", COUNTER, "s", "Quota throttle time, summed over brokers")
 SENT_BYTES = Instrument("kiel.producer.sent", COUNTER, "By", "Bytes of record batches sent, after compression")
 SENT_BATCHES = Instrument("kiel.producer.batches", COUNTER, "{batch}", "Batches sent")
 RETRIES = Instrument("kiel.producer.retries", COUNTER, "{batch}", "Batch retries")
@@ -103,6 +104,7 @@ INSTRUMENTS = (
     COMMITTED_LAG,
     BREAKER_OPEN,
     SKIPPED,
+    THROTTLED,
 )
 
 # {Instrument: its key in the per-partition dicts of metrics()}
@@ -236,6 +238,8 @@ def _client_samples(name: str, snapshot: Mapping[str, Any]) -> Iterator[Tuple[In
                 errors[what] += histogram["count"]
     for what, count in errors.items():
         yield ERRORS, dict(common, operation=what), count
+    if "throttled_seconds" in snapshot:
+        yield THROTTLED, common, snapshot["throttled_seconds"]
     for labels, numbers in _by_partition(snapshot.get("consumed", {}), common):
         for instrument, key in CONSUMED_NAMES.items():
             # The lag may be unknown.
