@@ -26,6 +26,7 @@ _NEWER_OPTIONS = (
     "--api-timeout-ms",
     "--command-config",
     "--no-schema-registry",
+    "--offset-storage",
     "--partitioner",
     "--replication-factor",
     "--to-command-config",

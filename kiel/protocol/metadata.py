@@ -1,9 +1,18 @@
 """Metadata: the brokers of a cluster, and the partitions of topics with their leaders."""
+from kiel.protocol import errors
 from kiel.protocol.primitives import Array, Boolean, Int16, Int32, Nullable, String, Uuid
 from kiel.protocol.schema import Field, Request, Response, Struct
 
 # the authorized operations where none were asked for
 NOT_ASKED = -2147483648
+
+# The first version that can disable topic auto-creation
+CAN_FORBID_CREATION = 4
+
+# The only internal topic before Kafka 0.10, whose responses do not mark it
+OFFSETS_TOPIC = "__consumer_offsets"
+
+_UNKNOWN = errors.named("UNKNOWN_TOPIC_OR_PARTITION").code
 
 
 class MetadataResponseBroker(Struct):
@@ -50,6 +59,20 @@ class MetadataResponse(Response):
         Field("error_code", Int16, since=13, ignorable=True),
     )
 
+    def attach_request(self, request):
+        # type: (Request) -> None
+        """Mark the internal topic in version 0, and reduce a substituted listing to the requested topics."""
+        self.request = request
+        if self.decoded_version == 0:
+            for topic in self.topics:
+                topic.is_internal = topic.name == OFFSETS_TOPIC
+        if request.topics and request.lists_all(self.decoded_version):
+            listed = {topic.name: topic for topic in self.topics}
+            self.topics = [
+                listed.get(each.name) or MetadataResponseTopic(error_code=_UNKNOWN, name=each.name)
+                for each in request.topics
+            ]
+
 
 class MetadataRequestTopic(Struct):
     parts = (
@@ -59,7 +82,12 @@ class MetadataRequestTopic(Struct):
 
 
 class MetadataRequest(Request):
-    """`topics` None asks for all topics, [] for none; in version 0 [] asks for all."""
+    """`topics` None asks for all topics, [] for none; in version 0 [] asks for all.
+
+    ``may_list_all``: a version that cannot disable auto-creation asks for all topics instead, which creates none.
+    """
+
+    may_list_all = False
 
     api, key, versions, flexible_from = "metadata", 3, (0, 13), 9
     kafka = "0.8"
@@ -74,4 +102,17 @@ class MetadataRequest(Request):
 
     def least_version(self):
         """Earlier versions cannot disable topic auto-creation."""
-        return (0, self.kafka) if self.allow_auto_topic_creation else (4, "0.11")
+        if self.allow_auto_topic_creation or self.may_list_all:
+            return 0, self.kafka
+        return CAN_FORBID_CREATION, "0.11"
+
+    def lists_all(self, version):
+        # type: (int) -> bool
+        """Whether a request for all topics replaces this one in `version`."""
+        return self.may_list_all and version < CAN_FORBID_CREATION
+
+    def for_version(self, version):
+        # type: (int) -> MetadataRequest
+        if self.lists_all(version):
+            return MetadataRequest(topics=[] if version == 0 else None)
+        return self

@@ -10,6 +10,8 @@ from kiel.protocol.schema import Field, Request, Response, Struct
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Iterable, Optional  # noqa: F401
 
+# the first version that can list all offsets of a group (KIP-88)
+LISTS_ALL = 2
 # the first version with require_stable (KIP-447)
 _STABLE = 7
 # the first version that asks about several groups at once (KIP-709)
@@ -146,6 +148,11 @@ class OffsetFetchRequest(Request):
             values["group_id"] = group_name
             self.routed_version = 0
         super(OffsetFetchRequest, self).__init__(**values)
+
+    def least_version(self):
+        if any(group.topics is None for group in self.groups):
+            return LISTS_ALL, "0.10.2"
+        return super(OffsetFetchRequest, self).least_version()
 
     def last_version(self):
         if self.routed_version is not None:

@@ -24,6 +24,7 @@ from typing import (
     Protocol,
     Sequence,
     Tuple,
+    Type,
     TypeVar,
 )
 
@@ -31,7 +32,8 @@ from kiel import Admin
 from kiel.cli import error_rewriting, options
 from kiel.cli.commands import output
 from kiel.clients.admin.per_resource_results import by_topic
-from kiel.exc import AdminError, ConfigurationError, KielError, UsageError
+from kiel.exc import AdminError, ConfigurationError, KielError, UnsupportedVersionError, UsageError
+from kiel.protocol.schema import Request
 
 # The exit status that shells report for SIGPIPE.
 CLOSED_PIPE = 128 + 13
@@ -95,6 +97,8 @@ def administer(args: argparse.Namespace, work: Callable[[Admin], Awaitable[None]
     # This may prompt for a password.
     client_settings = options.client_settings(args)
     client_settings.update(options.zookeeper_settings(args))
+    if "offset_storage" in args:
+        client_settings["offset_storage"] = args.offset_storage
 
     async def run_with_admin() -> None:
         async with Admin(**client_settings) as admin:
@@ -102,6 +106,19 @@ def administer(args: argparse.Namespace, work: Callable[[Admin], Awaitable[None]
 
     # Failures are raised, so warnings would be redundant.
     return run(run_with_admin, logs_warnings=False)
+
+
+def supports(admin: Admin, api: Type[Request]) -> bool:
+    """Whether the broker that supplied the metadata has this API."""
+    return api.key in admin.cluster.metadata_source.versions
+
+
+def require(admin: Admin, api: Type[Request]) -> None:
+    """Name the Kafka version that a command needs, before a preparatory lookup fails with an earlier one."""
+    if not supports(admin, api):
+        raise UnsupportedVersionError(
+            "the brokers do not support %s; Kafka %s or later is required" % (api.api, api.kafka)
+        )
 
 
 def interruptible(read: Callable[[], str]) -> str:

@@ -10,6 +10,7 @@ from kiel import Admin
 from kiel.cli.commands import changes, command_runner, output
 from kiel.clients.admin.configs import KINDS, OWN, Config
 from kiel.exc import ConfigurationError
+from kiel.protocol.incremental_alter_configs import IncrementalAlterConfigsRequest
 
 
 def add_to(commands: command_runner.Subparsers) -> None:
@@ -49,6 +50,7 @@ async def _set(args: argparse.Namespace, admin: Admin) -> None:
 async def _unset(args: argparse.Namespace, admin: Admin) -> None:
     if any("=" in name for name in args.settings):
         raise ConfigurationError("unset requires config names without values; use `kiel configs set` for NAME=VALUE")
+    command_runner.require(admin, IncrementalAlterConfigsRequest)
     # Kafka accepts any name here. It describes all of a topic's configs, but only some of a broker's.
     current = (await admin.describe_configs(args.kind, args.name))[args.name]
     for name in args.settings:

@@ -16,6 +16,8 @@ from kiel.clients.admin import OffsetAndMetadata
 from kiel.clients.admin.groups import NOT_FOUND, SHARE, ZOOKEEPER, Group, GroupMember
 from kiel.clients.admin.per_resource_results import Results, checked, successes
 from kiel.exc import BrokerError, UsageError
+from kiel.protocol.delete_groups import DeleteGroupsRequest
+from kiel.protocol.offset_delete import OffsetDeleteRequest
 from kiel.zookeeper.group_inspector import AccessDenied, GroupInspector
 
 # Clears the terminal and moves the cursor to the top.
@@ -41,9 +43,16 @@ def add_to(commands: command_runner.Subparsers) -> None:
     lag.add_argument(
         "--watch", type=float, nargs="?", const=2.0, metavar="SECONDS", help="refresh at this interval (default: 2)"
     )
-    offset_reset.add_to(
-        action("reset", offset_reset.reset, "reset the offsets of an inactive consumer group", ("group", ""))
-    )
+    lag.add_argument("--topic", action="append", help="only this topic; repeatable; required before Kafka 0.10.2")
+    reset = action("reset", offset_reset.reset, "reset the offsets of an inactive consumer group", ("group", ""))
+    offset_reset.add_to(reset)
+    for each in lag, reset:
+        each.add_argument(
+            "--offset-storage",
+            choices=("kafka", "zookeeper"),
+            default="kafka",
+            help="where the group commits (default: kafka); zookeeper requires --topic",
+        )
     text = "delete a group's offsets for topics that it no longer consumes"
     command_runner.add_yes(action("delete-offsets", _delete_offsets, text, ("group", ""), ("topics", "+")))
     remove_parser = action(
@@ -99,7 +108,7 @@ async def _lag(args: argparse.Namespace, admin: Admin) -> None:
         results: Results = {}
         for name in args.groups or await admin.list_groups():
             try:
-                results[name] = await admin.lag(name)
+                results[name] = await admin.lag(name, args.topic)
             except AccessDenied as error:
                 results[name] = error
             except BrokerError as error:
@@ -126,6 +135,7 @@ async def _lag(args: argparse.Namespace, admin: Admin) -> None:
 
 
 async def _delete_offsets(args: argparse.Namespace, admin: Admin) -> None:
+    command_runner.require(admin, OffsetDeleteRequest)
     committed = await admin.committed(args.group, metadata=True)
     missing = [topic for topic in args.topics if topic not in committed]
     if missing:
@@ -156,6 +166,7 @@ async def _remove_members(args: argparse.Namespace, admin: Admin) -> None:
 
 
 async def _delete(args: argparse.Namespace, admin: Admin) -> None:
+    command_runner.require(admin, DeleteGroupsRequest)
     names = list(dict.fromkeys(args.groups))
     saved = await asyncio.gather(
         *[changes.current(admin, "the offsets of group " + name, _restorable_offsets(admin, name)) for name in names]

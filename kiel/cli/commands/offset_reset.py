@@ -12,7 +12,8 @@ from kiel.cli.commands import changes, command_runner, output
 from kiel.cli.commands.records import offset_bounds
 from kiel.clients.admin import OffsetAndMetadata
 from kiel.clients.admin.per_resource_results import by_topic
-from kiel.exc import ConfigurationError
+from kiel.exc import ConfigurationError, UnsupportedVersionError
+from kiel.protocol.offset_delete import OffsetDeleteRequest
 
 # {topic: {partition: offset}}. None stands for no committed offset.
 Offsets = Mapping[str, Mapping[int, Union[int, OffsetAndMetadata, None]]]
@@ -45,20 +46,46 @@ def add_to(parser: argparse.ArgumentParser) -> None:
 async def reset(args: argparse.Namespace, admin: Admin) -> None:
     if [args.to, args.by, args.offsets].count(None) != 2:
         raise ConfigurationError("resetting offsets requires exactly one of --to POSITION, --by N and --offsets")
-    committed = await admin.committed(args.group, metadata=True)
+    committed = await _committed(args, admin)
     planned = await (_exact_offsets(args, admin) if args.offsets else _resolved_offsets(args, admin, committed))
     if not committed:
         output.warn("group %s has no committed offsets yet" % args.group)
     before = {topic: {n: committed.get(topic, {}).get(n) for n in each} for topic, each in planned.items()}
     if not args.dry_run:
+        restorable = _restorable(args, admin, before)
         question = "Reset the offsets of group %s for %d partition(s) of %s?"
         command_runner.confirm(args, question % (args.group, sum(map(len, planned.values())), ", ".join(planned)))
-        with reported(args.group, before, is_retried=True):
+        with reported(args.group, restorable, is_retried=True, storage=args.offset_storage):
             await admin.set_offsets(args.group, planned)
     old = _without_metadata(before)
     new = _without_metadata(planned)
     rows = [(topic, n, old[topic][n], offset) for topic, each in new.items() for n, offset in each.items()]
     command_runner.present(args, new, ("TOPIC", "PARTITION", "BEFORE", "OFFSET"), rows)
+
+
+async def _committed(args: argparse.Namespace, admin: Admin) -> Dict[str, Dict[int, OffsetAndMetadata]]:
+    """Return all of the group's offsets, or those of the named topics if the brokers cannot list them."""
+    named = list(_parse_offsets(args)) if args.offsets else args.topic
+    if args.offset_storage == "zookeeper":
+        return await admin.committed(args.group, named, metadata=True)
+    try:
+        return await admin.committed(args.group, metadata=True)
+    except UnsupportedVersionError:
+        if not named:
+            raise
+    if args.offsets:
+        # On these brokers, only reset_offsets() refuses a group that may have members in ZooKeeper.
+        await admin.reset_offsets(args.group, named, Admin.END, dry_run=True)
+    return await admin.committed(args.group, named, metadata=True)
+
+
+def _restorable(args: argparse.Namespace, admin: Admin, before: Committed) -> Committed:
+    """Omit the partitions without an offset if the undo command could not delete their new one."""
+    if args.offset_storage == "kafka" and command_runner.supports(admin, OffsetDeleteRequest):
+        return before
+    if any(None in each.values() for each in before.values()):
+        output.warn("partitions without a committed offset get one that these brokers cannot delete again")
+    return {topic: {n: to for n, to in each.items() if to is not None} for topic, each in before.items()}
 
 
 def _without_metadata(offsets: Offsets) -> Dict[str, Dict[int, Optional[int]]]:
@@ -68,17 +95,17 @@ def _without_metadata(offsets: Offsets) -> Dict[str, Dict[int, Optional[int]]]:
     }
 
 
-def reported(group: str, before: Committed, is_retried: bool = False) -> ContextManager[None]:
+def reported(group: str, before: Committed, is_retried: bool = False, storage: str = "kafka") -> ContextManager[None]:
     """After an Admin call, print the command that restores those offsets in `before` that it may have changed."""
     offsets = {(topic, number): to for topic, each in before.items() for number, to in each.items()}
     return changes.reported_each(
-        offsets, lambda tps: show_undo(group, by_topic({tp: offsets[tp] for tp in tps})), is_retried
+        offsets, lambda tps: show_undo(group, by_topic({tp: offsets[tp] for tp in tps}), storage), is_retried
     )
 
 
-def show_undo(group: str, offsets: Committed) -> None:
+def show_undo(group: str, offsets: Committed, storage: str = "kafka") -> None:
     """Print the command that restores `offsets` and their commit metadata on stderr."""
-    words = []
+    words = [] if storage == "kafka" else ["--offset-storage=" + storage]
     for topic, each in offsets.items():
         pairs = [
             "%d=none" % number if to is None else "%d=%d:%s" % (number, to.offset, quote(to.metadata, safe="+/=:"))
@@ -130,8 +157,7 @@ async def _resolved_offsets(
     return planned
 
 
-async def _exact_offsets(args: argparse.Namespace, admin: Admin) -> Offsets:
-    """Parse --offsets, and warn about offsets outside the log."""
+def _parse_offsets(args: argparse.Namespace) -> Offsets:
     if args.topic or args.partition:
         raise ConfigurationError("--offsets names its topics and partitions; omit --topic and --partition")
     planned: Dict[str, Dict[int, Union[int, OffsetAndMetadata, None]]] = {}
@@ -143,6 +169,12 @@ async def _exact_offsets(args: argparse.Namespace, admin: Admin) -> Offsets:
             offset = None if match[2] is None else settings.offset("--offsets", int(match[2]))
             target = offset if offset is None or match[3] is None else OffsetAndMetadata(offset, unquote(match[3]))
             planned.setdefault(topic, {})[int(match[1])] = target
+    return planned
+
+
+async def _exact_offsets(args: argparse.Namespace, admin: Admin) -> Offsets:
+    """Parse --offsets, and warn about offsets outside the log."""
+    planned = _parse_offsets(args)
     offsets = _without_metadata(planned)
     for topic, logs in (await admin.list_offsets(planned)).items():
         outside = [n for n, to in offsets[topic].items() if to is not None and not logs[n][0] <= to <= logs[n][1]]

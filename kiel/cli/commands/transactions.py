@@ -9,6 +9,7 @@ from kiel import Admin, settings
 from kiel.cli.commands import changes, command_runner, output
 from kiel.clients.admin.hanging_transactions import MAX_TRANSACTION_TIMEOUT_MS, HangingTransaction
 from kiel.exc import ConfigurationError, UsageError
+from kiel.protocol.describe_transactions import DescribeTransactionsRequest
 
 
 def add_to(commands: command_runner.Subparsers) -> None:
@@ -49,6 +50,7 @@ async def _list(args: argparse.Namespace, admin: Admin) -> None:
 
 
 async def _describe(args: argparse.Namespace, admin: Admin) -> None:
+    command_runner.require(admin, DescribeTransactionsRequest)
     async with command_runner.successes(admin.describe_transactions(args.ids)) as found:
         rows = [
             (

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any, Mapping, Optional, Sequence, Union
+from typing import TYPE_CHECKING, Any, Literal, Mapping, Optional, Sequence, Union
 
 from kiel import settings
 from kiel.clients.admin.acls_and_users import Acl, AclAndUserAdmin
@@ -42,6 +42,7 @@ class Admin(ShareGroupAdmin, BrokerAdmin, ConfigAdmin, AclAndUserAdmin, QuotaAdm
     :param brokers: bootstrap brokers; see :class:`~kiel.clients.client.Client` for this and further settings
     :param zk_hosts: ZooKeeper hosts, as for GroupedConsumer; required to see the members of GroupedConsumer groups
     :param zk_options: ZooKeeper options, as for GroupedConsumer
+    :param offset_storage: where to read and reset committed offsets, "kafka" or "zookeeper", as for GroupedConsumer
     """
 
     @settings.hints_required
@@ -50,14 +51,18 @@ class Admin(ShareGroupAdmin, BrokerAdmin, ConfigAdmin, AclAndUserAdmin, QuotaAdm
         brokers: Union[str, Sequence[str]],
         zk_hosts: Union[str, Sequence[str], None] = None,
         zk_options: Optional[Mapping[str, Any]] = None,
+        offset_storage: Literal["kafka", "zookeeper"] = "kafka",
         **client_settings: Unpack[ClientSettings],
     ) -> None:
         super().__init__(brokers, **client_settings)
+        settings.one_of("offset_storage", offset_storage, ("kafka", "zookeeper"))
+        self._offsets_in_zookeeper = offset_storage == "zookeeper"
         self._observer = None if zk_hosts is None else GroupInspector(zk_hosts, zk_options, self.connect_timeout_ms)
 
     def _before_first_metadata(self) -> None:
         super()._before_first_metadata()
         self.cluster.auto_create = False
+        self.cluster.never_creates = True
 
     def _abandon(self) -> None:
         if self._observer is not None and not self.closing:

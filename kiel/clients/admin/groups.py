@@ -42,6 +42,7 @@ from kiel.protocol.describe_groups import (
 from kiel.protocol.leave_group import LeaveGroupRequest, LeaveGroupResponse, MemberIdentity
 from kiel.protocol.list_groups import ListGroupsRequest, ListGroupsResponse
 from kiel.protocol.offset_fetch import (
+    LISTS_ALL,
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
     OffsetFetchRequestTopic,
@@ -72,6 +73,10 @@ COMMIT_METADATA_PREFIXES = ("committed by ", MARK)
 
 # The maximum number of member hosts in an error message.
 MOST_NAMED = 5
+
+_NEEDS_ZOOKEEPER = (
+    "cannot check whether group %s is active, because its members may register in ZooKeeper; set zk_hosts (--zookeeper)"
+)
 
 
 class GroupListing(NamedTuple):
@@ -128,6 +133,7 @@ class GroupAdmin(TopicAdmin):
     """Lists, describes and deletes groups. ``_observer`` reads ZooKeeper groups, and is None without `zk_hosts`."""
 
     _observer: Optional[GroupInspector]
+    _offsets_in_zookeeper: bool
 
     async def list_groups(self, states: Union[str, Iterable[str], None] = None) -> Dict[str, GroupListing]:
         """Return {name: :class:`GroupListing`} for all groups, including ZooKeeper groups if `zk_hosts` is set.
@@ -137,6 +143,9 @@ class GroupAdmin(TopicAdmin):
         wanted = state_names(states, STATES)
         deadline = self._deadline()
         sources = await self._request_all_brokers(ListGroupsRequest, deadline)
+        if self._observer is not None:
+            # Kafka 0.8.2 has only ZooKeeper groups.
+            sources = {key: each for key, each in sources.items() if not isinstance(each, UnsupportedVersionError)}
         if self._observer is not None and not failures(sources):
             sources[ZOOKEEPER] = await self._query_zookeeper(deadline, _zookeeper_listings(self._observer))
         checked(sources, first_error(sources, ZooKeeperError))
@@ -210,6 +219,7 @@ class GroupAdmin(TopicAdmin):
 
         The znodes of a GroupedConsumer group are not deleted.
         """
+        self._check_deletable()
         deadline = self._deadline()
         checks = await self._check_inactive(texts("groups", groups), deadline)
         deleted = await self._request_each(
@@ -220,6 +230,10 @@ class GroupAdmin(TopicAdmin):
             deadline,
         )
         checked({**checks, **deleted}, first_error(checks))
+
+    def _check_deletable(self) -> None:
+        if self._offsets_in_zookeeper:
+            raise UsageError("Kafka cannot delete offsets in ZooKeeper; delete their znodes under /consumers instead")
 
     def handle_delete_groups_response(self, response: DeleteGroupsResponse) -> Dict[str, Optional[BrokerError]]:
         """Return {name: None or BrokerError}."""
@@ -270,7 +284,8 @@ class GroupAdmin(TopicAdmin):
     ) -> Dict[str, Dict[int, Any]]:
         """Return a consumer group's committed offsets as {topic: {partition: offset of the next record}}.
 
-        :param topics: one name, several names or {topic: [partitions]}; all topics by default
+        :param topics: one name, several names or {topic: [partitions]}; all topics by default. Required before Kafka
+            0.10.2, and for offsets in ZooKeeper
         :param metadata: return each offset as an :class:`OffsetAndMetadata`, which ``set_offsets()`` can restore
         """
         deadline = self._deadline()
@@ -284,6 +299,8 @@ class GroupAdmin(TopicAdmin):
         """Return {(topic, partition): StoredOffset or BrokerError}. Raise an error that affects the whole group."""
         if tps == []:
             return {}
+        if tps is None and self._offsets_in_zookeeper:
+            raise UsageError("cannot list the offsets of group %s in ZooKeeper; pass topics= (--topic)" % group)
         asked = None
         if tps is not None:
             asked = [
@@ -295,7 +312,12 @@ class GroupAdmin(TopicAdmin):
         request = OffsetFetchRequest(
             groups=[OffsetFetchRequestGroup(group_id=settings.text("group", group), topics=asked)]
         )
-        found: Results = await self._ask(group, self._at_coordinators, request, deadline=deadline)
+        request.in_zookeeper = self._offsets_in_zookeeper
+        results = await self._request_each([group], self._at_coordinators, lambda _: request, deadline=deadline)
+        if tps is None and isinstance(results[group], UnsupportedVersionError):
+            text = "listing the offsets of group %s requires Kafka 0.10.2 or later; pass topics= (--topic)"
+            results[group] = UnsupportedVersionError(text % group)
+        found: Results = checked(results)[group]
         return found
 
     def handle_offset_fetch_response(self, response: OffsetFetchResponse) -> Dict[str, Any]:
@@ -309,6 +331,9 @@ class GroupAdmin(TopicAdmin):
             for each in topic.partitions
             if each.error_code or each.committed_offset >= 0
         }
+        if (response.decoded_version or 0) < LISTS_ALL:
+            # In these versions, this error can mean that the partition has no committed offset.
+            found = {tp: each for tp, each in found.items() if not is_error(each, "UNKNOWN_TOPIC_OR_PARTITION")}
         # Old brokers report a coordinator's errors on each partition.
         retriable = {
             tp: each
@@ -317,6 +342,18 @@ class GroupAdmin(TopicAdmin):
         }
         return {name: error_of(group, "group %s" % name) or first_error(retriable) or found}
 
+    @property
+    def _can_list_offsets(self) -> bool:
+        version = self.cluster.spoken_by_all(OffsetFetchRequest.key)
+        return not self._offsets_in_zookeeper and (version is None or version >= LISTS_ALL)
+
+    async def _check_unlisted_commits(self, group: str, tps: List[TP], deadline: float) -> None:
+        """Complete ``_check_inactive`` where the brokers cannot list offsets, by reading those of `tps`."""
+        if self._can_list_offsets or self._observer is not None:
+            return
+        if _has_kiel_commit(await self._committed(group, preliminary(deadline), tps)):
+            checked({group: UsageError(_NEEDS_ZOOKEEPER % group)})
+
     async def _check_inactive(self, names: List[str], deadline: float, only_zookeeper: bool = False) -> Results:
         """Return {name: None or KielError}, with a UsageError for each group that has or may have active members.
 
@@ -324,19 +361,21 @@ class GroupAdmin(TopicAdmin):
         """
 
         async def check(name: str, group: Union[Group, KielError]) -> Optional[KielError]:
+            if self._offsets_in_zookeeper and self._observer is None:
+                return UsageError(_NEEDS_ZOOKEEPER % name)
             if isinstance(group, KielError):
-                return None if is_error(group, "GROUP_ID_NOT_FOUND") else group
+                return None if is_unknown_group(group) else group
             if group.members and (group.kind == ZOOKEEPER or not only_zookeeper):
                 hosts = sorted({each.host or each.id for each in group.members})
                 text = "group %s has %d active member(s) on %s; stop them first"
                 return UsageError(text % (name, len(group.members), ", ".join(hosts[:MOST_NAMED])))
-            if group.protocol_type or self._observer is not None:
+            if group.protocol_type or self._observer is not None or not self._can_list_offsets:
                 return None
             try:
-                commits = successes(await self._committed(name, preliminary(deadline)))
+                commits = await self._committed(name, preliminary(deadline))
             except KielError as error:
                 return error
-            if any(each.metadata.startswith(COMMIT_METADATA_PREFIXES) for each in commits.values()):
+            if _has_kiel_commit(commits):
                 return UsageError(
                     "cannot check whether group %s is active: no member has joined it through Kafka. If it is a "
                     "GroupedConsumer group, set zk_hosts (--zookeeper). If it was deleted and restored, start and "
@@ -346,6 +385,15 @@ class GroupAdmin(TopicAdmin):
 
         described = await self._describe_groups([settings.text("group", name) for name in names], deadline)
         return dict(zip(described, await asyncio.gather(*[check(*item) for item in described.items()])))
+
+
+def is_unknown_group(described: object) -> bool:
+    """Whether Kafka coordinates no such group. Kafka 0.8.2 coordinates none, and lacks DescribeGroups."""
+    return is_error(described, "GROUP_ID_NOT_FOUND") or isinstance(described, UnsupportedVersionError)
+
+
+def _has_kiel_commit(commits: Results) -> bool:
+    return any(each.metadata.startswith(COMMIT_METADATA_PREFIXES) for each in successes(commits).values())
 
 
 def with_metadata(commits: Results) -> Results:

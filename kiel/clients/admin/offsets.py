@@ -7,8 +7,15 @@ import datetime
 from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Tuple, Union
 
 from kiel import futures, settings
-from kiel.clients.admin.argument_validation import Selection, partition_list, partition_values
-from kiel.clients.admin.groups import GroupAdmin, OffsetAndMetadata, partition_error, with_metadata
+from kiel.clients.admin.argument_validation import Selection, partition_list, partition_values, texts
+from kiel.clients.admin.groups import (
+    NOT_FOUND,
+    GroupAdmin,
+    OffsetAndMetadata,
+    is_unknown_group,
+    partition_error,
+    with_metadata,
+)
 from kiel.clients.admin.per_resource_results import (
     Results,
     by_topic,
@@ -71,9 +78,40 @@ class OffsetAdmin(GroupAdmin):
     BEGINNING = EARLIEST
     END = LATEST
 
-    async def lag(self, group: str) -> Dict[str, Dict[int, GroupLag]]:
-        """Return {topic: {partition: :class:`GroupLag`}} for the topics that a group consumes or has offsets for."""
+    async def lag(self, group: str, topics: Union[str, Iterable[str], None] = None) -> Dict[str, Dict[int, GroupLag]]:
+        """Return {topic: {partition: :class:`GroupLag`}} for the topics that a group consumes or has offsets for.
+
+        :param topics: only these topics. Required before Kafka 0.10.2, and for offsets in ZooKeeper
+        """
         deadline = self._deadline()
+        if topics is None:
+            commits, described = await self._consumed_topics(group, deadline)
+        else:
+            commits, described = await self._named_topics(group, texts("topics", topics), deadline)
+        leaders = {
+            (name, number): each.leader
+            for name, topic in successes(described).items()
+            for number, each in topic.partitions.items()
+        }
+        online = {tp: LATEST for tp, leader in leaders.items() if leader is not None}
+        ends = await self._look_up(online, deadline, is_enough=_only_offline_partitions_failed)
+        committed = _offsets(successes(commits))
+        known_ends = _offsets(successes(ends))
+        lags = failures(described)
+        for tp in set(leaders).union(committed):
+            offset = committed.get(tp)
+            end = known_ends.get(tp)
+            lags[tp] = GroupLag(offset, end, None if offset is None or end is None else max(0, end - offset))
+            if offset is not None and commits[tp].lag is not None:
+                # A share group may have finished records beyond its start offset.
+                lags[tp] = GroupLag(offset, end, commits[tp].lag)
+        lags.update(failures(commits))
+        if not _only_offline_partitions_failed(ends):
+            lags.update(failures(ends))
+        return by_topic(checked(lags, first_error(lags)))
+
+    async def _consumed_topics(self, group: str, deadline: float) -> Tuple[Results, Results]:
+        """Return all of a group's commits, and {name: Topic or KielError} for its committed and assigned topics."""
         commits = await self._committed(group, deadline)
         groups = await self._describe_groups([group], deadline)
         if not commits or first_error(groups, ZooKeeperError):
@@ -86,27 +124,22 @@ class OffsetAdmin(GroupAdmin):
             for name, each in (await self._describe_topics(names, preliminary(deadline))).items()
             if not isinstance(each, (UnknownTopicError, AuthorizationError))
         }
-        leaders = {
-            (name, number): each.leader
-            for name, topic in successes(topics).items()
-            for number, each in topic.partitions.items()
-        }
-        online = {tp: LATEST for tp, leader in leaders.items() if leader is not None}
-        ends = await self._look_up(online, deadline, is_enough=_only_offline_partitions_failed)
-        committed = _offsets(successes(commits))
-        known_ends = _offsets(successes(ends))
-        lags = failures(topics)
-        for tp in set(leaders).union(committed):
-            offset = committed.get(tp)
-            end = known_ends.get(tp)
-            lags[tp] = GroupLag(offset, end, None if offset is None or end is None else max(0, end - offset))
-            if offset is not None and commits[tp].lag is not None:
-                # A share group may have finished records beyond its start offset.
-                lags[tp] = GroupLag(offset, end, commits[tp].lag)
-        lags.update(failures(commits))
-        if not _only_offline_partitions_failed(ends):
-            lags.update(failures(ends))
-        return by_topic(checked(lags, first_error(lags)))
+        return commits, topics
+
+    async def _named_topics(self, group: str, names: List[str], deadline: float) -> Tuple[Results, Results]:
+        """Like ``_consumed_topics``, for these topics only."""
+        topics = await self._describe_topics(names, preliminary(deadline))
+        tps = [(name, number) for name, topic in successes(topics).items() for number in topic.partitions]
+        commits = await self._committed(group, deadline, tps)
+        if tps and not commits:
+            groups = await self._describe_groups([group], deadline)
+            if is_unknown_group(groups[group]):
+                text = (
+                    "no members, and no offsets for these topics; check its name and offset_storage (--offset-storage)"
+                )
+                groups[group] = BrokerError(NOT_FOUND, "GROUP_ID_NOT_FOUND", False, group, text)
+            checked(groups)
+        return commits, topics
 
     async def list_offsets(self, topics: Selection) -> Dict[str, Dict[int, Tuple[int, int]]]:
         """Return {topic: {partition: (log start offset, end offset)}}. The end offset follows the last record."""
@@ -193,6 +226,7 @@ class OffsetAdmin(GroupAdmin):
         checked(await self._check_inactive([group], deadline))
         selected = await self._select_partitions(topics, deadline)
         tps = list(successes(selected))
+        await self._check_unlisted_commits(group, tps, deadline)
         results = failures(selected)
         if by is not None:
             results.update(await self._shifted(group, tps, by, isinstance(topics, Mapping), deadline))
@@ -235,8 +269,10 @@ class OffsetAdmin(GroupAdmin):
         previous = with_metadata(await self._committed(group, deadline, list(wanted)))
         results = {tp: previous.get(tp) for tp in wanted}
         readable = {tp: commits[tp] for tp in successes(results) if tp in commits}
-        results.update(failures(await self._commit(group, readable, deadline)))
         deletions = [tp for tp in successes(previous) if tp not in commits]
+        if deletions:
+            self._check_deletable()
+        results.update(failures(await self._commit(group, readable, deadline)))
         results.update(failures(await self._delete_offsets(group, deletions, deadline)))
         return by_topic(checked(results))
 
@@ -251,7 +287,7 @@ class OffsetAdmin(GroupAdmin):
 
         def request(these: List[TP]) -> OffsetCommitRequest:
             parts = by_topic({tp: offsets[tp] for tp in these})
-            return OffsetCommitRequest(
+            commit = OffsetCommitRequest(
                 group_id=group,
                 topics=[
                     OffsetCommitRequestTopic(
@@ -268,6 +304,8 @@ class OffsetAdmin(GroupAdmin):
                     for topic, each in parts.items()
                 ],
             )
+            commit.in_zookeeper = self._offsets_in_zookeeper
+            return commit
 
         # The commit is idempotent, so it is safe to retry.
         return await self._request_each(offsets, self._at_coordinator_of(group), request, deadline=deadline)
@@ -287,6 +325,7 @@ class OffsetAdmin(GroupAdmin):
 
         :raises UsageError: active members subscribe to the topic, or the group has running GroupedConsumers
         """
+        self._check_deletable()
         tps = partition_list("partitions", partitions)
         deadline = self._deadline()
         checked(await self._check_inactive([group], deadline, only_zookeeper=True))

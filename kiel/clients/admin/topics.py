@@ -177,7 +177,9 @@ class TopicAdmin(RequestRouter):
         pending = list(expected)
         for attempt in itertools.count():
             end = min(deadline, clock.now() + self.connect_timeout_ms / 1000.0)
-            found = await self._ask_once(broker_id, pending, metadata_request(pending), False, end)
+            # In a listing, a topic without Describe permission would look missing until the deadline.
+            request = metadata_request(pending, may_list_all=False)
+            found = await self._ask_once(broker_id, pending, request, False, end)
             if clock.now() >= deadline:
                 break
             if is_unreachable(found[pending[0]]) or isinstance(found[pending[0]], DeadlineError):
@@ -381,10 +383,12 @@ class TopicAdmin(RequestRouter):
         }
 
 
-def metadata_request(names: Optional[List[str]]) -> MetadataRequest:
+def metadata_request(names: Optional[List[str]], may_list_all: bool = True) -> MetadataRequest:
     """Build a Metadata request for `names` (None for all topics) with auto-creation disabled."""
     topics = None if names is None else [MetadataRequestTopic(name=name) for name in names]
-    return MetadataRequest(topics=topics, allow_auto_topic_creation=False)
+    request = MetadataRequest(topics=topics, allow_auto_topic_creation=False)
+    request.may_list_all = may_list_all
+    return request
 
 
 def _topic(reported: MetadataResponseTopic) -> Topic:
