@@ -19,6 +19,7 @@ from kiel.coordination import group_start, skipped_records
 from kiel.coordination.commits import Committed, is_passing
 from kiel.coordination.latest_policy import PARTITIONS_PER_REQUEST, LatestPolicy
 from kiel.coordination.partition_lists import chunks, describe, sort
+from kiel.coordination.zookeeper_offset_warning import ZookeeperOffsetWarning
 from kiel.exc import BrokerError, KielError, NoOffsetsError
 from kiel.groups.protocol import by_topic
 from kiel.protocol.list_offsets import EARLIEST, LATEST
@@ -61,6 +62,7 @@ class StartPositions(object):
         self._offsets = group.offsets
         self._commits = group.offsets.commits
         self.policy = LatestPolicy(group)
+        self._zookeeper_offsets = ZookeeperOffsetWarning(group)
         self._choices = {}  # type: Dict[TP, _Choice]  # for partitions that had no committed offset when last assigned
         self._looking_up = set()  # type: Set[PartitionReader]
         self._resets = {}  # type: Dict[TP, _Reset]
@@ -379,6 +381,8 @@ class StartPositions(object):
 
     def _commit_start(self, tp, offset, timestamp):
         # type: (TP, int, Optional[int]) -> None
+        if timestamp is not None and tp in self._choices and not self._commits.has_committed(tp):
+            self._zookeeper_offsets.check(tp, offset)
         if timestamp == EARLIEST == RESETS.get(self._consumer.auto_offset_reset):
             # The next owner's lookup skips nothing.
             return

@@ -1,0 +1,112 @@
+"""Warns when a GroupedConsumer ignores offsets in ZooKeeper, where kiel 0.9 stored them."""
+
+from tornado import gen
+
+from kiel import escaping
+from kiel.coordination.latest_policy import PARTITIONS_PER_REQUEST
+from kiel.coordination.partition_lists import chunks, describe
+from kiel.exc import KielError
+from kiel.groups.protocol import by_topic
+from kiel.protocol.describe_quorum import DescribeQuorumRequest
+from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
+from kiel.protocol.share_fetch import ShareFetchRequest
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Dict, List, Set  # noqa: F401
+
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.protocol.offset_fetch import OffsetFetchResponse  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
+
+log = escaping.logger(__name__)
+
+# A broker answers a connection's requests in order, so a slow ZooKeeper would delay any others.
+LANE = "zookeeper offsets"
+
+# A check gives up after this many brokers have failed.
+MAX_BROKERS = 2
+
+_WARNING = (
+    'group %s has offsets for %s only in ZooKeeper, which offset_storage="kafka" ignores, so it skips %d records and '
+    "repeats %d. The offsets in ZooKeeper are unchanged. To resume from them and recover skipped records, stop all "
+    'members and restart them with offset_storage="zookeeper"'
+)
+
+
+class ZookeeperOffsetWarning(object):
+    """Compares start positions with the offsets in ZooKeeper. Nothing waits for it, and it changes no position."""
+
+    def __init__(self, group):
+        # type: (GroupContext) -> None
+        self._group = group
+        self._cluster = group.client.cluster
+        self._pending = {}  # type: Dict[TP, int]  # start positions; a task runs while there are any
+        self._reported = set()  # type: Set[TP]
+
+    def check(self, tp, start):
+        # type: (TP, int) -> None
+        """Check a partition that has no committed offset in Kafka, in the background."""
+        if tp in self._reported or not self._applies():
+            return
+        is_running = bool(self._pending)
+        self._pending[tp] = start
+        if not is_running:
+            self._group.tasks.spawn(self._run())
+
+    def _applies(self):
+        # type: () -> bool
+        if getattr(self._group.client, "offset_storage", None) != "kafka":
+            return False
+        versions = self._cluster.metadata_source.versions
+        # KRaft brokers before Kafka 4.0 and the embedded cluster advertise version 0, but have no ZooKeeper.
+        is_kraft = DescribeQuorumRequest.key in versions or ShareFetchRequest.key in versions
+        return not is_kraft and 0 in versions.get(OffsetFetchRequest.key, ())
+
+    @gen.coroutine
+    def _run(self):
+        # type: () -> Any
+        yield gen.moment  # for the other partitions of the same lookup
+        gaps = {}  # type: Dict[TP, int]
+        while self._pending:
+            for tps in chunks(list(self._pending), PARTITIONS_PER_REQUEST):
+                stored = yield self._fetch(tps)
+                for tp in tps:
+                    start = self._pending.pop(tp)
+                    if stored.get(tp, start) != start:
+                        gaps[tp] = start - stored[tp]
+        if gaps:
+            self._reported.update(gaps)
+            skipped = sum(gap for gap in gaps.values() if gap > 0)
+            repeated = sum(-gap for gap in gaps.values() if gap < 0)
+            log.warning(_WARNING, self._group.name, describe(gaps), skipped, repeated)
+
+    @gen.coroutine
+    def _fetch(self, tps):
+        # type: (List[TP]) -> Any
+        """Return {tp: offset in ZooKeeper}. Any broker can read them."""
+        topics = [OffsetFetchRequestTopic(name=name, partition_indexes=each) for name, each in by_topic(tps).items()]
+        request = OffsetFetchRequest(group_id=self._group.name, topics=topics)
+        request.in_zookeeper = True
+        for broker_id in self._cluster.by_readiness()[:MAX_BROKERS]:
+            try:
+                # The client's send() would show a failure to response handlers and health checks.
+                connection = yield self._cluster.connection(broker_id, LANE)
+                response = yield connection.send(request)
+            except KielError as error:
+                log.info("group %s: cannot check for offsets in ZooKeeper: %s", self._group.name, error)
+            else:
+                raise gen.Return(_offsets(response))
+            finally:
+                self._cluster.disconnect(broker_id, LANE)
+        raise gen.Return({})
+
+
+def _offsets(response):
+    # type: (OffsetFetchResponse) -> Dict[TP, int]
+    """ZooKeeper stores no commit metadata. A server that returns some has answered with an ordinary commit."""
+    return {
+        (topic.name, each.partition_index): each.committed_offset
+        for topic in response.topics
+        for each in topic.partitions
+        if each.committed_offset >= 0 and not each.error_code and not each.metadata
+    }

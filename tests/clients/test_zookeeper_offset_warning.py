@@ -1,0 +1,52 @@
+"""The background check for offsets that a GroupedConsumer has only in ZooKeeper."""
+
+import pytest
+
+from kiel import GroupedConsumer
+from kiel.coordination.zookeeper_offset_warning import LANE
+from kiel.protocol.offset_fetch import OffsetFetchResponse, OffsetFetchResponsePartition, OffsetFetchResponseTopic
+from tests.support.loop import on_loop
+from tests.support.scripted import KAFKA_0_10, HangUp, Never, ScriptedCluster
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.real_time
+
+
+def stored(offset, metadata=""):
+    partition = OffsetFetchResponsePartition(partition_index=0, committed_offset=offset, metadata=metadata)
+    return OffsetFetchResponse(topics=[OffsetFetchResponseTopic(name="t", partitions=[partition])])
+
+
+@pytest.mark.parametrize(
+    "answer, policy, warning",
+    [
+        (stored(1), "latest", "skips 2 records and repeats 0"),
+        (stored(1), "earliest", "skips 0 records and repeats 1"),
+        (stored(3), "latest", None),
+        (stored(-1), "latest", None),
+        (stored(1, "committed by another member"), "latest", None),
+        (HangUp(), "latest", None),
+        (Never(), "latest", None),
+    ],
+)
+@on_loop(timeout=60)
+def test_check_reports_only_a_gap_and_delays_nothing(kiel_zookeeper, logbook, answer, policy, warning):
+    with ScriptedCluster(versions=KAFKA_0_10) as cluster:
+        cluster.topics = {"t": {0: 1}}
+        cluster.put_messages("t", 0, [b"0", b"1", b"2"])
+        cluster.brokers[0].on("offset_fetch", lambda call: answer if call.version == 0 else None)
+        # Waiting for an unanswered request would outlast the test.
+        options = dict(auto_offset_reset=policy, request_timeout_ms=600000, max_wait_time=50)
+        consumer = GroupedConsumer(cluster.addresses, "g", kiel_zookeeper.hosts, **options)
+        yield consumer.connect()
+        yield consumer.wait_until_ready()
+        yield until(lambda: any(call.version == 0 for call in cluster.seen("offset_fetch")))
+        if not isinstance(answer, Never):
+            yield until(lambda: consumer.cluster.connected(1, LANE) is None)
+        cluster.put_messages("t", 0, [b"3"])
+        values = yield until(lambda: consumer.consume("t"))
+        assert values[0] == (3 if policy == "latest" else 0)
+        yield consumer.close()
+    if warning:
+        logbook.expect(warning)
+    assert logbook.lines() == []
