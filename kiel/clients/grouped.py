@@ -207,7 +207,8 @@ class GroupedConsumer(GroupConsumer):
     def _rebalance(self):
         """Claim and revoke partitions as allocated. The inherited ``consume`` reads those that the member owns."""
         used = self._group.used
-        used.read_by_others = self.allocator._read_by_others(self.allocator.shared)
+        listed = [topic for topic in self.allocator.shared if not self._subscription.omits(topic)]
+        used.read_by_others = self.allocator._read_by_others(listed)
         # A partition's next owner may read a topic that this member does not, and must find its start.
         used.store_starts(used.read_by_others)
         self._group.member.news()

@@ -5,6 +5,7 @@ from tornado import gen
 from kiel.cluster.deletion_tracker import DELETED_AFTER_SECONDS, DeletionTracker
 from kiel.exc import UnknownTopicError, ZooKeeperError
 from kiel.groups.protocol import by_topic
+from kiel.protocol.metadata import OFFSETS_TOPIC
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Collection, Dict, Iterable, List, Set  # noqa: F401
@@ -55,6 +56,9 @@ class PartitionList(object):
         cluster = self._cluster
         new = set(self._allocator.shared).difference(cluster.topics, self._compared)
         wanted = [topic for topic in new if cluster.wants is not None and cluster.wants(topic)]
+        if OFFSETS_TOPIC in wanted and self._group.subscription.is_all:
+            # This member can be assigned any listed partition, and would wait for its metadata indefinitely.
+            cluster.track(OFFSETS_TOPIC)
         if wanted:
             self._tasks.spawn(cluster.learn_of(wanted))
         self.follow_metadata()

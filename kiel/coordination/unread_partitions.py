@@ -155,7 +155,10 @@ class UnreadPartitions(object):
     def _check_own(self):
         # type: () -> None
         now = clock.now()
-        assigned = filter(self._group.subscription.covers, self._group.assignment.topics)
+        subscription = self._group.subscription
+        assigned = [
+            each for each in self._group.assignment.topics if subscription.covers(each) and not subscription.omits(each)
+        ]
         unused = [topic for topic in assigned if not self._group.used.includes(topic)]
         read_by_others = self._allocator._read_by_others(unused)  # noqa: SLF001 - as above
         self._unused_since = {topic: self._unused_since.get(topic, now) for topic in read_by_others}

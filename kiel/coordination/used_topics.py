@@ -38,6 +38,9 @@ class UsedTopics(object):
         """Whether the topic is in use."""
         if not self.is_on_demand or topic in self.read_at:
             return True
+        if self._subscription.omits(topic):
+            # Before Kafka 0.10, earlier releases added it to the group's partition list, so it can be assigned.
+            return False
         # subscribe() names topics, as `topics` does.
         uses_all = None in self.read_at or not self._subscription.is_all
         return uses_all and bool(self._subscription.covers(topic))
@@ -89,6 +92,7 @@ class UsedTopics(object):
         """The application reads, seeks or commits the topic."""
         if topic not in self.read_at:
             self.read_at[topic] = None
+            self._subscription.note_use(topic)
             self.start(self._group.assignment.topics if topic is None else [topic])
 
     def call_ended(self, topic):
