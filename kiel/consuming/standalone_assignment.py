@@ -314,6 +314,10 @@ class StandaloneAssignment(PartitionSource):
             if isinstance(failure, UnknownTopicError) and not self._fetcher.readers.get(topic):
                 # Later calls wait for the topic.
                 self.since.setdefault(topic, since)
+                if failure.about == "topic %s" % topic:
+                    text = "%s. To wait for the topic, catch UnknownTopicError and consume again" % failure.text
+                    error = UnknownTopicError(failure.code, failure.name, failure.retriable, failure.about, text)
+                    six.raise_from(error, None)
             else:
                 self._backoff_until[topic] = clock.now() + REFUSED_SECONDS
             raise
