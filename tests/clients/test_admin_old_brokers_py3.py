@@ -1,4 +1,4 @@
-"""Admin calls on brokers that are too old for them."""
+"""Admin calls on brokers that cannot disable topic auto-creation."""
 
 import asyncio
 
@@ -9,15 +9,15 @@ import kiel
 pytestmark = pytest.mark.embedded
 
 
-def test_topic_lookups_name_the_required_kafka_version(cluster):
+def test_topic_lookups_create_no_topic(cluster):
     cluster.set_api_versions("metadata", 0, 2)
 
     async def main():
         async with kiel.Admin(cluster.brokers) as admin:
             await admin.create_topics("orders")
-            with pytest.raises(kiel.UnsupportedVersionError, match="Kafka 0.11 or later is required"):
-                await admin.list_topics()
-            with pytest.raises(kiel.UnsupportedVersionError, match="Kafka 0.11 or later is required"):
-                await admin.describe_topics("orders")
+            assert list(await admin.describe_topics("orders")) == ["orders"]
+            with pytest.raises(kiel.UnknownTopicError):
+                await admin.describe_topics("typo")
+            assert await admin.list_topics() == ["orders"]
 
     asyncio.run(main())
