@@ -93,7 +93,9 @@ class Program:
             await asyncio.wait_for(self.stopping.wait(), seconds)
 
     def health_problems(self, probe):
-        return kiel.web.check_health([self.consumer], probe)["problems"]
+        problems = kiel.web.check_health([self.consumer], probe)["problems"]
+        # All instances share one interpreter, so each would report the shutdown of another.
+        return [problem for problem in problems if problem != "shutting down"]
 
     # The loops
 
@@ -126,6 +128,16 @@ class Program:
             for topic in self.topics:
                 await self.consume_batch(topic)
             await self.sleep_unless_stopping(SLEEP_SECONDS)
+
+    async def until_stopped(self):
+        async def read_in_turn():
+            with contextlib.suppress(kiel.ClosedError):
+                while True:
+                    for topic in self.topics:
+                        await self.consume_batch(topic)
+
+        # A signal would stop every instance, so a task that finishes starts the shutdown.
+        await kiel.web.run_until_stopped(self.consumer, read_in_turn(), self.stopping.wait())
 
     async def process(self, **options):
         async def close_when_stopping():

@@ -60,7 +60,7 @@ ROWS = [Row(*line.split()) for line in TABLE.strip().splitlines()]
 SEVERAL_TOPICS_TABLE = """
     grouped              loop_per_topic  automatic     rolling_deploy  one_busy
     grouped              loop_per_topic  callback      rolling_deploy  one_busy
-    grouped              topics_in_turn  automatic     rolling_deploy  six_topics
+    grouped              until_stopped   automatic     rolling_deploy  six_topics
     grouped              topics_in_turn  callback      rolling_deploy  even
     grouped              occasional      automatic     rolling_deploy  even
     grouped              occasional      callback      rolling_deploy  even
