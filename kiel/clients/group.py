@@ -367,7 +367,9 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
 
     def _start_seek(self, topic, partitions, look_up):
         group = self._group
-        seek = MemberSeek(group, topic, partitions)
+        is_starting = topic in self._assignment.starting.steps
+        is_in_callback = group.member is not None and group.ownership.is_callback_caller
+        seek = MemberSeek(group, topic, partitions, is_in_callback or is_starting)
 
         @gen.coroutine
         def look_up_existing(assigned):
@@ -377,7 +379,7 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
             raise gen.Return((yield look_up(assigned)))
 
         # A rebalance waits for callbacks, overrides and batches, so those must not wait for the rebalance.
-        if self._is_calling_back() or topic in self._assignment.starting.steps:
+        if self._is_calling_back() or is_starting:
             # An error for a topic that is yet to be created would hold the other topics' partitions.
             return seek.start(self._tasks, futures.resolved(None), look_up)
         if group.member is not None and group.unfinished_work() is not None:

@@ -72,8 +72,15 @@ class PendingSeek(object):
         yield assigned
         self.awaits_assignment = False
         if not self.done.done():
-            offsets = yield look_up([each for each in self._source.wanted(self.topic) if self._covers(each)])
+            partitions = [each for each in self._source.wanted(self.topic) if self._covers(each)]
+            offsets = yield look_up(partitions)
+            if not (partitions or self._superseded or self.done.done()):
+                self._report_no_partitions()
             yield futures.in_slices(self._apply(offsets))
+
+    def _report_no_partitions(self):
+        # type: () -> None
+        """Without a group, the application has chosen the partitions itself, so it needs no warning."""
 
     def _apply(self, offsets):
         # type: (Dict[int, int]) -> Iterator[None]
@@ -92,7 +99,7 @@ class PendingSeek(object):
         """Return False if the partition was revoked."""
         reader = self._assignment.reader((self.topic, partition))
         if reader is not None and reader is self._held.get(partition):
-            self._assignment.seek(reader, offset)
+            self._assignment.seek_after_lookup(reader, offset)
         elif not self._source.seek_unassigned(self.topic, partition, offset):
             return False
         self._fetcher.reset_gaps.discard(self.topic, partition)
@@ -117,7 +124,25 @@ class PendingSeek(object):
 
 
 class MemberSeek(PendingSeek):
-    """Leaves out a partition that is assigned during the lookup, because another member may have consumed it."""
+    """Leaves out a partition that is assigned during the lookup, because another member may have consumed it.
+
+    :param is_in_callback: the caller runs for each assignment, so an empty one is no mistake
+    """
+
+    def __init__(self, source, topic, partitions, is_in_callback):
+        # type: (PartitionSource, str, Optional[Set[int]], bool) -> None
+        super(MemberSeek, self).__init__(source, topic, partitions)
+        self._is_in_callback = is_in_callback
+
+    def _report_no_partitions(self):
+        # type: () -> None
+        if not self._is_in_callback:
+            log.warning(
+                "the seek in topic %s moved nothing, because this member is assigned none of the requested partitions. "
+                "Seek in post_rebalance_callback to move partitions as they are assigned, or move the whole group "
+                "with `kiel groups reset`",
+                self.topic,
+            )
 
     def hold(self, reader):
         # type: (PartitionReader) -> None

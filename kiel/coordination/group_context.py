@@ -187,7 +187,7 @@ class GroupContext(PartitionSource):
     def _commit_acknowledged(self, topic, offsets):
         # type: (str, Dict[int, int]) -> None
         # process() acknowledges records when it takes them, before they are handled.
-        if self.member is not None and not self.is_processing:
+        if self.member is not None and self.assignment.processor is None:
             for partition, offset in offsets.items():
                 self.offsets.commits.acknowledge((topic, partition), offset)
             self.offsets.wake()

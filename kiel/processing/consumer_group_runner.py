@@ -17,6 +17,7 @@ from kiel.processing.partition_state import PartitionState, Task
 from kiel.processing.rebalance_listener import LOST, TOPIC_CHANGED, RebalanceListener
 from kiel.processing.record_feeder import RETRY_SECONDS, RecordFeeder
 from kiel.processing.retry_consumer import RetryConsumer
+from kiel.processing.seek_listener import SeekListener
 from kiel.processing.transactional_output import Outbox, TransactionalOutput
 from kiel.type_aliases import TP
 
@@ -86,6 +87,9 @@ class ConsumerGroupRunner(BaseRunner):
         self.rebalancer: RebalanceListener = RebalanceListener(
             context, self.feeder, self._retry_consumer, self._handlers, self._failure_policy, self._committer
         )
+        self.seeks = SeekListener(
+            context, self.feeder, self.rebalancer, self._handlers, self._failure_policy, self._committer
+        )
 
     async def run(self, connect: Callable[[], Awaitable[None]]) -> None:
         """Call `connect`, then process records until the consumer closes or a fatal error is raised."""
@@ -109,6 +113,7 @@ class ConsumerGroupRunner(BaseRunner):
                 await wait_or_close(self._context.group.tasks, jobs[-1])
         finally:
             jobs += self.rebalancer.offset_loads
+            jobs += self.seeks.restarts
             self._halt(jobs)
             async with contextlib.AsyncExitStack() as cleanup:
                 # These run in reverse order, each of them even if process() is cancelled during an earlier step.
@@ -149,6 +154,7 @@ class ConsumerGroupRunner(BaseRunner):
         """Rewind the consumer to the first unfinished record of each partition."""
         if not self._consumer.closing:
             self._retry_consumer.warn_if_stranded()
+            self.seeks.take_back_uncommitted()
             # With transactions, a record is unfinished until its transaction commits.
             if self._outbox is None:
                 self.feeder.rewind(self._tracker.offsets())
@@ -204,7 +210,7 @@ class ConsumerGroupRunner(BaseRunner):
         self._committer.hurry()
 
     def progress(self, tp: TP) -> Tuple[Optional[int], int]:
-        if not self._tracker.has(tp):
+        if not self._tracker.has(tp) or tp in self._context.group.assignment.sought:
             return None, 0
         partition = self._tracker.partition(tp)
         return None if partition.committed is None else partition.committed.offset, partition.unfinished

@@ -199,6 +199,15 @@ class TrackedPartitions:
             for task in partition.queues.unblock_all() if partition.delay != NONE else ():
                 self._make_ready_again(task)
 
+    def seek_forward(self, tp: TP, offset: int) -> None:
+        """Skip the unread records before `offset`, and no others. The commit metadata lists them as finished."""
+        partition = self._partitions[tp]
+        partition.forget_finished()
+        self._dirty[partition] = None
+        self.passed(tp, offset, is_done=True)
+        if self._is_exact:
+            partition.reset_budget()
+
     def note_retry(self, tp: TP, key: Optional[Hashable], delay: int, offset: int) -> None:
         """Record that a record of source partition `tp` is at `offset` in the retry topic for `delay`.
 
@@ -350,6 +359,10 @@ class TrackedPartitions:
         """Whether ``commits`` may return anything."""
         return bool(self._dirty)
 
+    def has_changed(self, partition: PartitionState) -> bool:
+        """Whether ``commits`` may return this partition."""
+        return partition in self._dirty
+
     def commits(self, excluded: Collection[str] = ()) -> Dict[TP, Commit]:
         """Return a Commit for each partition that has changed since its last commit, except for some topics."""
         found = {}
@@ -370,6 +383,9 @@ class TrackedPartitions:
         """Record a successful commit. Records that finished after ``commits`` returned it go into the next one."""
         partition = self._partitions.get(tp)
         if partition is None:
+            return
+        if partition.offered is None and partition.committed is None:
+            # The partition was dropped and begun again while this commit was in flight.
             return
         partition.committed = commit
         if partition.is_held and commit == partition.offered:

@@ -91,6 +91,47 @@ def test_member_moves_only_its_own_partitions(connect):
 
 
 @on_loop()
+def test_seek_without_partitions_warns_and_is_not_kept(connect, logbook):
+    first, second = yield two_members(connect)
+    yield first.seek_to_end("parts", [1])
+    yield second.close()
+    yield until(lambda: first.allocation["parts"] == [0, 1])
+    assert (yield drain(first)) == [1, 5, 7, 8, 9]
+    yield first.close()
+    logbook.expect("the seek in topic parts moved nothing")
+
+
+@on_loop()
+def test_seek_without_partitions_in_a_callback_does_not_warn(connect):
+    @gen.coroutine
+    def on_assignment(consumer, old, new):
+        yield gen.moment
+        yield consumer.seek_to_end("parts", [1])
+
+    first, second = yield two_members(connect, post_rebalance_callback=on_assignment)
+    assert (yield [drain(first), drain(second)]) == [[1, 5, 9], []]
+    yield [first.close(), second.close()]
+
+
+@pytest.mark.parametrize("is_looked_up", [True, False])
+@on_loop()
+def test_concurrent_seeks_in_two_topics_both_apply(cluster, is_looked_up):
+    cluster.produce_many("events", range(4))
+    consumer = kiel.ManagedConsumer(cluster.brokers, "g", ["parts", "events"], auto_offset_reset="earliest")
+    yield consumer.connect()
+    yield consumer.wait_until_ready()
+    # This lookup takes two requests, so it ends last.
+    slow = consumer.seek_to_time("parts", hours(0))
+    if is_looked_up:
+        yield consumer.seek_to_end("events")
+    else:
+        consumer.seek("events", 0, 4)
+    yield slow
+    assert consumer.offsets == {"parts": {0: 3, 1: 2}, "events": {0: 4}}
+    yield consumer.close()
+
+
+@on_loop()
 def test_last_seek_wins(cluster, connect):
     consumer = yield connect()
     yield consumer.wait_until_ready()

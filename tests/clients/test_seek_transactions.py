@@ -55,3 +55,52 @@ def test_abort_rewinds_although_the_override_refuses(cluster, logbook, raises):
     yield [consumer.close(), producer.close()]
     if raises:
         logbook.expect("no replays")
+
+
+@pytest.mark.parametrize("offset, position", [(1, 1), (5, 4), (8, 4)])
+@on_loop()
+def test_abort_keeps_a_rewind_and_skips_none_of_its_own_records(cluster, offset, position):
+    consumer, producer, transaction = yield open_transaction(cluster)
+    consumer.seek("events", 0, offset)
+    yield transaction.abort()
+    assert consumer.position("events", 0) == position
+    yield [consumer.close(), producer.close()]
+
+
+@pytest.mark.parametrize("seek, position", [("seek_to_beginning", 0), ("seek_to_end", 10)])
+@on_loop()
+def test_abort_keeps_a_resolved_lookup(cluster, seek, position):
+    consumer, producer, transaction = yield open_transaction(cluster)
+    yield getattr(consumer, seek)("events")
+    yield transaction.abort()
+    yield consumer.commit_offsets()
+    assert consumer.offsets["events"] == (yield consumer.committed("events")) == {0: position}
+    yield [consumer.close(), producer.close()]
+
+
+@on_loop()
+def test_seek_to_the_committed_offset_during_a_commit_can_be_committed(cluster):
+    consumer, producer, transaction = yield open_transaction(cluster)
+    yield transaction.send_offsets(consumer)
+    committing = transaction.commit()
+    consumer.seek("events", 0, 4)
+    yield committing
+    yield consumer.commit_offsets()
+    assert (yield consumer.committed("events")) == {0: 4}
+    yield [consumer.close(), producer.close()]
+
+
+@pytest.mark.parametrize("reads_again", [True, False])
+@on_loop()
+def test_fenced_transaction_does_not_return_to_the_commit_before_a_seek(cluster, logbook, reads_again):
+    consumer, producer, transaction = yield open_transaction(cluster)
+    consumer.seek("events", 0, 1)
+    if reads_again:
+        yield until(lambda: consumer.consume("events", max_records=2))
+    yield transaction.send_offsets(consumer)
+    successor = yield connected(kiel.Producer(cluster.brokers, transactional_id="id"))
+    with pytest.raises(kiel.FencedError):
+        yield transaction.commit()
+    assert (yield until(lambda: consumer.consume("events", max_records=1))) == [1]
+    yield [consumer.close(), producer.close(), successor.close()]
+    logbook.allow("fenced")

@@ -79,11 +79,15 @@ class Processing(BaseProcessing[GroupProcessingContext], Processor):
     def before_start(self) -> None:
         self._group.subscription.exclude(self._options.names.is_excluded)
         self._group.begin_processing()
+        self._group.assignment.forget_passed_seeks()
 
     def after_end(self) -> None:
         self._group.is_processing = False
         # Unfinished records are redelivered.
         self._group.assignment.uncommitted.forget()
+        for (topic, partition), offset in self._group.assignment.sought.items():
+            # The consumer's next commit includes the seeks that process() has not committed.
+            self._group.assignment.acknowledge(topic, {partition: offset})
         if self._group.starts is not None:
             self._group.starts.commit_remaining()
 
@@ -104,6 +108,7 @@ class Processing(BaseProcessing[GroupProcessingContext], Processor):
         self._runner = runner
         assignment.processor = self
         assignment.on_start.append(runner.rebalancer.started)
+        assignment.on_start.append(runner.seeks.started)
         assignment.on_topic_recreated.append(runner.rebalancer.topic_recreated)
         try:
             context.retries.check_names(consumer.subscribed)
@@ -118,10 +123,14 @@ class Processing(BaseProcessing[GroupProcessingContext], Processor):
                 raise
         finally:
             assignment.on_start.remove(runner.rebalancer.started)
+            assignment.on_start.remove(runner.seeks.started)
             assignment.on_topic_recreated.remove(runner.rebalancer.topic_recreated)
-            assignment.processor = None
-            if not consumer.closing:
-                assignment.fetcher.set_read_committed(False)
+            try:
+                await runner.seeks.close()
+            finally:
+                assignment.processor = None
+                if not consumer.closing:
+                    assignment.fetcher.set_read_committed(False)
 
     async def _prepare(self, context: GroupProcessingContext) -> None:
         """Connect the internal clients, and check that the cluster supports the chosen options."""
@@ -166,6 +175,10 @@ class Processing(BaseProcessing[GroupProcessingContext], Processor):
         if self._runner is not None:
             self._runner.partitions_resumed()
 
+    def sought(self, tp: TP) -> None:
+        if self._runner is not None:
+            self._runner.seeks.sought(tp)
+
     def bound_reached(self) -> None:
         if self._runner is not None:
             self._runner.bound_reached()
@@ -195,6 +208,8 @@ class Processing(BaseProcessing[GroupProcessingContext], Processor):
         if self._runner is not None and self._is_ready:
             await self._runner.rebalancer.revoke(revoked)
         await self._call(consumer.pre_rebalance_callback, revoked)
+        if self._runner is not None:
+            await self._runner.seeks.commit(revoked)
 
     async def post_rebalance_callback(self, consumer: GroupMember, old: Collection[TP], new: Collection[TP]) -> Any:
         if self._runner is not None and self._is_ready:

@@ -1,0 +1,209 @@
+"""Seeks under process()."""
+
+import asyncio
+
+import pytest
+
+import kiel
+from tests.clients.test_consumer_py3 import run
+from tests.support import ranges
+from tests.support.waiting import until
+
+connect = ranges.connect
+either_committer = pytest.mark.parametrize("transactional_id", [None, "id"])
+
+
+class Handler:
+    """Hangs at the values in ``blocked``."""
+
+    def __init__(self, blocked=()):
+        self.blocked = blocked
+        self.started = []
+
+    async def __call__(self, record):
+        self.started.append(record.value)
+        await until(lambda: record.value not in self.blocked)
+
+
+async def handled_by_successor(connect, **options):
+    handler = Handler()
+    async with await connect(**options) as consumer:
+        processing = consumer.process(handler)
+        await consumer.stop_at("parts")
+    await processing
+    return sorted(handler.started)
+
+
+@either_committer
+def test_rewind_with_a_full_buffer_cancels_handlers_and_replays(cluster, connect, logbook, transactional_id):
+    async def main():
+        cluster.produce_many("parts", range(1500))
+        handler = Handler([5])
+        async with await connect() as consumer:
+            processing = consumer.process(handler, concurrency=1, transactional_id=transactional_id)
+            await until(lambda: 5 in handler.started)
+            await consumer.seek_to_beginning("parts")
+            await until(lambda: len(handler.started) == 12)
+            assert handler.started == [0, 1, 2, 3, 4, 5] * 2
+            handler.blocked = ()
+        await processing
+
+    run(main())
+    logbook.expect("a seek has rewound their partitions")
+
+
+@either_committer
+@pytest.mark.parametrize("ending", ["close", "pause", "cancel", "drain", "callback"])
+def test_rewind_survives_a_restart(cluster, connect, transactional_id, ending):
+    async def main():
+        cluster.produce_many("parts", range(5))
+        handler = Handler([4] if ending == "drain" else [])
+        async with await connect(autocommit=False) as consumer:
+            processing = consumer.process(handler, transactional_id=transactional_id)
+            await until(lambda: 4 in handler.started)
+            consumer.pause("parts")
+            if ending in ("drain", "callback"):
+                await seek_in_rebalance(consumer, handler)
+            else:
+                consumer.seek("parts", 0, 2)
+            if ending == "pause":
+                await asyncio.sleep(5)
+            elif ending == "cancel":
+                processing.cancel()
+                await asyncio.wait([processing])
+                assert consumer.position("parts", 0) == 2
+        await asyncio.wait([processing])
+        assert await handled_by_successor(connect) == [2, 3, 4]
+
+    async def seek_in_rebalance(consumer, handler):
+        if ending == "callback":
+            consumer.pre_rebalance_callback = lambda *_: consumer.seek("parts", 0, 2)
+        async with await connect(autocommit=False) as other:
+            if ending == "drain":
+                await asyncio.sleep(4)  # A heartbeat reports the rebalance.
+                consumer.seek("parts", 0, 2)
+                handler.blocked = ()
+            await until(lambda: other.allocation["parts"])
+            consumer.pre_rebalance_callback = None
+
+    run(main())
+
+
+@pytest.mark.parametrize("autocommit", [True, False])
+@pytest.mark.parametrize("seconds", [None, 0, 5])
+def test_seek_of_a_partition_that_never_starts_is_committed(cluster, connect, seconds, autocommit):
+    async def main():
+        cluster.produce_many("parts", range(5))
+        await handled_by_successor(connect)
+        async with await connect(autocommit=autocommit) as consumer:
+            consumer.pause("parts")
+            await consumer.wait_until_ready()
+            processing = consumer.process(Handler())
+            consumer.seek("parts", 0, 3)
+            if seconds is not None:
+                await asyncio.sleep(seconds)
+        await processing
+        assert await handled_by_successor(connect) == [3, 4]
+
+    run(main())
+
+
+async def leave_first_record_unfinished(connect, transactional_id=None, skips=False):
+    def handle(record):
+        started.append(record.value)
+        if record.value == 0:
+            raise kiel.Retry(after_ms=3000)
+
+    started = []
+    async with await connect() as consumer:
+        consumer.stop_at("parts", {0: 3}).add_done_callback(lambda done: done.exception())
+        processing = consumer.process(handle, transactional_id=transactional_id)
+        await until(lambda: 2 in started)
+        if skips:
+            consumer.seek("parts", 0, 8)
+    await processing
+
+
+@either_committer
+def test_forward_seek_behind_an_unfinished_record_survives_a_restart(cluster, connect, logbook, transactional_id):
+    async def main():
+        cluster.produce_many("parts", range(10))
+        await leave_first_record_unfinished(connect, transactional_id, skips=True)
+        assert await handled_by_successor(connect) == [0, 8, 9]
+
+    run(main())
+    logbook.allow("retrying")
+
+
+@pytest.mark.parametrize(
+    "callback, expected",
+    [
+        (lambda consumer, old, new: consumer.seek_to_beginning("parts"), [0, 1, 2]),
+        (lambda consumer, old, new: dict.fromkeys(new, 0), [0]),
+    ],
+)
+def test_replay_repeats_finished_records_but_a_restored_offset_does_not(cluster, connect, logbook, callback, expected):
+    async def main():
+        cluster.produce_many("parts", range(3))
+        await leave_first_record_unfinished(connect)
+        assert await handled_by_successor(connect, post_rebalance_callback=callback) == expected
+
+    run(main())
+    logbook.allow("retrying")
+
+
+def test_reset_corrects_a_seek_beyond_the_end(cluster, connect, logbook):
+    async def main():
+        async with await connect(auto_offset_reset="latest") as consumer:
+            processing = consumer.process(Handler())
+            await consumer.wait_until_ready()
+            consumer.seek("parts", 0, 1000)
+            await until(lambda: consumer.position("parts", 0) == 0)
+        await processing
+        cluster.produce_many("parts", range(2))
+        assert await handled_by_successor(connect, auto_offset_reset="latest") == [0, 1]
+
+    run(main())
+    logbook.expect("1000")
+
+
+def test_rewind_by_a_handler_keeps_the_output_of_the_open_transaction(cluster, connect):
+    async def main():
+        def copy(batch):
+            if len(batch) == 4:
+                consumer.seek("parts", 0, 2)
+            return [kiel.Message("events", each.value) for each in batch]
+
+        cluster.produce_many("parts", range(3))
+        cluster.produce("parts", 9, partition=1)
+        async with await connect(auto_commit_interval_ms=2000) as consumer:
+            processing = consumer.process(copy, transactional_id="id", batch_size=4, batch_wait_ms=5000)
+            await until(lambda: len(cluster.values("events")) >= 5, 30)
+        await processing
+        assert sorted(cluster.values("events")) == [0, 1, 2, 2, 9]
+
+    run(main())
+
+
+@pytest.mark.parametrize("iterations", range(4))
+def test_records_taken_before_a_rewind_do_not_overtake_it(cluster, connect, iterations):
+    async def main():
+        cluster.produce_many("parts", range(3))
+        await handled_by_successor(connect)
+        cluster.produce_many("parts", range(3, 6))
+        handler = Handler()
+        async with await connect() as consumer:
+            await consumer.wait_until_ready()
+            processing = consumer.process(handler)
+            # until() would miss the event-loop iteration in which the records are taken.
+            while consumer.position("parts", 0) == 3:
+                await asyncio.sleep(0)
+            for _ in range(iterations):
+                await asyncio.sleep(0)
+            consumer.seek("parts", 0, 0)
+            handler.started.clear()
+            await consumer.stop_at("parts")
+        await processing
+        assert handler.started == list(range(6))
+
+    run(main())
