@@ -6,6 +6,8 @@ import collections
 LEDGER = "ledger"
 
 DUE = "is due"
+REPLAYED = "is due after a seek"
+SKIPPED = "is skipped by a seek"
 OPTIONAL = "is optional"
 DONE = "is done"
 
@@ -31,6 +33,15 @@ class Ledger:
         """The item must take effect once, after the earlier ones of its stream."""
         self._post(DUE, item, stream)
         self.due[item] = stream
+
+    def replay(self, item, stream):
+        """Like ``expect``, because a seek to the item or an earlier one has resolved."""
+        self._post(REPLAYED, item, stream)
+        self.due[item] = stream
+
+    def skip(self, item):
+        """A seek past the item has resolved."""
+        self._post(SKIPPED, item)
 
     def allow(self, item):
         """The item may take effect once more, or never."""

@@ -10,6 +10,7 @@ from tests.simulation.ledger import Ledger
 LOST = "record took no effect"
 REPEATED = "record took effect unexpectedly"
 REORDERED = "record overtook an older one"
+UNDONE = "seek undone"
 
 
 @pytest.mark.parametrize(
@@ -19,6 +20,9 @@ REORDERED = "record overtook an older one"
         ("expect 1 a, expect 2 a, done 1", [LOST]),
         ("expect 1 a, done 1, done 1", [REPEATED]),
         ("done 1", [REPEATED]),
+        ("expect 1 a, done 1, replay 1 a, done 1, skip 2", []),
+        ("replay 1 a", [LOST, UNDONE]),
+        ("skip 1, done 1", [UNDONE]),
         ("expect 1 a, expect 2 a, done 2, done 1", [REORDERED]),
         ("expect 1 a, expect 2 b, done 2, done 1", []),
         ("expect 1, expect 2, done 2, done 1", []),

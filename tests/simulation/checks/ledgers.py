@@ -1,7 +1,7 @@
 """Without faults, no record is lost, repeated or reordered, whatever operators and callbacks do."""
 
 from tests.simulation.history import APPLIED, Violation
-from tests.simulation.ledger import DUE, LEDGER, OPTIONAL
+from tests.simulation.ledger import DONE, DUE, LEDGER, OPTIONAL, REPLAYED, SKIPPED
 
 
 def records_take_effect_once_and_in_order(history):
@@ -9,10 +9,10 @@ def records_take_effect_once_and_in_order(history):
         due = {}
         optional = set()
         for time, kind, item, stream in ledger.postings:
-            if kind == DUE:
+            if kind in (DUE, REPLAYED):
                 due.pop(item, None)
                 due[item] = stream
-            elif kind == OPTIONAL:
+            elif kind in (OPTIONAL, SKIPPED):
                 due.pop(item, None)
                 optional.add(item)
             elif item in due:
@@ -28,4 +28,19 @@ def records_take_effect_once_and_in_order(history):
             yield Violation("record took no effect", str(item))
 
 
-CHECKS = (records_take_effect_once_and_in_order,)
+def resolved_seeks_are_not_undone(history):
+    """No backlog, pause, aborted transaction, rebalance or graceful restart is exempt."""
+    for ledger in history.subjects(LEDGER, 0, history.now()):
+        sought = {}
+        for time, kind, item, _ in ledger.postings:
+            if kind in (REPLAYED, SKIPPED):
+                yield APPLIED
+                sought[item] = kind
+            elif kind == DONE and sought.pop(item, None) == SKIPPED:
+                yield Violation("seek undone", f"{item} was skipped, but took effect at {time:.3f}")
+        for item, kind in sought.items():
+            if kind == REPLAYED:
+                yield Violation("seek undone", f"{item} was not replayed")
+
+
+CHECKS = (records_take_effect_once_and_in_order, resolved_seeks_are_not_undone)

@@ -57,9 +57,10 @@ class ConsumerOperation(Operation):
         self._producer = None
         self._before_commit = None
         excluded = [] if self._is_transactional else [*TRANSACTION_STEPS]
-        self.choose_steps([*excluded, "scale_out_two_topics"] + ["delete_topic"] * (not self._has_pattern))
+        self.choose_steps([*excluded, "scale_out_two_topics", "seek"] + ["delete_topic"] * (not self._has_pattern))
         if not self._falls_back:
             self.steps.append("scale_out_two_topics")
+        self.steps.append("seek")
         world.settings.client.update(metadata_max_age_ms=3000, api_timeout_ms=3000)
         self._reads_ahead = False
         self._assignor = {}
@@ -188,6 +189,28 @@ class ConsumerOperation(Operation):
         await self.until(lambda: self._before_commit is None, "a transaction")
 
     # Steps
+
+    @step("a polling application sought before an abort or a restart")
+    async def seek(self):
+        async def rewind_and_abort(transaction):
+            await rewind(unfinished)
+            await transaction.abort()
+
+        await self.restart_alone()
+        partition = self.random.choice(self.partitions())
+        rewind = await self.prepare_replay(partition, None)
+        if self._is_transactional:
+            self._before_commit = rewind_and_abort
+            unfinished = self.write(partition, [None, None])
+        else:
+            self.process.run(self.consumer.pause, INPUT)
+            await rewind([])
+            await self.hand_over()
+        await self.settle()
+        await self.skip_while_paused(partition)
+        if self._is_transactional:
+            await self.process.run(self.consumer.commit_offsets)
+        await self.hand_over()
 
     @step("the input of a consumer group was recreated")
     async def recreate_topic(self):

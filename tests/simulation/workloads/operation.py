@@ -7,6 +7,7 @@ can say exactly which records must take effect. A seed chooses a few steps, and 
 import asyncio
 import collections
 import contextlib
+import datetime
 import itertools
 
 from kiel.exc import KielError, SchemaError
@@ -100,9 +101,7 @@ class Operation:
                 await self.settle()
                 self.history.reach(method.situation)
             # A successor shows whether the group has stored the right position.
-            await self.restart()
-            self.write_to_each_partition()
-            await self.settle()
+            await self.restart_alone()
         except Unsettled as error:
             self.history.stop_early("no recovery", str(error))
         self._is_finished = True
@@ -243,6 +242,53 @@ class Operation:
                 stable = [each for each in entries if each.offset < log.last_stable_offset and each.offset not in seen]
                 seen.update(range(log.last_stable_offset))
                 yield from (each.record_id for each in stable if each.state == COMMITTED)
+
+    # Seeks
+
+    async def prepare_replay(self, partition, key):
+        """Let some records take effect. Return a coroutine function that rewinds to them, given the later ids."""
+        # Earlier records must have earlier timestamps.
+        await asyncio.sleep(0.01)
+        when = datetime.datetime.fromtimestamp((self.state.timers.timestamp() - 2) / 1000, datetime.timezone.utc)
+        offset = self.state.log(INPUT, partition).end
+        finished = self.write(partition, [key] * 3)
+        await self.settle()
+
+        async def rewind(unfinished):
+            way = self.random.choice(["offset", "time", "beginning"])
+            self.history.log("operator", f"rewinds {INPUT}[{partition}] to {offset} by {way}")
+            if way == "offset":
+                self.process.run(self.consumer.seek, INPUT, partition, offset)
+            elif way == "time":
+                await self.process.run(self.consumer.seek_to_time, INPUT, when, [partition])
+            else:
+                self.state.delete_records(INPUT, partition, offset)
+                await self.process.run(self.consumer.seek_to_beginning, INPUT, [partition])
+            for each in finished + unfinished:
+                self.ledger.replay(each, self.stream(INPUT, partition, key))
+
+        return rewind
+
+    async def skip_while_paused(self, partition):
+        self.process.run(self.consumer.pause, INPUT)
+        skipped = self.append(partition, [self.new_key()] * 3)
+        await self.process.run(self.consumer.seek_to_end, INPUT, [partition])
+        for each in skipped:
+            self.ledger.skip(each)
+
+    async def hand_over(self):
+        """Restart the member, perhaps after a rebalance."""
+        await asyncio.sleep(self.random.choice([0, 0, 0.3, 2]))
+        if self.random.random() < 0.5:
+            async with self.guest():
+                await asyncio.sleep(3)
+        await self.restart_alone()
+
+    async def restart_alone(self):
+        """Wait for a new member that owns every partition, so that no rebalance is pending."""
+        await self.restart()
+        self.write_to_each_partition()
+        await self.settle()
 
     # Brokers
 

@@ -79,6 +79,8 @@ class ProcessingOperation(OperatedService):
         self.state.broker_configs.static["offset.metadata.max.bytes"] = str(self._metadata_bytes)
         self.settings["offset_refresh_ms"] = pick([5000, 3600000])
         self._prepare_cluster()
+        if self._metadata_bytes == DEFAULT_METADATA_BYTES:
+            self.steps.append("seek")
 
     # The cluster
 
@@ -148,6 +150,31 @@ class ProcessingOperation(OperatedService):
             await self.until(lambda: len(self.errors) > count, "an error of process()")
 
     # Steps of the application
+
+    @step("an application sought under process() before a restart")
+    async def seek(self):
+        await self.restart_alone()
+        partition = self._some_partition()
+        key = self.new_key()
+        rewind = await self.prepare_replay(partition, key)
+        backlog = self.write(partition, [key] * self.random.choice([1, 12]), size=500)
+        self.behaviours.update(dict.fromkeys(backlog, self.block))
+        await self.until(lambda: backlog[0] not in self.behaviours, "the backlog")
+        await asyncio.sleep(0.2)
+        is_paused = self.random.random() < 0.5
+        if is_paused:
+            self.process.run(self.consumer.pause, INPUT)
+        await rewind(backlog)
+        for each in backlog:
+            self.behaviours.pop(each, None)
+        if self.random.random() < 0.3:
+            async with self.interrupted():
+                pass
+        if is_paused or self.random.random() < 0.7:
+            await self.hand_over()
+        await self.settle()
+        await self.skip_while_paused(partition)
+        await self.hand_over()
 
     @step("process() held a partition during a deserializer outage")
     async def hold_partitions(self):
