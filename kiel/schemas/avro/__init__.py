@@ -26,7 +26,7 @@ class Avro(RegistryFormat[T]):
     :param subject: the subject name strategy: "topic", "record" or "topic-record"
     :param references: {name: (subject, version)} of the registered schemas that `schema` uses
     :param legacy_bytes: read and write a top-level decimal, or other bytes with a logical type, with the length prefix
-        that early builds of kiel 0.10 wrote. Other clients cannot read that form
+        that kiel 0.10 may have written. Other clients cannot read that form
     :param ignore_rules: write clear text although the subject has an encryption rule, and log no warning about rules
     """
 

@@ -43,7 +43,7 @@ def add_to(parser: argparse.ArgumentParser, action: str, is_producer: bool = Fal
     group.add_argument(
         "--schema-legacy-bytes",
         action="store_true",
-        help="a top-level Avro decimal has the length prefix that early builds of kiel 0.10 wrote",
+        help="a top-level Avro decimal has the length prefix that kiel 0.10 may have written",
     )
     group.add_argument("--schema-no-validate", action="store_true", help="do not check values against a JSON Schema")
     group.add_argument(
