@@ -18,6 +18,6 @@ def test_topic_lookups_create_no_topic(cluster):
             assert list(await admin.describe_topics("orders")) == ["orders"]
             with pytest.raises(kiel.UnknownTopicError):
                 await admin.describe_topics("typo")
-            assert await admin.list_topics() == ["orders"]
+            assert await admin.list_topics() == ["events", "orders", "parts"]
 
     asyncio.run(main())
