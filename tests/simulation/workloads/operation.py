@@ -256,10 +256,10 @@ class Operation:
 
         async def rewind(unfinished):
             way = self.random.choice(["offset", "time", "beginning"])
-            self.history.log("operator", f"rewinds {INPUT}[{partition}] to {offset} by {way}")
+            self.history.log("operator", f"rewinds {INPUT}[{partition}] to {offset}")
             if way == "offset":
                 self.process.run(self.consumer.seek, INPUT, partition, offset)
-            elif way == "time":
+            elif way == "time" or self.state.config(INPUT, "cleanup.policy") == "compact":
                 await self.process.run(self.consumer.seek_to_time, INPUT, when, [partition])
             else:
                 self.state.delete_records(INPUT, partition, offset)
