@@ -583,6 +583,7 @@ class BaseConsumer(OffsetLookup):
         :param end: a datetime, a timedelta before now, or {partition: offset}, which omits the other partitions. By
             default, the current ``end_offsets``
         :raises ClosedError: the consumer closes first
+        :raises NoOffsetsError: an out-of-range reset in this consumer has skipped retained records of the range
         :raises KielError: the ends cannot be looked up, a commit is refused, or access to the group is denied. A
             waiting call raises this too
         """
