@@ -432,11 +432,13 @@ class BaseConsumer(OffsetLookup):
             settings.check_topic(topic)
         settings.whole("handled", handled)
         topics = list(self._assignment.unacked) if topic is None else [topic]
-        if handled and len(topics) > 1:
+        # Among several batches, a rebalance callback's `handled` refers to the one that is being revoked.
+        counted = self._source.batches_to_acknowledge(None) if len(topics) > 1 else topics
+        if handled and len(counted) > 1:
             raise UsageError("topics %s have unacknowledged batches; `handled` requires a topic" % ", ".join(topics))
         for name in topics:
             self._source.batch_ended(name, is_handled=False)
-            self._assignment.acknowledge(name, self._assignment.give_back(name, handled))
+            self._assignment.acknowledge(name, self._assignment.give_back(name, handled if name in counted else 0))
         self._source.acknowledged()
 
     @property

@@ -356,3 +356,21 @@ def test_waiting_member_leaves_commit_to_its_callback(kind):
             yield first.consume("b")
         assert (yield first.committed("a")) == {0: 2, 1: 2}
         yield group.close()
+
+
+@pytest.mark.parametrize("kind", INCREMENTAL)
+@on_loop()
+def test_callback_applies_handled_count_to_revoked_batch(kind):
+    with group_of(kind) as group:
+        group.cluster.create_topic("idle")
+        first = yield group.join(TOPICS + ["idle"], rebalance_drain_ms=100)
+        for topic in TOPICS:
+            yield group.hold_batch(first, topic)
+        first.pre_rebalance_callback = lambda member, _: member.give_back(handled=2)
+        second = yield group.join(["a"])
+        while not owned(second):
+            yield first.consume("idle")
+        committed = yield first.committed("a")
+        assert {committed[partition] for _, partition in owned(second)} == {1}
+        assert first.offsets["b"] == {0: 0, 1: 0}
+        yield group.close()
