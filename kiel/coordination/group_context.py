@@ -374,6 +374,7 @@ class GroupContext(PartitionSource):
     def batch_ended(self, topic, is_handled):
         # type: (str, bool) -> None
         self.slow_batches.ended(topic, is_handled)
+        self.revocation_gate.batch_ended(topic)
         self._omitted_batches.batch_ended(topic, is_handled)
 
     def barrier(self):

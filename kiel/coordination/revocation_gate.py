@@ -17,6 +17,9 @@ log = escaping.logger("kiel.coordination.group_context")
 # A consume loop is usually back sooner, so its partitions are revoked during a call rather than between two.
 GRACE_SECONDS = 1.0
 
+# A topic that was never committed may be read-only, so its first commit is awaited only this long after acknowledge().
+FIRST_COMMIT_SECONDS = 3.0
+
 
 class RevocationGate(object):
     """A revocation waits only for work on its own partitions. With several topics, some batch is always outstanding.
@@ -34,6 +37,7 @@ class RevocationGate(object):
         self._last_batches = {}  # type: Dict[str, Collection[int]]
         # The topics of which the application has committed a delivered record, outside its rebalance callbacks
         self._committed_topics = set()  # type: Set[str]
+        self._batch_ended_at = {}  # type: Dict[str, float]
         self.is_waiting = False
         self.is_overdue = False
         self._waiting_since = 0.0
@@ -103,6 +107,12 @@ class RevocationGate(object):
         # type: (str) -> None
         self._last_batches[topic] = self._assignment.unacked[topic]
 
+    def batch_ended(self, topic):
+        # type: (str) -> None
+        """A repeated ``acknowledge()`` ends no batch."""
+        if self._assignment.has_unacked(topic):
+            self._batch_ended_at[topic] = clock.now()
+
     def forget_batch(self, topic):
         # type: (Optional[str]) -> None
         """The application has requested the next batch of `topic` (None: any topic), or has unsubscribed from it."""
@@ -122,6 +132,7 @@ class RevocationGate(object):
     def forget_commits(self, topic):
         # type: (str) -> None
         self._committed_topics.discard(topic)
+        self._batch_ended_at.pop(topic, None)
 
     # -- decisions
 
@@ -187,7 +198,7 @@ class RevocationGate(object):
         assignment = self._assignment
         is_committer = bool(self._committed_topics) or assignment.taken is not None
         if is_committer:
-            uncommitted = [tp for tp in uncommitted if self._commits_topic(tp[0])]
+            uncommitted = [tp for tp in uncommitted if self._commits_topic(tp[0]) or self._was_just_acknowledged(tp)]
         if not uncommitted:
             return False
         is_in_last_batch = any(partition in self._last_batches.get(topic, ()) for topic, partition in uncommitted)
@@ -204,3 +215,9 @@ class RevocationGate(object):
         """Whether the application has committed the topic before, or its open transaction may do so."""
         transaction = self._assignment.taken
         return topic in self._committed_topics or (transaction is not None and transaction.may_commit(topic))
+
+    def _was_just_acknowledged(self, tp):
+        # type: (TP) -> bool
+        topic, partition = tp
+        is_recent = clock.now() < self._batch_ended_at.get(topic, float("-inf")) + FIRST_COMMIT_SECONDS
+        return is_recent and partition in self._last_batches.get(topic, ())

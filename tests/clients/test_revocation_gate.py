@@ -374,3 +374,20 @@ def test_callback_applies_handled_count_to_revoked_batch(kind):
         assert {committed[partition] for _, partition in owned(second)} == {1}
         assert first.offsets["b"] == {0: 0, 1: 0}
         yield group.close()
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@on_loop()
+def test_rebalance_awaits_first_commit_that_soon_follows_acknowledge(kind):
+    with group_of(kind) as group:
+        first = yield group.join(autocommit=False)
+        yield commit_first_batch(group, first, "b")
+        yield group.hold_batch(first, "a")
+        joining = group.join(["a"], autocommit=False)
+        yield until(lambda: is_draining(first))
+        first.acknowledge("a")
+        yield first.consume("b", timeout_ms=500)
+        yield first.commit_offsets({"a": {0: 1, 1: 1}})
+        assert (yield first.committed("a")) == {0: 1, 1: 1}
+        yield joining
+        yield group.close()
