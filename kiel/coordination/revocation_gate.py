@@ -150,8 +150,12 @@ class RevocationGate(object):
         # type: (AbstractSet[TP]) -> FrozenSet[TP]
         """Return those of `tps` whose topics are finished, for a member that can revoke in several steps.
 
-        Topics first wait GRACE_SECONDS for each other, so that an ordinary rebalance has one commit and one callback.
+        Topics first wait GRACE_SECONDS for each other, so that an ordinary rebalance has one commit.
         """
+        # A callback may commit positions, give back batches or discard state, so it must not interrupt a batch.
+        listener = self._group.rebalance_listener
+        if listener.pre_rebalance_callback is not None or listener.post_rebalance_callback is not None:
+            return frozenset()
         if not self.is_waiting or clock.now() < self._waiting_since + GRACE_SECONDS:
             return frozenset()
         uncommitted = {tp[0] for tp in self._assignment.uncommitted.first if tp in tps}
@@ -163,7 +167,7 @@ class RevocationGate(object):
             moving = {(topic, partition) for partition in partitions}
             if topic not in awaiting_commit and self.unfinished_work(moving, is_polling) is None:
                 finished |= moving
-        # Unused topics alone do not justify a callback in the middle of a batch.
+        # Unused topics alone do not justify a separate revocation.
         if not any(self._group.used.includes(topic) for topic, _ in finished):
             return frozenset()
         return frozenset(finished)

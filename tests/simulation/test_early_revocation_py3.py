@@ -15,23 +15,16 @@ SETTLE_SECONDS = 5
 class Rebalance:
     """The first member holds a batch of "refunds", and has a loop for "orders". Then a second member joins."""
 
-    def __init__(self, world, on_revoke, settings):
+    def __init__(self, world, settings):
         self._world = world
-        self._on_revoke = on_revoke
         self._settings = settings
-        # The input topics of each call of the first member's pre_rebalance_callback
-        self.revoked = []
-        self.first = self._create("first", pre_rebalance_callback=self._note_revoked)
+        self.first = self._create("first")
         self.second = self._create("second")
         self._loops = []
 
     def _create(self, name, **settings):
         settings.update(self._settings, client_id=name, auto_offset_reset="earliest")
         return kiel.GroupedConsumer(servers.BROKERS, servers.GROUP, servers.ZK_HOSTS, **settings)
-
-    def _note_revoked(self, consumer, revoked):
-        self.revoked.append({topic for topic, _ in revoked}.intersection(servers.TOPICS))
-        return self._on_revoke(consumer)
 
     def feed(self, topic):
         for partition in range(servers.PARTITION_COUNTS[topic]):
@@ -75,9 +68,9 @@ class Rebalance:
             await asyncio.gather(self.first.close(), self.second.close())
 
 
-def simulate(steps, on_revoke=lambda consumer: None, **settings):
+def simulate(steps, **settings):
     async def run(world):
-        await Rebalance(world, on_revoke, settings).run(steps)
+        await Rebalance(world, settings).run(steps)
 
     async def main(world):
         process = Process(world, "application")
@@ -87,14 +80,8 @@ def simulate(steps, on_revoke=lambda consumer: None, **settings):
     servers.simulate(main)
 
 
-def acknowledge_and_commit(consumer):
-    consumer.acknowledge()
-    return consumer.commit_offsets()
-
-
-@pytest.mark.parametrize("autocommit", [True, False])
 @pytest.mark.parametrize("allocator", [kiel.naive_allocator, kiel.steady_allocator])
-def test_finished_topic_moves_without_committing_unfinished_batch(allocator, autocommit):
+def test_finished_topic_moves_without_committing_unfinished_batch(allocator):
     async def steps(group):
         await group.read_orders()
         await group.join()
@@ -103,36 +90,36 @@ def test_finished_topic_moves_without_committing_unfinished_batch(allocator, aut
         assert not any((await group.first.committed("refunds")).values())
         await group.finish_refunds()
         assert group.starts("refunds") == {1}
-        assert group.revoked == [{"orders"}, {"refunds"}]
 
-    simulate(steps, acknowledge_and_commit, autocommit=autocommit, allocator_fn=allocator)
+    simulate(steps, allocator_fn=allocator)
 
 
-def test_batch_that_callback_gives_back_moves_next():
+@pytest.mark.parametrize("callback", ["pre_rebalance_callback", "post_rebalance_callback"])
+def test_callback_does_not_interrupt_batch(callback):
     async def steps(group):
         await group.read_orders()
+        setattr(group.first, callback, lambda consumer, *partitions: consumer.give_back())
         await group.join()
-        assert (group.starts("orders"), group.starts("refunds")) == ({1}, {0})
-
-    simulate(steps, lambda consumer: consumer.give_back())
-
-
-def test_topics_that_finish_within_a_second_share_one_callback():
-    async def steps(group):
-        await group.read_orders()
-        await group.join(seconds=0.7)
         await group.finish_refunds()
-        assert group.revoked == [{"orders", "refunds"}]
+        assert group.starts("orders") == group.starts("refunds") == {1}
 
     simulate(steps)
 
 
-def test_unused_topics_cause_no_callback_during_batch():
+def test_topics_wait_a_second_for_each_other():
+    async def steps(group):
+        await group.read_orders()
+        owned = group.first.allocation
+        await group.join(seconds=0.7)
+        assert group.first.allocation == owned
+
+    simulate(steps)
+
+
+def test_unused_topics_do_not_move_during_batch():
     async def steps(group):
         await group.join()
-        assert group.revoked == []
-        await group.finish_refunds()
-        assert group.revoked == [{"orders", "refunds"}]
+        assert not any(group.second.allocation.values())
 
     simulate(steps)
 
@@ -149,7 +136,7 @@ def test_co_partitioned_topics_move_together():
         await group.join()
         assert not group.starts("orders")
         await group.finish_refunds()
-        assert group.revoked == [{"orders", "refunds"}]
+        assert group.starts("orders") == group.starts("refunds") == {1}
 
     simulate(steps, allocator_fn=by_number)
 
@@ -165,6 +152,6 @@ def test_topic_with_manual_commits_moves_only_after_its_commit():
         await group.first.commit_offsets({"orders": group.first.acknowledged["orders"]})
         await asyncio.sleep(SETTLE_SECONDS)
         assert group.starts("orders") == {2}
-        assert group.revoked == [{"orders"}]
+        assert not group.starts("refunds")
 
     simulate(steps, autocommit=False)
