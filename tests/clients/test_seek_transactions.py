@@ -104,3 +104,15 @@ def test_fenced_transaction_does_not_return_to_the_commit_before_a_seek(cluster,
     assert (yield until(lambda: consumer.consume("events", max_records=1))) == [1]
     yield [consumer.close(), producer.close(), successor.close()]
     logbook.allow("fenced")
+
+
+@on_loop()
+def test_abort_rewinds_although_the_override_changes_the_offset(cluster):
+    class ForwardOnly(kiel.ManagedConsumer):
+        def seek(self, topic, partition, offset):
+            super(ForwardOnly, self).seek(topic, partition, max(offset, self.position(topic, partition)))
+
+    consumer, producer, transaction = yield open_transaction(cluster, ForwardOnly)
+    yield transaction.abort()
+    assert consumer.position("events", 0) == 4
+    yield [consumer.close(), producer.close()]
