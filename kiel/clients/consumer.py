@@ -511,6 +511,9 @@ class BaseConsumer(OffsetLookup):
         topic = settings.plain_string(topic)
         settings.offset("offset", offset)
         self.check_usable()
+        if (topic, partition, offset) in self._assignment.overrides.running_rewinds:
+            # kiel did not wait for the override, and has already moved the partition.
+            return
         self._assignment.supersede_seeks(topic, partition)
         is_assigned = self._assignment.reader((topic, partition)) is not None
         if not is_assigned and self._source.seek_unassigned(topic, partition, offset):

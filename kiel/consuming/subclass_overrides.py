@@ -4,7 +4,7 @@ import functools
 import inspect
 import sys
 
-from tornado import gen
+from tornado import concurrent, gen
 
 from kiel import awaitable_results, callback_errors, clock, escaping, futures
 from kiel.consuming.record_deserializer import RunningCallback
@@ -12,7 +12,7 @@ from kiel.exc import ClosedError
 from kiel.log_once import INTERVAL_SECONDS, LogOnce
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Optional, Set, TypeVar  # noqa: F401
+    from typing import Any, List, Optional, Set, Tuple, TypeVar  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401
 
@@ -41,6 +41,8 @@ class SubclassOverrides(object):
 
     def __init__(self, consumer, tasks):
         # type: (Consumer, BackgroundTasks) -> None
+        # The arguments of the rewinds whose overridden seek() has returned a Future that is still pending
+        self.running_rewinds = []  # type: List[Tuple[str, int, int]]
         self._consumer = consumer
         self._tasks = tasks
         self.warnings = LogOnce(log, INTERVAL_SECONDS)
@@ -79,10 +81,15 @@ class SubclassOverrides(object):
         if sys.version_info >= (3, 5) and inspect.iscoroutinefunction(self._consumer.seek):
             return
         try:
-            callback_errors.call("seek()", self._consumer.seek, topic, partition, offset)
+            result = callback_errors.call("seek()", self._consumer.seek, topic, partition, offset)
         except Exception as error:  # an override may raise anything
             text = "seek() failed for %s[%d]; rewinding to offset %d without it: %r"
             self.warnings.warning(text, topic, partition, offset, error, key=("seek", topic))
+            return
+        if concurrent.is_future(result) and not result.done():
+            rewind = topic, partition, offset
+            self.running_rewinds.append(rewind)
+            result.add_done_callback(lambda _: self.running_rewinds.remove(rewind))
 
     @gen.coroutine
     def call(self, name, *arguments):
