@@ -7,7 +7,8 @@ before then, it is committed directly.
 from __future__ import annotations
 
 import asyncio
-from typing import Collection, Dict, List, Optional, Set
+import math
+from typing import Collection, Dict, Iterable, List, Optional, Set
 
 from kiel import clock, escaping, futures
 from kiel.exc import KielError
@@ -15,7 +16,7 @@ from kiel.processing.committer import LAST_SECONDS, Committer
 from kiel.processing.context import GroupProcessingContext
 from kiel.processing.failure_policy import FailurePolicy
 from kiel.processing.handler_calls import HandlerCalls, drain, wait_for_cancelled
-from kiel.processing.partition_state import PartitionState
+from kiel.processing.partition_state import PartitionState, Task
 from kiel.processing.rebalance_listener import RebalanceListener
 from kiel.processing.record_feeder import RecordFeeder
 from kiel.type_aliases import TP
@@ -113,14 +114,27 @@ class SeekListener:
         tps = {each.tp for each in partitions if not each.is_over}
         tasks = self._tracker.close(tps)
         self._handlers.cancel_waiting(tasks)
-        end = clock.now() + DRAIN_SECONDS
-        await drain(lambda: [job.handling for job in self._handlers.of(tasks)], lambda: end)
+        await self._drain_handlers(tasks)
+        end = clock.now() + LAST_SECONDS
         await wait_for_cancelled(self._handlers.cancel(tasks, _REWOUND))
-        await drain(lambda: self._failure_policy.of(tps), lambda: end + LAST_SECONDS)
+        await drain(lambda: self._failure_policy.of(tps), lambda: end)
         # Dropping a partition aborts its uncommitted output, also that of records before the new position.
         while self._context.is_transactional and any(map(self._tracker.has_changed, partitions)):
             self._committer.hurry()
             await asyncio.sleep(POLL_SECONDS)
+
+    async def _drain_handlers(self, tasks: List[Task]) -> None:
+        def handling(some: Iterable[Task]) -> List[asyncio.Future[None]]:
+            return [job.handling for job in self._handlers.of(some)]
+
+        start = clock.now()
+        await drain(lambda: handling(tasks), lambda: start + DRAIN_SECONDS)
+        # A handler that seeks past its own record would seek again after each cancellation.
+        earlier = [task for task in tasks if task.offset < self._assignment.sought.get(task.tp, 0)]
+        await drain(lambda: handling(earlier), lambda: start + self._context.consumer.rebalance_drain_ms / 1000.0)
+        # A handler that has paused its partition must get to resume it.
+        fetcher = self._assignment.fetcher
+        await drain(lambda: handling(task for task in tasks if task.tp in fetcher.paused), lambda: math.inf)
 
     def _settle(self, tp: TP) -> None:
         """Resume the reader of a dropped partition. A rewind also redelivers the unfinished records before it."""

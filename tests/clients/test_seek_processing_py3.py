@@ -207,3 +207,28 @@ def test_records_taken_before_a_rewind_do_not_overtake_it(cluster, connect, iter
         assert handler.started == list(range(6))
 
     run(main())
+
+
+@either_committer
+@pytest.mark.parametrize("pauses, offset, expected", [(True, 1, [0, 1, 1, 2, 3]), (False, 3, [0, 1, 2, 3])])
+def test_slow_handler_survives_its_own_seek(cluster, connect, transactional_id, pauses, offset, expected):
+    async def main():
+        started = []
+
+        async def handle(record):
+            started.append(record.value)
+            if started == [0, 1]:
+                if pauses:
+                    consumer.pause("parts")
+                consumer.seek("parts", 0, offset)
+                await asyncio.sleep(3)
+                consumer.resume("parts")
+
+        cluster.produce_many("parts", range(4))
+        async with await connect() as consumer:
+            processing = consumer.process(handle, concurrency=1, transactional_id=transactional_id)
+            await until(lambda: 3 in started)
+        await processing
+        assert started == expected
+
+    run(main())
