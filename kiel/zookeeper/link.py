@@ -3,7 +3,7 @@ from kazoo.client import KazooState
 from tornado import gen, ioloop
 
 from kiel import clock, escaping, futures
-from kiel.log_once import LogOnce
+from kiel.log_once import WARN_AFTER_SECONDS, LogOnce
 from kiel.zookeeper.bridge import Bridge
 from kiel.zookeeper.session import DOUBT_SECONDS, Session
 from kiel.zookeeper.session_heartbeat import SessionHeartbeat
@@ -16,6 +16,9 @@ STOP_SECONDS = 2.0
 
 # The shortest session timeout that ZooKeeper negotiates with its default tickTime
 MIN_SESSION_SECONDS = 4.0
+
+# This many disconnections in quick succession get a warning. A rolling restart causes fewer.
+WARN_AFTER_DISCONNECTIONS = 20
 
 
 class Link(object):
@@ -35,6 +38,8 @@ class Link(object):
         self._news, self._has_ended = futures.Bell(), False
         self._alarm = clock.Alarm(lambda: self._loop, self._look_at_clock)
         self._stalls = None  # a StallTimer, once started
+        self._disconnections = 0  # each within WARN_AFTER_SECONDS of the previous one
+        self._disconnected_at = float("-inf")
         self._log_once = LogOnce(log)
         self.stop_deadline = float("inf")  # ``stop`` does not wait beyond this time
         self.call, self.transact = self._bridge.call, self._bridge.transact
@@ -154,6 +159,7 @@ class Link(object):
             self.session.connected(session_id, granted_seconds)
         elif state == KazooState.SUSPENDED:
             self.session.suspended()
+            self._count_disconnection()
             self._probe.start(self._member_path, self.session.timeout)
         else:
             self.session.expired()
@@ -161,6 +167,20 @@ class Link(object):
         self._mention_silence(before)
         self._set_timer()
         self._tell()
+
+    def _count_disconnection(self):
+        # type: () -> None
+        """Each reconnection confirms the session, so the StallTimer misses a request that always disconnects."""
+        if clock.now() > self._disconnected_at + WARN_AFTER_SECONDS:
+            self._disconnections = 0
+        self._disconnected_at = clock.now()
+        self._disconnections += 1
+        if self._disconnections == WARN_AFTER_DISCONNECTIONS:
+            log.warning(
+                "the connection to ZooKeeper at %s keeps dropping, which can stall rebalances; check the network, and "
+                "the servers' logs for a request that exceeds jute.maxbuffer",
+                self._hosts,
+            )
 
     def _replace_session(self):
         log.info(
