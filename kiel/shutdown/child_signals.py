@@ -57,7 +57,10 @@ def _restore_handlers():
     # The parent's event loop reads this descriptor.
     signal.set_wakeup_fd(-1)
     for number in _replaced:
-        signal.signal(number, _application_handler(number))
+        handler = _application_handler(number)
+        # Ctrl-C reaches the whole process group. A KeyboardInterrupt would abort the work that the parent waits for.
+        if (number, handler) != (signal.SIGINT, signal.default_int_handler):
+            signal.signal(number, handler)
     forget_handlers()
 
 

@@ -1,4 +1,4 @@
-"""A child that is forked under run_until_stopped() reacts to signals as it would without kiel."""
+"""How a child that is forked under run_until_stopped() reacts to signals."""
 
 import os
 import sys
@@ -64,3 +64,30 @@ def test_child_gets_the_handler_that_kiel_replaced(name):
 
 def test_child_keeps_a_handler_that_replaced_kiels():
     assert wait_statuses("SIGINT", during="handle(signal.SIGINT)") == HANDLED
+
+
+CTRL_C = """
+import multiprocessing, os, signal, kiel
+from tornado import gen, ioloop
+
+def job():
+    os.killpg(0, signal.SIGINT)
+    os.write(1, b"finished")
+
+@gen.coroutine
+def work():
+    yield gen.sleep(0.01)
+    context = multiprocessing.get_context("fork") if hasattr(multiprocessing, "get_context") else multiprocessing
+    worker = context.Process(target=job)
+    worker.start()
+    worker.join()
+
+if os.getpgrp() != os.getpid():
+    os.setpgid(0, 0)
+signal.signal(signal.SIGINT, signal.default_int_handler)
+ioloop.IOLoop.current().run_sync(lambda: kiel.run_until_stopped(work()))
+"""
+
+
+def test_worker_finishes_its_job_after_ctrl_c():
+    assert process.run([sys.executable, "-c", CTRL_C], cwd=ROOT) == b"finished"
