@@ -81,7 +81,9 @@ class Positions(object):
             timestamp = reader.progress.reset
             if reader.progress.reset_from is not None:
                 _log_reset(reader, result.offset, oldest)
-                first = 0 if isinstance(oldest, KielError) else oldest.offset
+                log_start = 0 if isinstance(oldest, KielError) else oldest.offset
+                # A range excludes the records before its position, even if that was beyond the end.
+                first = max(log_start, reader.progress.reset_from)
                 self._fetcher.reset_gaps.add(reader.topic, reader.partition, first, result.offset)
                 reader.progress.note_reset(reader.progress.reset_from, result.offset)
                 timestamp = None

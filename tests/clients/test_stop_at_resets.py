@@ -96,3 +96,11 @@ def test_reset_before_an_earlier_batch_is_outside_the_range(cluster, connect):
     yield until(lambda: consumer.consume("parts"))
     assert (yield drain(consumer)) == []
     yield consumer.close()
+
+
+@on_loop()
+def test_seek_beyond_the_end_skips_nothing_of_the_range(cluster, connect):
+    consumer = yield at_expired_offset(cluster, connect)
+    consumer.seek("parts", 0, 10**9)
+    assert (yield drain(consumer)) == []
+    yield consumer.close()
