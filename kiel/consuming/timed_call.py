@@ -32,7 +32,7 @@ class TimedCall(ConsumeCall):
         self._expires_at = clock.now() + timeout_ms / 1000.0
         self._timeout_ms = timeout_ms
 
-    def _wait_ms(self):
+    def wait_ms(self):
         # type: () -> float
         return self._timeout_ms
 

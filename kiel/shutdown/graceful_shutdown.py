@@ -251,6 +251,7 @@ def _finish_records(consumer, parts, end):
     # type: (Union[GroupConsumer, ShareConsumer], List[Future[Any]], float) -> Generator[Any, Any, None]
     """Pause delivery and wait until delivered records are acknowledged, usually by the next consume()."""
     polls = 0
+    ended = set()  # type: Set[Optional[str]]
     log_at = clock.now() + LOG_AFTER_SECONDS
     end_calls_at = clock.now() + _seconds_until(end) * END_CALLS_FRACTION
     # Poll twice: a call that found records before the first poll has delivered them by the second.
@@ -264,16 +265,23 @@ def _finish_records(consumer, parts, end):
             text = "%s: waiting %.1f s more for unacknowledged records of %s"
             log.info(text, type(consumer).__name__, end - clock.now(), topics)
             log_at = float("inf")
-        if topics and clock.now() > end_calls_at:
-            _end_calls(consumer)
+        if topics and clock.now() > end_calls_at and isinstance(consumer, GroupConsumer):
+            _end_calls(consumer, ended)
         yield gen.sleep(POLL_SECONDS)
 
 
-def _end_calls(consumer):
-    # type: (Union[GroupConsumer, ShareConsumer]) -> None
-    """Let a loop over several topics move on: it acknowledges a batch only when it reaches that topic again."""
-    if isinstance(consumer, GroupConsumer):
-        for call in list(internal_api.assignment(consumer).calls.values()):
+def _end_calls(consumer, ended):
+    # type: (GroupConsumer, Set[Optional[str]]) -> None
+    """Let a loop over several topics move on: it acknowledges a batch only when it reaches that topic again.
+
+    One round is enough, so this ends one call per topic, and adds the topic to `ended`.
+    """
+    group = internal_api.group_context(consumer)
+    for topic, call in list(group.assignment.calls.items()):
+        # A separate loop with a long timeout may close the consumer after an empty result, during another's batch.
+        is_separate_wait = group.has_concurrent_calls and call.wait_ms() >= ACKNOWLEDGE_WAIT_SECONDS * 1000
+        if topic not in ended and not is_separate_wait:
+            ended.add(topic)
             call.end()
 
 

@@ -64,22 +64,22 @@ def test_loop_over_several_topics_commits_every_batch(cluster, timeout_ms):
     assert (yield committed(cluster)) == {topic: {0: 1} for topic in TOPICS}
 
 
-@pytest.mark.parametrize("batch_seconds, max_empty_results", [(0.5, 0), (2, 100)])
+@pytest.mark.parametrize("timeout_ms, max_empty_results", [(60000, 0), (None, 3)])
 @on_loop()
-def test_loop_does_not_spin_while_another_finishes_its_batch(cluster, batch_seconds, max_empty_results):
+def test_loop_does_not_spin_while_another_finishes_its_batch(cluster, timeout_ms, max_empty_results):
     consumer = yield join(cluster)
     results = []
 
     @gen.coroutine
     def slow():
         yield take_batches_and_signal(consumer, ["a"])
-        yield gen.sleep(batch_seconds)
+        yield gen.sleep(2)
         yield consumer.consume("a")
 
     @gen.coroutine
     def idle():
         while True:
-            results.append((yield consumer.consume("b", timeout_ms=60000)))
+            results.append((yield consumer.consume("b", timeout_ms=timeout_ms)))
 
     yield kiel.run_until_stopped(consumer, slow(), idle())
     assert results.count([]) <= max_empty_results
