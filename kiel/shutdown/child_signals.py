@@ -5,6 +5,7 @@ With kiel's handlers, the child would ignore ``terminate()``, and could pass the
 
 import contextlib
 import errno
+import importlib
 import os
 import signal
 import sys
@@ -14,6 +15,8 @@ from kiel.signals import STOP_SIGNALS
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Dict, Iterator, Set, Tuple  # noqa: F401
+
+EXECUTOR_MODULE = "concurrent.futures.process"
 
 # {signal: (the application's handler, kiel's handler)}
 _replaced = {}  # type: Dict[int, Tuple[Any, Any]]
@@ -62,6 +65,25 @@ def _restore_handlers():
         if (number, handler) != (signal.SIGINT, signal.default_int_handler):
             signal.signal(number, handler)
     forget_handlers()
+    if EXECUTOR_MODULE in sys.modules:
+        # The child learns its role only after the fork, when multiprocessing starts it.
+        # A hook stays registered as long as its first argument lives.
+        util = importlib.import_module("multiprocessing.util")
+        util.register_after_fork(_protect_executor_worker, _protect_executor_worker)
+
+
+def _protect_executor_worker(_):
+    # type: (object) -> None
+    """systemd sends SIGTERM to every process, and one dead worker fails all the jobs that the parent waits for.
+
+    Unlike a Pool, a ProcessPoolExecutor needs no signal to shut down.
+    """
+    target = getattr(sys.modules["multiprocessing"].current_process(), "_target", None)
+    if getattr(target, "__module__", None) == EXECUTOR_MODULE and signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
+        with replacing_handlers():
+            # SIG_IGN would also apply to the programs that a job executes.
+            signal.signal(signal.SIGTERM, lambda number, frame: None)
+            signal.siginterrupt(signal.SIGTERM, False)
 
 
 if sys.version_info >= (3,):

@@ -25,7 +25,7 @@ else:
     from kiel.clients.python3 import ShareConsumer, Table
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Awaitable, Dict, Generator, List, Tuple, Type, Union  # noqa: F401
+    from typing import Any, Awaitable, Dict, Generator, List, Optional, Set, Tuple, Type, Union  # noqa: F401
 
 # Applications configure this logger by the name of run_until_stopped()'s module.
 log = escaping.logger("kiel.web.shutdown")

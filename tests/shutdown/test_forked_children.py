@@ -91,3 +91,29 @@ ioloop.IOLoop.current().run_sync(lambda: kiel.run_until_stopped(work()))
 
 def test_worker_finishes_its_job_after_ctrl_c():
     assert process.run([sys.executable, "-c", CTRL_C], cwd=ROOT) == b"finished"
+
+
+SIGTERM_TO_ALL = """
+import multiprocessing, os, signal, kiel
+from concurrent.futures import ProcessPoolExecutor
+from tornado import gen, ioloop
+
+def job():
+    os.killpg(0, signal.SIGTERM)
+    return b"finished"
+
+@gen.coroutine
+def work():
+    yield gen.sleep(0.01)
+    with ProcessPoolExecutor(1) as executor:
+        os.write(1, executor.submit(job).result())
+
+if hasattr(multiprocessing, "set_start_method"):
+    multiprocessing.set_start_method("fork")
+assert os.getpgrp() == os.getpid()
+ioloop.IOLoop.current().run_sync(lambda: kiel.run_until_stopped(work()))
+"""
+
+
+def test_executor_finishes_its_job_after_sigterm_to_all_processes():
+    assert process.run([sys.executable, "-c", SIGTERM_TO_ALL], cwd=ROOT) == b"finished"
