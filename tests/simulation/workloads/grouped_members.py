@@ -280,7 +280,7 @@ class Ownership:
         )
 
     def _is_cut_short(self, process, tenure):
-        """Manual: "close() allows its last commit at least half of its timeout_ms"."""
+        """Manual: "close() lets its last commit take at least half of timeout_ms"."""
         starts = {each.kind: each.start for each in self._world.history.conditions if each.subject == process.name}
         return CLOSING in starts and (starts[CLOSING] + starts[CLOSE_EXPIRED]) / 2 <= tenure.end < math.inf
 
@@ -358,7 +358,7 @@ class ZooKeeperFaults:
     async def _reset(self, client):
         """A short disconnection changes nothing, so no check exempts it unless the link is slow too.
 
-        Manual: "A slow link delays the confirmations, so there even a brief disconnection can stall the member".
+        Manual: "On a slow link, confirmations take longer, so even a brief disconnection can stall the member".
         """
         history = self._world.history
         history.log("fault", f"{client.process.name} loses its ZooKeeper connection")
