@@ -205,7 +205,8 @@ class OffsetRecommitter(object):
         for tp in tps:
             reader = self._assignment.reader(tp)
             if reader is not None and not reader.progress.taken_records:
-                may_have_offset = reader.is_in_use or tp in self._due
+                has_started = reader.is_in_use and reader.position is not None
+                may_have_offset = has_started or tp in self._due
                 if may_have_offset and not self._due.is_fresh(tp):
                     idle.append(tp)
             yield None
