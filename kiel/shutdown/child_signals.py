@@ -5,6 +5,7 @@ With kiel's handlers, the child would ignore ``terminate()``, and could pass the
 
 import contextlib
 import errno
+import functools
 import importlib
 import os
 import signal
@@ -59,31 +60,38 @@ def _restore_handlers():
     # type: () -> None
     # The parent's event loop reads this descriptor.
     signal.set_wakeup_fd(-1)
-    for number in _replaced:
+    restored = {}
+    for number, (_, installed) in _replaced.items():
+        if signal.getsignal(number) != installed:
+            continue
         handler = _application_handler(number)
         # Ctrl-C reaches the whole process group. A KeyboardInterrupt would abort the work that the parent waits for.
         if (number, handler) != (signal.SIGINT, signal.default_int_handler):
             signal.signal(number, handler)
+            restored[number] = handler
     forget_handlers()
     if EXECUTOR_MODULE in sys.modules:
         # The child learns its role only after the fork, when multiprocessing starts it.
         # A hook stays registered as long as its first argument lives.
         util = importlib.import_module("multiprocessing.util")
-        util.register_after_fork(_protect_executor_worker, _protect_executor_worker)
+        util.register_after_fork(_protect_executor_worker, functools.partial(_protect_executor_worker, restored))
 
 
-def _protect_executor_worker(_):
-    # type: (object) -> None
+def _protect_executor_worker(restored, _):
+    # type: (Dict[int, Any], object) -> None
     """systemd sends SIGTERM to every process, and one dead worker fails all the jobs that the parent waits for.
 
-    Unlike a Pool, a ProcessPoolExecutor needs no signal to shut down.
+    Unlike a Pool, a ProcessPoolExecutor needs no signal to shut down, unless a worker has crashed.
     """
     target = getattr(sys.modules["multiprocessing"].current_process(), "_target", None)
-    if getattr(target, "__module__", None) == EXECUTOR_MODULE and signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
-        with replacing_handlers():
-            # SIG_IGN would also apply to the programs that a job executes.
-            signal.signal(signal.SIGTERM, lambda number, frame: None)
-            signal.siginterrupt(signal.SIGTERM, False)
+    if getattr(target, "__module__", None) != EXECUTOR_MODULE:
+        return
+    with replacing_handlers():
+        for number, handler in restored.items():
+            if signal.getsignal(number) == handler:
+                # SIG_IGN would also apply to the programs that a job executes.
+                signal.signal(number, lambda *_: None)
+                signal.siginterrupt(number, False)
 
 
 if sys.version_info >= (3,):

@@ -117,3 +117,9 @@ ioloop.IOLoop.current().run_sync(lambda: kiel.run_until_stopped(work()))
 
 def test_executor_finishes_its_job_after_sigterm_to_all_processes():
     assert process.run([sys.executable, "-c", SIGTERM_TO_ALL], cwd=ROOT) == b"finished"
+
+
+@pytest.mark.parametrize("name", ["SIGTERM", "SIGINT"])
+def test_executor_finishes_its_job_although_the_replaced_handler_exits(name):
+    program = "import signal, sys; signal.signal(signal.SIGTERM, lambda *_: sys.exit())" + SIGTERM_TO_ALL
+    assert process.run([sys.executable, "-c", program.replace("SIGTERM", name)], cwd=ROOT) == b"finished"
