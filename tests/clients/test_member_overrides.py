@@ -272,6 +272,27 @@ def test_only_the_loop_acknowledges_while_a_commit_override_yields(member, logbo
 
 
 @on_loop()
+def test_commit_override_that_wakes_a_call_gets_no_warning(member, logbook):
+    batches = []
+
+    @gen.coroutine
+    def commit_offsets(self):
+        yield gen.sleep(0.1)
+        self.resume("t")
+        yield until(lambda: batches)
+        yield Managed.commit_offsets(self)
+
+    with scripted_group(1) as cluster:
+        consumer = yield member(cluster, {"commit_offsets": commit_offsets})
+        yield next_batch(consumer)
+        consumer.pause("t")
+        consumer.acknowledge()
+        batches.append((yield consumer.consume_records(timeout_ms=60000)))
+        yield consumer.close()
+    assert logbook.lines() == []
+
+
+@on_loop()
 def test_commit_override_waits_for_determine_offsets(member):
     events = []
 
