@@ -265,6 +265,9 @@ class GroupContext(PartitionSource):
         self.starts.note_assignment()
         if self.ownership.tps:
             self._was_assigned = self.has_assignment
+        elif not self.member.claims_partitions:
+            # An eager rebalance has revoked everything, so it no longer waits for this application.
+            self._was_assigned = False
         elif not (self.member.is_assigned or self.member.is_rebalancing):
             self._was_assigned = False
 

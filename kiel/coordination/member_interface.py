@@ -27,6 +27,7 @@ class Member(object):
     - ``awaits_application``: whether the member is waiting for the application to finish its batches
 
     ``has_epochs`` is true if the generation is a member epoch, which rises without a loss of partitions (KIP-848).
+    ``claims_partitions`` is true if it acquires each partition separately, when the previous owner releases it.
     """
 
     coordinator_id = None  # type: Optional[int]
@@ -37,6 +38,7 @@ class Member(object):
     withheld = draining = in_doubt = frozenset()  # type: TPs
     is_assigned = is_rebalancing = awaits_application = has_epochs = False
     is_current = True
+    claims_partitions = False
 
     # One attempt to find the coordinator. A GroupContext replaces it, to include an override of that step.
     look_up = staticmethod(coordinator.find)  # type: Any

@@ -103,6 +103,28 @@ def test_call_for_an_unowned_topic_does_not_wait_for_a_later_rebalance():
     run(scenario)
 
 
+def test_first_call_waits_for_an_eager_rebalance():
+    def member():
+        settings = dict(auto_offset_reset="earliest", heartbeat_interval_ms=500, max_poll_records=1)
+        return kiel.ManagedConsumer(servers.BROKERS, servers.GROUP, ["orders"], **settings)
+
+    async def scenario(shared):
+        shared.produce("orders", 1)
+        async with member() as busy, member() as starting:
+            await asyncio.sleep(10)
+            assert await busy.consume("orders")
+            third = member()
+            joining = third.connect()
+            await asyncio.sleep(3)
+            asyncio.get_running_loop().call_later(2, busy.acknowledge)
+            batch = await starting.consume("orders")
+            await joining
+            await third.close()
+        assert batch
+
+    run(scenario)
+
+
 @pytest.mark.parametrize("protocol", ["classic", "consumer", "zookeeper"])
 def test_call_that_rejoins_the_group_waits_for_its_assignment(logbook, protocol):
     async def scenario(shared):
