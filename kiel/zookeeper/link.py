@@ -3,7 +3,7 @@ from kazoo.client import KazooState
 from tornado import gen, ioloop
 
 from kiel import clock, escaping, futures
-from kiel.log_once import WARN_AFTER_SECONDS, LogOnce
+from kiel.log_once import LogOnce
 from kiel.zookeeper.bridge import Bridge
 from kiel.zookeeper.session import DOUBT_SECONDS, Session
 from kiel.zookeeper.session_heartbeat import SessionHeartbeat
@@ -38,7 +38,7 @@ class Link(object):
         self._news, self._has_ended = futures.Bell(), False
         self._alarm = clock.Alarm(lambda: self._loop, self._look_at_clock)
         self._stalls = None  # a StallTimer, once started
-        self._disconnections = 0  # each within WARN_AFTER_SECONDS of the previous one
+        self._disconnections = 0  # each within a session timeout of the previous one
         self._disconnected_at = float("-inf")
         self._log_once = LogOnce(log)
         self.stop_deadline = float("inf")  # ``stop`` does not wait beyond this time
@@ -171,7 +171,7 @@ class Link(object):
     def _count_disconnection(self):
         # type: () -> None
         """Each reconnection confirms the session, so the StallTimer misses a request that always disconnects."""
-        if clock.now() > self._disconnected_at + WARN_AFTER_SECONDS:
+        if clock.now() > self._disconnected_at + self.session.timeout:
             self._disconnections = 0
         self._disconnected_at = clock.now()
         self._disconnections += 1

@@ -9,7 +9,7 @@ from kiel import clock
 from kiel.zookeeper import link
 
 
-@pytest.mark.parametrize("interval, warnings", [(0.2, 1), (6.0, 0)])
+@pytest.mark.parametrize("interval, warnings", [(0.2, 1), (6.0, 1), (11.0, 0)])
 def test_only_rapid_disconnections_log_a_warning(interval, warnings, monkeypatch, caplog, logbook):
     for name in "Bridge", "SessionProbe", "StallTimer", "SessionHeartbeat", "ioloop":
         monkeypatch.setattr(link, name, mock.Mock())
