@@ -50,7 +50,7 @@ def test_broker_is_verified_without_the_dot(site):
         (yield attempts.connect("kafka.test.", broker.port, settings, set())).close()
         assert (set(site.resolved), set(site.server_names)) == ({"kafka.test."}, {"kafka.test"})
         error = yield failure(attempts.connect("other.test.", broker.port, settings, set()))
-        assert "not valid for other.test" in str(error)
+        assert "not valid for other.test;" in str(error)
         yield until(lambda: broker.open_connections == 0)
 
 

@@ -1,6 +1,7 @@
 """TLS for broker connections: the SSLContext, and what its errors mean."""
 import ssl
 
+from kiel import settings
 from kiel.certificates.contexts import OPTIONS, context, current
 
 __all__ = ["HUNG_UP", "NOT_TLS", "OPTIONS", "context", "current", "explain"]
@@ -32,7 +33,8 @@ def explain(error, host, is_secured=False):
     # Python omits the name of a reason that is newer than its own table, but always includes OpenSSL's description.
     names = text.upper().replace(" ", "_")
     if code in _FOR_ANOTHER_HOST or (isinstance(error, ssl.CertificateError) and code is None):
-        return "its certificate is not valid for %s; use a hostname that it lists, or reissue it" % host, True
+        name = settings.tls_server_name(host)
+        return "its certificate is not valid for %s; use a hostname that it lists, or reissue it" % name, True
     if code in _EXPIRED:
         return "its certificate is outside its validity period (%s); renew it" % error.verify_message, True
     if code:
