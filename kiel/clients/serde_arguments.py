@@ -149,6 +149,8 @@ def _first_parameter(function):
 class ByTopic(Serde):
     """The Serde for a ``{topic: format or function}`` argument. An entry of None selects the argument's default."""
 
+    _takes_enum_topics = True
+
     def __init__(self, name, given, check):
         # type: (str, Any, Callable[[str, Any], Any]) -> None
         self._name = name

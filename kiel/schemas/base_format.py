@@ -131,6 +131,11 @@ class RegistryFormat(Format[T]):
 
     # Encoding
 
+    @property
+    def _takes_enum_topics(self) -> bool:  # type: ignore[override]
+        """The member's name may be the subject, but an application's override expects a plain string."""
+        return type(self).encode is RegistryFormat.encode
+
     def encode(self, value: Any, topic: str, is_key: bool) -> Any:
         known = self._writers[is_key].get(topic)
         try:

@@ -7,6 +7,7 @@ import pytest
 import kiel
 from kiel.processing.failure_topic_names import check_template
 from kiel.schemas import Avro, Registry
+from kiel.serde_interface import Serde
 from kiel.zookeeper import shares
 from tests.support.schemas import async_test
 from tests.support.waiting import until
@@ -138,3 +139,15 @@ async def test_subject_of_the_value_precedes_the_old_subject(kiel_cluster, kiel_
     async with kiel.Producer(kiel_cluster.brokers, Avro(Registry(kiel_registry.url))) as producer:
         await producer.produce(Names.ORDERS, 7)
     assert kiel_cluster.values("orders", deserializer=bytes) == [b"\0\0\0\0\x02\x0e"]
+
+
+@async_test
+async def test_custom_serde_receives_the_plain_topic(kiel_cluster):
+    class TopicName(Serde):
+        def encode(self, value, topic, is_key):
+            return ('"%s"' % topic).encode()
+
+    for serializer in TopicName(), {"orders": TopicName()}:
+        async with kiel.Producer(kiel_cluster.brokers, serializer=serializer) as producer:
+            await producer.produce(Names.ORDERS, 1)
+    assert kiel_cluster.values("orders") == ["orders", "orders"]
