@@ -1,0 +1,34 @@
+"""The start position that commit_offsets() stores never replaces a transaction's offset."""
+
+import asyncio
+
+import pytest
+
+import kiel
+from tests.support.clients import member_of
+from tests.support.intercepting_proxy import InterceptingProxy
+from tests.support.schemas import async_test
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.embedded
+
+
+@async_test
+async def test_slow_start_commit_does_not_undo_a_transaction(cluster):
+    async def delay(request, forward):
+        await asyncio.sleep(2)
+        return await forward()
+
+    cluster.set_coordinator("group", "g", 1)
+    async with InterceptingProxy(cluster.brokers[0], ["offset_commit"]) as proxy:
+        options = dict(autocommit=False, auto_offset_reset="latest", address_map=proxy.address_map)
+        member = await member_of(cluster, topics=["events"], **options)
+        async with member, kiel.Producer(cluster.brokers, transactional_id="t") as producer:
+            await member.wait_until_ready()
+            proxy.hooks["offset_commit"] = delay
+            committing = member.commit_offsets()
+            cluster.produce("events", "after the start")
+            async with producer.transaction(member):
+                await until(lambda: member.consume("events"))
+            await committing
+            assert await member.committed("events") == {0: 1}
