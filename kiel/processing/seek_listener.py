@@ -154,8 +154,9 @@ class SeekListener:
 
     def take_back_uncommitted(self) -> None:
         """``process()`` is ending. Take over the seeks whose first commit the tracker has not confirmed."""
-        for tp in self._ever_sought.intersection(self._group.ownership.tps):
-            if self._tracker.has(tp) and self._tracker.partition(tp).committed is None:
+        for tp in list(self._ever_sought):
+            is_tracked = self._tracker.has(tp) and tp in self._group.ownership.tps
+            if is_tracked and self._tracker.partition(tp).committed is None:
                 self._assignment.sought.setdefault(tp, self._tracker.partition(tp).offset)
                 self.sought(tp)
 
