@@ -254,9 +254,9 @@ class GroupContext(PartitionSource):
         for topic in self.subscription.release(owned.__contains__, self.member.group_topics):
             self.assignment.forget(topic)
             self.slow_batches.forget(topic)
-            self.revocation_gate.forget_commits(topic)
         self.starts.forget_unused_topics()
         self.used.retain(self._follows)
+        self.revocation_gate.retain(self._follows)
         self._release_incarnations()
 
     def note_assignment(self):

@@ -6,7 +6,7 @@ from kiel import clock, escaping
 from kiel.groups.protocol import by_topic
 
 if False:  # Python 2.7 has no typing module.
-    from typing import AbstractSet, Collection, Dict, FrozenSet, Optional, Set  # noqa: F401
+    from typing import AbstractSet, Callable, Collection, Dict, FrozenSet, Optional, Set  # noqa: F401
 
     from kiel.coordination.group_context import GroupContext  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
@@ -110,7 +110,7 @@ class RevocationGate(object):
     def batch_ended(self, topic):
         # type: (str) -> None
         """A repeated ``acknowledge()`` ends no batch."""
-        if self._assignment.has_unacked(topic):
+        if not self._group.client.autocommit and self._assignment.has_unacked(topic):
             self._batch_ended_at[topic] = clock.now()
 
     def forget_batch(self, topic):
@@ -129,10 +129,11 @@ class RevocationGate(object):
         first = self._assignment.uncommitted.first
         self._committed_topics.update(tp[0] for tp, offset in offsets.items() if offset > first.get(tp, offset))
 
-    def forget_commits(self, topic):
-        # type: (str) -> None
-        self._committed_topics.discard(topic)
-        self._batch_ended_at.pop(topic, None)
+    def retain(self, is_kept):
+        # type: (Callable[[str], bool]) -> None
+        """Discard the state of deleted and unsubscribed topics."""
+        self._committed_topics = set(filter(is_kept, self._committed_topics))
+        self._batch_ended_at = {topic: time for topic, time in self._batch_ended_at.items() if is_kept(topic)}
 
     # -- decisions
 
