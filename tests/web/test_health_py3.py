@@ -415,6 +415,7 @@ def test_zookeeper_outage_fails_neither_probe(brokers, kiel_zookeeper, logbook):
             assert health.problems(consumer) == []
             kiel_zookeeper.close()
             await until(lambda: consumer.health()["state"] == "silent")
+            await until(lambda: any("has not responded" in line for line in logbook.lines()))
             assert health.problems(consumer) == []
         finally:
             await consumer.close(timeout_ms=100)
