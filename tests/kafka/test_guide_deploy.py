@@ -10,7 +10,7 @@ from tornado import gen, ioloop
 
 import kiel
 from tests.docs import blocks
-from tests.support import commands, earlier_version, process
+from tests.support import cache, earlier_version, process
 from tests.support.loop import on_loop
 from tests.support.waiting import until
 
@@ -104,7 +104,7 @@ def test_upgrade_deploy_and_rollback_handle_each_record_once(kafka, zookeeper, t
         for _ in range(2):
             yield deploy.start_member(earlier)
         producing = deploy.produce(producer, topics[0])
-        for root in [commands.ROOT] * 4 + [earlier] * 2:
+        for root in [cache.ROOT] * 4 + [earlier] * 2:
             yield deploy.start_member(root)
             yield deploy.stop_oldest()
             yield deploy.until_handled(len(deploy.sent_at) + RECORDS_PER_SECOND)

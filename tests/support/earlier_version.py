@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from tests.support import commands, process
+from tests.support import cache, process
 
 COMMITS = "7f657d3", "92f1678", "7a6a3ee", "1454756a"
 FORMAT_2, FORMAT_3, FORMAT_4, FORMAT_5 = COMMITS
@@ -19,7 +19,7 @@ def export(directory, commit):
     """Write the commit's package and test programs to `directory`, and return the directory."""
     paths = ["kiel", "tests/__init__.py", "tests/support"]
     try:
-        archive = process.run(["git", "archive", commit] + paths, cwd=commands.ROOT)
+        archive = process.run(["git", "archive", commit] + paths, cwd=cache.ROOT)
     except (process.ProcessError, OSError) as error:
         pytest.skip("commit %s is not in this clone: %s" % (commit, error))
     process.run(["tar", "x"], archive, cwd=directory)
