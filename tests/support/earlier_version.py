@@ -23,5 +23,6 @@ def export(directory, commit):
     except (process.ProcessError, OSError) as error:
         pytest.skip("commit %s is not in this clone: %s" % (commit, error))
     process.run(["tar", "x"], archive, cwd=directory)
-    assert directory.encode() in process.run([sys.executable, "-c", "import kiel; print(kiel)"], cwd=directory)
+    print_path = "import kiel, os; print(os.path.abspath(kiel.__file__))"
+    assert directory.encode() in process.run([sys.executable, "-c", print_path], cwd=directory)
     return directory
