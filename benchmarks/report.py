@@ -133,11 +133,18 @@ def _provenance(machine):
     return "Measured on %s with %s." % (machine["date"], about(machine))
 
 
+def _earlier_provenance(earlier: dict, current: dict) -> str:
+    """Omit the environment if only the date and kiel's version differ."""
+    if dict(earlier, date=current["date"], kiel=current["kiel"]) == current:
+        return "Measured on %s with kiel %s." % (earlier["date"], earlier["kiel"])
+    return _provenance(earlier)
+
+
 def _markers(saved, name, footnotes):
     """Return the footnote markers that apply to all figures of a scenario or suite."""
     markers = ""
     if name in saved["earlier"]:
-        markers += footnotes.marker(_provenance(saved["earlier"][name]))
+        markers += footnotes.marker(_earlier_provenance(saved["earlier"][name], saved["machine"]))
     timed = [run for runs in saved["results"].get(name, {}).values() for run in runs if "rate" in run]
     if any(run.get("seconds", 0) < figures.RUN_SECONDS for run in timed):
         markers += footnotes.marker(SHORT_RUNS)
