@@ -232,3 +232,19 @@ def test_slow_handler_survives_its_own_seek(cluster, connect, transactional_id, 
         assert started == expected
 
     run(main())
+
+
+def test_cancelled_start_keeps_an_explicit_commit_that_followed_a_seek(cluster, connect):
+    async def main():
+        cluster.produce_many("parts", range(5))
+        async with await connect(autocommit=False) as consumer:
+            await consumer.seek_to_beginning("parts")
+            assert await consumer.consume("parts", max_records=3) == [0, 1, 2]
+            await consumer.commit_offsets({"parts": {0: 3}})
+            processing = consumer.process(Handler())
+            await asyncio.sleep(0)
+            processing.cancel()
+            await asyncio.wait([processing])
+        assert await handled_by_successor(connect) == [3, 4]
+
+    run(main())
