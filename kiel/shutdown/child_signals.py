@@ -6,7 +6,6 @@ With kiel's handlers, the child would ignore ``terminate()``, and could pass the
 import contextlib
 import errno
 import functools
-import importlib
 import os
 import signal
 import sys
@@ -71,9 +70,10 @@ def _restore_handlers():
             restored[number] = handler
     forget_handlers()
     if EXECUTOR_MODULE in sys.modules:
+        from multiprocessing import util
+
         # The child learns its role only after the fork, when multiprocessing starts it.
         # A hook stays registered as long as its first argument lives.
-        util = importlib.import_module("multiprocessing.util")
         util.register_after_fork(_protect_executor_worker, functools.partial(_protect_executor_worker, restored))
 
 
