@@ -152,6 +152,23 @@ def test_replay_repeats_finished_records_but_a_restored_offset_does_not(cluster,
     logbook.allow("retrying")
 
 
+def test_seek_to_the_current_position_repeats_no_finished_record(cluster, connect, logbook):
+    async def main():
+        cluster.produce_many("parts", range(3))
+        await leave_first_record_unfinished(connect)
+        handler = Handler()
+        async with await connect(autocommit=False) as consumer:
+            await consumer.wait_until_ready()
+            consumer.seek("parts", 0, consumer.position("parts", 0))
+            processing = consumer.process(handler)
+            await consumer.stop_at("parts")
+        await processing
+        assert handler.started == [0]
+
+    run(main())
+    logbook.allow("retrying")
+
+
 def test_reset_corrects_a_seek_beyond_the_end(cluster, connect, logbook):
     async def main():
         async with await connect(auto_offset_reset="latest") as consumer:
