@@ -3,17 +3,14 @@
 from tornado import gen
 
 from kiel.coordination.subscription import MISSING_SECONDS
-from kiel.protocol.metadata import MetadataRequest
+from kiel.protocol.metadata import CAN_FORBID_CREATION, MetadataRequest
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any  # noqa: F401
 
     from kiel.coordination.group_context import GroupContext  # noqa: F401
 
-# Before this version of Metadata (Kafka 0.11), a request that names a topic may create it.
-NO_AUTO_CREATION = 4
-
-# Such brokers must list all topics instead, which costs more.
+# Before Kafka 0.11, a request that names a topic may create it. kiel lists all topics instead, which costs more.
 LISTING_SECONDS = 5.0
 
 
@@ -30,7 +27,7 @@ def watch(group):
         missing = group.used.missing()
         if not missing:
             continue
-        must_list = (cluster.spoken_by_all(MetadataRequest.key) or 0) < NO_AUTO_CREATION
+        must_list = (cluster.spoken_by_all(MetadataRequest.key) or 0) < CAN_FORBID_CREATION
         seconds = LISTING_SECONDS if must_list else MISSING_SECONDS
         if must_list or (yield cluster._has_any(missing)):  # noqa: SLF001 - it is not part of Cluster's public API
             yield cluster.heal()
