@@ -89,6 +89,13 @@ class Committer:
                     return
                 await asyncio.sleep(RETRY_SECONDS)
 
+    async def commit_dropped(self, progress: Dict[TP, CommitMetadata]) -> None:
+        """Commit partitions that are still assigned but no longer tracked. This uses no transaction."""
+        limit = self._tracker.max_characters
+        texts = {tp: self._metadata(tp, commit_metadata.write(each, limit)) for tp, each in progress.items()}
+        offsets = {tp: each.offset for tp, each in progress.items()}
+        await futures.shielded(self._group.offsets.commit(offsets, texts, LAST_SECONDS))
+
     async def _commit(self) -> None:
         async with self._lock:
             await self._commit_now()

@@ -160,6 +160,7 @@ class ConsumerGroupRunner(BaseRunner):
                 self.feeder.rewind(self._tracker.offsets())
             else:
                 self.feeder.rewind(self._tracker.confirmed(), self._outbox.is_in_doubt)
+        self.seeks.keep_state(self._tracker.sources())
         # Handlers that are still running can no longer change any state.
         self.rebalancer.drop(self._tracker.of(self._tracker.sources()))
 

@@ -10,13 +10,15 @@ import asyncio
 import math
 from typing import Collection, Dict, Iterable, List, Optional, Set
 
-from kiel import clock, escaping, futures
+from kiel import clock, escaping
 from kiel.exc import KielError
+from kiel.processing import commit_metadata
+from kiel.processing.commit_metadata import CommitMetadata
 from kiel.processing.committer import LAST_SECONDS, Committer
 from kiel.processing.context import GroupProcessingContext
 from kiel.processing.failure_policy import FailurePolicy
 from kiel.processing.handler_calls import HandlerCalls, drain, wait_for_cancelled
-from kiel.processing.partition_state import PartitionState, Task
+from kiel.processing.partition_state import NO_LIMIT, PartitionState, Task
 from kiel.processing.rebalance_listener import RebalanceListener
 from kiel.processing.record_feeder import RecordFeeder
 from kiel.type_aliases import TP
@@ -30,6 +32,7 @@ DRAIN_SECONDS = 1.0
 POLL_SECONDS = 0.05
 
 _REWOUND = "a seek has rewound their partitions"
+_NOT_COMMITTED = "group %s: the seek to %r was not committed, so the next owner will not apply it: %s"
 
 
 class SeekListener:
@@ -57,6 +60,7 @@ class SeekListener:
         self._ever_sought = set(self._assignment.sought)
         self._replaced: Dict[TP, PartitionState] = {}  # closed partitions whose readers are paused for a seek
         self._next_restart: List[PartitionState] = []
+        self._dropped: Dict[TP, PartitionState] = {}  # the last state of partitions that are still assigned
 
     def sought(self, tp: TP) -> None:
         """The application has moved the partition's reader."""
@@ -66,7 +70,8 @@ class SeekListener:
             return
         partition = self._tracker.partition(tp)
         is_running = self._context.is_owned(tp) and not partition.is_closing
-        if is_running and self._assignment.sought[tp] >= partition.position:
+        is_rereading = partition.position < partition.seek_target
+        if is_running and not is_rereading and self._assignment.sought[tp] >= partition.position:
             self._tracker.seek_forward(tp, self._assignment.sought.pop(tp))
             self._context.start_soon()
             return
@@ -102,11 +107,9 @@ class SeekListener:
                 continue
             if partition.is_over:
                 # It was revoked or lost, or its topic was recreated.
-                self._settle(tp)
+                self._resume(tp)
             elif self._context.is_owned(tp):
-                self._rebalancer.drop([tp])
-                self._settle(tp)
-                self._feeder.begin(tp, self._assignment.sought[tp])
+                self._begin_again(partition)
         self._committer.hurry()
         self._context.start_soon()
 
@@ -136,48 +139,98 @@ class SeekListener:
         fetcher = self._assignment.fetcher
         await drain(lambda: handling(task for task in tasks if task.tp in fetcher.paused), lambda: math.inf)
 
-    def _settle(self, tp: TP) -> None:
-        """Resume the reader of a dropped partition. A rewind also redelivers the unfinished records before it."""
-        partition = self._replaced.pop(tp)
+    def _resume(self, tp: TP) -> None:
+        self._replaced.pop(tp, None)
         reader = self._assignment.reader(tp)
-        if reader is None or self not in reader.paused_by:
-            return
-        reader.set_paused(self, False)
-        self._assignment.fetcher.wake()
-        sought = self._assignment.sought
-        if tp not in sought or sought[tp] > partition.position:
-            return
-        first = partition.confirmed_offset if self._context.is_transactional else partition.offset
-        sought[tp] = min(sought[tp], reader.progress.rewind_offset(first))
-        if reader.position != sought[tp] and not self._group.client.closing:
-            self._assignment.rewind(tp, sought[tp])
+        if reader is not None and self in reader.paused_by:
+            reader.set_paused(self, False)
+            self._assignment.fetcher.wake()
+
+    def _begin_again(self, partition: PartitionState) -> None:
+        """Track the partition from the seek's target, or from an unfinished record before that."""
+        tp = partition.tp
+        target = self._assignment.sought.pop(tp)
+        progress = partition.after_seek(partition.metadata(), target)
+        self._rebalancer.drop([tp])
+        self._feeder.begin(tp, progress.offset)
+        replacement = self._tracker.partition(tp)
+        replacement.skip(progress.done)
+        replacement.seek_target = target
+        self._resume(tp)
+        self._move_reader(tp, progress.offset, target)
+
+    def _move_reader(self, tp: TP, offset: int, target: int) -> None:
+        reader = self._assignment.assigned_reader(tp)
+        if offset < target:
+            offset = reader.progress.rewind_offset(offset)
+        if reader.position != offset and not self._group.client.closing:
+            self._assignment.rewind(tp, offset)
+
+    # -- partitions that are no longer tracked
+
+    def keep_state(self, tps: Iterable[TP]) -> None:
+        """These partitions are about to be dropped, and a seek must not skip their unfinished records."""
+        for tp in filter(self._tracker.has, tps):
+            self._dropped[tp] = self._tracker.partition(tp)
+
+    def forget(self, tps: Iterable[TP]) -> None:
+        """These partitions have been revoked."""
+        for tp in tps:
+            self._dropped.pop(tp, None)
+            self._ever_sought.discard(tp)
+            self._resume(tp)
 
     def take_back_uncommitted(self) -> None:
         """``process()`` is ending. Take over the seeks whose first commit the tracker has not confirmed."""
-        for tp in list(self._ever_sought):
-            is_tracked = self._tracker.has(tp) and tp in self._group.ownership.tps
-            if is_tracked and self._tracker.partition(tp).committed is None:
-                self._assignment.sought.setdefault(tp, self._tracker.partition(tp).offset)
-                self.sought(tp)
+        for tp in filter(self._tracker.has, self._ever_sought):
+            partition = self._tracker.partition(tp)
+            if partition.committed is None and tp in self._group.ownership.tps:
+                self._assignment.sought.setdefault(tp, partition.next_unread)
 
     async def close(self) -> None:
         """Commit the remaining seeks, and resume their readers."""
-        await self.commit({*self._replaced, *self._assignment.sought})
+        for tp in list(self._replaced):
+            self._resume(tp)
+        await self.commit(self._group.ownership.tps | self._assignment.sought.keys())
 
     async def commit(self, tps: Collection[TP]) -> None:
-        """Commit the remaining seeks of these partitions, which are no longer tracked."""
-        for tp in self._replaced.keys() & tps:
-            self._settle(tp)
+        """Commit the remaining seeks of these partitions."""
         sought = self._assignment.sought
-        offsets = self._group.offsets
         # The application may seek again during a commit.
         while sought.keys() & tps:
-            pending = {tp: sought[tp] for tp in sought.keys() & tps}
+            targets = {tp: sought[tp] for tp in sought.keys() & tps}
             try:
-                await futures.shielded(offsets.commit(pending, offsets.default_metadata, LAST_SECONDS))
+                await self._committer.commit_dropped(self._apply_to_dropped(targets))
             except KielError as error:
-                text = "group %s: the seek to %r was not committed, so the next owner will not apply it: %s"
-                log.warning(text, self._group.name, pending, error)
+                log.warning(_NOT_COMMITTED, self._group.name, targets, error)
                 return
-            for tp, _ in pending.items() & sought.items():
+            for tp, _ in targets.items() & sought.items():
                 del sought[tp]
+
+    def _apply_to_dropped(self, targets: Dict[TP, int]) -> Dict[TP, CommitMetadata]:
+        """Move the readers, and return the progress to commit."""
+        commits = {}
+        for tp, target in targets.items():
+            progress = self._progress_after(tp, target)
+            if progress is None or progress.offset != target:
+                # The consumer's own commit of the target would skip unfinished records.
+                del self._assignment.sought[tp]
+            if progress is None:
+                log.warning(_NOT_COMMITTED, self._group.name, {tp: target}, "the last transaction is unconfirmed")
+            else:
+                commits[tp] = progress
+                self._move_reader(tp, progress.offset, target)
+        return commits
+
+    def _progress_after(self, tp: TP, target: int) -> Optional[CommitMetadata]:
+        """Return None if it depends on a transaction whose outcome is unknown."""
+        partition = self._dropped.get(tp)
+        if partition is None:
+            return CommitMetadata(target, 0, [], {})
+        committed = partition.committed
+        if committed is None or not self._context.is_transactional:
+            return partition.after_seek(partition.metadata(), target)
+        if partition.offered != committed and target > committed.offset:
+            return None
+        # A record is unfinished until its transaction commits.
+        return partition.after_seek(commit_metadata.read(committed.text, committed.offset, NO_LIMIT), target)

@@ -200,9 +200,11 @@ class TrackedPartitions:
                 self._make_ready_again(task)
 
     def seek_forward(self, tp: TP, offset: int) -> None:
-        """Skip the unread records before `offset`, and no others. The commit metadata lists them as finished."""
+        """Skip the unread records before `offset`. The commit metadata lists them as finished."""
         partition = self._partitions[tp]
-        partition.forget_finished()
+        if offset == partition.confirmed_offset:
+            # A seek to the committed offset, as with seek_to_beginning(), requests a replay.
+            partition.forget_finished()
         self._dirty[partition] = None
         self.passed(tp, offset, is_done=True)
         if self._is_exact:

@@ -265,3 +265,98 @@ def test_cancelled_start_keeps_an_explicit_commit_that_followed_a_seek(cluster, 
         assert await handled_by_successor(connect) == [3, 4]
 
     run(main())
+
+
+@either_committer
+@pytest.mark.parametrize("moment", ["running", "slowly", "closing", "cancelled", "callback"])
+@pytest.mark.parametrize(
+    "targets, expected", [([8], [8, 9]), ([3], [3, 4, 5, 6, 7, 8, 9]), ([3, 8], [8, 9]), ([8, 3, 2], range(2, 10))]
+)
+def test_seek_neither_skips_nor_repeats_earlier_records(
+    cluster, connect, logbook, transactional_id, moment, targets, expected
+):
+    def handle(record):
+        if record.value == 0 and is_failing:
+            raise kiel.Retry(after_ms=1000)
+        finished.append(record.value)
+
+    async def seek(consumer, *_):
+        for target in targets:
+            consumer.seek("parts", 0, target)
+            if moment == "slowly":
+                await asyncio.sleep(2)
+
+    async def main():
+        nonlocal is_failing
+        cluster.produce_many("parts", range(5))
+        async with await connect() as consumer:
+            processing = consumer.process(handle, transactional_id=transactional_id, max_attempts=100)
+            await until(lambda: len(finished) == 4)
+            consumer.pause("parts")
+            cluster.produce_many("parts", range(5, 10))
+            finished.clear()
+            if moment == "cancelled":
+                processing.cancel()
+                for _ in range(12):
+                    await asyncio.sleep(0)
+                assert not processing.done()
+            if moment == "callback":
+                consumer.pre_rebalance_callback = seek
+            else:
+                await seek(consumer)
+            if moment in ("running", "slowly"):
+                is_failing = False
+                consumer.resume("parts")
+                await consumer.stop_at("parts")
+            elif moment == "cancelled":
+                await asyncio.wait([processing])
+        await asyncio.wait([processing])
+        assert sorted(finished + await handled_by_successor(connect)) == [0, *expected]
+
+    is_failing = True
+    finished = []
+    run(main())
+    logbook.allow("retrying")
+
+
+def test_skipping_the_first_unfinished_record_repeats_no_finished_one(cluster, connect, logbook):
+    async def main():
+        cluster.produce_many("parts", range(4))
+        await leave_first_record_unfinished(connect)
+        handler = Handler()
+        async with await connect(autocommit=False) as consumer:
+            await consumer.wait_until_ready()
+            consumer.seek("parts", 0, 1)
+            processing = consumer.process(handler)
+            await consumer.stop_at("parts")
+        await processing
+        assert handler.started == [3]
+
+    run(main())
+    logbook.allow("retrying")
+
+
+def test_reset_corrects_a_seek_beyond_the_end_during_a_rewind(cluster, connect, logbook):
+    def handle(record):
+        if record.value == 0:
+            raise kiel.Retry(after_ms=1000)
+        finished.append(record.value)
+
+    async def main():
+        async with await connect(auto_offset_reset="latest") as consumer:
+            processing = consumer.process(handle, max_attempts=100)
+            await consumer.wait_until_ready()
+            cluster.produce_many("parts", range(3))
+            await until(lambda: len(finished) == 2)
+            consumer.seek("parts", 0, 2)
+            consumer.seek("parts", 0, 1000)
+            await asyncio.sleep(5)
+            cluster.produce_many("parts", [3])
+            await until(lambda: 3 in finished)
+        await processing
+        assert finished == [1, 2, 3]
+
+    finished = []
+    run(main())
+    logbook.expect("1000")
+    logbook.allow("retrying")

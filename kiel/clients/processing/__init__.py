@@ -205,11 +205,18 @@ class Processing(BaseProcessing[GroupProcessingContext], Processor):
         return found
 
     async def pre_rebalance_callback(self, consumer: GroupMember, revoked: Collection[TP]) -> None:
-        if self._runner is not None and self._is_ready:
-            await self._runner.rebalancer.revoke(revoked)
-        await self._call(consumer.pre_rebalance_callback, revoked)
-        if self._runner is not None:
-            await self._runner.seeks.commit(revoked)
+        runner = self._runner
+        if runner is None:
+            await self._call(consumer.pre_rebalance_callback, revoked)
+            return
+        runner.seeks.keep_state(revoked)
+        try:
+            if self._is_ready:
+                await runner.rebalancer.revoke(revoked)
+            await self._call(consumer.pre_rebalance_callback, revoked)
+            await runner.seeks.commit(revoked)
+        finally:
+            runner.seeks.forget(revoked)
 
     async def post_rebalance_callback(self, consumer: GroupMember, old: Collection[TP], new: Collection[TP]) -> Any:
         if self._runner is not None and self._is_ready:
