@@ -149,7 +149,7 @@ class _Attempt(object):
         self.error = None  # type: Optional[Exception]
         self._url = urlsplit(url)
         self._host = str(self._url.hostname)
-        self._server_name = settings.tls_server_name(self._host)
+        self._server_name = self._host
         self._port = self._url.port or (443 if self._url.scheme == "https" else 80)
         self._context = (context or ssl.create_default_context()) if self._url.scheme == "https" else None
         self._max_response_bytes = max_response_bytes
@@ -206,13 +206,7 @@ class _Attempt(object):
         if self.connect_timeout is not None and not self._is_closed:
             self._alarm.set_in(self.connect_timeout)
         try:
-            if proxy is None:
-                stream = yield self._connect(self._host, self._port, self._context)
-            else:
-                proxy.check()
-                stream = yield self._connect(str(proxy.host), proxy.port, None)
-                if self._context is not None:
-                    stream = yield self._tunnel(stream, proxy, self._context)
+            stream = yield self._connect_by_either_name()
             self._alarm.stop()
             # The server at the end of a tunnel must not get the proxy's credentials.
             response = yield self._exchange(stream, request, proxy if self._context is None else None)
@@ -221,6 +215,34 @@ class _Attempt(object):
         if proxy is not None and response.code == 407:
             raise _refusal(response.code)
         raise gen.Return(response)
+
+    @gen.coroutine
+    def _connect_by_either_name(self):
+        # type: () -> Any
+        """A private CA may have issued the certificate for the host name with its trailing dot."""
+        errors = []
+        for name in sorted({settings.tls_server_name(self._host), self._host}, key=len):
+            self._server_name = name
+            try:
+                raise gen.Return((yield self._connect_route()))
+            except (EnvironmentError, ssl.CertificateError) as error:
+                errors.append(getattr(error, "real_error", None) or error)
+            if not isinstance(errors[0], (ssl.SSLError, ssl.CertificateError)):
+                break
+        raise errors[0]
+
+    @gen.coroutine
+    def _connect_route(self):
+        # type: () -> Any
+        proxy = self.proxy
+        if proxy is None:
+            stream = yield self._connect(self._host, self._port, self._context)
+        else:
+            proxy.check()
+            stream = yield self._connect(str(proxy.host), proxy.port, None)
+            if self._context is not None:
+                stream = yield self._tunnel(stream, proxy, self._context)
+        raise gen.Return(stream)
 
     @gen.coroutine
     def _connect(self, host, port, context):

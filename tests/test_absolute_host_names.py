@@ -1,4 +1,4 @@
-"""A host name's trailing dot is for DNS only. TLS uses the name without it."""
+"""A host name's trailing dot is for DNS. TLS uses it only if the name without it fails."""
 
 import socket
 
@@ -17,14 +17,14 @@ from tests.support.waiting import failure, until
 
 
 class Site(object):
-    """A certificate for kafka.test, and a resolver that maps every name to loopback."""
+    """A certificate for "kafka.test" and "dotted.test.", and a resolver that maps every name to loopback."""
 
     def __init__(self, directory):
         authority = Authority(directory)
         self.trust = {"ca_certs": authority.path}
         self.resolved = []
         self.server_names = []
-        self.context = server_context(authority.issue("server", ["kafka.test"]))
+        self.context = server_context(authority.issue("server", ["kafka.test", "dotted.test."]))
         self.context.set_servername_callback(lambda _, name, __: self.server_names.append(name))
 
     def resolve(self, host, port, family):
@@ -49,6 +49,7 @@ def test_broker_is_verified_without_the_dot(site):
     with broker:
         (yield attempts.connect("kafka.test.", broker.port, settings, set())).close()
         assert (set(site.resolved), set(site.server_names)) == ({"kafka.test."}, {"kafka.test"})
+        (yield attempts.connect("dotted.test.", broker.port, settings, set())).close()
         error = yield failure(attempts.connect("other.test.", broker.port, settings, set()))
         assert "not valid for other.test;" in str(error)
         yield until(lambda: broker.open_connections == 0)
@@ -76,5 +77,6 @@ def test_https_server_is_verified_without_the_dot(site, is_proxied):
         proxy.handle_stream = tunnel
         assert [(yield request_token("kafka.test."))] == issuer.tokens
         assert (site.resolved, site.server_names) == (["kafka.test."], ["kafka.test"])
+        assert (yield request_token("dotted.test.")) == issuer.tokens[-1]
         assert "cannot verify the certificate" in str((yield failure(request_token("other.test."))))
         yield until(lambda: not issuer.streams)

@@ -30,6 +30,7 @@ from kiel.protocol.conversation import HTTP, TLS, Conversation
 from kiel.protocol.sasl_authenticate import SaslAuthenticateRequest
 from kiel.sasl.mechanism import LastToken
 from kiel.settings import address_text
+from kiel.settings import tls_server_name
 
 log = escaping.logger(__name__)
 
@@ -64,6 +65,7 @@ class Settings(object):
     request_timeout = 30.0
     connect_timeout = 10.0
     ssl = None  # an SSLContext, or None without TLS
+    keeps_trailing_dot = False  # in the host name that TLS sends and verifies
     sasl = None  # a Mechanism, or None
     max_idle = 540.0
     address_map = None
@@ -220,7 +222,8 @@ class Connection(object):
             loading = tls.current(self.settings.ssl)
             if not loading.done():
                 yield futures.within(deadline - clock.now(), self._unless_it_fails(loading))
-            self._stream = TLSBrokerStream.upgrade(self._stream, loading.result(), self.host)
+            name = self.host if self.settings.keeps_trailing_dot else tls_server_name(self.host)
+            self._stream = TLSBrokerStream.upgrade(self._stream, loading.result(), name)
             yield futures.within(deadline - clock.now(), self._unless_it_fails(self._stream.wait_for_handshake()))
         except gen.TimeoutError:
             raise

@@ -13,7 +13,7 @@ import sys
 
 from tornado import ioloop, iostream
 
-from kiel import clock, settings
+from kiel import clock
 from kiel.protocol import records
 
 if False:  # Python 2.7 has no typing module.
@@ -232,11 +232,10 @@ class TLSBrokerStream(BrokerStream, iostream.SSLIOStream):
         """
         if plain.closed():
             raise iostream.StreamClosedError()
-        name = settings.tls_server_name(host)
         duplicate = plain.socket.dup()
         plain.close()
         try:
-            wrapped = context.wrap_socket(duplicate, server_hostname=name, do_handshake_on_connect=False)
+            wrapped = context.wrap_socket(duplicate, server_hostname=host, do_handshake_on_connect=False)
         finally:
             duplicate.close()
         stream = cls(wrapped, ssl_options=context)
