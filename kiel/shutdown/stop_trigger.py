@@ -8,13 +8,29 @@ from tornado.concurrent import Future
 
 from kiel import clock, signals
 from kiel.loop_affinity import original_parent_id
-from kiel.shutdown import child_signals
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, List  # noqa: F401
+    from typing import Any, List, Set  # noqa: F401
 
 # Poll interval for the parent process, which forwards no signal if it is killed.
 PARENT_POLL_SECONDS = 1.0
+
+_watching = set()  # type: Set[StopTrigger]
+
+
+def _detach_child():
+    # type: () -> None
+    """Before Python 3.12, a forked child passes its signals to the parent's event loop, which would then shut down.
+
+    The child keeps the handlers. Ctrl-C and systemd signal every process, and the parent may wait for the child's work.
+    """
+    if _watching:
+        _watching.clear()
+        signal.set_wakeup_fd(-1)
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_detach_child)
 
 
 class StopTrigger(object):
@@ -34,9 +50,9 @@ class StopTrigger(object):
 
     def __enter__(self):
         # type: () -> Future[str]
-        with child_signals.replacing_handlers():
-            for number in signals.STOP_SIGNALS:
-                signals.add_handler(self._signal_loop, number, self._on_signal)
+        for number in signals.STOP_SIGNALS:
+            signals.add_handler(self._signal_loop, number, self._on_signal)
+        _watching.add(self)
         for task in self._tasks:
             task.add_done_callback(lambda _: self._trigger("an application task finished"))
         # Only forked workers watch their parent; other processes may outlive theirs.
@@ -48,7 +64,6 @@ class StopTrigger(object):
         # type: (*object) -> None
         self._stop_watching()
         signal.signal(signal.SIGINT, signal.default_int_handler)
-        child_signals.forget_handlers()
 
     def _on_signal(self, number):
         # type: (int) -> None
@@ -65,14 +80,14 @@ class StopTrigger(object):
         # type: (str) -> None
         if self._reason.done():
             return
-        with child_signals.replacing_handlers():
-            self._stop_watching()
-            # Python's own KeyboardInterrupt would have asyncio.run wait for clients that are being closed.
-            signal.signal(signal.SIGINT, signal.SIG_DFL)
+        self._stop_watching()
+        # Python's own KeyboardInterrupt would have asyncio.run wait for clients that are being closed.
+        signal.signal(signal.SIGINT, signal.SIG_DFL)
         self._reason.set_result(reason)
 
     def _stop_watching(self):
         # type: () -> None
+        _watching.discard(self)
         self._parent_poll.stop()
         for number in signals.STOP_SIGNALS:
             signals.remove_handler(self._signal_loop, number)
