@@ -163,11 +163,15 @@ class RevocationGate(object):
         # The commit that follows another topic's batch may cover these too, even if a call has intervened.
         awaiting_commit = {topic for topic in uncommitted if self._commits_topic(topic)}
         is_polling = self._assignment.has_calls()
-        finished = set()  # type: Set[TP]
+        unfinished = set()
         for topic, partitions in by_topic(tps).items():
             moving = {(topic, partition) for partition in partitions}
-            if topic not in awaiting_commit and self.unfinished_work(moving, is_polling) is None:
-                finished |= moving
+            if topic in awaiting_commit or self.unfinished_work(moving, is_polling) is not None:
+                unfinished.add(topic)
+        # Topics with equally many partitions may be co-partitioned, so that one member handles a key in all of them.
+        topics = self._group.client.cluster.topics
+        held_counts = {len(topics.get(topic, ())) for topic in unfinished}
+        finished = {tp for tp in tps if len(topics.get(tp[0], ())) not in held_counts}
         # Unused topics alone do not justify a separate revocation.
         if not any(self._group.used.includes(topic) for topic, _ in finished):
             return frozenset()

@@ -141,6 +141,19 @@ def test_co_partitioned_topics_move_together():
     simulate(steps, allocator_fn=by_number)
 
 
+def test_topics_with_equally_many_partitions_move_together(monkeypatch):
+    async def steps(group):
+        await group.read_orders()
+        await group.join()
+        assert not group.starts("orders")
+        await group.finish_refunds()
+        assert group.second.allocation["orders"] == group.second.allocation["refunds"] != []
+
+    for counts in servers.PARTITION_COUNTS, servers.ALL_PARTITION_COUNTS:
+        monkeypatch.setitem(counts, "refunds", counts["orders"])
+    simulate(steps)
+
+
 def test_topic_with_manual_commits_moves_only_after_its_commit():
     async def steps(group):
         await group.read_orders()
