@@ -37,7 +37,7 @@ class RevocationGate(object):
         self._last_batches = {}  # type: Dict[str, Collection[int]]
         # The topics of which the application has committed a delivered record, outside its rebalance callbacks
         self._committed_topics = set()  # type: Set[str]
-        self._batch_ended_at = {}  # type: Dict[str, float]
+        self._commit_due_at = {}  # type: Dict[str, float]
         self.is_waiting = False
         self.is_overdue = False
         self._waiting_since = 0.0
@@ -110,8 +110,13 @@ class RevocationGate(object):
     def batch_ended(self, topic):
         # type: (str) -> None
         """A repeated ``acknowledge()`` ends no batch."""
-        if not self._group.client.autocommit and self._assignment.has_unacked(topic):
-            self._batch_ended_at[topic] = clock.now()
+        if self._group.client.autocommit or not self._assignment.has_unacked(topic):
+            return
+        if self._group.has_concurrent_calls and topic not in self._commit_due_at:
+            # The topic's own loop has not shown yet whether it commits, and other loops' calls say nothing about it.
+            self._commit_due_at[topic] = clock.now() + self._drain_seconds
+        else:
+            self._commit_due_at[topic] = clock.now() + FIRST_COMMIT_SECONDS
 
     def forget_batch(self, topic):
         # type: (Optional[str]) -> None
@@ -133,7 +138,7 @@ class RevocationGate(object):
         # type: (Callable[[str], bool]) -> None
         """Discard the state of deleted and unsubscribed topics."""
         self._committed_topics = set(filter(is_kept, self._committed_topics))
-        self._batch_ended_at = {topic: time for topic, time in self._batch_ended_at.items() if is_kept(topic)}
+        self._commit_due_at = {topic: time for topic, time in self._commit_due_at.items() if is_kept(topic)}
 
     # -- decisions
 
@@ -228,5 +233,5 @@ class RevocationGate(object):
     def _was_just_acknowledged(self, tp):
         # type: (TP) -> bool
         topic, partition = tp
-        is_recent = clock.now() < self._batch_ended_at.get(topic, float("-inf")) + FIRST_COMMIT_SECONDS
+        is_recent = clock.now() < self._commit_due_at.get(topic, float("-inf"))
         return is_recent and partition in self._last_batches.get(topic, ())

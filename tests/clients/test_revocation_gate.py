@@ -391,3 +391,21 @@ def test_rebalance_awaits_first_commit_that_soon_follows_acknowledge(kind):
         assert (yield first.committed("a")) == {0: 1, 1: 1}
         yield joining
         yield group.close()
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@on_loop()
+def test_rebalance_awaits_slow_first_commit_of_a_separate_loop(kind, monkeypatch):
+    monkeypatch.setattr("kiel.coordination.revocation_gate.FIRST_COMMIT_SECONDS", 0)
+    with group_of(kind) as group:
+        first = yield group.join(autocommit=False)
+        yield commit_first_batch(group, first, "b")
+        yield [first.consume("b", timeout_ms=500), group.hold_batch(first, "a")]
+        joining = group.join(["a"], autocommit=False)
+        yield until(lambda: is_draining(first))
+        first.acknowledge("a")
+        yield first.consume("b", timeout_ms=500)
+        yield first.commit_offsets({"a": {0: 1, 1: 1}})
+        assert (yield first.committed("a")) == {0: 1, 1: 1}
+        yield joining
+        yield group.close()
