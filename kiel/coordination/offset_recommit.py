@@ -32,9 +32,10 @@ log = escaping.logger(__name__)
 STEPS = 60
 AT_A_TIME = 100
 
-# close() recommits this many partitions per request, and waits this long for their committed offsets.
+# close() recommits this many partitions per request, and waits this long for their committed offsets. The wait is
+# short, because one successful run of a job per retention period is enough.
 CLOSE_AT_A_TIME = 500
-CLOSE_FETCH_SECONDS = 1.0
+CLOSE_FETCH_SECONDS = 0.25
 
 # Stands for a committed offset that is missing, or has not been fetched yet
 NO_OFFSET = -1

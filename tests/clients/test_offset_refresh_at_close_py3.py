@@ -102,7 +102,7 @@ async def test_close_abandons_an_unanswered_fetch(cluster):
         async with await ready_member(cluster, proxy):
             proxy.hooks["offset_fetch"] = lambda request, forward: asyncio.Future()
             began = clock.now()
-        assert clock.now() - began < 2
+        assert clock.now() - began < 0.5
         assert commits(proxy) == []
 
 
