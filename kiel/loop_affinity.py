@@ -166,6 +166,11 @@ class LoopAffinity(object):
         """Whether the owning loop is still running, possibly in another thread."""
         return six.PY3 and self._running.is_running()
 
+    def is_closed(self):
+        # type: () -> bool
+        """Whether the owning loop is known to have ended permanently, as after ``asyncio.run``."""
+        return six.PY3 and self._running.is_closed()
+
     def is_running_in_another_thread(self):
         # type: () -> bool
         if six.PY2:

@@ -25,6 +25,7 @@ from kiel.clients import exit_hooks
 last_hooks = []
 
 class LastMember(object):
+    home = None
     at_exit = staticmethod(lambda: None)
     leave_group = staticmethod(lambda _: [hook() for hook in last_hooks])
 
@@ -165,6 +166,12 @@ def test_exit_waits_for_a_busy_event_loop_in_another_thread(kiel_zookeeper, acti
 @pytest.mark.parametrize("limit", ["", NO_THREADS_AT_EXIT], ids=["threads", "no threads"])
 def test_exit_function_that_predates_the_import_commits_and_closes(kiel_zookeeper, limit):
     assert groups_with_members_after(OWN_SHUTDOWN + limit, kiel_zookeeper) == {"static"}
+
+
+@pytest.mark.skipif(sys.version_info < (3,), reason="needs asyncio")
+def test_members_of_a_closed_event_loop_leave_before_a_hard_exit(kiel_zookeeper):
+    ending = "loop.close(); own_hooks.append(lambda: os._exit(0))"
+    assert groups_with_members_after(ending, kiel_zookeeper) == {"static"}
 
 
 def test_members_do_not_rejoin_during_a_slow_exit(kiel_zookeeper):
