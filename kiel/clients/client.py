@@ -500,7 +500,7 @@ class Client(object):
         found = self._first_connection.health()
         if self.cluster is not None and not self.cluster.stopped:
             found.update(self.cluster.refusals.health())
-            found.update(self.cluster.throttles.health())
+            found.update(self.cluster._throttles.health())  # noqa: SLF001
         return found
 
     def metrics(self):
@@ -512,7 +512,7 @@ class Client(object):
         for (broker_id, api), times in self._durations.snapshot(REQUEST).items():
             requests.setdefault(broker_id, {})[api] = times
         found = {"client_id": self.client_id, "brokers": dict(self._addresses), "requests": requests}
-        found["throttled_seconds"] = 0.0 if self.cluster is None else self.cluster.throttles.seconds
+        found["throttled_seconds"] = 0.0 if self.cluster is None else self.cluster._throttles.seconds  # noqa: SLF001
         if self._is_on_loop():
             found["loop_delay"] = loop_delay.of(self.loop).snapshot()
         return found

@@ -134,10 +134,11 @@ class PendingResponse(object):
         if response is not None:
             response.broker_id = self.broker_id
             try:
+                cluster = self._dispatch.client.cluster
                 throttle_ms = getattr(response, "throttle_time_ms", 0)
                 if throttle_ms > 0:
-                    self._dispatch.client.cluster.throttles.observe(self.broker_id, str(response.api), throttle_ms)
-                self._dispatch.client.cluster.refusals.observe(response, self._started_at)
+                    cluster._throttles.observe(self.broker_id, str(response.api), throttle_ms)  # noqa: SLF001
+                cluster.refusals.observe(response, self._started_at)
                 result = callback_errors.call(HANDLER_NAMES[response.api], self._handler, response)
             except Exception:  # application handlers may raise anything
                 self._dispatch.exc_info = sys.exc_info()

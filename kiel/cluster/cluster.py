@@ -54,7 +54,7 @@ class Cluster(ConnectionPool):
     asked for by name; ``has_listed_all`` says that all of them were told since.
     If ``auto_create`` says so, brokers may create topics that don't exist: those that a ``topic()`` waits for, and
     those in the set that the function ``needed`` gives. Brokers before Kafka 0.11 may create any requested topic,
-    unless ``never_creates`` is set, which costs a listing of all topics per request.
+    unless ``_never_creates`` is set, which costs a listing of all topics per request.
     ``topics``, ``topic_errors``, ``topic_ids``, ``current_ids`` and ``topic_names`` come from the
     TopicMetadataCache. The callbacks in ``on_change`` run after each update; ``updated_topics`` then lists the topics
     that it covered, or is None after a full refresh. Those in ``on_replaced`` run first, with the set of recreated
@@ -74,13 +74,13 @@ class Cluster(ConnectionPool):
         self.topic_ids, self.current_ids = self._topics.ids, self._topics.current_ids
         self.topic_names = self._topics.names
         self.refusals = RefusalTracker(self.topic_names)
-        self.throttles = ThrottleTracker(settings.client_id)
+        self._throttles = ThrottleTracker(settings.client_id)
         self._missed_since = {}  # {topic that was there and isn't any more: since when}
         self.answers = 0  # about all topics that count, so far
         self.controller_id = None
         self.cluster_id = None
         self.auto_create, self.needed = False, set
-        self.never_creates = False
+        self._never_creates = False
         self._awaited = collections.Counter()  # {topic: number of calls of topic() that wait for it}
         self.wants, self.has_listed_all = None, False
         self.on_change, self.on_replaced, self.updated_topics = [], [], None
@@ -445,7 +445,7 @@ class Cluster(ConnectionPool):
         if chosen.version_for(request) >= 4:
             request.allow_auto_topic_creation = creates
         elif names:
-            request.may_list_all = self.never_creates
+            request.may_list_all = self._never_creates
         return request
 
     def _is_foreign(self, response):
