@@ -29,8 +29,7 @@ from kiel.protocol import releases
 from kiel.protocol.conversation import HTTP, TLS, Conversation
 from kiel.protocol.sasl_authenticate import SaslAuthenticateRequest
 from kiel.sasl.mechanism import LastToken
-from kiel.settings import address_text
-from kiel.settings import tls_server_name
+from kiel.settings import address_text, tls_server_name
 
 log = escaping.logger(__name__)
 
