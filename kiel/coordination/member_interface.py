@@ -101,4 +101,4 @@ class Member(object):
 
     def acknowledged(self):
         # type: () -> None
-        """Called when the application may have finished part of the work that a rebalance waits for."""
+        """Called when the application acknowledges some or all of its delivered records."""

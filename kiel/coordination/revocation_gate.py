@@ -3,10 +3,9 @@
 import logging
 
 from kiel import clock, escaping
-from kiel.groups.protocol import by_topic
 
 if False:  # Python 2.7 has no typing module.
-    from typing import AbstractSet, Callable, Collection, Dict, FrozenSet, Optional, Set  # noqa: F401
+    from typing import AbstractSet, Callable, Collection, Dict, Optional, Set  # noqa: F401
 
     from kiel.coordination.group_context import GroupContext  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
@@ -99,7 +98,6 @@ class RevocationGate(object):
             self._logged_level = level
             text = "group %s: a rebalance has waited %d s for the application's next call, because it has %s"
             log.log(level, text, group.name, waited, work)
-        group.member.acknowledged()
 
     # -- the application's progress
 
@@ -151,36 +149,6 @@ class RevocationGate(object):
         if not (is_polling or self._assignment.has_calls()):
             return False
         return self.is_overdue or self.unfinished_work(tps, is_polling=True) is None
-
-    def revocable_early(self, tps):
-        # type: (AbstractSet[TP]) -> FrozenSet[TP]
-        """Return those of `tps` whose topics are finished, for a member that can revoke in several steps.
-
-        Topics first wait GRACE_SECONDS for each other, so that an ordinary rebalance has one commit.
-        """
-        # A callback may commit positions, give back batches or discard state, so it must not interrupt a batch.
-        listener = self._group.rebalance_listener
-        if listener.pre_rebalance_callback is not None or listener.post_rebalance_callback is not None:
-            return frozenset()
-        if not self.is_waiting or clock.now() < self._waiting_since + GRACE_SECONDS:
-            return frozenset()
-        uncommitted = {tp[0] for tp in self._assignment.uncommitted.first if tp in tps}
-        # The commit that follows another topic's batch may cover these too, even if a call has intervened.
-        awaiting_commit = {topic for topic in uncommitted if self._commits_topic(topic)}
-        is_polling = self._assignment.has_calls()
-        unfinished = set()
-        for topic, partitions in by_topic(tps).items():
-            moving = {(topic, partition) for partition in partitions}
-            if topic in awaiting_commit or self.unfinished_work(moving, is_polling) is not None:
-                unfinished.add(topic)
-        # Topics with equally many partitions may be co-partitioned, so that one member handles a key in all of them.
-        topics = self._group.client.cluster.topics
-        held_counts = {len(topics.get(topic, ())) for topic in unfinished}
-        finished = {tp for tp in tps if len(topics.get(tp[0], ())) not in held_counts}
-        # Unused topics alone do not justify a separate revocation.
-        if not any(self._group.used.includes(topic) for topic, _ in finished):
-            return frozenset()
-        return frozenset(finished)
 
     def unfinished_work(self, tps, is_polling):
         # type: (AbstractSet[TP], bool) -> Optional[str]

@@ -105,10 +105,10 @@ class Membership(object):
             actions.append(Adopt(new))
         return actions + self._settle(now)
 
-    def drained(self, now, tps):
-        # type: (float, FrozenSet[TP]) -> Actions
-        """The application has finished its work on these partitions. The others keep their deadline."""
-        return self._settle(now, drained=tps)
+    def drained(self, now):
+        # type: (float) -> Actions
+        """The application has no unfinished work to wait for."""
+        return self._settle(now, is_drained=True)
 
     def revoked(self, now, tps):
         # type: (float, FrozenSet[TP]) -> Actions
@@ -158,8 +158,8 @@ class Membership(object):
         # type: () -> bool
         return self._session != "lost" and self._session not in IN_DOUBT
 
-    def _settle(self, now, drained=frozenset()):
-        # type: (float, FrozenSet[TP]) -> Actions
+    def _settle(self, now, is_drained=False):
+        # type: (float, bool) -> Actions
         """Make the transitions that need no event, and return the actions that are due."""
         if not self.is_closing:
             self._fire("assigned", self._states["draining"] & self._assignment)
@@ -171,13 +171,9 @@ class Membership(object):
         if not self._is_session_usable:
             return []
         actions = []  # type: Actions
-        if self._drain_until is not None and now >= self._drain_until:
-            drained = self.partitions("draining")
-        revoking = self._fire("drained", drained)
-        if revoking:
-            actions.append(Revoke(revoking))
-        if not self.is_draining:
+        if self._drain_until is not None and (is_drained or now >= self._drain_until):
             self._drain_until = None
+            actions.append(Revoke(self._fire("drained", self.partitions("draining"))))
         # A claim in flight may still create the znode of an uncertain partition.
         if not self._claim:
             actions += self._start_cleanup()

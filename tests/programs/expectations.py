@@ -81,8 +81,8 @@ def _longest_delay(row, topic=None):
     if row.loop == "sleeping":
         # A moving partition waits for both of its owners.
         return REBALANCE_SECONDS + 2 * SLEEP_SECONDS
-    # With a pre_rebalance_callback, the other topic waits for the occasional one.
-    if row.loop == "occasional" and (topic == servers.TOPICS[1] or row.commits == "callback"):
+    # The other topic waits for the occasional one.
+    if row.loop == "occasional":
         return REBALANCE_SECONDS + 2 * OCCASIONAL_SECONDS
     return REBALANCE_SECONDS
 

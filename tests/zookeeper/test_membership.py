@@ -155,7 +155,7 @@ class World(object):
         self._perform(self.machine.claim_completed(self.now, *results))
 
     def finish_batch(self):
-        self._perform(self.machine.drained(self.now, PARTITION))
+        self._perform(self.machine.drained(self.now))
 
     def complete_revocation(self):
         self.is_revoking = False
@@ -222,15 +222,3 @@ def test_early_tick_keeps_the_drain_deadline():
     assert machine.tick(39.9995) == []
     assert machine.deadline == 40
     assert [type(action) for action in machine.tick(40)] == [membership.Revoke]
-
-
-def test_partial_revocation_keeps_the_drain_deadline():
-    other = frozenset([("other", 0)])
-    machine = membership.Membership(drain_seconds=30)
-    machine.update(0, "connected", PARTITION | other, NOTHING)
-    machine.claim_completed(0, PARTITION | other, NOTHING)
-    machine.update(10, "connected", NOTHING, NOTHING)
-    assert machine.drained(20, other) == [membership.Revoke(other)]
-    assert machine.deadline == 40
-    assert machine.tick(40) == [membership.Revoke(PARTITION)]
-    assert machine.deadline is None

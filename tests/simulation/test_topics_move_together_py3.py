@@ -1,4 +1,4 @@
-"""In a ZooKeeper group, a finished topic moves while the batch of another topic is still unacknowledged."""
+"""In a ZooKeeper group, no topic moves while the application is working on another one's moving partitions."""
 
 import asyncio
 
@@ -80,20 +80,6 @@ def simulate(steps, **settings):
     servers.simulate(main)
 
 
-@pytest.mark.parametrize("allocator", [kiel.naive_allocator, kiel.steady_allocator])
-def test_finished_topic_moves_without_committing_unfinished_batch(allocator):
-    async def steps(group):
-        await group.read_orders()
-        await group.join()
-        assert group.starts("orders") == {1}
-        assert not group.starts("refunds")
-        assert not any((await group.first.committed("refunds")).values())
-        await group.finish_refunds()
-        assert group.starts("refunds") == {1}
-
-    simulate(steps, allocator_fn=allocator)
-
-
 @pytest.mark.parametrize("callback", ["pre_rebalance_callback", "post_rebalance_callback"])
 def test_callback_does_not_interrupt_batch(callback):
     async def steps(group):
@@ -106,42 +92,7 @@ def test_callback_does_not_interrupt_batch(callback):
     simulate(steps)
 
 
-def test_topics_wait_a_second_for_each_other():
-    async def steps(group):
-        await group.read_orders()
-        owned = group.first.allocation
-        await group.join(seconds=0.7)
-        assert group.first.allocation == owned
-
-    simulate(steps)
-
-
-def test_unused_topics_do_not_move_during_batch():
-    async def steps(group):
-        await group.join()
-        assert not any(group.second.allocation.values())
-
-    simulate(steps)
-
-
-def test_co_partitioned_topics_move_together():
-    def by_number(members, partitions):
-        assignment = {member: {} for member in members}
-        for topic, number in (each.split(":") for each in partitions):
-            assignment[members[int(number) % len(members)]].setdefault(topic, []).append(int(number))
-        return assignment
-
-    async def steps(group):
-        await group.read_orders()
-        await group.join()
-        assert not group.starts("orders")
-        await group.finish_refunds()
-        assert group.starts("orders") == group.starts("refunds") == {1}
-
-    simulate(steps, allocator_fn=by_number)
-
-
-def test_topics_with_equally_many_partitions_move_together(monkeypatch):
+def test_co_partitioned_topics_move_together(monkeypatch):
     async def steps(group):
         await group.read_orders()
         await group.join()
@@ -154,17 +105,14 @@ def test_topics_with_equally_many_partitions_move_together(monkeypatch):
     simulate(steps)
 
 
-def test_topic_with_manual_commits_moves_only_after_its_commit():
+def test_saved_offsets_of_an_idle_topic_can_be_committed_after_a_slow_batch():
     async def steps(group):
-        await group.read_orders()
-        await group.first.commit_offsets({"orders": group.first.acknowledged["orders"]})
-        group.feed("orders")
-        await asyncio.sleep(SETTLE_SECONDS)
+        assert await group.first.consume("orders") == []
+        group.first.acknowledge()
+        offsets = group.first.committable_offsets
         await group.join()
-        assert not group.starts("orders")
-        await group.first.commit_offsets({"orders": group.first.acknowledged["orders"]})
+        await group.first.commit_offsets(offsets)
         await asyncio.sleep(SETTLE_SECONDS)
-        assert group.starts("orders") == {2}
-        assert not group.starts("refunds")
+        assert group.starts("refunds") == {1}
 
     simulate(steps, autocommit=False)
