@@ -50,6 +50,8 @@ POLL_SECONDS = 0.01
 # After this part of that wait, calls stop waiting for records. Programs take an empty result to mean an idle topic,
 # so none comes earlier than with the default max_wait_time.
 END_CALLS_FRACTION = 1.0 / 3
+# A longer call may await a reply, and its caller would take an empty result for a timeout.
+MAX_ENDED_WAIT_MS = 1000
 # A longer wait for acknowledgements is logged.
 LOG_AFTER_SECONDS = 0.5
 
@@ -277,10 +279,11 @@ def _end_calls(consumer, ended):
     One round is enough, so this ends one call per topic, and adds the topic to `ended`.
     """
     group = internal_api.group_context(consumer)
+    if group.has_concurrent_calls:
+        # A separate loop may close the consumer after an empty result, during another's batch.
+        return
     for topic, call in list(group.assignment.calls.items()):
-        # A separate loop with a long timeout may close the consumer after an empty result, during another's batch.
-        is_separate_wait = group.has_concurrent_calls and call.wait_ms() >= ACKNOWLEDGE_WAIT_SECONDS * 1000
-        if topic not in ended and not is_separate_wait:
+        if topic not in ended and call.wait_ms() <= MAX_ENDED_WAIT_MS:
             ended.add(topic)
             call.end()
 

@@ -48,7 +48,7 @@ def hold_batch(consumer):
     yield gen.sleep(3.5)
 
 
-@pytest.mark.parametrize("timeout_ms", [None, 60000])
+@pytest.mark.parametrize("timeout_ms", [None, 900])
 @on_loop()
 def test_loop_over_several_topics_commits_every_batch(cluster, timeout_ms):
     consumer = yield join(cluster)
@@ -84,6 +84,23 @@ def test_loop_does_not_spin_while_another_finishes_its_batch(cluster, timeout_ms
     yield kiel.run_until_stopped(consumer, slow(), idle())
     assert results.count([]) <= max_empty_results
     assert (yield committed(cluster))["a"] == {0: 1}
+
+
+@on_loop()
+def test_call_that_awaits_a_reply_does_not_time_out_early(cluster, logbook):
+    consumer = yield join(cluster)
+    yield consumer.seek_to_end("b")
+    replies = []
+
+    @gen.coroutine
+    def work():
+        yield take_batches_and_signal(consumer, ["a"])
+        replies.append((yield consumer.consume("b", timeout_ms=30000)))
+        yield consumer.consume("a")
+
+    yield kiel.run_until_stopped(consumer, work())
+    assert replies == []
+    logbook.expect("revoked with 1 unacknowledged records")
 
 
 @on_loop()
