@@ -266,11 +266,10 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
         if not is_automatic:
             for topic, _ in tps:
                 self._group.use_topic(topic)
-        seconds = self.api_timeout_ms / 1000.0
         if tps:
-            yield self._group.offsets.commit(tps, text, seconds, is_automatic=is_automatic)
-        if offsets is None and self._group.starts.awaiting_manual_commit():
-            yield self._group.starts.commit_manually(text, seconds)
+            yield self._group.offsets.commit(tps, text, self.api_timeout_ms / 1000.0, is_automatic=is_automatic)
+        if offsets is None and not self._group.commits_starts:
+            yield self._group.starts.commit_manually(text)
 
     def _transaction_input(self):
         """Return the TransactionInput through which a transaction commits this consumer's offsets."""

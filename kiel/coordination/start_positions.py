@@ -7,6 +7,7 @@ A member also keeps an out-of-range reset that the application has not committed
 """
 
 import collections
+import logging
 import functools
 import time
 
@@ -20,7 +21,7 @@ from kiel.coordination.commits import Committed, is_passing
 from kiel.coordination.latest_policy import PARTITIONS_PER_REQUEST, LatestPolicy
 from kiel.coordination.partition_lists import chunks, describe, sort
 from kiel.coordination.zookeeper_offset_warning import ZookeeperOffsetWarning
-from kiel.exc import BrokerError, KielError, NoOffsetsError
+from kiel.exc import BrokerError, KielError, NoOffsetsError, UnknownTopicError
 from kiel.groups.protocol import by_topic
 from kiel.protocol.list_offsets import EARLIEST, LATEST
 
@@ -36,6 +37,9 @@ if False:  # Python 2.7 has no typing module.
     Tenures = Dict[TP, int]
 
 log = escaping.logger(__name__)
+
+# How long commit_offsets() spends on start positions. Its next call tries again.
+MANUAL_COMMIT_SECONDS = 0.5
 
 # The longest backoff between lookups, and the one after a non-retriable error
 RETRY_SECONDS = 1.0
@@ -411,10 +415,10 @@ class StartPositions(object):
             if not (offset is None or self._commits.is_left(tp) or self._commits.has_committed(tp)):
                 self.started(tp, offset, LATEST)
 
-    def awaiting_manual_commit(self):
+    def _awaiting_manual_commit(self):
         # type: () -> Dict[TP, int]
         """Return the start positions that ``commit_offsets()`` stores in addition to the acknowledged offsets."""
-        if self._group.commits_starts or self._consumer.auto_offset_reset != "latest":
+        if self._consumer.auto_offset_reset != "latest":
             return {}
         starts = {}
         for tp in self._commits.urgent:
@@ -427,21 +431,39 @@ class StartPositions(object):
         return starts
 
     @gen.coroutine
-    def commit_manually(self, metadata, seconds):
-        # type: (str, float) -> Any
-        """Commit those positions. A failure is only logged, because the application's own offsets are committed."""
-        starts = self.awaiting_manual_commit()
+    def commit_manually(self, metadata):
+        # type: (str) -> Any
+        """Commit those positions. The application's own commit neither fails nor waits long for that."""
+        starts = {
+            tp: offset
+            for tp, offset in self._awaiting_manual_commit().items()
+            if not self._offsets.requested_commits([tp])
+        }
+        if not starts:
+            return
+        attempt = self._attempt_manual_commit(starts, metadata)
+        self._group.tasks.spawn(attempt)
+        try:
+            yield futures.within(MANUAL_COMMIT_SECONDS, attempt)
+        except gen.TimeoutError:
+            log.info("group %s: still committing the start position of %s", self._group.name, describe(starts))
+
+    @gen.coroutine
+    def _attempt_manual_commit(self, starts, metadata):
+        # type: (Dict[TP, int], str) -> Any
         try:
             # An automatic commit never replaces one that the application has requested.
-            yield self._offsets.commit(starts, metadata, seconds, is_automatic=True)
+            yield self._offsets.commit(starts, metadata, MANUAL_COMMIT_SECONDS, is_automatic=True)
         except KielError as error:
             failed = self._commits.urgent.intersection(starts)
-            if isinstance(error, BrokerError):
+            level = logging.INFO
+            if isinstance(error, BrokerError) and not isinstance(error, UnknownTopicError):
                 # The broker would refuse every later commit too.
                 self._commits.urgent -= failed
+                level = logging.WARNING
             if failed:
                 text = "group %s: could not commit the start position of %s; a new owner may start at the end: %s"
-                log.warning(text, self._group.name, describe(failed), error)
+                log.log(level, text, self._group.name, describe(failed), error)
 
     def uncommitted(self):
         # type: () -> Iterator[TP]

@@ -1,4 +1,4 @@
-"""The start position that commit_offsets() stores never replaces a transaction's offset."""
+"""The start position that commit_offsets() stores neither replaces a transaction's offset nor stalls the caller."""
 
 import asyncio
 
@@ -32,3 +32,15 @@ async def test_slow_start_commit_does_not_undo_a_transaction(cluster):
                 await until(lambda: member.consume("events"))
             await committing
             assert await member.committed("events") == {0: 1}
+
+
+@async_test
+async def test_start_commit_does_not_stall_in_an_outage_and_is_tried_again(cluster):
+    async with await member_of(cluster, topics=["events"], autocommit=False, auto_offset_reset="latest") as member:
+        await member.wait_until_ready()
+        cluster.push_errors("offset_commit", ["COORDINATOR_NOT_AVAILABLE"] * 1000)
+        await asyncio.wait_for(member.commit_offsets(), 1)
+        await asyncio.sleep(1)
+        cluster.clear_errors("offset_commit")
+        await member.commit_offsets()
+        assert await member.committed("events") == {0: 0}
