@@ -25,6 +25,7 @@ class _Backlog(object):
         self.since = clock.now()
         self.waited = 0.0
         self.idle_topics = set()  # type: Set[str]  # whose calls have timed out since this topic's last batch
+        self.ends = {}  # type: Dict[int, int]  # the end offsets after the previous round
 
 
 class StarvationWarning(object):
@@ -71,6 +72,13 @@ class StarvationWarning(object):
 
     def _check(self, topic, backlog):
         # type: (str, _Backlog) -> None
+        readers = self._fetcher.readers.get(topic, {}).values()
+        active = [each for each in readers if not (each.paused or each.position is None)]
+        # Records also arrive during a call, so a loop keeps up if it reaches the previous round's end offsets.
+        if backlog.ends and all(each.position >= backlog.ends.get(each.partition, 0) for each in active):
+            del self._backlogs[topic]
+            return
+        backlog.ends = {each.partition: each.end or 0 for each in active}
         seconds = clock.now() - backlog.since
         if seconds < PERIOD_SECONDS:
             return

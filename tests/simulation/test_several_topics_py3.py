@@ -71,6 +71,18 @@ def test_other_loops_get_no_starvation_warning(logbook, one_round):
     assert logbook.lines() == []
 
 
+def test_loop_that_is_always_one_round_behind_gets_no_starvation_warning(logbook):
+    async def scenario(shared):
+        consumer = await shared.member(topics=["views", "refunds"], auto_offset_reset="earliest")
+        for _ in range(50):
+            shared.produce("views", 1)
+            await consumer.consume("refunds")
+            await consumer.consume("views", max_records=1)
+
+    run(scenario)
+    assert logbook.lines() == []
+
+
 def test_slow_loop_beside_an_idle_loop_gets_no_starvation_warning(logbook):
     async def one_round(consumer):
         await consumer.consume("orders")
