@@ -264,7 +264,7 @@ class GroupContext(PartitionSource):
         """A rebalance may have completed."""
         self.starts.note_assignment()
         if self.ownership.tps:
-            self._was_assigned = self.has_assignment
+            self._was_assigned = self._was_assigned or self._is_assignment_current
         elif not self.member.claims_partitions:
             # An eager rebalance has revoked everything, so it no longer waits for this application.
             self._was_assigned = False
@@ -293,9 +293,13 @@ class GroupContext(PartitionSource):
     @property
     def has_assignment(self):
         # type: () -> bool
-        """A call does not wait for a later rebalance, which may itself be waiting for the application's next call."""
-        if self._was_assigned:
-            return True
+        """Only a topic's first call waits for a later rebalance, which may itself be waiting for the next call."""
+        has_first_call = any(self.used.read_at.get(topic) is None for topic in self.assignment.calls)
+        return (self._was_assigned and not has_first_call) or self._is_assignment_current
+
+    @property
+    def _is_assignment_current(self):
+        # type: () -> bool
         subscription = self.subscription
         return subscription.is_empty or bool(self.member.is_current and not subscription.awaits_metadata)
 

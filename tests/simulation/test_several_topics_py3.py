@@ -92,13 +92,16 @@ def test_slow_loop_beside_an_idle_loop_gets_no_starvation_warning(logbook):
     assert logbook.lines() == []
 
 
-def test_call_for_an_unowned_topic_does_not_wait_for_a_later_rebalance():
+@pytest.mark.parametrize("is_first_call", [False, True])
+def test_only_the_first_call_for_an_unowned_topic_waits_for_a_later_rebalance(is_first_call):
     async def scenario(shared):
         topics = ["orders", "views"]
         first = await shared.member(topics=topics, client_id="a")
         second = await shared.member(topics=topics, client_id="c")
         await asyncio.sleep(5)
         assert second.allocation == {"orders": [1, 3]}
+        if not is_first_call:
+            await second.consume("views")
         shared.produce("orders", 1)
         await asyncio.sleep(1)
         assert await first.consume("orders") == [1, 1]
@@ -108,7 +111,7 @@ def test_call_for_an_unowned_topic_does_not_wait_for_a_later_rebalance():
         await asyncio.sleep(2)
         began = clock.now()
         assert await second.consume("views") == []
-        assert clock.now() - began < 1.1
+        assert (clock.now() - began > 1.1) == is_first_call
         first.acknowledge()
         await joining
 
