@@ -142,14 +142,16 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
         """A new dict {topic: {partition: offset of the first unacknowledged record}}, which is always safe to store.
 
         It has the assigned partitions whose starting offset is known, and is empty while ``process()`` is running.
-        You can look up a topic that is not :ref:`in use <topics-in-use>` with ``[topic]``, but the keys omit it.
+        It omits the topics that are not :ref:`in use <topics-in-use>`, but ``[topic]`` finds them during a rebalance
+        callback, whose arguments include them.
         """
         if self._group.offsets is None or self._group.is_processing:
             return {}
         self._assignment.report_cursors()
         positions = self._group.offsets.step.positions()
         unused = {topic: positions.pop(topic) for topic in list(positions) if not self._group.used.stores_start(topic)}
-        return CommittableOffsets(positions, unused) if unused else positions
+        # YAML and marshal accept no dict subclass.
+        return CommittableOffsets(positions, unused) if unused and self._group.ownership.is_calling_back else positions
 
     @property
     def topics_to_commit(self):

@@ -362,15 +362,21 @@ def test_member_that_has_yet_to_read_an_occasional_topic_passes_liveness(logbook
     logbook.expect("has never requested the topic")
 
 
-def test_committable_offsets_has_unused_topics_but_committing_it_omits_them():
+def test_callback_finds_unused_topics_in_committable_offsets_but_commits_none():
     async def scenario(shared):
+        def save(consumer, revoked):
+            saved.append(consumer.committable_offsets)
+            return consumer.commit_offsets(saved[0])
+
+        saved = []
         consumer = await shared.member("orders", autocommit=False, auto_offset_reset="earliest")
-        offsets = consumer.committable_offsets
+        assert type(consumer.committable_offsets) is dict
+        consumer.pre_rebalance_callback = save
+        await consumer.close()
+        (offsets,) = saved
         assert offsets["clicks"] == {0: 0, 1: 0}
         with pytest.raises(KeyError):
             offsets["unassigned"]
-        await consumer.commit_offsets(offsets)
-        await asyncio.sleep(3)
         assert shared.fetched == shared.committed == {"orders"}
 
     run(scenario)
