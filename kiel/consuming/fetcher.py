@@ -469,7 +469,6 @@ class Fetcher(object):
         log.info("topic %s was deleted and recreated; consuming it from the beginning", topic)
         for reader in self.readers[topic].values():
             reader.seek_by(EARLIEST)
-        self.reset_gaps.forget(topic)
         self.assignment.topic_recreated(topic)
 
 

@@ -1,6 +1,8 @@
 """``stop_at()``: a bound that applies to every call, and a Future of the moment when its range is finished."""
 
 import collections
+import math
+import time
 
 from tornado import gen
 
@@ -82,8 +84,9 @@ class StopAt(TopicBound):
         self.is_delivered = False
         self._denial = None  # type: Optional[AuthorizationError]
         self._end = end
-        # Only the default end stops at an open transaction. A time must not, because the next window starts there.
-        self._offsets = offsets if end == LATEST else offsets.uncommitted()
+        # The current end stops at an open transaction. A past time must not, because the next window starts there.
+        is_current_end = not isinstance(end, dict) and (end == LATEST or end > math.ceil(time.time() * 1000))
+        self._offsets = offsets if is_current_end else offsets.uncommitted()
         self._fetcher = source.assignment.fetcher
 
     def start(self, tasks, connected):

@@ -1,5 +1,6 @@
 """stop_at() with consume(). The tests that sleep run on the virtual clock."""
 
+import datetime
 import time
 
 import pytest
@@ -94,6 +95,19 @@ def test_time_bound_waits_for_an_open_transaction(cluster, connect, logbook, out
     logbook.expect("an open transaction precedes it")
     yield getattr(transaction, outcome)()
     assert (yield draining) == expected
+    yield [consumer.close(), producer.close()]
+
+
+@single
+@on_loop()
+def test_future_time_bound_stops_at_an_open_transaction(cluster, connect):
+    producer = yield transact(cluster, 0)
+    transaction = yield producer.transaction().begin()
+    yield transaction.produce("parts", 5, partition=0)
+    consumer = yield connect(isolation_level="read_committed")
+    yield consumer.seek_to_beginning("parts")
+    assert (yield drain(consumer, consumer.stop_at("parts", datetime.datetime.now() + hours(48)))) == []
+    yield transaction.abort()
     yield [consumer.close(), producer.close()]
 
 

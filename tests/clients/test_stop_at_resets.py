@@ -104,3 +104,12 @@ def test_seek_beyond_the_end_skips_nothing_of_the_range(cluster, connect):
     consumer.seek("parts", 0, 10**9)
     assert (yield drain(consumer)) == []
     yield consumer.close()
+
+
+@pytest.mark.parametrize("connect", ["single"], indirect=True)
+@on_loop()
+def test_range_succeeds_after_the_topic_is_restarted(cluster, connect):
+    consumer = yield after_reset(cluster, connect)
+    yield consumer.determine_offsets("parts", consumer.BEGINNING)
+    assert (yield drain(consumer)) == [2, 3, 4, 5]
+    yield consumer.close()
