@@ -68,7 +68,8 @@ class Committer:
                 self._errors.succeeded(_STEP)
             except KielError as error:
                 if not isinstance(error, CommitFailedError):
-                    self._errors.request_failed(_STEP, error, started_at)
+                    pause = self._consumer.auto_commit_interval_ms / 1000.0
+                    self._errors.request_failed(_STEP, error, started_at, pause)
                 self._changed.set()
                 await asyncio.sleep(RETRY_SECONDS)
                 if any(self._group.starts.uncommitted()):

@@ -36,7 +36,7 @@ LANE = "share"
 MAX_ACQUIRED_OFFSETS = 2**26
 
 # A broker that closes the connection twice within this time is not just restarting.
-RESTART_SECONDS = 60.0
+RESTART_SECONDS = 3600.0
 
 # Kafka's default quota.window.num times quota.window.size.seconds. A fetch within this time of a throttled one is
 # measured against the same traffic, and is likely to be throttled too.

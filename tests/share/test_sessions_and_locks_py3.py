@@ -173,3 +173,19 @@ async def test_slow_member_locks_only_the_records_it_requested(queue):
         assert await other.consume() == []
     slow.acknowledge()
     await slow.commit()
+
+
+@scenario(brokers=2)
+async def test_recurring_leader_changes_get_a_warning(queue, logbook):
+    consumer = await queue.consumer()
+    for leader in [2, 1] * 6:
+        await queue.put([0])
+        await next_batch(consumer)
+        queue.cluster.set_leader(queue.topic, 0, leader)
+        consumer.acknowledge()
+        with pytest.raises(kiel.CommitFailedError):
+            await consumer.commit()
+        await collect(consumer, 1)
+        await consumer.commit()
+        await asyncio.sleep(1)
+    logbook.expect("could not acknowledge 1 records")

@@ -221,3 +221,19 @@ def test_commit_that_an_unavailable_coordinator_delays_warns_once(logbook):
     simulate(main, brokers=3)
     assert len(logbook.expect("offset commit failed; retrying")) == 1
     logbook.allow("has been refused for")
+
+
+def test_failing_commit_warns_with_a_long_commit_interval(logbook):
+    async def main(world):
+        consumer = grouped()
+        async with processing(world, consumer):
+            consumer.auto_commit_interval_ms = 60000
+            broker = world.cluster.state.brokers[consumer.health()["coordinator_id"] - 1]
+            world.cluster.stop_broker(broker)
+            await asyncio.sleep(140)
+            world.cluster.start_broker(broker)
+
+    simulate(main, brokers=3)
+    assert len(logbook.expect("offset commit failed; retrying")) == 1
+    logbook.allow("has been refused for")
+    logbook.allow("unreachable")
