@@ -18,6 +18,7 @@ from typing import (
     Literal,
     Mapping,
     Optional,
+    Set,
     Tuple,
     TypeVar,
     Union,
@@ -86,6 +87,7 @@ class RegistryFormat(Format[T]):
         self._readers: Dict[Optional[str], Dict[bytes, Read]] = {}
         self._readers_by_schema: Dict[ResolvedSchema, Read] = {}
         # {topic: (prefix, writer)} for values and for keys
+        self._with_old_subject: Set[Tuple[str, bool]] = set()  # (Enum topic, is_key)
         self._writers: Tuple[Dict[str, Tuple[bytes, Write]], ...] = ({}, {})
         self._compiled = LookupCache()
         self._own_writer: Optional[Write] = None
@@ -141,6 +143,9 @@ class RegistryFormat(Format[T]):
         try:
             return known[0] + known[1](value) if known else self._defer(value, topic, is_key)
         except Exception as error:
+            if (topic, is_key) in self._with_old_subject:
+                # A matching schema may be registered in the standard subject later.
+                self._writers[is_key].pop(topic, None)
             raise self._mismatch(error, topic, is_key) from None
 
     def id_header(self, is_key: bool) -> str:
@@ -172,7 +177,8 @@ class RegistryFormat(Format[T]):
                 raise SchemaError(f"subject {subject} has schema type {schema.kind}, not {' or '.join(self._kinds)}")
             write = self._own_writer or self._compile(f"the schema of subject {subject}", self._compile_writer, schema)
             writers[topic] = wire_format.prefix(schema_id), write
-            if subject != standard:
+            if subject != standard and (topic, is_key) not in self._with_old_subject:
+                self._with_old_subject.add((topic, is_key))
                 text = "the topic is an Enum member, and its schema is only in subject %s; register it in subject %s"
                 log.warning(text, subject, standard)
         return writers[topic][0]
@@ -182,11 +188,15 @@ class RegistryFormat(Format[T]):
         registers = self._register is True and self._source is not None
         if registers or self._strategy == "record" or format(topic) == topic:
             return standard
-        for subject in standard, format(topic) + standard[len(topic) :]:
-            # If both fail, the caller gets the cached error of the standard subject.
-            with contextlib.suppress(SchemaError):
-                self._writer_schema(subject)
-                return subject
+        with contextlib.suppress(SchemaError):
+            self._writer_schema(standard)
+            return standard
+        old = format(topic) + standard[len(topic) :]
+        with contextlib.suppress(SchemaError):
+            if self._store.has_subject(old):
+                self._writer_schema(old)
+                return old
+        # The caller gets this subject's cached error.
         return standard
 
     def _writer_schema(self, subject: str) -> Tuple[int, ResolvedSchema, Tuple[Rule, ...]]:

@@ -7,6 +7,7 @@ import pytest
 import kiel
 from kiel.processing.failure_topic_names import check_template
 from kiel.schemas import Avro, Registry
+from kiel.schemas.registry import store_of
 from kiel.serde_interface import Serde
 from kiel.zookeeper import shares
 from tests.support.schemas import async_test
@@ -151,3 +152,31 @@ async def test_custom_serde_receives_the_plain_topic(kiel_cluster):
         async with kiel.Producer(kiel_cluster.brokers, serializer=serializer) as producer:
             await producer.produce(Names.ORDERS, 1)
     assert kiel_cluster.values("orders") == ["orders", "orders"]
+
+
+@formats_as_name
+@pytest.mark.real_time
+@async_test
+async def test_denied_old_subject_counts_as_missing(kiel_cluster, kiel_registry, logbook):
+    kiel_registry.push_errors([40401] + [40301] * 100)
+    async with kiel.Producer(kiel_cluster.brokers, Avro(Registry(kiel_registry.url))) as producer:
+        with pytest.raises(kiel.KielError, match="cannot find .* subject orders-value"):
+            await producer.produce(Names.ORDERS, 7)
+    logbook.expect("orders: 1 records cannot be sent")
+
+
+@formats_as_name
+@pytest.mark.real_time
+@async_test
+async def test_producer_finds_a_schema_that_is_registered_after_a_mismatch(kiel_cluster, kiel_registry, logbook):
+    kiel_registry.register("Names.ORDERS-value", '"long"')
+    registry = Registry(kiel_registry.url)
+    async with kiel.Producer(kiel_cluster.brokers, Avro(registry)) as producer:
+        with pytest.raises(kiel.KielError):
+            await producer.produce(Names.ORDERS, "a")
+        kiel_registry.register("orders-value", '"string"')
+        store_of(registry)._cache._unresolved.clear()  # as after REFUSAL_SECONDS
+        await producer.produce(Names.ORDERS, "a")
+    assert kiel_cluster.values("orders", deserializer=bytes) == [b"\0\0\0\0\x02\x02a"]
+    logbook.expect("only in subject Names.ORDERS-value")
+    logbook.allow("cannot be sent")
