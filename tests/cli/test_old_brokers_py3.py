@@ -24,7 +24,8 @@ def old(request, running_zookeeper):
     """A broker with ten records in orders[0], and with its offsets topic."""
 
     async def prepare():
-        async with kiel.Producer(server.bootstrap) as producer, kiel.Admin(server.bootstrap) as admin:
+        admin = kiel.Admin(server.bootstrap, running_zookeeper.address)
+        async with kiel.Producer(server.bootstrap) as producer, admin:
             await producer.produce_many("orders", range(10), partition=0)
             await admin.set_offsets("other", {"orders": {0: 1}})
 
@@ -85,6 +86,10 @@ def test_reset_refuses_a_group_that_may_be_active(old, group, kiel_cli, storage)
             assert (await admin.list_groups())[group.name].state == "Stable"
             with pytest.raises(kiel.UsageError, match="1 active member"):
                 await admin.reset_offsets(group.name, "orders", 0)
+            if old.version == "0.8.2.2":
+                async with kiel.Admin(old.bootstrap) as without_zookeeper:
+                    with pytest.raises(kiel.UsageError, match="set zk_hosts"):
+                        await without_zookeeper.set_offsets(group.name, {"orders": {0: 0}})
 
     asyncio.run(reset_running_group())
     for target in ["--topic=orders", "--to=0"], ["--offsets=orders:0=0"]:

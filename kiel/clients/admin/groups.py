@@ -361,7 +361,9 @@ class GroupAdmin(TopicAdmin):
         """
 
         async def check(name: str, group: Union[Group, KielError]) -> Optional[KielError]:
-            if self._offsets_in_zookeeper and self._observer is None:
+            # Kafka 0.8.2 has only ZooKeeper groups.
+            is_zookeeper_group = self._offsets_in_zookeeper or isinstance(group, UnsupportedVersionError)
+            if is_zookeeper_group and self._observer is None:
                 return UsageError(_NEEDS_ZOOKEEPER % name)
             if isinstance(group, KielError):
                 return None if is_unknown_group(group) else group

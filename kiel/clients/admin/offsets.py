@@ -84,6 +84,8 @@ class OffsetAdmin(GroupAdmin):
         :param topics: only these topics. Required before Kafka 0.10.2, and for offsets in ZooKeeper
         """
         deadline = self._deadline()
+        if isinstance(topics, Mapping):
+            raise ConfigurationError("lag() reports whole topics; pass their names instead of a dict")
         if topics is None:
             commits, described = await self._consumed_topics(group, deadline)
         else:
