@@ -7,8 +7,8 @@ A member also keeps an out-of-range reset that the application has not committed
 """
 
 import collections
-import logging
 import functools
+import logging
 import time
 
 from tornado import gen

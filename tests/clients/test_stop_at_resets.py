@@ -109,7 +109,9 @@ def test_seek_beyond_the_end_skips_nothing_of_the_range(cluster, connect):
 @pytest.mark.parametrize("connect", ["single"], indirect=True)
 @on_loop()
 def test_range_succeeds_after_the_topic_is_restarted(cluster, connect):
-    consumer = yield after_reset(cluster, connect)
+    consumer = yield at_expired_offset(cluster, connect)
+    while consumer.position("parts", 0) != 6:
+        yield consumer.consume("parts")
     yield consumer.determine_offsets("parts", consumer.BEGINNING)
     assert (yield drain(consumer)) == [2, 3, 4, 5]
     yield consumer.close()

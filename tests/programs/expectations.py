@@ -63,7 +63,7 @@ def transactions_write_each_record_once(row, seen):
 
 def no_record_is_late(row, seen):
     handled = [record for record in seen.records if record.handled_at]
-    late = [record for record in handled if _delay(row, seen, record) > _longest_delay(row, record.topic)]
+    late = [record for record in handled if _delay(row, seen, record) > _longest_delay(row)]
     if late:
         yield f"delayed {_describe(late)} by up to {max(_delay(row, seen, record) for record in late):.0f} s"
 
@@ -76,7 +76,7 @@ def _delay(row, seen, record):
     return record.handled_at[0] - record.produced_at
 
 
-def _longest_delay(row, topic=None):
+def _longest_delay(row):
     """This is less than rebalance_drain_ms, so a rebalance that waits for that limit makes records late."""
     if row.loop == "sleeping":
         # A moving partition waits for both of its owners.
