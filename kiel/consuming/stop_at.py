@@ -95,6 +95,9 @@ class StopAt(TopicBound):
         previous = self._fetcher.bounds.get(self._topic)
         # A pending call may have taken records beyond the bound.
         self._assignment.take_back({(self._topic, each) for each in self._fetcher.readers.get(self._topic, ())})
+        if previous is None and self._assignment.begun & {self._topic, None}:
+            # The resets of an unbounded read precede this range.
+            self._fetcher.reset_gaps.forget(self._topic)
         self._fetcher.reset_gaps.begin_range(self._topic, self._fetcher.readers.get(self._topic, {}))
         self._fetcher.bounds[self._topic] = self
         self._fetcher.apply_limits(self._topic)

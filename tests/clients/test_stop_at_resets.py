@@ -115,3 +115,11 @@ def test_range_succeeds_after_the_topic_is_restarted(cluster, connect):
     yield consumer.determine_offsets("parts", consumer.BEGINNING)
     assert (yield drain(consumer)) == [2, 3, 4, 5]
     yield consumer.close()
+
+
+@on_loop()
+def test_reset_of_a_quiet_partition_in_an_unbounded_read_is_outside_the_range(cluster, connect):
+    consumer = yield after_reset(cluster, connect)
+    assert (yield consumer.consume("parts")) == []
+    assert (yield drain(consumer)) == []
+    yield consumer.close()
