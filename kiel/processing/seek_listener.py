@@ -28,7 +28,7 @@ log = escaping.logger(__name__)
 # How long a rewind waits for running handlers, one of which may have requested it
 DRAIN_SECONDS = 1.0
 
-# How often a rewind checks whether the output of the finished records is committed
+# How often a rewind checks whether earlier records are finished, and their output is committed
 POLL_SECONDS = 0.05
 
 _REWOUND = "a seek has rewound their partitions"
@@ -58,27 +58,35 @@ class SeekListener:
         self._committer = committer
         self.restarts: Set[asyncio.Future[None]] = set()
         self._ever_sought = set(self._assignment.sought)
-        self._replaced: Dict[TP, PartitionState] = {}  # closed partitions whose readers are paused for a seek
-        self._next_restart: List[PartitionState] = []
+        self._replaced: Dict[TP, PartitionState] = {}  # the partitions whose readers are paused for a seek
+        self._sought_at: Dict[TP, float] = {}  # the time of their latest seek
         self._dropped: Dict[TP, PartitionState] = {}  # the last state of partitions that are still assigned
 
-    def sought(self, tp: TP) -> None:
+    def sought(self, tp: TP, is_by_handler: bool = False) -> None:
         """The application has moved the partition's reader."""
         self._ever_sought.add(tp)
         self._feeder.discard_taken(tp)
         if not self._tracker.has(tp):
             return
         partition = self._tracker.partition(tp)
-        is_running = self._context.is_owned(tp) and not partition.is_closing
-        is_rereading = partition.position < partition.seek_target
-        if is_running and not is_rereading and self._assignment.sought[tp] >= partition.position:
+        is_restarting = self._replaced.get(tp) is partition
+        is_running = self._context.is_owned(tp) and not (partition.is_closing or is_restarting)
+        target = self._assignment.sought[tp]
+        if is_running and target >= partition.position:
             self._tracker.seek_forward(tp, self._assignment.sought.pop(tp))
+            if partition.position < target:
+                self._move_reader(tp, self._tracker.position(tp), target)
             self._context.start_soon()
             return
         self._replaced[tp] = partition
+        self._sought_at[tp] = clock.now()
         self._assignment.assigned_reader(tp).set_paused(self, True)
-        if is_running:
-            self._restart_soon(partition)
+        if target <= partition.offset:
+            self._tracker.close([tp])
+        if is_running and not self._context.is_halted:
+            job = asyncio.ensure_future(self._restart(partition, is_by_handler))
+            self.restarts.add(job)
+            job.add_done_callback(self.restarts.discard)
 
     def started(self, tp: TP, offset: int, timestamp: Optional[int]) -> None:
         """Follow the offset reset that corrects a seek beyond the end. This listens to ``Assignment.on_start``."""
@@ -86,54 +94,51 @@ class SeekListener:
             self._assignment.sought[tp] = offset
             self.sought(tp)
 
-    def _restart_soon(self, partition: PartitionState) -> None:
-        """The seeks of one event-loop iteration share a job."""
-        self._tracker.close([partition.tp])
-        self._next_restart.append(partition)
-        if len(self._next_restart) == 1:
-            job = asyncio.ensure_future(self._restart())
-            self.restarts.add(job)
-            job.add_done_callback(self.restarts.discard)
-
-    async def _restart(self) -> None:
+    async def _restart(self, partition: PartitionState, is_by_handler: bool) -> None:
+        tp = partition.tp
         # An eager task would otherwise run within seek().
-        await asyncio.sleep(0)
-        partitions = self._next_restart
-        self._next_restart = []
-        await self._finish_work(partitions)
-        for partition in partitions:
-            tp = partition.tp
-            if self._replaced.get(tp) is not partition or self._group.client.closing:
-                continue
-            if partition.is_over:
-                # It was revoked or lost, or its topic was recreated.
-                self._resume(tp)
-            elif self._context.is_owned(tp):
-                self._begin_again(partition)
+        await asyncio.sleep(0 if partition.is_closing else POLL_SECONDS)
+        while self._awaits_earlier_records(partition):
+            await asyncio.sleep(POLL_SECONDS)
+        if not partition.is_over:
+            await self._finish_work(partition, is_by_handler)
+        if self._replaced.get(tp) is not partition or self._group.client.closing:
+            return
+        if partition.is_over:
+            # It was revoked or lost, or its topic was recreated.
+            self._resume(tp)
+        elif self._context.is_owned(tp):
+            self._begin_again(partition)
         self._committer.hurry()
         self._context.start_soon()
 
-    async def _finish_work(self, partitions: List[PartitionState]) -> None:
-        tps = {each.tp for each in partitions if not each.is_over}
+    def _awaits_earlier_records(self, partition: PartitionState) -> bool:
+        """The buffered records before the target run first, because each of their handlers may repeat the seek."""
+        if partition.is_closing or clock.now() > self._sought_at.get(partition.tp, -math.inf) + DRAIN_SECONDS:
+            return False
+        return partition.offset < min(partition.position, self._assignment.sought.get(partition.tp, 0))
+
+    async def _finish_work(self, partition: PartitionState, is_by_handler: bool) -> None:
+        tps = {partition.tp}
         tasks = self._tracker.close(tps)
         self._handlers.cancel_waiting(tasks)
-        await self._drain_handlers(tasks)
+        await self._drain_handlers(tasks, is_by_handler)
         end = clock.now() + LAST_SECONDS
         await wait_for_cancelled(self._handlers.cancel(tasks, _REWOUND))
         await drain(lambda: self._failure_policy.of(tps), lambda: end)
         # Dropping a partition aborts its uncommitted output, also that of records before the new position.
-        while self._context.is_transactional and any(map(self._tracker.has_changed, partitions)):
+        while self._context.is_transactional and self._tracker.has_changed(partition):
             self._committer.hurry()
             await asyncio.sleep(POLL_SECONDS)
 
-    async def _drain_handlers(self, tasks: List[Task]) -> None:
+    async def _drain_handlers(self, tasks: List[Task], is_by_handler: bool) -> None:
         def handling(some: Iterable[Task]) -> List[asyncio.Future[None]]:
             return [job.handling for job in self._handlers.of(some)]
 
         start = clock.now()
         await drain(lambda: handling(tasks), lambda: start + DRAIN_SECONDS)
         # A handler that seeks past its own record would seek again after each cancellation.
-        earlier = [task for task in tasks if task.offset < self._assignment.sought.get(task.tp, 0)]
+        earlier = [task for task in tasks if is_by_handler and task.offset < self._assignment.sought.get(task.tp, 0)]
         await drain(lambda: handling(earlier), lambda: start + self._context.consumer.rebalance_drain_ms / 1000.0)
         # A handler that has paused its partition must get to resume it.
         fetcher = self._assignment.fetcher
@@ -141,6 +146,7 @@ class SeekListener:
 
     def _resume(self, tp: TP) -> None:
         self._replaced.pop(tp, None)
+        self._sought_at.pop(tp, None)
         reader = self._assignment.reader(tp)
         if reader is not None and self in reader.paused_by:
             reader.set_paused(self, False)
@@ -191,7 +197,7 @@ class SeekListener:
         """Commit the remaining seeks, and resume their readers."""
         for tp in list(self._replaced):
             self._resume(tp)
-        await self.commit(self._group.ownership.tps | self._assignment.sought.keys())
+        await self.commit({*self._dropped, *self._assignment.sought})
 
     async def commit(self, tps: Collection[TP]) -> None:
         """Commit the remaining seeks of these partitions."""

@@ -202,11 +202,11 @@ class TrackedPartitions:
     def seek_forward(self, tp: TP, offset: int) -> None:
         """Skip the unread records before `offset`. The commit metadata lists them as finished."""
         partition = self._partitions[tp]
-        if offset == partition.confirmed_offset:
-            # A seek to the committed offset, as with seek_to_beginning(), requests a replay.
-            partition.forget_finished()
         self._dirty[partition] = None
-        self.passed(tp, offset, is_done=True)
+        if partition.position < partition.seek_target:
+            partition.move_target(offset)
+        else:
+            self.passed(tp, offset, is_done=True)
         if self._is_exact:
             partition.reset_budget()
 

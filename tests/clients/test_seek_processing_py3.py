@@ -136,17 +136,17 @@ def test_forward_seek_behind_an_unfinished_record_survives_a_restart(cluster, co
 
 
 @pytest.mark.parametrize(
-    "callback, expected",
+    "callback",
     [
-        (lambda consumer, old, new: consumer.seek_to_beginning("parts"), [0, 1, 2]),
-        (lambda consumer, old, new: dict.fromkeys(new, 0), [0]),
+        lambda consumer, old, new: consumer.seek_to_beginning("parts"),
+        lambda consumer, old, new: dict.fromkeys(new, 0),
     ],
 )
-def test_replay_repeats_finished_records_but_a_restored_offset_does_not(cluster, connect, logbook, callback, expected):
+def test_restored_offset_repeats_no_finished_record(cluster, connect, logbook, callback):
     async def main():
         cluster.produce_many("parts", range(3))
         await leave_first_record_unfinished(connect)
-        assert await handled_by_successor(connect, post_rebalance_callback=callback) == expected
+        assert await handled_by_successor(connect, post_rebalance_callback=callback) == [0]
 
     run(main())
     logbook.allow("retrying")
@@ -360,3 +360,78 @@ def test_reset_corrects_a_seek_beyond_the_end_during_a_rewind(cluster, connect, 
     run(main())
     logbook.expect("1000")
     logbook.allow("retrying")
+
+
+@pytest.mark.parametrize("iterations", range(4))
+@pytest.mark.parametrize("step", [-1, 0, 1])
+@pytest.mark.parametrize("earlier", [0, 2])
+def test_relative_seek_keeps_the_records_that_the_position_counts(cluster, connect, iterations, step, earlier):
+    async def main():
+        cluster.produce_many("parts", range(10))
+        handler = Handler()
+        async with await connect(max_poll_records=2) as consumer:
+            await consumer.wait_until_ready()
+            processing = consumer.process(handler)
+            while consumer.position("parts", 0) <= earlier:
+                await asyncio.sleep(0)
+            for _ in range(iterations):
+                await asyncio.sleep(0)
+            position = consumer.position("parts", 0)
+            consumer.seek("parts", 0, min(position + step, 10))
+            await consumer.stop_at("parts")
+        await processing
+        assert set(handler.started) == set(range(10)) - set(range(position, position + step))
+
+    run(main())
+
+
+def test_handlers_that_repeat_a_seek_share_one_rewind(cluster, connect):
+    async def main():
+        def handle(record):
+            if record.value < 100:
+                consumer.seek("parts", 0, 100)
+
+        cluster.produce_many("parts", range(120))
+        async with await connect() as consumer:
+            cluster.track_requests()
+            processing = consumer.process(handle, ordering="partition")
+            await consumer.stop_at("parts")
+        await processing
+        assert len(cluster.requests("offset_commit")) < 20
+
+    run(main())
+
+
+def test_slow_handler_of_an_earlier_record_does_not_hold_a_replay(cluster, connect, logbook):
+    async def main():
+        cluster.produce_many("parts", range(3))
+        handler = Handler([0])
+        async with await connect() as consumer:
+            processing = consumer.process(handler)
+            await until(lambda: 2 in handler.started)
+            consumer.seek("parts", 0, 2)
+            await asyncio.sleep(4)
+            handler.blocked = ()
+            assert handler.started == [0, 1, 2, 0, 2]
+        await processing
+
+    run(main())
+    logbook.expect("a seek has rewound their partitions")
+
+
+def test_invalid_seek_without_a_reset_policy_is_not_committed(cluster, connect, logbook):
+    async def main():
+        cluster.produce_many("parts", range(3))
+        async with kiel.Admin(cluster.brokers) as admin:
+            await admin.set_offsets("g", {"parts": {0: 0, 1: 0}})
+        handler = Handler()
+        async with await connect(auto_offset_reset="none", max_wait_time=5000) as consumer:
+            processing = consumer.process(handler)
+            await until(lambda: 2 in handler.started)
+            consumer.seek("parts", 0, 1000)
+            with pytest.raises(kiel.NoOffsetsError):
+                await processing
+            assert (await consumer.committed("parts"))[0] == 3
+
+    run(main())
+    logbook.expect("process() stopped with an error")

@@ -67,9 +67,9 @@ def test_abort_keeps_a_rewind_and_skips_none_of_its_own_records(cluster, offset,
     yield [consumer.close(), producer.close()]
 
 
-@pytest.mark.parametrize("seek, position", [("seek_to_beginning", 0), ("seek_to_end", 10)])
+@pytest.mark.parametrize("seek, position", [("seek_to_beginning", 0), ("seek_to_end", 4)])
 @on_loop()
-def test_abort_keeps_a_resolved_lookup(cluster, seek, position):
+def test_abort_keeps_a_resolved_lookup_unless_it_skipped_the_batch(cluster, seek, position):
     consumer, producer, transaction = yield open_transaction(cluster)
     yield getattr(consumer, seek)("events")
     yield transaction.abort()

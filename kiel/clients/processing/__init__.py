@@ -175,9 +175,13 @@ class Processing(BaseProcessing[GroupProcessingContext], Processor):
         if self._runner is not None:
             self._runner.partitions_resumed()
 
+    def taken_back(self, tp: TP, first: int, end: int) -> None:
+        if self._runner is not None:
+            self._runner.feeder.expect_again(tp, first, end)
+
     def sought(self, tp: TP) -> None:
         if self._runner is not None:
-            self._runner.seeks.sought(tp)
+            self._runner.seeks.sought(tp, self.is_caller)
 
     def bound_reached(self) -> None:
         if self._runner is not None:
