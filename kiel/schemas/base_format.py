@@ -18,7 +18,6 @@ from typing import (
     Literal,
     Mapping,
     Optional,
-    Set,
     Tuple,
     TypeVar,
     Union,
@@ -87,7 +86,6 @@ class RegistryFormat(Format[T]):
         self._readers: Dict[Optional[str], Dict[bytes, Read]] = {}
         self._readers_by_schema: Dict[ResolvedSchema, Read] = {}
         # {topic: (prefix, writer)} for values and for keys
-        self._with_old_subject: Set[Tuple[str, bool]] = set()  # (Enum topic, is_key)
         self._writers: Tuple[Dict[str, Tuple[bytes, Write]], ...] = ({}, {})
         self._compiled = LookupCache()
         self._own_writer: Optional[Write] = None
@@ -143,9 +141,6 @@ class RegistryFormat(Format[T]):
         try:
             return known[0] + known[1](value) if known else self._defer(value, topic, is_key)
         except Exception as error:
-            if (topic, is_key) in self._with_old_subject:
-                # A matching schema may be registered in the standard subject later.
-                self._writers[is_key].pop(topic, None)
             raise self._mismatch(error, topic, is_key) from None
 
     def id_header(self, is_key: bool) -> str:
@@ -177,10 +172,9 @@ class RegistryFormat(Format[T]):
                 raise SchemaError(f"subject {subject} has schema type {schema.kind}, not {' or '.join(self._kinds)}")
             write = self._own_writer or self._compile(f"the schema of subject {subject}", self._compile_writer, schema)
             writers[topic] = wire_format.prefix(schema_id), write
-            if subject != standard and (topic, is_key) not in self._with_old_subject:
-                self._with_old_subject.add((topic, is_key))
+            if subject != standard:
                 text = "the topic is an Enum member, and its schema is only in subject %s; register it in subject %s"
-                log.warning(text, subject, standard)
+                log.warning(text + " and restart", subject, standard)
         return writers[topic][0]
 
     def _registered_subject(self, topic: str, standard: str) -> str:

@@ -7,7 +7,6 @@ import pytest
 import kiel
 from kiel.processing.failure_topic_names import check_template
 from kiel.schemas import Avro, Registry
-from kiel.schemas.registry import store_of
 from kiel.serde_interface import Serde
 from kiel.zookeeper import shares
 from tests.support.schemas import async_test
@@ -168,15 +167,11 @@ async def test_denied_old_subject_counts_as_missing(kiel_cluster, kiel_registry,
 @formats_as_name
 @pytest.mark.real_time
 @async_test
-async def test_producer_finds_a_schema_that_is_registered_after_a_mismatch(kiel_cluster, kiel_registry, logbook):
+async def test_invalid_record_keeps_the_old_subjects_writer(kiel_cluster, kiel_registry, logbook):
     kiel_registry.register("Names.ORDERS-value", '"long"')
-    registry = Registry(kiel_registry.url)
-    async with kiel.Producer(kiel_cluster.brokers, Avro(registry)) as producer:
+    async with kiel.Producer(kiel_cluster.brokers, Avro(Registry(kiel_registry.url))) as producer:
         with pytest.raises(kiel.KielError):
             await producer.produce(Names.ORDERS, "a")
-        kiel_registry.register("orders-value", '"string"')
-        store_of(registry)._cache._unresolved.clear()  # as after REFUSAL_SECONDS
-        await producer.produce(Names.ORDERS, "a")
-    assert kiel_cluster.values("orders", deserializer=bytes) == [b"\0\0\0\0\x02\x02a"]
-    logbook.expect("only in subject Names.ORDERS-value")
+        await producer.produce("orders", 7)
+    logbook.expect("register it in subject orders-value and restart")
     logbook.allow("cannot be sent")
