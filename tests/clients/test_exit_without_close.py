@@ -168,7 +168,6 @@ def test_exit_function_that_predates_the_import_commits_and_closes(kiel_zookeepe
     assert groups_with_members_after(OWN_SHUTDOWN + limit, kiel_zookeeper) == {"static"}
 
 
-@pytest.mark.skipif(sys.version_info < (3,), reason="needs asyncio")
 def test_members_of_a_closed_event_loop_leave_before_a_hard_exit(kiel_zookeeper):
     ending = "loop.close(); own_hooks.append(lambda: os._exit(0))"
     assert groups_with_members_after(ending, kiel_zookeeper) == {"static"}
