@@ -164,6 +164,8 @@ class GroupInspector(object):
                 reason = "authentication failed; check auth_data in zk_options"
             elif clock.now() >= deadline:
                 reason = "no response within %d ms" % (1000 * self._seconds)
+                if self._bridge.connection_error is not None:
+                    reason += " (%s)" % self._bridge.connection_error
             if reason is not None:
                 raise ZooKeeperError("ZooKeeper at %s: %s" % (self._hosts, reason))
             yield self._state_change.wait(POLL_SECONDS)

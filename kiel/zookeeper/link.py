@@ -224,16 +224,15 @@ class Link(object):
         reported = self._stalls.reported
         if OUTAGE in reported:
             return
-        # By now, kazoo's thread has closed a connection on which it receives nothing.
         if not self._bridge.is_connected:
             reported.add(OUTAGE)
             self._warn_of_outage()
         elif self.session.is_in_doubt and not reported:
             reported.add(LATE_CONFIRMATIONS)
             log.warning(
-                "this member is connected to ZooKeeper at %s, but cannot confirm its session in time, so it pauses "
-                "delivery and commits. The event loop is busy or the responses are slow; move blocking calls to an "
-                "executor, or raise zk_session_timeout_ms",
+                "this member cannot confirm its session with ZooKeeper at %s in time, so it pauses delivery and "
+                "commits. The event loop is busy, or responses are slow or lost; move blocking calls to an executor, "
+                "check the network, or raise zk_session_timeout_ms",
                 self._hosts,
             )
 
