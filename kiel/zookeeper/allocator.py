@@ -202,10 +202,11 @@ class PartitionAllocator(object):
         self._fire("start")
         self._running = futures.keep_quiet(self._run())
         deadline = clock.now() + timeout_ms / 1000.0
-        failure = _Failure(self._error("no response within %d ms" % timeout_ms), is_retriable=True)
+        failure = _Failure(None, is_retriable=True)
         while self._state in JOINING:
             if not failure.is_retriable or clock.now() >= deadline:
-                raise gen.Return(failure.error)
+                reason = "no response within %d ms%s" % (timeout_ms, self.link.connection_error_suffix)
+                raise gen.Return(failure.error or self._error(reason))
             yield self._wait_for_news(min(LOOK_AGAIN_SECONDS, deadline - clock.now()))
             # Each retry clears the failure, and the deadline may pass during one.
             failure = self._failure or failure

@@ -77,6 +77,12 @@ class Link(object):
         return self._bridge.is_nobody_there
 
     @property
+    def connection_error_suffix(self):
+        """kazoo's latest connection error in parentheses, to append to a message; or an empty string."""
+        error = self._bridge.connection_error
+        return "" if error is None else " (%s)" % error
+
+    @property
     def was_refused(self):
         """Whether ZooKeeper didn't take this client for who it said it was, the last time that they spoke."""
         return self._bridge.was_refused
@@ -230,15 +236,14 @@ class Link(object):
         elif self.session.is_in_doubt and not reported:
             reported.add(LATE_CONFIRMATIONS)
             log.warning(
-                "this member cannot confirm its session with ZooKeeper at %s in time, so it pauses delivery and "
+                "this member cannot confirm its session in time with ZooKeeper at %s, so it pauses delivery and "
                 "commits. The event loop is busy, or responses are slow or lost; move blocking calls to an executor, "
                 "check the network, or raise zk_session_timeout_ms",
                 self._hosts,
             )
 
     def _warn_of_outage(self):
-        error = self._bridge.connection_error
-        cause = "" if error is None else " (%s)" % error
+        cause = self.connection_error_suffix
         if self.session.is_in_doubt:
             log.warning(
                 "ZooKeeper at %s has not responded for the session timeout of %g s; this member keeps its partitions, "
