@@ -32,10 +32,10 @@ log = escaping.logger(__name__)
 STEPS = 60
 AT_A_TIME = 100
 
-# close() recommits this many partitions per request, and waits this long for each. The wait is short, because one
-# successful run of a job per retention period is enough.
+# close() recommits this many partitions per request, and waits this long for their committed offsets. The wait is
+# short, because one successful run of a job per retention period is enough.
 CLOSE_AT_A_TIME = 500
-CLOSE_SECONDS = 0.5
+CLOSE_FETCH_SECONDS = 0.25
 
 # Stands for a committed offset that is missing, or has not been fetched yet
 NO_OFFSET = -1
@@ -216,17 +216,24 @@ class OffsetRecommitter(object):
     @gen.coroutine
     def _recommit_before(self, tps, deadline):
         # type: (List[TP], float) -> Any
-        """The commit must precede the next owner's, so only a coordinator that has just responded promptly gets it."""
-        seconds = min(CLOSE_SECONDS, deadline - clock.now())
-        send_by = clock.now() + seconds / 2
+        """Abandon a slow fetch. Wait for a commit that was sent, because it must precede the next owner's."""
+        fetch_deadline = min(deadline, clock.now() + CLOSE_FETCH_SECONDS)
+        selected = {}  # type: Dict[TP, Committed]
 
         def select(fetched):
             # type: (Fetched) -> Dict[TP, Committed]
-            return self._select_at_close(fetched) if clock.now() < send_by else {}
+            if clock.now() < fetch_deadline:
+                selected.update(self._select_at_close(fetched))
+            return selected
 
         recommitting = self._recommit(tps, select)
         self._tasks.spawn(recommitting)
-        yield futures.within(seconds, recommitting)
+        try:
+            yield futures.within(fetch_deadline - clock.now(), recommitting)
+        except gen.TimeoutError:
+            if not selected:
+                raise
+            yield futures.within(deadline - clock.now(), recommitting)
 
     def _select_at_close(self, fetched):
         # type: (Fetched) -> Dict[TP, Committed]
