@@ -38,7 +38,7 @@ if False:  # Python 2.7 has no typing module.
 
 log = escaping.logger(__name__)
 
-# How long commit_offsets() spends on start positions. Its next call tries again.
+# How long commit_offsets() waits for each request about start positions. Its next call tries again.
 MANUAL_COMMIT_SECONDS = 0.5
 
 # The longest backoff between lookups, and the one after a non-retriable error
@@ -426,27 +426,29 @@ class StartPositions(object):
             if reader is None or not reader.is_in_use or tp[0] not in self._consumer.cluster.topics:
                 continue
             offset = self.chosen(tp)
-            if offset is not None and not self._offsets.refresh.is_in_transaction(tp):
+            is_in_flight = self._offsets.refresh.is_in_transaction(tp) or self._offsets.requested_commits([tp])
+            if offset is not None and not is_in_flight:
                 starts[tp] = offset
         return starts
 
     @gen.coroutine
-    def commit_manually(self, metadata):
-        # type: (str) -> Any
-        """Commit those positions. The application's own commit neither fails nor waits long for that."""
-        starts = {
-            tp: offset
-            for tp, offset in self._awaiting_manual_commit().items()
-            if not self._offsets.requested_commits([tp])
-        }
-        if not starts:
-            return
-        attempt = self._attempt_manual_commit(starts, metadata)
-        self._group.tasks.spawn(attempt)
+    def commit_manually(self, metadata, has_responded):
+        # type: (str, bool) -> Any
+        """Commit those positions. The application's own commit neither fails nor waits long for that.
+
+        A revocation waits for every commit in flight, so the coordinator must first respond to another request.
+        """
         try:
-            yield futures.within(MANUAL_COMMIT_SECONDS, attempt)
+            if not has_responded and self._awaiting_manual_commit():
+                probe = self._offsets.fetch_once([min(self._commits.urgent)], skips_overrides=True)
+                yield futures.within(MANUAL_COMMIT_SECONDS, probe)
+            starts = self._awaiting_manual_commit()
+            if starts:
+                attempt = self._attempt_manual_commit(starts, metadata)
+                self._group.tasks.spawn(attempt)
+                yield futures.within(MANUAL_COMMIT_SECONDS, attempt)
         except gen.TimeoutError:
-            log.info("group %s: still committing the start position of %s", self._group.name, describe(starts))
+            log.info("group %s: the coordinator is slow, so start positions are not committed yet", self._group.name)
 
     @gen.coroutine
     def _attempt_manual_commit(self, starts, metadata):

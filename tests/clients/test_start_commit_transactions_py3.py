@@ -27,6 +27,7 @@ async def test_slow_start_commit_does_not_undo_a_transaction(cluster):
             await member.wait_until_ready()
             proxy.hooks["offset_commit"] = delay
             committing = member.commit_offsets()
+            await until(lambda: proxy.seen["offset_commit"])
             cluster.produce("events", "after the start")
             async with producer.transaction(member):
                 await until(lambda: member.consume("events"))
@@ -44,3 +45,15 @@ async def test_start_commit_does_not_stall_in_an_outage_and_is_tried_again(clust
         cluster.clear_errors("offset_commit")
         await member.commit_offsets()
         assert await member.committed("events") == {0: 0}
+
+
+@async_test
+async def test_unresponsive_coordinator_gets_no_start_commit(cluster):
+    cluster.set_coordinator("group", "g", 1)
+    async with InterceptingProxy(cluster.brokers[0], ["offset_commit", "offset_fetch"]) as proxy:
+        options = dict(autocommit=False, auto_offset_reset="latest", address_map=proxy.address_map)
+        async with await member_of(cluster, topics=["events"], **options) as member:
+            await member.wait_until_ready()
+            proxy.hooks["offset_fetch"] = lambda request, forward: asyncio.Future()
+            await asyncio.wait_for(member.commit_offsets(), 1)
+        assert not proxy.seen["offset_commit"]
