@@ -36,6 +36,7 @@ class RevocationGate(object):
         self._last_batches = {}  # type: Dict[str, Collection[int]]
         # The topics of which the application has committed a delivered record, outside its rebalance callbacks
         self._committed_topics = set()  # type: Set[str]
+        self.has_committed = False  # any topic, even one that it no longer reads
         self._commit_due_at = {}  # type: Dict[str, float]
         self.is_waiting = False
         self.is_overdue = False
@@ -131,6 +132,8 @@ class RevocationGate(object):
             return
         first = self._assignment.uncommitted.first
         self._committed_topics.update(tp[0] for tp, offset in offsets.items() if offset > first.get(tp, offset))
+        if self._committed_topics:
+            self.has_committed = True
 
     def retain(self, is_kept):
         # type: (Callable[[str], bool]) -> None
@@ -178,7 +181,7 @@ class RevocationGate(object):
         # type: (Collection[TP]) -> bool
         """Whether an application with a call in progress is still going to commit these partitions."""
         assignment = self._assignment
-        is_committer = bool(self._committed_topics) or assignment.taken is not None
+        is_committer = self.has_committed or assignment.taken is not None
         if is_committer:
             uncommitted = [tp for tp in uncommitted if self._commits_topic(tp[0]) or self._was_just_acknowledged(tp)]
         if not uncommitted:

@@ -409,3 +409,16 @@ def test_rebalance_awaits_slow_first_commit_of_a_separate_loop(kind, monkeypatch
         assert (yield first.committed("a")) == {0: 1, 1: 1}
         yield joining
         yield group.close()
+
+
+@on_loop()
+def test_member_is_expected_to_commit_after_its_committed_topics_are_gone():
+    with group_of("cooperative") as group:
+        first = yield group.join(autocommit=False)
+        yield commit_first_batch(group, first, "b")
+        gate = first._group.revocation_gate
+        gate.retain(lambda topic: topic != "b")
+        yield group.hold_batch(first, "a")
+        first.acknowledge("a")
+        assert gate.unfinished_work({("a", 0)}, is_polling=True) == "uncommitted offsets"
+        yield group.close()
