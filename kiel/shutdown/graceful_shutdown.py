@@ -50,8 +50,6 @@ POLL_SECONDS = 0.01
 # After this part of that wait, calls stop waiting for records. Programs take an empty result to mean an idle topic,
 # so none comes earlier than with the default max_wait_time.
 END_CALLS_FRACTION = 1.0 / 3
-# A longer call may await a reply, and its caller would take an empty result for a timeout.
-MAX_ENDED_WAIT_MS = 1000
 # A longer wait for acknowledgements is logged.
 LOG_AFTER_SECONDS = 0.5
 
@@ -268,12 +266,12 @@ def _finish_records(consumer, parts, end):
             log.info(text, type(consumer).__name__, end - clock.now(), topics)
             log_at = float("inf")
         if topics and clock.now() > end_calls_at and isinstance(consumer, GroupConsumer):
-            _end_calls(consumer, ended)
+            _end_calls(consumer, ended, end)
         yield gen.sleep(POLL_SECONDS)
 
 
-def _end_calls(consumer, ended):
-    # type: (GroupConsumer, Set[Optional[str]]) -> None
+def _end_calls(consumer, ended, end):
+    # type: (GroupConsumer, Set[Optional[str]], float) -> None
     """Let a loop over several topics move on: it acknowledges a batch only when it reaches that topic again.
 
     One round is enough, so this ends one call per topic, and adds the topic to `ended`.
@@ -283,7 +281,8 @@ def _end_calls(consumer, ended):
         # A separate loop may close the consumer after an empty result, during another's batch.
         return
     for topic, call in list(group.assignment.calls.items()):
-        if topic not in ended and call.wait_ms() <= MAX_ENDED_WAIT_MS:
+        # A call may await a reply, so it gets an empty result only if it would time out before `end` anyway.
+        if topic not in ended and call.wait_ms() / 1000.0 < _seconds_until(end):
             ended.add(topic)
             call.end()
 
@@ -292,7 +291,9 @@ def _report_timeout(consumer):
     # type: (Union[GroupConsumer, ShareConsumer]) -> None
     if isinstance(consumer, GroupConsumer):
         # The revocation logs the warning, unless pre_rebalance_callback still commits the records.
-        internal_api.group_context(consumer).has_outlasted_shutdown = True
+        group = internal_api.group_context(consumer)
+        # A group without commits resumes by its reset policy instead.
+        group.has_outlasted_shutdown = consumer.autocommit or group.revocation_gate.has_committed
         return
     batch = internal_api.share_delivery(consumer).batch
     if batch:

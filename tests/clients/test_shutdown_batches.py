@@ -87,7 +87,15 @@ def test_loop_does_not_spin_while_another_finishes_its_batch(cluster, timeout_ms
 
 
 @on_loop()
-def test_call_that_awaits_a_reply_does_not_time_out_early(cluster, logbook):
+def test_group_that_never_commits_gets_no_warning(cluster, logbook):
+    consumer = yield join(cluster, autocommit=False)
+    yield kiel.run_until_stopped(consumer, hold_batch(consumer))
+    assert logbook.lines() == []
+
+
+@pytest.mark.parametrize("delay, timeout_ms", [(0, 30000), (2.8, None)])
+@on_loop()
+def test_call_that_awaits_a_reply_does_not_time_out_early(cluster, logbook, delay, timeout_ms):
     consumer = yield join(cluster)
     yield consumer.seek_to_end("b")
     replies = []
@@ -95,7 +103,8 @@ def test_call_that_awaits_a_reply_does_not_time_out_early(cluster, logbook):
     @gen.coroutine
     def work():
         yield take_batches_and_signal(consumer, ["a"])
-        replies.append((yield consumer.consume("b", timeout_ms=30000)))
+        yield gen.sleep(delay)
+        replies.append((yield consumer.consume("b", timeout_ms=timeout_ms)))
         yield consumer.consume("a")
 
     yield kiel.run_until_stopped(consumer, work())
@@ -115,6 +124,10 @@ def test_unfinished_batch_is_reported_and_not_committed(cluster, logbook):
 @on_loop()
 def test_batch_that_the_callback_commits_is_not_reported(cluster, logbook):
     consumer = yield join(cluster, autocommit=False)
+    while not (yield consumer.consume("b")):
+        pass
+    consumer.acknowledge()
+    yield consumer.commit_offsets()
     consumer.pre_rebalance_callback = lambda *_: consumer.commit_offsets(offsets={"a": {0: 1}})
     yield kiel.run_until_stopped(consumer, hold_batch(consumer))
     assert (yield committed(cluster))["a"] == {0: 1}
