@@ -398,8 +398,8 @@ class GroupContext(PartitionSource):
         # type: (Optional[str]) -> bool
         if self.member is None or not self.offsets.step.is_caller:
             return True
-        if topic is not None and not self.assignment.has_unacked(topic):
-            # A waiting call runs in the scope of the override that woke it.
+        if topic is not None and (topic in self.assignment.calls or not self.assignment.has_unacked(topic)):
+            # A waiting call runs in the scope of the override that woke it, as does a call from its done callback.
             return True
         self.assignment.overrides.warn_once(
             "acknowledge() is ignored in an automatic commit_offsets(), because the batch may not be handled yet"

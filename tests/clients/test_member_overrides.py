@@ -293,6 +293,28 @@ def test_commit_override_that_wakes_a_call_gets_no_warning(member, logbook):
 
 
 @on_loop()
+def test_done_callback_that_a_commit_override_wakes_can_consume(member, logbook):
+    calls = []
+
+    @gen.coroutine
+    def commit_offsets(self):
+        yield gen.sleep(0.1)
+        if not calls:
+            self.resume("t")
+        yield until(lambda: calls)
+        yield Managed.commit_offsets(self)
+
+    with scripted_group(1) as cluster:
+        consumer = yield member(cluster, {"commit_offsets": commit_offsets})
+        yield next_batch(consumer)
+        consumer.pause("t")
+        consumer.consume("t", timeout_ms=60000).add_done_callback(lambda _: calls.append(consumer.consume("t")))
+        yield (yield until(lambda: calls))
+        yield consumer.close()
+    assert logbook.lines() == []
+
+
+@on_loop()
 def test_commit_override_waits_for_determine_offsets(member):
     events = []
 
