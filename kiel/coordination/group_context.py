@@ -394,11 +394,11 @@ class GroupContext(PartitionSource):
             self.used.call_ended(topic)
             self.polling.ended(topic)
 
-    def may_acknowledge(self, topic):
-        # type: (Optional[str]) -> bool
+    def may_acknowledge(self):
+        # type: () -> bool
         if self.member is None or not self.offsets.step.is_caller:
             return True
-        if topic is not None and (topic in self.assignment.calls or not self.assignment.has_unacked(topic)):
+        if any(call.is_acknowledging for call in self.assignment.calls.values()):
             # A waiting call runs in the scope of the override that woke it, as does a call from its done callback.
             return True
         self.assignment.overrides.warn_once(

@@ -292,8 +292,9 @@ def test_commit_override_that_wakes_a_call_gets_no_warning(member, logbook):
     assert logbook.lines() == []
 
 
+@pytest.mark.parametrize("topic", ["t", None])
 @on_loop()
-def test_done_callback_that_a_commit_override_wakes_can_consume(member, logbook):
+def test_done_callback_that_a_commit_override_wakes_can_consume(member, logbook, topic):
     calls = []
 
     @gen.coroutine
@@ -308,7 +309,9 @@ def test_done_callback_that_a_commit_override_wakes_can_consume(member, logbook)
         consumer = yield member(cluster, {"commit_offsets": commit_offsets})
         yield next_batch(consumer)
         consumer.pause("t")
-        consumer.consume("t", timeout_ms=60000).add_done_callback(lambda _: calls.append(consumer.consume("t")))
+        consumer.acknowledge()
+        first = consumer.consume_records(topic, timeout_ms=60000)
+        first.add_done_callback(lambda _: calls.append(consumer.consume_records(topic)))
         yield (yield until(lambda: calls))
         yield consumer.close()
     assert logbook.lines() == []
