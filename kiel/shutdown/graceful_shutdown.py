@@ -50,6 +50,8 @@ POLL_SECONDS = 0.01
 # After this part of that wait, calls stop waiting for records. Programs take an empty result to mean an idle topic,
 # so none comes earlier than with the default max_wait_time.
 END_CALLS_FRACTION = 1.0 / 3
+# With that default, a loop reaches this many topics without help.
+TOPICS_PER_WAIT = 3
 # A longer wait for acknowledgements is logged.
 LOG_AFTER_SECONDS = 0.5
 
@@ -277,6 +279,8 @@ def _end_calls(consumer, ended, end):
     One round is enough, so this ends one call per topic, and adds the topic to `ended`.
     """
     group = internal_api.group_context(consumer)
+    if len(group.used.read_at) <= TOPICS_PER_WAIT:
+        return
     if group.has_concurrent_calls:
         # A separate loop may close the consumer after an empty result, during another's batch.
         return

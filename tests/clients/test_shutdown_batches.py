@@ -93,18 +93,20 @@ def test_group_that_never_commits_gets_no_warning(cluster, logbook):
     assert logbook.lines() == []
 
 
-@pytest.mark.parametrize("delay, timeout_ms", [(0, 30000), (2.8, None)])
+@pytest.mark.parametrize("others, delay, timeouts", [("bcd", 0, [30000]), ("bcd", 2.8, [None]), ("b", 1.8, [None] * 2)])
 @on_loop()
-def test_call_that_awaits_a_reply_does_not_time_out_early(cluster, logbook, delay, timeout_ms):
+def test_call_that_awaits_a_reply_does_not_time_out_early(cluster, logbook, others, delay, timeouts):
     consumer = yield join(cluster)
-    yield consumer.seek_to_end("b")
+    yield [consumer.seek_to_end(topic) for topic in others]
     replies = []
 
     @gen.coroutine
     def work():
         yield take_batches_and_signal(consumer, ["a"])
         yield gen.sleep(delay)
-        replies.append((yield consumer.consume("b", timeout_ms=timeout_ms)))
+        for timeout_ms in timeouts:
+            reply = yield consumer.consume("b", timeout_ms=timeout_ms)
+        replies.append(reply)
         yield consumer.consume("a")
 
     yield kiel.run_until_stopped(consumer, work())
