@@ -68,6 +68,7 @@ class StartPositions(object):
         self.policy = LatestPolicy(group)
         self._zookeeper_offsets = ZookeeperOffsetWarning(group)
         self._choices = {}  # type: Dict[TP, _Choice]  # for partitions that had no committed offset when last assigned
+        self._probe = futures.resolved(None)  # the latest request that tests whether the coordinator responds
         self._looking_up = set()  # type: Set[PartitionReader]
         self._resets = {}  # type: Dict[TP, _Reset]
         self._revoked = set()  # type: Set[TP]  # those of `_choices` that the current rebalance has revoked
@@ -440,8 +441,10 @@ class StartPositions(object):
         """
         try:
             if not has_responded and self._awaiting_manual_commit():
-                probe = self._offsets.fetch_once([min(self._commits.urgent)], skips_overrides=True)
-                yield futures.within(MANUAL_COMMIT_SECONDS, probe)
+                if not self._probe.done():
+                    return
+                self._probe = self._offsets.fetch_once([min(self._commits.urgent)], skips_overrides=True)
+                yield futures.within(MANUAL_COMMIT_SECONDS, self._probe)
             starts = self._awaiting_manual_commit()
             if starts:
                 attempt = self._attempt_manual_commit(starts, metadata)

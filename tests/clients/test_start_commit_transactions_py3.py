@@ -56,4 +56,5 @@ async def test_unresponsive_coordinator_gets_no_start_commit(cluster):
             await member.wait_until_ready()
             proxy.hooks["offset_fetch"] = lambda request, forward: asyncio.Future()
             await asyncio.wait_for(member.commit_offsets(), 1)
+            await asyncio.wait_for(member.commit_offsets(), 0.1)
         assert not proxy.seen["offset_commit"]
