@@ -264,8 +264,9 @@ class OffsetRecommitter(object):
             failures = yield self._group_offsets.commit_again(sent, select)
         finally:
             self._in_flight -= sent
-        if self._client.cluster.stopped:
-            # close() has ended the requests, which is no refusal by the broker.
+        if self._client.closing:
+            # close() may have ended the requests, and a read-only job may lack the permission.
+            log.debug("group %s: failed recommits while closing: %r", self._client.group_name, failures)
             return
         for tp in failures:
             self._due.requeue(tp)

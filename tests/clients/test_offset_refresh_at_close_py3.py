@@ -120,3 +120,12 @@ async def test_member_keeps_its_partitions_until_a_slow_recommit_is_answered(clu
         await asyncio.sleep(4)
         assert member.allocation == {"parts": [0, 1]}
         await closing
+
+
+@async_test
+async def test_job_without_permission_to_commit_gets_no_warning(cluster, logbook):
+    async with coordinator(cluster, {0: 1}) as proxy:
+        async with await ready_member(cluster, proxy, autocommit=False):
+            cluster.push_errors("offset_commit", ["GROUP_AUTHORIZATION_FAILED"])
+        assert commits(proxy) == [(0, 1)]
+    assert logbook.lines() == []
