@@ -15,6 +15,7 @@ from tests.support.loop import on_loop
 from tests.support.waiting import until
 
 RECORDS_PER_SECOND = 2000
+MAX_BURST = 400
 PARTITIONS = 6
 
 MEMBER = """
@@ -68,7 +69,9 @@ class Deploy(object):
         began = time.time()
         while self.is_producing:
             sending = [gen.sleep(0.05)]
-            for number in range(len(self.sent_at), int((time.time() - began) * RECORDS_PER_SECOND)):
+            due = int((time.time() - began) * RECORDS_PER_SECOND)
+            # On an overloaded machine, unlimited bursts would take longer each time.
+            for number in range(len(self.sent_at), min(due, len(self.sent_at) + MAX_BURST)):
                 self.sent_at.append(time.time())
                 sending.append(producer.produce(topic, number, partition=number % PARTITIONS))
             yield sending
@@ -82,7 +85,14 @@ class Deploy(object):
         return sorted((float(at), int(number)) for at, number in rows)
 
     def until_handled(self, count):
-        return until(lambda: {number for _, number in self.handled()}.issuperset(range(count)), 60, interval=1)
+        def missing():
+            return sorted(set(range(count)).difference(number for _, number in self.handled()))
+
+        def describe():
+            logs = "\n".join(member.log() for member in self.members)
+            return "%d sent, %d missing, from %s\n%s" % (len(self.sent_at), len(missing()), missing()[:10], logs)
+
+        return until(lambda: not missing(), 60, interval=1, describe=describe)
 
 
 @pytest.mark.release
