@@ -161,7 +161,8 @@ class ProcessingOperation(OperatedService):
         self.behaviours.update(dict.fromkeys(backlog, self.block))
         await self.until(lambda: backlog[0] not in self.behaviours, "the backlog")
         await asyncio.sleep(0.2)
-        is_paused = self.random.random() < 0.5
+        # A paused partition's handler runs into its timeout, and a record in a retry topic precedes the replay.
+        is_paused = self.random.random() < 0.5 and not self.options.get("retry_later_ms")
         if is_paused:
             self.process.run(self.consumer.pause, INPUT)
         await rewind(backlog)
