@@ -72,11 +72,8 @@ class SeekListener:
         is_restarting = self._replaced.get(tp) is partition
         is_running = self._context.is_owned(tp) and not (partition.is_closing or is_restarting)
         target = self._assignment.sought[tp]
-        if is_running and target >= partition.position:
-            self._tracker.seek_forward(tp, self._assignment.sought.pop(tp))
-            if partition.position < target:
-                self._move_reader(tp, self._tracker.position(tp), target)
-            self._context.start_soon()
+        if is_running and target >= partition.received_end:
+            self._skip_unread(partition)
             return
         self._replaced[tp] = partition
         self._sought_at[tp] = clock.now()
@@ -88,6 +85,18 @@ class SeekListener:
             self.restarts.add(job)
             job.add_done_callback(self.restarts.discard)
 
+    def _skip_unread(self, partition: PartitionState) -> None:
+        tp = partition.tp
+        target = self._assignment.sought.pop(tp)
+        self._tracker.seek_forward(tp, target)
+        if partition.position < target:
+            self._move_reader(tp, self._tracker.position(tp), target)
+        self._context.start_soon()
+
+    def is_rereading(self, tp: TP) -> bool:
+        """Whether the reader is behind the application's last seek, to read unfinished records again."""
+        return self._tracker.has(tp) and self._tracker.partition(tp).position < self._tracker.partition(tp).seek_target
+
     def started(self, tp: TP, offset: int, timestamp: Optional[int]) -> None:
         """Follow the offset reset that corrects a seek beyond the end. This listens to ``Assignment.on_start``."""
         if tp in self._ever_sought and self._tracker.has(tp) and offset < self._tracker.position(tp):
@@ -96,10 +105,15 @@ class SeekListener:
 
     async def _restart(self, partition: PartitionState, is_by_handler: bool) -> None:
         tp = partition.tp
-        # An eager task would otherwise run within seek().
-        await asyncio.sleep(0 if partition.is_closing else POLL_SECONDS)
+        # A program may seek to the beginning only to read position(), and then return.
+        await asyncio.sleep(POLL_SECONDS)
         while self._awaits_earlier_records(partition):
             await asyncio.sleep(POLL_SECONDS)
+        if self._is_withdrawn(partition):
+            self._resume(tp)
+            self._tracker.undo_close(tp)
+            self._skip_unread(partition)
+            return
         if not partition.is_over:
             await self._finish_work(partition, is_by_handler)
         if self._replaced.get(tp) is not partition or self._group.client.closing:
@@ -112,11 +126,17 @@ class SeekListener:
         self._committer.hurry()
         self._context.start_soon()
 
+    def _is_withdrawn(self, partition: PartitionState) -> bool:
+        """Whether a later seek has made the rewind unnecessary."""
+        if partition.is_over or self._group.client.closing or not self._context.is_owned(partition.tp):
+            return False
+        return self._assignment.sought[partition.tp] >= partition.received_end
+
     def _awaits_earlier_records(self, partition: PartitionState) -> bool:
         """The buffered records before the target run first, because each of their handlers may repeat the seek."""
         if partition.is_closing or clock.now() > self._sought_at.get(partition.tp, -math.inf) + DRAIN_SECONDS:
             return False
-        return partition.offset < min(partition.position, self._assignment.sought.get(partition.tp, 0))
+        return partition.offset < self._assignment.sought.get(partition.tp, 0) < partition.received_end
 
     async def _finish_work(self, partition: PartitionState, is_by_handler: bool) -> None:
         tps = {partition.tp}

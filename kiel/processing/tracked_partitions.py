@@ -98,6 +98,11 @@ class TrackedPartitions:
             self._dirty[partition] = None
         return [task for partition in closing for task in partition.tasks.values() if task.state == RUNNING]
 
+    def undo_close(self, tp: TP) -> None:
+        """Start the partition's records again. None of its handlers may have been cancelled."""
+        self._partitions[tp].is_closing = False
+        self.reopen()
+
     def may_start(self, task: Task) -> bool:
         """Whether the record's handler may be called now. An executor's thread may ask."""
         return self._is_runnable(task.partition)
@@ -203,9 +208,15 @@ class TrackedPartitions:
         """Skip the unread records before `offset`. The commit metadata lists them as finished."""
         partition = self._partitions[tp]
         self._dirty[partition] = None
-        if partition.position < partition.seek_target:
+        if partition.position < partition.seek_target and partition.position <= offset:
             partition.move_target(offset)
         else:
+            if partition.overflow is None:
+                # A program may seek to the end only to read position(), and then return.
+                partition.position = partition.received_end
+                partition.skipped = range(partition.position, offset)
+            if offset < partition.seek_target:
+                partition.move_target(offset)
             self.passed(tp, offset, is_done=True)
         if self._is_exact:
             partition.reset_budget()

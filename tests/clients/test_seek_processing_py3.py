@@ -270,7 +270,7 @@ def test_cancelled_start_keeps_an_explicit_commit_that_followed_a_seek(cluster, 
 @either_committer
 @pytest.mark.parametrize("moment", ["running", "slowly", "closing", "cancelled", "callback"])
 @pytest.mark.parametrize(
-    "targets, expected", [([8], [8, 9]), ([3], [3, 4, 5, 6, 7, 8, 9]), ([3, 8], [8, 9]), ([8, 3, 2], range(2, 10))]
+    "targets, expected", [([8], [8, 9]), ([3], [3, 4, 5, 6, 7, 8, 9]), ([3, 8], [8, 9]), ([8, 3, 0], range(1, 10))]
 )
 def test_seek_neither_skips_nor_repeats_earlier_records(
     cluster, connect, logbook, transactional_id, moment, targets, expected
@@ -435,3 +435,48 @@ def test_invalid_seek_without_a_reset_policy_is_not_committed(cluster, connect, 
 
     run(main())
     logbook.expect("process() stopped with an error")
+
+
+def test_seek_below_the_log_start_loses_no_buffered_record(cluster, connect, logbook):
+    async def main():
+        cluster.produce_many("parts", range(6))
+        cluster.delete_records("parts", 0, 2)
+        handler = Handler([2])
+        async with await connect(auto_offset_reset="latest") as consumer:
+            await consumer.seek_to_beginning("parts")
+            processing = consumer.process(handler, concurrency=1)
+            await until(lambda: handler.started)
+            consumer.seek("parts", 0, 0)
+            await until(logbook.lines)
+            handler.blocked = ()
+            await until(lambda: 5 in handler.started)
+        await processing
+        assert handler.started == [2, 3, 4, 5]
+
+    run(main())
+    logbook.expect("is out of range")
+
+
+@either_committer
+@pytest.mark.parametrize("method", ["seek_to_beginning", "seek_to_end"])
+def test_seek_and_return_disturbs_no_handler(cluster, connect, method, transactional_id):
+    async def main():
+        cluster.produce_many("parts", range(1500))
+        handler = Handler([1])
+        async with await connect() as consumer:
+            processing = consumer.process(
+                handler, ordering="partition", concurrency=1, transactional_id=transactional_id
+            )
+            await until(lambda: 1 in handler.started)
+            await asyncio.sleep(2)
+            position = consumer.position("parts", 0)
+            assert position < 1500
+            await getattr(consumer, method)("parts")
+            consumer.seek("parts", 0, position)
+            await asyncio.sleep(4)
+            handler.blocked = ()
+            await consumer.stop_at("parts")
+        await processing
+        assert handler.started == list(range(1500))
+
+    run(main())

@@ -175,6 +175,9 @@ class Processing(BaseProcessing[GroupProcessingContext], Processor):
         if self._runner is not None:
             self._runner.partitions_resumed()
 
+    def is_rereading(self, tp: TP) -> bool:
+        return self._runner is not None and self._runner.seeks.is_rereading(tp)
+
     def taken_back(self, tp: TP, first: int, end: int) -> None:
         if self._runner is not None:
             self._runner.feeder.expect_again(tp, first, end)
