@@ -98,8 +98,10 @@ class SeekListener:
         return self._tracker.has(tp) and self._tracker.partition(tp).position < self._tracker.partition(tp).seek_target
 
     def started(self, tp: TP, offset: int, timestamp: Optional[int]) -> None:
-        """Follow the offset reset that corrects a seek beyond the end. This listens to ``Assignment.on_start``."""
-        if tp in self._ever_sought and self._tracker.has(tp) and offset < self._tracker.position(tp):
+        """Follow the offset reset that corrects an invalid seek. This listens to ``Assignment.on_start``."""
+        if tp not in self._ever_sought or not self._tracker.has(tp):
+            return
+        if offset < self._tracker.position(tp) or self._tracker.partition(tp).owes_before(offset):
             self._assignment.sought[tp] = offset
             self.sought(tp)
 
@@ -182,6 +184,7 @@ class SeekListener:
         replacement = self._tracker.partition(tp)
         replacement.skip(progress.done)
         replacement.seek_target = target
+        replacement.owed = partition.unfinished_ranges()
         self._resume(tp)
         self._move_reader(tp, progress.offset, target)
 

@@ -208,8 +208,11 @@ class TrackedPartitions:
         """Skip the unread records before `offset`. The commit metadata lists them as finished."""
         partition = self._partitions[tp]
         self._dirty[partition] = None
-        if partition.position < partition.seek_target and partition.position <= offset:
+        is_rereading = partition.position < partition.seek_target and partition.position <= offset
+        if is_rereading or partition.owes_before(offset):
             partition.move_target(offset)
+            if partition.next_to_reread() > partition.position:
+                self.passed(tp, partition.next_to_reread(), is_done=True)
         else:
             if partition.overflow is None:
                 # A program may seek to the end only to read position(), and then return.

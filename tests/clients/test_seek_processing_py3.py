@@ -480,3 +480,38 @@ def test_seek_and_return_disturbs_no_handler(cluster, connect, method, transacti
         assert handler.started == list(range(1500))
 
     run(main())
+
+
+@either_committer
+@pytest.mark.parametrize("sequel", ["return", "return and close", "reset"])
+def test_later_move_does_not_skip_what_a_rewind_has_unbuffered(cluster, connect, logbook, transactional_id, sequel):
+    def handle(record):
+        if record.value in failing:
+            raise kiel.Retry(after_ms=1000)
+        finished.append(record.value)
+
+    async def main():
+        cluster.produce_many("parts", range(8))
+        async with await connect(auto_offset_reset="latest") as consumer:
+            await consumer.seek_to_beginning("parts")
+            processing = consumer.process(handle, transactional_id=transactional_id, max_attempts=100)
+            await until(lambda: len(finished) == 6)
+            consumer.pause("parts")
+            await asyncio.sleep(2)
+            cluster.delete_records("parts", 0, 2)
+            consumer.seek("parts", 0, 0)
+            await asyncio.sleep(2)
+            failing.clear()
+            if sequel != "reset":
+                consumer.seek("parts", 0, 8)
+            if sequel != "return and close":
+                consumer.resume("parts")
+                await until(lambda: len(finished) >= 8)
+        await processing
+        assert sorted(finished + await handled_by_successor(connect)) == list(range(8))
+
+    failing = {3, 5}
+    finished = []
+    run(main())
+    logbook.allow("retrying")
+    logbook.allow("is out of range")
