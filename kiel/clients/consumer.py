@@ -415,7 +415,7 @@ class BaseConsumer(OffsetLookup):
 
         This advances ``acknowledged``, which is {topic: {partition: offset of the next record}}.
         """
-        if not self._source.may_acknowledge():
+        if not self._source.may_acknowledge(topic):
             return
         for name in self._source.batches_to_acknowledge(topic):
             self._source.batch_ended(name, is_handled=True)

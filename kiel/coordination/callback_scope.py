@@ -1,4 +1,4 @@
-"""Distinguishes the code of a rebalance callback or commit override from the consume loops that run while it awaits."""
+"""Distinguishes a rebalance callback's code from the consume loops that run while it awaits."""
 
 import contextlib
 import sys

@@ -394,12 +394,12 @@ class GroupContext(PartitionSource):
             self.used.call_ended(topic)
             self.polling.ended(topic)
 
-    def may_acknowledge(self):
-        # type: () -> bool
+    def may_acknowledge(self, topic):
+        # type: (Optional[str]) -> bool
         if self.member is None or not self.offsets.step.is_caller:
             return True
-        if any(call.is_acknowledging for call in self.assignment.calls.values()):
-            # A waiting call runs in the scope of the override that woke it, as does a call from its done callback.
+        if topic is not None and not self.assignment.has_unacked(topic):
+            # A waiting call runs in the scope of the override that woke it.
             return True
         self.assignment.overrides.warn_once(
             "acknowledge() is ignored in an automatic commit_offsets(), because the batch may not be handled yet"

@@ -8,11 +8,11 @@ from tornado.concurrent import Future
 
 from kiel import futures, settings
 from kiel.cluster import coordinator
-from kiel.coordination.callback_scope import CallbackScope
 from kiel.exc import BrokerError, DeadlineError, KielError
 from kiel.protocol.coordinator import Coordinator
 
 if False:  # Python 2.7 has no typing module.
+    from contextvars import ContextVar  # noqa: F401
     from typing import Any, Callable, Dict, Optional, Union  # noqa: F401
 
     from kiel.cluster.client_interface import Client  # noqa: F401
@@ -21,6 +21,13 @@ if False:  # Python 2.7 has no typing module.
     from kiel.coordination.group_context import GroupContext  # noqa: F401
     from kiel.protocol.schema import Response  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
+
+try:
+    import contextvars
+
+    _run = contextvars.ContextVar("kiel.automatic_commit", default=None)  # type: Optional[ContextVar[object]]
+except ImportError:  # Python 2.7
+    _run = None
 
 
 class CommitOverride(object):
@@ -35,7 +42,7 @@ class CommitOverride(object):
         self._commits = commits
         self._overrides = group.assignment.overrides
         self.lock = locks.Lock()
-        self._scope = None  # type: Optional[CallbackScope]
+        self._is_calling = False
 
     @property
     def is_running(self):
@@ -50,8 +57,20 @@ class CommitOverride(object):
     @property
     def is_caller(self):
         # type: () -> bool
-        """Whether the running code is the override's, called by kiel."""
-        return self._scope is not None and self._scope.is_caller
+        """Whether the running code is the override's, called by kiel. Python 2.7 knows only until its first yield."""
+        running = self._group.assignment.starting.running_commit
+        return self._is_calling or (running is not None and _run is not None and _run.get() is running)
+
+    def _call(self, running):
+        # type: (Future[None]) -> Future[Any]
+        token = None if _run is None else _run.set(running)
+        self._is_calling = True
+        try:
+            return self._overrides.call("commit_offsets")
+        finally:
+            self._is_calling = False
+            if _run is not None and token is not None:
+                _run.reset(token)
 
     @gen.coroutine
     def run(self, sent):
@@ -63,17 +82,14 @@ class CommitOverride(object):
         running = Future()  # type: Future[None]
         self._group.assignment.starting.running_commit = running
         failure = None  # type: Optional[KielError]
-        self._scope = CallbackScope()
         try:
-            yield self._scope.run(self._overrides.call, "commit_offsets")
+            yield self._call(running)
         except BrokerError as error:
             failure = error
         except Exception as error:  # the override may raise anything
             self._overrides.warn("commit_offsets", "group %s" % self._group.name, error)
             failure = DeadlineError("commit_offsets() failed: %r" % error, error)
         finally:
-            self._scope.close()
-            self._scope = None
             self._group.assignment.starting.running_commit = None
             futures.resolve(running, None)
             self._group.assignment.fetcher.changes += 1

@@ -1,6 +1,7 @@
 """The methods that a group member's subclass overrides, offsets loaded by a callback, and idle members."""
 
 import pytest
+import six
 from tornado import gen
 from tornado.concurrent import Future
 
@@ -248,6 +249,7 @@ def test_automatic_commit_cannot_acknowledge_the_batch_in_progress(member, logbo
 
 
 @pytest.mark.parametrize("topic", ["t", None])
+@pytest.mark.skipif(six.PY2, reason="Python 2.7 cannot tell the override from a done callback that it triggers")
 @on_loop()
 def test_only_the_loop_acknowledges_while_a_commit_override_yields(member, logbook, topic):
     calls, batches = [], []
@@ -315,6 +317,28 @@ def test_done_callback_that_a_commit_override_wakes_can_consume(member, logbook,
         yield (yield until(lambda: calls))
         yield consumer.close()
     assert logbook.lines() == []
+
+
+@on_loop()
+def test_done_callback_that_a_commit_override_triggers_can_acknowledge(member):
+    stored = gen.Future()
+
+    @gen.coroutine
+    def commit_offsets(self):
+        yield until(lambda: len(batches) == 2)
+        yield gen.moment
+        if not stored.done():
+            stored.set_result(None)
+        yield Managed.commit_offsets(self)
+
+    with scripted_group(1) as cluster:
+        batches = []
+        consumer = yield member(cluster, {"commit_offsets": commit_offsets})
+        stored.add_done_callback(lambda _: consumer.acknowledge())
+        for _ in range(2):
+            batches.append((yield consumer.consume("t", max_records=1, timeout_ms=60000)))
+        yield until(lambda: sum(committed(cluster).values()) == 2)
+        yield consumer.close()
 
 
 @on_loop()
