@@ -157,14 +157,16 @@ class ProcessingOperation(OperatedService):
         partition = self._some_partition()
         key = self.new_key()
         rewind = await self.prepare_replay(partition, key)
-        backlog = self.write(partition, [key] * self.random.choice([1, 12]), size=500)
-        self.behaviours.update(dict.fromkeys(backlog, self.block))
-        await self.until(lambda: backlog[0] not in self.behaviours, "the backlog")
-        await asyncio.sleep(0.2)
-        # A paused partition's handler runs into its timeout, and a record in a retry topic precedes the replay.
-        is_paused = self.random.random() < 0.5 and not self.options.get("retry_later_ms")
+        is_paused = self.random.random() < 0.4
         if is_paused:
+            # A rewind cancels no handler of a paused partition, so a blocked one would time out.
+            backlog = []
             self.process.run(self.consumer.pause, INPUT)
+        else:
+            backlog = self.write(partition, [key] * self.random.choice([1, 12]), size=500)
+            self.behaviours.update(dict.fromkeys(backlog, self.block))
+            await self.until(lambda: backlog[0] not in self.behaviours, "the backlog")
+            await asyncio.sleep(0.2)
         await rewind(backlog)
         for each in backlog:
             self.behaviours.pop(each, None)
