@@ -8,7 +8,7 @@ import tempfile
 
 import pytest
 
-from tests.support import needs
+from tests.support import needs, process
 
 ARGUMENTS = [
     "--headless=new",
@@ -44,7 +44,8 @@ def browser(*arguments):
         options.add_argument(argument)
     try:
         # With an explicit driver path, Selenium does not search for a driver or download one.
-        window = webdriver.Chrome(options=options, service=webdriver.ChromeService(executable_path=driver))
+        service = webdriver.ChromeService(executable_path=driver, port=process.free_ports(1)[0])
+        window = webdriver.Chrome(options=options, service=service)
         try:
             yield window
         finally:
