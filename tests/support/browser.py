@@ -8,7 +8,7 @@ import tempfile
 
 import pytest
 
-from tests.support import needs, process
+from tests.support import kafka, needs
 
 ARGUMENTS = [
     "--headless=new",
@@ -44,7 +44,7 @@ def browser(*arguments):
         options.add_argument(argument)
     try:
         # With an explicit driver path, Selenium does not search for a driver or download one.
-        service = webdriver.ChromeService(executable_path=driver, port=process.free_ports(1)[0])
+        service = webdriver.ChromeService(executable_path=driver, port=kafka.free_ports(1)[0])
         window = webdriver.Chrome(options=options, service=service)
         try:
             yield window
