@@ -117,7 +117,9 @@ pending.add_done_callback(called.append)
 """
     with SecuredServers(tmp_path) as servers:
         prelude = (IMPORT + CREATE + pending + PATCHES[library] + wait + "\n").format(**servers.names)
-        yield in_thread(run_script, servers.broker.address, "assert called and pending.result().offset == 0", prelude)
+        source = "assert called and pending.result().offset == 0"
+        _, logged = yield in_thread(run_script, servers.broker.address, source, prelude)
+        assert "Traceback" not in logged
     logbook.allow_tls_failures()
 
 

@@ -72,6 +72,10 @@ class DaemonThread:
             function()
         finally:
             self.busy.release()
+            if self.predates_patching:
+                # Python removes an ending thread by its patched id. Printing that KeyError can deadlock Python 3.15.
+                active = threading._active  # type: ignore[attr-defined]  # noqa: SLF001
+                active[threading.get_ident()] = active.pop(self._ident, self._thread)
             self._ident = None
             self._ended.set()
 
