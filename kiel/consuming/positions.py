@@ -82,6 +82,7 @@ class Positions(object):
             if reader.progress.reset_from is not None:
                 _log_reset(reader, result.offset, oldest)
                 log_start = 0 if isinstance(oldest, KielError) else oldest.offset
+                reader.leader.log_start = log_start
                 # A range excludes the records before its position, even if that was beyond the end.
                 first = max(log_start, reader.progress.reset_from)
                 self._fetcher.reset_gaps.add(reader.topic, reader.partition, first, result.offset)

@@ -102,6 +102,8 @@ class SeekListener:
         if tp not in self._ever_sought or not self._tracker.has(tp):
             return
         if offset < self._tracker.position(tp) or self._tracker.partition(tp).owes_before(offset):
+            # Rereading a deleted record would cause another reset, which would skip the retained ones.
+            self._tracker.passed(tp, min(offset, self._assignment.assigned_reader(tp).leader.log_start))
             self._assignment.sought[tp] = offset
             self.sought(tp)
 

@@ -483,8 +483,10 @@ def test_seek_and_return_disturbs_no_handler(cluster, connect, method, transacti
 
 
 @either_committer
-@pytest.mark.parametrize("sequel", ["return", "return and close", "reset"])
-def test_later_move_does_not_skip_what_a_rewind_has_unbuffered(cluster, connect, logbook, transactional_id, sequel):
+@pytest.mark.parametrize("sequel, start", [("return", 2), ("return and close", 2), ("reset", 2), ("reset", 4)])
+def test_later_move_does_not_skip_what_a_rewind_has_unbuffered(
+    cluster, connect, logbook, transactional_id, sequel, start
+):
     def handle(record):
         if record.value in failing:
             raise kiel.Retry(after_ms=1000)
@@ -498,7 +500,7 @@ def test_later_move_does_not_skip_what_a_rewind_has_unbuffered(cluster, connect,
             await until(lambda: len(finished) == 6)
             consumer.pause("parts")
             await asyncio.sleep(2)
-            cluster.delete_records("parts", 0, 2)
+            cluster.delete_records("parts", 0, start)
             consumer.seek("parts", 0, 0)
             await asyncio.sleep(2)
             failing.clear()
@@ -506,12 +508,37 @@ def test_later_move_does_not_skip_what_a_rewind_has_unbuffered(cluster, connect,
                 consumer.seek("parts", 0, 8)
             if sequel != "return and close":
                 consumer.resume("parts")
-                await until(lambda: len(finished) >= 8)
+                await until(lambda: 5 in finished)
         await processing
-        assert sorted(finished + await handled_by_successor(connect)) == list(range(8))
+        deleted = [3] if start > 3 else []
+        assert sorted(finished + deleted + await handled_by_successor(connect)) == list(range(8))
 
     failing = {3, 5}
     finished = []
     run(main())
     logbook.allow("retrying")
     logbook.allow("is out of range")
+
+
+def test_rewind_does_not_refetch_for_each_finished_range(cluster, connect, logbook):
+    def handle(record):
+        if record.value % 20 == 0:
+            raise kiel.Retry(after_ms=600000)
+        finished.append(record.value)
+
+    async def main():
+        cluster.produce_many("parts", range(400))
+        async with await connect(max_poll_records=10) as consumer:
+            processing = consumer.process(handle)
+            await until(lambda: len(finished) == 380)
+            progress = consumer._assignment.reader(("parts", 0)).progress
+            moves = progress.moves
+            consumer.seek("parts", 0, 399)
+            await until(lambda: len(finished) == 381)
+            assert progress.moves - moves <= 3
+        await processing
+
+    finished = []
+    run(main())
+    logbook.allow("retrying")
+    logbook.allow("circuit breaker")
