@@ -256,6 +256,7 @@ def _finish_records(consumer, parts, end):
     ended = set()  # type: Set[Optional[str]]
     log_at = clock.now() + LOG_AFTER_SECONDS
     end_calls_at = clock.now() + _seconds_until(end) * END_CALLS_FRACTION
+    usual_end = clock.now() + ACKNOWLEDGE_WAIT_SECONDS  # a finished task or a short timeout brings `end` forward
     # Poll twice: a call that found records before the first poll has delivered them by the second.
     while polls < 2 and not consumer.closing and not all(each.done() for each in parts):
         if clock.now() >= end:
@@ -268,7 +269,7 @@ def _finish_records(consumer, parts, end):
             log.info(text, type(consumer).__name__, end - clock.now(), topics)
             log_at = float("inf")
         if topics and clock.now() > end_calls_at and isinstance(consumer, GroupConsumer):
-            _end_calls(consumer, ended, end)
+            _end_calls(consumer, ended, usual_end)
         yield gen.sleep(POLL_SECONDS)
 
 
