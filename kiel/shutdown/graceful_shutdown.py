@@ -48,9 +48,9 @@ ACKNOWLEDGE_WAIT_SECONDS = 3.0
 ACKNOWLEDGE_FRACTION = 0.8
 POLL_SECONDS = 0.01
 # After this part of that wait, calls stop waiting for records. Programs take an empty result to mean an idle topic,
-# so none comes earlier than with the default max_wait_time.
+# so none comes at once.
 END_CALLS_FRACTION = 1.0 / 3
-# With that default, a loop reaches this many topics without help.
+# With the default max_wait_time, a loop reaches this many topics without help.
 TOPICS_PER_WAIT = 3
 # A longer wait for acknowledgements is logged.
 LOG_AFTER_SECONDS = 0.5
@@ -256,7 +256,6 @@ def _finish_records(consumer, parts, end):
     ended = set()  # type: Set[Optional[str]]
     log_at = clock.now() + LOG_AFTER_SECONDS
     end_calls_at = clock.now() + _seconds_until(end) * END_CALLS_FRACTION
-    usual_end = clock.now() + ACKNOWLEDGE_WAIT_SECONDS  # a finished task or a short timeout brings `end` forward
     # Poll twice: a call that found records before the first poll has delivered them by the second.
     while polls < 2 and not consumer.closing and not all(each.done() for each in parts):
         if clock.now() >= end:
@@ -269,7 +268,7 @@ def _finish_records(consumer, parts, end):
             log.info(text, type(consumer).__name__, end - clock.now(), topics)
             log_at = float("inf")
         if topics and clock.now() > end_calls_at and isinstance(consumer, GroupConsumer):
-            _end_calls(consumer, ended, usual_end)
+            _end_calls(consumer, ended, end)
         yield gen.sleep(POLL_SECONDS)
 
 

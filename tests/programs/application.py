@@ -7,6 +7,7 @@ import logging
 
 import kiel
 import kiel.web
+from kiel.shutdown import graceful_shutdown
 from tests.programs.servers import BROKERS, GROUP, OUTPUT, SMALL_TOPICS, TOPICS, ZK_HOSTS
 
 log = logging.getLogger(__name__)
@@ -136,7 +137,8 @@ class Program:
                     for topic in self.topics:
                         await self.consume_batch(topic)
 
-        # A signal would stop every instance, so a task that finishes starts the shutdown.
+        # A signal would stop every instance, so a task that finishes starts the shutdown. It waits as long.
+        graceful_shutdown.TASK_GRACE_SECONDS = graceful_shutdown.ACKNOWLEDGE_WAIT_SECONDS
         await kiel.web.run_until_stopped(self.consumer, read_in_turn(), self.stopping.wait())
 
     async def process(self, **options):
