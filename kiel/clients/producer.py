@@ -407,7 +407,9 @@ class Producer(Client):
 
     @gen.coroutine
     def _read_many(self, many, tally, topic, messages, key, partition):
-        _topic_name(topic)
+        name = _topic_name(topic)
+        if topic.__hash__ is None:
+            topic = name
         _check_partition(partition)
         check_messages(messages)
         yield many.read(tally, topic, messages, partition, settings.function("key", key) or self.key_maker)
@@ -555,6 +557,8 @@ class Producer(Client):
         try:
             if type(topic) is not str:
                 topic = _topic_name(topic)
+                if given_topic.__hash__ is None:
+                    given_topic = topic
             if partition is not None:
                 _check_partition(partition)
             if key is None and key_maker is not None:

@@ -175,3 +175,14 @@ async def test_invalid_record_keeps_the_old_subjects_writer(kiel_cluster, kiel_r
         await producer.produce("orders", 7)
     logbook.expect("register it in subject orders-value and restart")
     logbook.allow("cannot be sent")
+
+
+@async_test
+async def test_producer_accepts_an_unhashable_string_subclass(kiel_cluster):
+    class Topic(str):
+        __hash__ = None
+
+    async with kiel.Producer(kiel_cluster.brokers, {"orders": str}) as producer:
+        assert await producer.produce_many(Topic("orders"), [1, 2]) == 2
+        await producer.produce(Topic("orders"), 3)
+    assert sorted(kiel_cluster.values("orders")) == [1, 2, 3]
