@@ -177,6 +177,10 @@ class Positions(object):
     def out_of_range(self, reader):
         """The offset to fetch next isn't there: do what `auto_offset_reset` says."""
         policy = self._client.auto_offset_reset
+        processor = self._fetcher.assignment.processor
+        if processor is not None and processor.is_rereading((reader.topic, reader.partition)):
+            # The application's own position is further on, and may be valid.
+            policy = "earliest"
         where = "%s[%d]: offset %d is out of range" % (reader.topic, reader.partition, reader.buffer.fetch_offset)
         if reader.buffer.size:
             # What came before is handed out first; by then the offset is asked for again.

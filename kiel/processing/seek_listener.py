@@ -101,7 +101,10 @@ class SeekListener:
         """Follow the offset reset that corrects an invalid seek. This listens to ``Assignment.on_start``."""
         if tp not in self._ever_sought or not self._tracker.has(tp):
             return
-        if offset < self._tracker.position(tp) or self._tracker.partition(tp).owes_before(offset):
+        if self._tracker.position(tp) < offset <= self._tracker.partition(tp).seek_target:
+            # Only records before the target were deleted, so the seek stands.
+            self._tracker.passed(tp, offset)
+        elif offset < self._tracker.position(tp) or self._tracker.partition(tp).owes_before(offset):
             # Rereading a deleted record would cause another reset, which would skip the retained ones.
             self._tracker.passed(tp, min(offset, self._assignment.assigned_reader(tp).leader.log_start))
             self._assignment.sought[tp] = offset

@@ -542,3 +542,28 @@ def test_rewind_does_not_refetch_for_each_finished_range(cluster, connect, logbo
     run(main())
     logbook.allow("retrying")
     logbook.allow("circuit breaker")
+
+
+@pytest.mark.parametrize("policy", ["latest", "earliest"])
+def test_rewind_stands_if_an_earlier_unfinished_record_was_deleted(cluster, connect, logbook, policy):
+    def handle(record):
+        if record.value == 0:
+            raise kiel.Retry(after_ms=600000)
+        finished.append(record.value)
+
+    async def main():
+        cluster.produce_many("parts", range(6))
+        async with await connect(auto_offset_reset=policy) as consumer:
+            await consumer.seek_to_beginning("parts")
+            processing = consumer.process(handle)
+            await until(lambda: len(finished) == 5)
+            cluster.delete_records("parts", 0, 2)
+            consumer.seek("parts", 0, 4)
+            await until(lambda: finished.count(5) == 2)
+        await processing
+        assert finished == [1, 2, 3, 4, 5, 4, 5]
+
+    finished = []
+    run(main())
+    logbook.expect("skips 0 retained records")
+    logbook.allow("retrying")
