@@ -408,7 +408,7 @@ class Producer(Client):
     @gen.coroutine
     def _read_many(self, many, tally, topic, messages, key, partition):
         name = _topic_name(topic)
-        if topic.__hash__ is None:
+        if not _is_enum_member(topic):
             topic = name
         _check_partition(partition)
         check_messages(messages)
@@ -557,7 +557,7 @@ class Producer(Client):
         try:
             if type(topic) is not str:
                 topic = _topic_name(topic)
-                if given_topic.__hash__ is None:
+                if not _is_enum_member(given_topic):
                     given_topic = topic
             if partition is not None:
                 _check_partition(partition)
@@ -676,6 +676,12 @@ class Producer(Client):
 def _check_partition(partition):
     if partition is not None and not (type(partition) is int and partition >= 0):
         settings.whole("partition", partition)
+
+
+def _is_enum_member(topic):
+    # type: (object) -> bool
+    """Python 2.7 has no enum module. Any other string subclass may hash differently from its text."""
+    return hasattr(type(topic), "__members__")
 
 
 def _topic_name(topic):

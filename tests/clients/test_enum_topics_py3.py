@@ -177,10 +177,11 @@ async def test_invalid_record_keeps_the_old_subjects_writer(kiel_cluster, kiel_r
     logbook.allow("cannot be sent")
 
 
+@pytest.mark.parametrize("hash_function", [None, lambda _: pytest.fail("the topic was used as a key")])
 @async_test
-async def test_producer_accepts_an_unhashable_string_subclass(kiel_cluster):
+async def test_producer_ignores_a_string_subclass_hash(kiel_cluster, hash_function):
     class Topic(str):
-        __hash__ = None
+        __hash__ = hash_function
 
     async with kiel.Producer(kiel_cluster.brokers, {"orders": str}) as producer:
         assert await producer.produce_many(Topic("orders"), [1, 2]) == 2
