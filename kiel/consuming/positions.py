@@ -178,7 +178,8 @@ class Positions(object):
         """The offset to fetch next isn't there: do what `auto_offset_reset` says."""
         policy = self._client.auto_offset_reset
         processor = self._fetcher.assignment.processor
-        if processor is not None and processor.is_rereading((reader.topic, reader.partition)):
+        tp = reader.topic, reader.partition
+        if policy == "latest" and processor is not None and processor.is_rereading(tp, reader.buffer.fetch_offset):
             # The application's own position is further on, and may be valid.
             policy = "earliest"
         where = "%s[%d]: offset %d is out of range" % (reader.topic, reader.partition, reader.buffer.fetch_offset)

@@ -93,9 +93,12 @@ class SeekListener:
             self._move_reader(tp, self._tracker.position(tp), target)
         self._context.start_soon()
 
-    def is_rereading(self, tp: TP) -> bool:
-        """Whether the reader is behind the application's last seek, to read unfinished records again."""
-        return self._tracker.has(tp) and self._tracker.partition(tp).position < self._tracker.partition(tp).seek_target
+    def is_rereading(self, tp: TP, offset: int) -> bool:
+        """Whether this offset is read only for the unfinished records before the last seek's target."""
+        if not self._tracker.has(tp):
+            return False
+        partition = self._tracker.partition(tp)
+        return partition.position <= offset < partition.seek_target
 
     def started(self, tp: TP, offset: int, timestamp: Optional[int]) -> None:
         """Follow the offset reset that corrects an invalid seek. This listens to ``Assignment.on_start``."""

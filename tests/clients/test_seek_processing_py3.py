@@ -567,3 +567,34 @@ def test_rewind_stands_if_an_earlier_unfinished_record_was_deleted(cluster, conn
     run(main())
     logbook.expect("skips 0 retained records")
     logbook.allow("retrying")
+
+
+@pytest.mark.parametrize("policy", ["latest", "none"])
+def test_invalid_seek_during_a_reread_follows_the_reset_policy(cluster, connect, logbook, policy):
+    def handle(record):
+        if record.value == 3:
+            raise kiel.Retry(after_ms=600000)
+        finished.append(record.value)
+
+    async def main():
+        cluster.produce_many("parts", range(6))
+        cluster.delete_records("parts", 0, 1)
+        async with kiel.Admin(cluster.brokers) as admin:
+            await admin.set_offsets("g", {"parts": {0: 1, 1: 0}})
+        async with await connect(auto_offset_reset=policy) as consumer:
+            processing = consumer.process(handle)
+            await until(lambda: len(finished) == 4)
+            consumer.pause("parts")
+            consumer.seek("parts", 0, 5)
+            await asyncio.sleep(3)
+            consumer.seek("parts", 0, 0)
+            consumer.resume("parts")
+            await asyncio.sleep(3)
+        await asyncio.wait([processing])
+        assert isinstance(processing.exception(), kiel.NoOffsetsError) == (policy == "none")
+        assert finished == [1, 2, 4, 5]
+
+    finished = []
+    run(main())
+    logbook.expect("is out of range")
+    logbook.allow("retrying")

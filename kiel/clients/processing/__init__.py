@@ -175,8 +175,8 @@ class Processing(BaseProcessing[GroupProcessingContext], Processor):
         if self._runner is not None:
             self._runner.partitions_resumed()
 
-    def is_rereading(self, tp: TP) -> bool:
-        return self._runner is not None and self._runner.seeks.is_rereading(tp)
+    def is_rereading(self, tp: TP, offset: int) -> bool:
+        return self._runner is not None and self._runner.seeks.is_rereading(tp, offset)
 
     def taken_back(self, tp: TP, first: int, end: int) -> None:
         if self._runner is not None:
