@@ -137,3 +137,13 @@ def test_coroutine_override_does_not_repeat_a_rewind(cluster):
     yield consumer.seek("events", 0, 4)
     assert consumer.position("events", 0) == 4
     yield [consumer.close(), producer.close()]
+
+
+@on_loop()
+def test_abort_after_a_rewind_and_a_return_repeats_only_its_own_records(cluster):
+    consumer, producer, transaction = yield open_transaction(cluster)
+    yield consumer.seek_to_beginning("events")
+    consumer.seek("events", 0, 6)
+    yield transaction.abort()
+    assert consumer.position("events", 0) == 4
+    yield [consumer.close(), producer.close()]
