@@ -376,6 +376,17 @@ def test_callback_applies_handled_count_to_revoked_batch(kind):
         yield group.close()
 
 
+@gen.coroutine
+def check_rebalance_awaits_first_commit(group, first):
+    joining = group.join(["a"], autocommit=False)
+    yield until(lambda: is_draining(first))
+    first.acknowledge("a")
+    yield first.consume("b", timeout_ms=500)
+    yield first.commit_offsets({"a": {0: 1, 1: 1}})
+    assert (yield first.committed("a")) == {0: 1, 1: 1}
+    yield joining
+
+
 @pytest.mark.parametrize("kind", KINDS)
 @on_loop()
 def test_rebalance_awaits_first_commit_that_soon_follows_acknowledge(kind):
@@ -383,13 +394,7 @@ def test_rebalance_awaits_first_commit_that_soon_follows_acknowledge(kind):
         first = yield group.join(autocommit=False)
         yield commit_first_batch(group, first, "b")
         yield group.hold_batch(first, "a")
-        joining = group.join(["a"], autocommit=False)
-        yield until(lambda: is_draining(first))
-        first.acknowledge("a")
-        yield first.consume("b", timeout_ms=500)
-        yield first.commit_offsets({"a": {0: 1, 1: 1}})
-        assert (yield first.committed("a")) == {0: 1, 1: 1}
-        yield joining
+        yield check_rebalance_awaits_first_commit(group, first)
         yield group.close()
 
 
@@ -401,13 +406,7 @@ def test_rebalance_awaits_slow_first_commit_of_a_separate_loop(kind, monkeypatch
         first = yield group.join(autocommit=False)
         yield commit_first_batch(group, first, "b")
         yield [first.consume("b", timeout_ms=500), group.hold_batch(first, "a")]
-        joining = group.join(["a"], autocommit=False)
-        yield until(lambda: is_draining(first))
-        first.acknowledge("a")
-        yield first.consume("b", timeout_ms=500)
-        yield first.commit_offsets({"a": {0: 1, 1: 1}})
-        assert (yield first.committed("a")) == {0: 1, 1: 1}
-        yield joining
+        yield check_rebalance_awaits_first_commit(group, first)
         yield group.close()
 
 
