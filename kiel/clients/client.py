@@ -493,15 +493,18 @@ class Client(object):
 
         - ``refused``: a list of the operations that brokers have :ref:`refused for five seconds <refused-requests>`,
           each as {"request", "resource", "partitions", "error", "refused_ms", "remedy"}
-        - ``throttled_ms``: {broker id: throttle time so far} for the brokers that have throttled this client for five
-          seconds in total, because of a quota. An entry ends after 15 s without throttling
         - ``connection_error``: the error of the last attempt, while `connect_in_background` has only failed
         """
         found = self._first_connection.health()
         if self.cluster is not None and not self.cluster.stopped:
             found.update(self.cluster.refusals.health())
-            found.update(self.cluster._throttles.health())  # noqa: SLF001
         return found
+
+    def _throttle_health(self):
+        """Return ``throttled_ms`` for a consumer's ``health``. A probe may fail on any entry in a producer's."""
+        if self.cluster is None or self.cluster.stopped:
+            return {}
+        return self.cluster._throttles.health()  # noqa: SLF001
 
     def metrics(self):
         """Return this client's metrics as a dict; see :doc:`metrics`. Counters are cumulative.

@@ -302,9 +302,13 @@ class BaseConsumer(OffsetLookup):
         describes the last one, or is None if the first is still running. ``starting`` is present while partitions wait
         for ``determine_offsets`` or a rebalance callback, as {topic: [partitions]}. ``refused`` and
         ``connection_error`` are as in :meth:`Client.health <kiel.clients.client.Client.health>`.
+
+        ``throttled_ms`` is {broker id: throttle time so far} for the brokers that have throttled this consumer for
+        five seconds in total, because of a quota. An entry ends after 15 s without throttling.
         """
         found = {"assigned": self._assignment.partitions(), "held": self._fetcher.holds.health()}
         found.update(super(BaseConsumer, self).health())
+        found.update(self._throttle_health())
         for topic, partition in sorted(self.starting_partitions):
             found.setdefault("starting", {}).setdefault(topic, []).append(partition)
         return found

@@ -1,4 +1,4 @@
-"""Quota throttling appears in the log, health() and the metrics."""
+"""Quota throttling appears in the log, a consumer's health() and the metrics."""
 
 import pytest
 import six
@@ -24,10 +24,9 @@ def test_sustained_throttling_is_reported_once_until_it_ends(logbook):
                 yield producer.produce("t", number)
             (line,) = logbook.expect("broker 1 is throttling client billing")
             assert "producer_byte_rate" in line
-            assert producer.health() == {"throttled_ms": {1: 12000}}
+            assert producer.health() == {}
             assert producer.metrics()["throttled_seconds"] == total_seconds
             yield gen.sleep(ENDED_SECONDS + 3)
-            assert producer.health() == {}
         yield producer.close()
 
 
@@ -48,6 +47,9 @@ def test_throttled_consumer_exports_the_time_and_passes_its_probes(logbook):
         lines = (yield prometheus_text([consumer])).splitlines()
         (sample,) = [line for line in lines if line.startswith(b"kiel_client_throttled_seconds_total")]
         assert float(sample.split()[-1]) >= 8
+        broker.throttle_ms = 0
+        while "throttled_ms" in consumer.health():
+            yield consumer.consume("t")
         yield consumer.close()
     logbook.expect("consumer_byte_rate")
 

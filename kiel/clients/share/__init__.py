@@ -410,6 +410,7 @@ class ShareConsumer(ProcessOwner, Subscriber, Client):
         found: Dict[str, Any] = dict(member.health(), is_member=member.is_assigned, assigned=self.allocation)
         found.update(locks=self._fetcher.locks(), held=self._delivery.buffer.health())
         found.update(super().health())
+        found.update(self._throttle_health())
         if self._processing is not None:
             found["processing"] = self._processing.health()
             found["held"] = found["processing"]["held"]
