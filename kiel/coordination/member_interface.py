@@ -48,6 +48,11 @@ class Member(object):
         """Return False as soon as the session may have expired, even before the member's timer notices."""
         return True
 
+    def may_abandon_commit(self):
+        # type: () -> bool
+        """Whether a commit that arrives after this member has left is harmless. Kafka fences it in its own groups."""
+        return True
+
     def set_coordinator(self, broker_id):
         # type: (Optional[int]) -> bool
         """Use this coordinator, or with None look it up again. Returns False if the member cannot change it."""

@@ -32,10 +32,10 @@ log = escaping.logger(__name__)
 STEPS = 60
 AT_A_TIME = 100
 
-# close() recommits this many partitions per request, and waits this long for their committed offsets. The wait is
-# short, because one successful run of a job per retention period is enough.
+# close() recommits this many partitions per request, and waits this long for each. The wait is short, because one
+# successful run of a job per retention period is enough.
 CLOSE_AT_A_TIME = 500
-CLOSE_FETCH_SECONDS = 0.25
+CLOSE_SECONDS = 0.25
 
 # Stands for a committed offset that is missing, or has not been fetched yet
 NO_OFFSET = -1
@@ -216,24 +216,16 @@ class OffsetRecommitter(object):
     @gen.coroutine
     def _recommit_before(self, tps, deadline):
         # type: (List[TP], float) -> Any
-        """Abandon a slow fetch. Wait for a commit that was sent, because it must precede the next owner's."""
-        fetch_deadline = min(deadline, clock.now() + CLOSE_FETCH_SECONDS)
-        selected = {}  # type: Dict[TP, Committed]
+        """Raise TimeoutError if the coordinator is slow. No commit is sent after that."""
+        deadline = min(deadline, clock.now() + CLOSE_SECONDS)
 
         def select(fetched):
             # type: (Fetched) -> Dict[TP, Committed]
-            if clock.now() < fetch_deadline:
-                selected.update(self._select_at_close(fetched))
-            return selected
+            return self._select_at_close(fetched) if clock.now() < deadline else {}
 
         recommitting = self._recommit(tps, select)
         self._tasks.spawn(recommitting)
-        try:
-            yield futures.within(fetch_deadline - clock.now(), recommitting)
-        except gen.TimeoutError:
-            if not selected:
-                raise
-            yield futures.within(deadline - clock.now(), recommitting)
+        yield futures.within(deadline - clock.now(), recommitting)
 
     def _select_at_close(self, fetched):
         # type: (Fetched) -> Dict[TP, Committed]
@@ -264,7 +256,7 @@ class OffsetRecommitter(object):
             failures = yield self._group_offsets.commit_again(sent, select)
         finally:
             self._in_flight -= sent
-        if self._client.closing:
+        if failures and self._client.closing:
             # close() may have ended the requests, and a read-only job may lack the permission.
             log.debug("group %s: failed recommits while closing: %r", self._client.group_name, failures)
             return

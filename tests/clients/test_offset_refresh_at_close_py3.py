@@ -55,7 +55,7 @@ async def test_job_recommits_an_idle_offset_if_it_would_expire(cluster, protocol
 @async_test
 async def test_zookeeper_member_recommits_in_several_requests(cluster, kiel_zookeeper, monkeypatch):
     monkeypatch.setattr(offset_recommit, "CLOSE_AT_A_TIME", 1)
-    monkeypatch.setattr(offset_recommit, "CLOSE_FETCH_SECONDS", 30)
+    monkeypatch.setattr(offset_recommit, "CLOSE_SECONDS", 30)
     async with coordinator(cluster, {0: 1, 1: 1}) as proxy:
         member = kiel.GroupedConsumer(cluster.brokers, "g", kiel_zookeeper.hosts, address_map=proxy.address_map)
         async with member:
@@ -96,30 +96,35 @@ async def test_close_leaves_an_offset_whose_commit_is_in_doubt(cluster):
         assert commits(proxy) == [(1, 0)]
 
 
+@pytest.mark.parametrize("api, expected", [("offset_fetch", []), ("offset_commit", [(0, 1)])])
+@pytest.mark.parametrize("autocommit", [True, False])
 @async_test
-async def test_close_abandons_an_unanswered_fetch(cluster):
+async def test_close_abandons_an_unanswered_request(cluster, api, expected, autocommit):
     async with coordinator(cluster, {0: 1}) as proxy:
-        async with await ready_member(cluster, proxy):
-            proxy.hooks["offset_fetch"] = lambda request, forward: asyncio.Future()
+        async with await ready_member(cluster, proxy, autocommit=autocommit):
+            proxy.hooks[api] = lambda request, forward: asyncio.Future()
             began = clock.now()
         assert clock.now() - began < 0.5
-        assert commits(proxy) == []
+        assert commits(proxy) == expected
 
 
+@pytest.mark.real_time
 @async_test
-async def test_member_keeps_its_partitions_until_a_slow_recommit_is_answered(cluster):
-    async def delay(request, forward):
-        await asyncio.sleep(5)
-        return await forward()
+async def test_only_the_last_zookeeper_member_recommits(cluster, kiel_zookeeper, monkeypatch):
+    def member():
+        return kiel.GroupedConsumer(
+            cluster.brokers, "g", kiel_zookeeper.hosts, topics=["parts"], address_map=proxy.address_map
+        )
 
-    async with coordinator(cluster, {0: 1}) as proxy:
-        member = await ready_member(cluster, proxy)
-        proxy.hooks["offset_commit"] = delay
-        closing = member.close()
-        await until(lambda: commits(proxy))
-        await asyncio.sleep(4)
-        assert member.allocation == {"parts": [0, 1]}
-        await closing
+    monkeypatch.setattr(offset_recommit, "CLOSE_SECONDS", 30)
+    async with coordinator(cluster, {0: 1, 1: 1}) as proxy:
+        async with member() as last:
+            async with member() as first:
+                await first.wait_until_ready()
+            assert commits(proxy) == []
+            await until(lambda: last.allocation["parts"] == [0, 1])
+            await last.wait_until_ready()
+        assert commits(proxy) == [(0, 1), (1, 1)]
 
 
 @async_test
