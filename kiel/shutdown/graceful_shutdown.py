@@ -25,7 +25,11 @@ else:
     from kiel.clients.python3 import ShareConsumer, Table
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Awaitable, Dict, Generator, List, Optional, Set, Tuple, Type, Union  # noqa: F401
+    from typing import Any, Awaitable, Dict, Generator, List, Optional, Tuple, Type, Union  # noqa: F401
+
+    from kiel.consuming.consume_call import ConsumeCall
+
+    EndedCalls = Dict[Optional[str], Tuple[ConsumeCall, float]]  # {topic: (call, the seconds that it had left)}
 
 # Applications configure this logger by the name of run_until_stopped()'s module.
 log = escaping.logger("kiel.web.shutdown")
@@ -253,7 +257,7 @@ def _finish_records(consumer, parts, end):
     # type: (Union[GroupConsumer, ShareConsumer], List[Future[Any]], float) -> Generator[Any, Any, None]
     """Pause delivery and wait until delivered records are acknowledged, usually by the next consume()."""
     polls = 0
-    ended = set()  # type: Set[Optional[str]]
+    ended = {}  # type: EndedCalls
     log_at = clock.now() + LOG_AFTER_SECONDS
     end_calls_at = clock.now() + _seconds_until(end) * END_CALLS_FRACTION
     # Poll twice: a call that found records before the first poll has delivered them by the second.
@@ -273,10 +277,11 @@ def _finish_records(consumer, parts, end):
 
 
 def _end_calls(consumer, ended, end):
-    # type: (GroupConsumer, Set[Optional[str]], float) -> None
+    # type: (GroupConsumer, EndedCalls, float) -> None
     """Let a loop over several topics move on: it acknowledges a batch only when it reaches that topic again.
 
-    One round is enough, so this ends one call per topic, and adds the topic to `ended`.
+    One round is enough, so this ends one call per topic, and adds it to `ended`. The topic's next call gets the
+    saved time back, so that a handler that polls for a reply waits as long in total.
     """
     group = internal_api.group_context(consumer)
     if len(group.used.read_at) <= TOPICS_PER_WAIT:
@@ -285,9 +290,14 @@ def _end_calls(consumer, ended, end):
         # A separate loop may close the consumer after an empty result, during another's batch.
         return
     for topic, call in list(group.assignment.calls.items()):
-        # A call may await a reply, so it gets an empty result only if it would time out before `end` anyway.
-        if topic not in ended and call.wait_ms() / 1000.0 < _seconds_until(end):
-            ended.add(topic)
+        if topic in ended:
+            earlier, seconds = ended[topic]
+            if call is not earlier:
+                call.extend(seconds)
+                ended[topic] = call, 0.0
+        elif call.wait_ms() / 1000.0 < _seconds_until(end):
+            # A call may await a reply, so it gets an empty result only if it would time out before `end` anyway.
+            ended[topic] = call, call.seconds_left()
             call.end()
 
 
