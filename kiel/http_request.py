@@ -14,11 +14,12 @@ from six.moves.urllib.parse import urlsplit
 from tornado import gen, httputil, ioloop, netutil
 from tornado.http1connection import HTTP1Connection, HTTP1ConnectionParameters
 from tornado.httpclient import HTTPRequest, HTTPResponse
-from tornado.iostream import IOStream, SSLIOStream, StreamClosedError
+from tornado.iostream import IOStream, StreamClosedError
 
 from kiel import clock, futures, settings
 from kiel.exc import text_of
 from kiel.http_proxy import ProxyError, ProxySelector
+from kiel.tls_handshake import TLSStream
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, List, Optional, Tuple  # noqa: F401
@@ -231,6 +232,12 @@ class _Attempt(object):
                 break
         raise errors[0]
 
+    def _tls_stream(self, sock, context):
+        # type: (socket.socket, ssl.SSLContext) -> TLSStream
+        stream = TLSStream(sock, ssl_options=context)
+        stream.has_fallback = self._server_name != self._host
+        return stream
+
     @gen.coroutine
     def _connect_route(self):
         # type: () -> Any
@@ -277,7 +284,7 @@ class _Attempt(object):
             if self._is_closed:
                 raise StreamClosedError()
             sock = socket.socket(address[0])
-            stream = IOStream(sock) if context is None else SSLIOStream(sock, ssl_options=context)
+            stream = IOStream(sock) if context is None else self._tls_stream(sock, context)
             self._streams.append(stream)
             yield stream.connect(address[1], server_hostname=self._server_name)
         except (EnvironmentError, ssl.CertificateError) as error:
@@ -301,7 +308,7 @@ class _Attempt(object):
         with contextlib.closing(stream.socket.dup()) as duplicate:
             stream.close()
             wrapped = context.wrap_socket(duplicate, server_hostname=self._server_name, do_handshake_on_connect=False)
-        secured = SSLIOStream(wrapped, ssl_options=context)
+        secured = self._tls_stream(wrapped, context)
         self._streams.append(secured)
         # This raises if the proxy has reset the connection. SSLIOStream would never start the handshake.
         wrapped.getpeername()

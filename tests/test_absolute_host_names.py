@@ -41,8 +41,13 @@ def site(tmpdir, monkeypatch, logbook):
     logbook.allow_tls_failures()
 
 
+def mismatches(logbook):
+    """Return the client's log records of a wrong host name. Python 2.7 logs them as exceptions."""
+    return [each for each in logbook.records if each.exc_info or "mismatch" in each.getMessage()]
+
+
 @on_loop()
-def test_broker_is_verified_without_the_dot(site):
+def test_broker_is_verified_without_the_dot(site, logbook):
     settings = connection.Settings(request_timeout=60, connect_timeout=60, ssl=tls.context("ssl_options", site.trust))
     broker = ScriptedBroker()
     broker.ssl_context = site.context
@@ -50,14 +55,16 @@ def test_broker_is_verified_without_the_dot(site):
         (yield attempts.connect("kafka.test.", broker.port, settings, set())).close()
         assert (set(site.resolved), set(site.server_names)) == ({"kafka.test."}, {"kafka.test"})
         (yield attempts.connect("dotted.test.", broker.port, settings, set())).close()
+        assert mismatches(logbook) == []
         error = yield failure(attempts.connect("other.test.", broker.port, settings, set()))
         assert "not valid for other.test;" in str(error)
+        assert mismatches(logbook)
         yield until(lambda: broker.open_connections == 0)
 
 
 @pytest.mark.parametrize("is_proxied", [False, True])
 @on_loop()
-def test_https_server_is_verified_without_the_dot(site, is_proxied):
+def test_https_server_is_verified_without_the_dot(site, logbook, is_proxied):
     with TokenIssuer(ssl_context=site.context) as issuer, TokenIssuer() as proxy:
 
         @gen.coroutine
@@ -78,5 +85,6 @@ def test_https_server_is_verified_without_the_dot(site, is_proxied):
         assert [(yield request_token("kafka.test."))] == issuer.tokens
         assert (site.resolved, site.server_names) == (["kafka.test."], ["kafka.test"])
         assert (yield request_token("dotted.test.")) == issuer.tokens[-1]
+        assert mismatches(logbook) == []
         assert "cannot verify the certificate" in str((yield failure(request_token("other.test."))))
         yield until(lambda: not issuer.streams)

@@ -223,6 +223,7 @@ class Connection(object):
                 yield futures.within(deadline - clock.now(), self._unless_it_fails(loading))
             name = self.host if self.settings.keeps_trailing_dot else tls_server_name(self.host)
             self._stream = TLSBrokerStream.upgrade(self._stream, loading.result(), name)
+            self._stream.has_fallback = name != self.host
             yield futures.within(deadline - clock.now(), self._unless_it_fails(self._stream.wait_for_handshake()))
         except gen.TimeoutError:
             raise

@@ -15,6 +15,7 @@ from tornado import ioloop, iostream
 
 from kiel import clock
 from kiel.protocol import records
+from kiel.tls_handshake import TLSStream
 
 if False:  # Python 2.7 has no typing module.
     import socket  # noqa: F401
@@ -215,7 +216,7 @@ class BrokerStream(iostream.IOStream):
             on_close(error)
 
 
-class TLSBrokerStream(BrokerStream, iostream.SSLIOStream):
+class TLSBrokerStream(BrokerStream, TLSStream):
     """A TLS stream. Call `start_reading` after ``wait_for_handshake``."""
 
     # OpenSSL fails if the retry of a blocked write is shorter, and reports no progress until a write is complete.
