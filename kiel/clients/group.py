@@ -150,7 +150,7 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
         self._assignment.report_cursors()
         positions = self._group.offsets.step.positions()
         unused = {topic: positions.pop(topic) for topic in list(positions) if not self._group.used.stores_start(topic)}
-        # YAML and marshal accept no dict subclass.
+        # Some serializers accept no dict subclass.
         return CommittableOffsets(positions, unused) if unused and self._group.ownership.is_calling_back else positions
 
     @property

@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+import yaml
 
 import kiel
 from kiel.testing.state.errors import InjectedError, codes
@@ -377,6 +378,7 @@ def test_callback_finds_unused_topics_in_committable_offsets_but_commits_none():
         assert offsets["clicks"] == {0: 0, 1: 0}
         with pytest.raises(KeyError):
             offsets["unassigned"]
+        assert yaml.safe_dump(offsets) == yaml.dump(offsets) == yaml.dump(dict(offsets))
         assert shared.fetched == shared.committed == {"orders"}
 
     run(scenario)
