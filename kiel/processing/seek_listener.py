@@ -104,12 +104,19 @@ class SeekListener:
         """Follow the offset reset that corrects an invalid seek. This listens to ``Assignment.on_start``."""
         if tp not in self._ever_sought or not self._tracker.has(tp):
             return
-        if self._tracker.position(tp) < offset <= self._tracker.partition(tp).seek_target:
+        partition = self._tracker.partition(tp)
+        position = self._tracker.position(tp)
+        log_start = self._assignment.assigned_reader(tp).leader.log_start
+        if position < offset <= partition.seek_target:
             # Only records before the target were deleted, so the seek stands.
             self._tracker.passed(tp, offset)
-        elif offset < self._tracker.position(tp) or self._tracker.partition(tp).owes_before(offset):
+        elif position < partition.seek_target < log_start and self._group.client.auto_offset_reset == "latest":
+            # The target was deleted too, so the reset policy applies to it.
+            self._tracker.passed(tp, partition.seek_target)
+            self._assignment.rewind(tp, partition.seek_target)
+        elif offset < position or partition.owes_before(offset):
             # Rereading a deleted record would cause another reset, which would skip the retained ones.
-            self._tracker.passed(tp, min(offset, self._assignment.assigned_reader(tp).leader.log_start))
+            self._tracker.passed(tp, min(offset, log_start))
             self._assignment.sought[tp] = offset
             self.sought(tp)
 

@@ -294,6 +294,7 @@ def test_seek_neither_skips_nor_repeats_earlier_records(
             await until(lambda: len(finished) == 4)
             consumer.pause("parts")
             cluster.produce_many("parts", range(5, 10))
+            await until(lambda: consumer.lag("parts")[0] == 5)
             finished.clear()
             if moment == "cancelled":
                 processing.cancel()
@@ -544,8 +545,10 @@ def test_rewind_does_not_refetch_for_each_finished_range(cluster, connect, logbo
     logbook.allow("circuit breaker")
 
 
-@pytest.mark.parametrize("policy", ["latest", "earliest"])
-def test_rewind_stands_if_an_earlier_unfinished_record_was_deleted(cluster, connect, logbook, policy):
+@pytest.mark.parametrize(
+    "policy, target, replayed", [("latest", 4, [4, 5]), ("earliest", 4, [4, 5]), ("latest", 1, [])]
+)
+def test_rewind_after_an_unfinished_record_was_deleted(cluster, connect, logbook, policy, target, replayed):
     def handle(record):
         if record.value == 0:
             raise kiel.Retry(after_ms=600000)
@@ -558,14 +561,16 @@ def test_rewind_stands_if_an_earlier_unfinished_record_was_deleted(cluster, conn
             processing = consumer.process(handle)
             await until(lambda: len(finished) == 5)
             cluster.delete_records("parts", 0, 2)
-            consumer.seek("parts", 0, 4)
-            await until(lambda: finished.count(5) == 2)
+            consumer.seek("parts", 0, target)
+            await asyncio.sleep(5)
         await processing
-        assert finished == [1, 2, 3, 4, 5, 4, 5]
+        assert finished == [1, 2, 3, 4, 5, *replayed]
 
     finished = []
     run(main())
     logbook.expect("skips 0 retained records")
+    if not replayed:
+        logbook.expect("skips 4 retained records")
     logbook.allow("retrying")
 
 
@@ -598,3 +603,20 @@ def test_invalid_seek_during_a_reread_follows_the_reset_policy(cluster, connect,
     run(main())
     logbook.expect("is out of range")
     logbook.allow("retrying")
+
+
+@pytest.mark.parametrize("policy", ["latest", "earliest"])
+def test_close_commits_no_seek_beyond_the_end(cluster, connect, policy):
+    async def main():
+        cluster.produce_many("parts", range(3))
+        handler = Handler()
+        async with await connect(auto_offset_reset=policy) as consumer:
+            await consumer.seek_to_beginning("parts")
+            processing = consumer.process(handler)
+            await until(lambda: 2 in handler.started)
+            consumer.seek("parts", 0, 1000)
+        await processing
+        cluster.produce_many("parts", [3])
+        assert await handled_by_successor(connect, auto_offset_reset=policy) == [3]
+
+    run(main())
