@@ -92,9 +92,10 @@ class Bridge(object):
         return self._client.connected
 
     @property
-    def connection_error(self):
-        """kazoo's latest message about a failed connection, or None."""
-        return self._log.connection_error
+    def connection_error_suffix(self):
+        """kazoo's latest connection error in parentheses, to append to a message; or an empty string."""
+        error = self._log.connection_error
+        return "" if error is None else " (%s)" % error
 
     def start(self):
         """Begin to connect; `on_state` tells when that has worked, however long it takes."""

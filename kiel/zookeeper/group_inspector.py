@@ -163,9 +163,7 @@ class GroupInspector(object):
             elif self._bridge.was_refused:
                 reason = "authentication failed; check auth_data in zk_options"
             elif clock.now() >= deadline:
-                reason = "no response within %d ms" % (1000 * self._seconds)
-                if self._bridge.connection_error is not None:
-                    reason += " (%s)" % self._bridge.connection_error
+                reason = "no response within %d ms%s" % (1000 * self._seconds, self._bridge.connection_error_suffix)
             if reason is not None:
                 raise ZooKeeperError("ZooKeeper at %s: %s" % (self._hosts, reason))
             yield self._state_change.wait(POLL_SECONDS)

@@ -78,9 +78,7 @@ class Link(object):
 
     @property
     def connection_error_suffix(self):
-        """kazoo's latest connection error in parentheses, to append to a message; or an empty string."""
-        error = self._bridge.connection_error
-        return "" if error is None else " (%s)" % error
+        return self._bridge.connection_error_suffix
 
     @property
     def was_refused(self):
