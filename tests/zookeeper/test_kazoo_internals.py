@@ -103,6 +103,6 @@ def test_failed_attempts_to_connect_are_not_warnings(refusing_address, no_dns, c
     yield until(lambda: caplog.text.count("Cannot resolve misspelled.invalid") >= 3)
     yield bridge.stop()
     assert "Connection dropped" in caplog.text
-    assert bridge.connection_error in caplog.text
+    assert bridge.connection_error_suffix.startswith(" (Connection dropped")
     (warning,) = [each.getMessage() for each in caplog.records if each.levelno >= logging.WARNING]
     assert "misspelled.invalid" in warning
