@@ -36,14 +36,6 @@ class TimedCall(ConsumeCall):
         # type: () -> float
         return self._timeout_ms
 
-    def seconds_left(self):
-        # type: () -> float
-        return max(0.0, self._expires_at - clock.now())
-
-    def extend(self, seconds):
-        # type: (float) -> None
-        self._expires_at += seconds
-
     def _run(self, start, start_up, until, wait=None):
         # type: (Start, StartUp, Optional[StopCondition], Optional[ConsumeTimeout]) -> Iterator[Wait]
         while True:

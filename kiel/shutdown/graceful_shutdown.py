@@ -25,11 +25,7 @@ else:
     from kiel.clients.python3 import ShareConsumer, Table
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Awaitable, Dict, Generator, List, Optional, Tuple, Type, Union  # noqa: F401
-
-    from kiel.consuming.consume_call import ConsumeCall
-
-    EndedCalls = Dict[Optional[str], Tuple[ConsumeCall, float]]  # {topic: (call, the seconds that it had left)}
+    from typing import Any, Awaitable, Dict, Generator, List, Tuple, Type, Union  # noqa: F401
 
 # Applications configure this logger by the name of run_until_stopped()'s module.
 log = escaping.logger("kiel.web.shutdown")
@@ -50,12 +46,7 @@ OVERRUN_SECONDS = 1.0
 # and consume again much later. With a short timeout, the fraction leaves consumers time to commit.
 ACKNOWLEDGE_WAIT_SECONDS = 3.0
 ACKNOWLEDGE_FRACTION = 0.8
-POLL_SECONDS = 0.01
-# After this part of that wait, calls stop waiting for records. Programs take an empty result to mean an idle topic,
-# so none comes at once.
-END_CALLS_FRACTION = 1.0 / 3
-# With the default max_wait_time, a loop reaches this many topics without help.
-TOPICS_PER_WAIT = 3
+POLL_SECONDS = 0.02
 # A longer wait for acknowledgements is logged.
 LOG_AFTER_SECONDS = 0.5
 
@@ -257,9 +248,7 @@ def _finish_records(consumer, parts, end):
     # type: (Union[GroupConsumer, ShareConsumer], List[Future[Any]], float) -> Generator[Any, Any, None]
     """Pause delivery and wait until delivered records are acknowledged, usually by the next consume()."""
     polls = 0
-    ended = {}  # type: EndedCalls
     log_at = clock.now() + LOG_AFTER_SECONDS
-    end_calls_at = clock.now() + _seconds_until(end) * END_CALLS_FRACTION
     # Poll twice: a call that found records before the first poll has delivered them by the second.
     while polls < 2 and not consumer.closing and not all(each.done() for each in parts):
         if clock.now() >= end:
@@ -271,34 +260,7 @@ def _finish_records(consumer, parts, end):
             text = "%s: waiting %.1f s more for unacknowledged records of %s"
             log.info(text, type(consumer).__name__, end - clock.now(), topics)
             log_at = float("inf")
-        if topics and clock.now() > end_calls_at and isinstance(consumer, GroupConsumer):
-            _end_calls(consumer, ended, end)
         yield gen.sleep(POLL_SECONDS)
-
-
-def _end_calls(consumer, ended, end):
-    # type: (GroupConsumer, EndedCalls, float) -> None
-    """Let a loop over several topics move on: it acknowledges a batch only when it reaches that topic again.
-
-    One round is enough, so this ends one call per topic, and adds it to `ended`. The topic's next call gets the
-    saved time back, so that a handler that polls for a reply waits as long in total.
-    """
-    group = internal_api.group_context(consumer)
-    if len(group.used.read_at) <= TOPICS_PER_WAIT:
-        return
-    if group.has_concurrent_calls:
-        # A separate loop may close the consumer after an empty result, during another's batch.
-        return
-    for topic, call in list(group.assignment.calls.items()):
-        if topic in ended:
-            earlier, seconds = ended[topic]
-            if call is not earlier:
-                call.extend(seconds)
-                ended[topic] = call, 0.0
-        elif call.wait_ms() / 1000.0 < _seconds_until(end):
-            # A call may await a reply, so it gets an empty result only if it would time out before `end` anyway.
-            ended[topic] = call, call.seconds_left()
-            call.end()
 
 
 def _report_timeout(consumer):

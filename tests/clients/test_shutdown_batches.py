@@ -48,42 +48,21 @@ def hold_batch(consumer):
     yield gen.sleep(3.5)
 
 
-@pytest.mark.parametrize("timeout_ms", [None, 900])
 @on_loop()
-def test_loop_over_several_topics_commits_every_batch(cluster, timeout_ms):
+def test_loop_over_idle_topics_does_not_commit_a_queued_batch_early(cluster, logbook):
     consumer = yield join(cluster)
+    yield [consumer.seek_to_end(topic) for topic in TOPICS[1:]]
 
     @gen.coroutine
     def read():
-        yield take_batches_and_signal(consumer, TOPICS)
+        yield take_batches_and_signal(consumer, ["a"])
         while True:
-            for topic in TOPICS:
-                yield consumer.consume(topic, timeout_ms=timeout_ms)
+            for topic in reversed(TOPICS):
+                yield consumer.consume(topic)
 
     yield kiel.run_until_stopped(consumer, read())
-    assert (yield committed(cluster)) == {topic: {0: 1} for topic in TOPICS}
-
-
-@pytest.mark.parametrize("timeout_ms, max_empty_results", [(60000, 0), (None, 3)])
-@on_loop()
-def test_loop_does_not_spin_while_another_finishes_its_batch(cluster, timeout_ms, max_empty_results):
-    consumer = yield join(cluster)
-    results = []
-
-    @gen.coroutine
-    def slow():
-        yield take_batches_and_signal(consumer, ["a"])
-        yield gen.sleep(2)
-        yield consumer.consume("a")
-
-    @gen.coroutine
-    def idle():
-        while True:
-            results.append((yield consumer.consume("b", timeout_ms=timeout_ms)))
-
-    yield kiel.run_until_stopped(consumer, slow(), idle())
-    assert results.count([]) <= max_empty_results
-    assert (yield committed(cluster))["a"] == {0: 1}
+    assert not (yield committed(cluster))["a"].get(0)
+    logbook.expect("revoked with 1 unacknowledged records")
 
 
 @on_loop()
@@ -93,16 +72,7 @@ def test_group_that_never_commits_gets_no_warning(cluster, logbook):
     assert logbook.lines() == []
 
 
-@pytest.mark.parametrize(
-    "others, delay, timeouts",
-    [
-        ("bcd", 0, [30000]),
-        ("bcd", 2.8, [None]),
-        ("b", 1.8, [None] * 2),
-        ("bcd", 1.5, [None] * 2),
-        ("bcd", 1.5, [900] * 2),
-    ],
-)
+@pytest.mark.parametrize("others, delay, timeouts", [("bcd", 0, [30000]), ("bcd", 2.8, [None]), ("bcd", 1.5, [None] * 2)])
 @on_loop()
 def test_call_that_awaits_a_reply_does_not_time_out_early(cluster, logbook, others, delay, timeouts):
     consumer = yield join(cluster)

@@ -136,6 +136,7 @@ class Program:
                 while True:
                     for topic in self.topics:
                         await self.consume_batch(topic)
+                        self.consumer.acknowledge(topic)
 
         # A signal would stop every instance, so a task that finishes starts the shutdown. It waits as long.
         graceful_shutdown.TASK_GRACE_SECONDS = graceful_shutdown.ACKNOWLEDGE_WAIT_SECONDS
