@@ -8,7 +8,7 @@ from tornado import gen
 from kiel import clock, escaping, futures
 from kiel.connection.attempts import Attempts
 from kiel.exc import AuthenticationError, BrokerConnectionError, KielError, NoBrokersError, text_of
-from kiel.log_once import WARN_AFTER_SECONDS, LogOnce
+from kiel.log_once import LogOnce
 
 if False:  # Python 2.7 has no typing module.
     from typing import (  # noqa: F401
@@ -39,7 +39,7 @@ Broker = collections.namedtuple("Broker", ("id", "host", "port", "rack"))
 # Warn when a broker is unreachable for this long. Its partitions are stalled, and nothing else reports that.
 UNREACHABLE_SECONDS = 30.0
 # Warn sooner if it was never reachable: the likely cause is a wrong advertised listener or a firewall.
-NEVER_REACHED_SECONDS = WARN_AFTER_SECONDS
+NEVER_REACHED_SECONDS = 3.0
 
 # A request that is repeated within this time goes to another broker.
 RECENT_SECONDS = 10.0

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import collections
-import logging
 import math
 from typing import TYPE_CHECKING, Any, Callable, Counter, Dict, FrozenSet, List, Optional, Protocol, Set, Tuple, Union
 
@@ -35,10 +34,6 @@ log = escaping.logger(__name__)
 
 # A partition's UNKNOWN_SERVER_ERROR is reported after this many consecutive failures.
 QUIET_FAILURES = 8
-
-# Leader changes that fail acknowledgements in more than this many separate seconds of an hour get a warning.
-MAX_ROUTINE_LOSSES = 10
-ROUTINE_LOSS_SECONDS = 3600
 
 # A topic gets a warning when this many fetched bytes were over MAX_OVERFETCH times the size of the acquired records.
 OVERFETCH_SAMPLE_BYTES = 16 * 2**20
@@ -90,7 +85,6 @@ class ShareFetcher:
         self._retry_at: Dict[TP, float] = {}
         self._failures: Counter[TP] = collections.Counter()
         self._errors = ErrorPacing()
-        self._routine_losses: Set[int] = set()  # the seconds in which they occurred
         self._warnings = LogOnce(log, INTERVAL_SECONDS)
         self._changed = futures.Bell()
         self.fatal_error: Optional[Exception] = None
@@ -360,20 +354,11 @@ class ShareFetcher:
         text = "could not renew a lock, so slow records will be redelivered; check the group's "
         self._log_once.warning(text + "share.renew.acknowledge.enable (further refusals are not logged): %s", error)
 
-    def _count_routine_loss(self) -> bool:
-        """Return whether such losses are still rare."""
-        now = int(clock.now())
-        self._routine_losses = {now, *(each for each in self._routine_losses if each > now - ROUTINE_LOSS_SECONDS)}
-        return len(self._routine_losses) <= MAX_ROUTINE_LOSSES
-
-    def _acknowledgement_failed(self, acquisition: Acquisition, count: int, reason: str) -> None:
-        tp = acquisition.tp
+    def _acknowledgement_failed(self, tp: SharePartition, count: int, reason: str) -> None:
         for failed in (self._unreported, *self._flushes.values()):
             failed[tp[:2]] = reason
         text = "share group %s: could not acknowledge %d records of %s[%d], which may be redelivered: %s"
-        level = logging.INFO if acquisition.is_routine_loss and self._count_routine_loss() else logging.WARNING
-        group = self.client.group_name
-        self._warnings.log(level, text, group, count, tp.topic, tp.partition, reason, key=(tp.topic, level))
+        self._warnings.warning(text, self.client.group_name, count, tp.topic, tp.partition, reason, key=tp.topic)
 
     # -- the application
 

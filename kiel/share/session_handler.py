@@ -11,7 +11,7 @@ from tornado import gen
 
 from kiel import clock, futures
 from kiel.connection.pending_requests import MAX_THROTTLE_SECONDS
-from kiel.exc import BrokerConnectionError, BrokerError, KielError, ProtocolError, RequestTimeoutError
+from kiel.exc import BrokerConnectionError, BrokerError, KielError, ProtocolError
 from kiel.log_once import WARN_AFTER_SECONDS
 from kiel.protocol import errors
 from kiel.share.lock_tracker import AckRange, Acks, LockTracker, SharePartition
@@ -34,9 +34,6 @@ LANE = "share"
 
 # No broker locks this many offsets for one request.
 MAX_ACQUIRED_OFFSETS = 2**26
-
-# A broker that closes the connection twice within this time is not just restarting.
-RESTART_SECONDS = 3600.0
 
 # Kafka's default quota.window.num times quota.window.size.seconds. A fetch within this time of a throttled one is
 # measured against the same traffic, and is likely to be throttled too.
@@ -63,7 +60,6 @@ class ShareSessionHandler:
         self.requested = 0
         self._failures = 0
         self._warn_at = math.inf  # if the current failures last until then
-        self._disconnected_at = -math.inf
         self.not_before = -math.inf
         self.next_fetch = self.not_before
         self.fetched_at = self.not_before
@@ -92,9 +88,7 @@ class ShareSessionHandler:
         """The session ends with its connection, and the broker releases its records."""
         self.connection = None
         self.session.reset()
-        is_restart = _is_closed_by_broker(connection.cause) and clock.now() > self._disconnected_at + RESTART_SECONDS
-        self._disconnected_at = clock.now()
-        self.locks.lose(self.locks.acquisitions(), str(connection.cause), is_routine=is_restart)
+        self.locks.lose(self.locks.acquisitions(), str(connection.cause))
         self._fetcher.wake()
 
     # -- requests
@@ -261,7 +255,7 @@ class ShareSessionHandler:
         cluster = self._client.cluster
         if _is_leader_error(error):
             # Locks do not move with the leadership.
-            self.locks.lose(self.locks.acquisitions(tp), str(error), is_routine=True)
+            self.locks.lose(self.locks.acquisitions(tp), str(error))
             cluster.follow({tp[:2]: result.current_leader}, response.node_endpoints)
             if cluster.leader(*tp[:2]) not in (self._broker_id, None):
                 return
@@ -301,12 +295,6 @@ class ShareSessionHandler:
 def _acknowledge_code(result: PartitionData, is_fetch: bool) -> int:
     code: int = result.acknowledge_error_code if is_fetch else result.error_code
     return code
-
-
-def _is_closed_by_broker(cause: Optional[BaseException]) -> bool:
-    if isinstance(cause, RequestTimeoutError):
-        return False
-    return isinstance(cause, BrokerConnectionError) and cause.stage in ("read", "write")
 
 
 def _is_leader_error(error: BrokerError) -> bool:

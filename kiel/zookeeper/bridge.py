@@ -37,8 +37,7 @@ ATTEMPTS, LEAST_SECONDS = 3, 2.0
 SESSION_TIMEOUT = "negotiated session timeout"
 
 # kazoo logs these as warnings for every attempt to connect. Link logs one warning for the whole outage instead.
-UNRESOLVED = "Cannot resolve"
-CONNECTION_ERRORS = ("Connection dropped", "Connection time-out", UNRESOLVED)
+CONNECTION_ERRORS = ("Connection dropped", "Connection time-out", "Cannot resolve")
 RECONNECTING = CONNECTION_ERRORS + ("Transition to CONNECTING", "Failed connecting to Zookeeper")
 
 
@@ -278,7 +277,7 @@ class KazooLogParser(logging.LoggerAdapter):  # type: ignore[type-arg]  # generi
     session_seconds = None  # type: Optional[float]
     refusals = 0
     connection_error = None  # type: Optional[str]
-    _unresolved = frozenset()  # type: FrozenSet[str]
+    _startup_errors = frozenset()  # type: FrozenSet[str]
     max_level = logging.CRITICAL
 
     def log(self, level, text, *arguments, **options):  # type: ignore[override]
@@ -292,17 +291,18 @@ class KazooLogParser(logging.LoggerAdapter):  # type: ignore[type-arg]  # generi
             self.refusals = self.refusals + 1 if is_refusal else 0
         if template.startswith(CONNECTION_ERRORS):
             self.connection_error = _format(template, arguments)
-        if template.startswith(RECONNECTING) and not self._is_new_unknown_host(_format(template, arguments)):
+        if template.startswith(RECONNECTING) and not self._is_new_startup_error(_format(template, arguments)):
             level = min(level, logging.INFO)
         self.logger.log(min(level, self.max_level), text, *arguments, **options)
 
-    def _is_new_unknown_host(self, message):
+    def _is_new_startup_error(self, message):
         # type: (str) -> bool
-        """A name that does not resolve before the first session may be misspelled, which the other hosts would hide."""
-        if self.session_seconds is not None or not message.startswith(UNRESOLVED) or message in self._unresolved:
+        """An address that fails before the first session may be wrong, which the other hosts would hide."""
+        if self.session_seconds is not None or not message.startswith(CONNECTION_ERRORS):
             return False
-        self._unresolved |= {message}
-        return True
+        is_new = message not in self._startup_errors
+        self._startup_errors |= {message}
+        return is_new
 
     def warning(self, text, *arguments, **options):  # type: ignore[override]
         # type: (object, *Any, **Any) -> None

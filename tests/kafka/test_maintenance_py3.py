@@ -181,6 +181,8 @@ def test_rolling_restarts_lose_nothing_and_log_no_warning(brokers, peers, logboo
         assert group_log.disorders(trial.recorders[name].events) == [], name
 
     record_property("figures", "maintenance, warnings: %r" % logbook.lines())
+    # The share group reports the records that a leader change makes it repeat.
+    logbook.allow("could not acknowledge")
     # On a busy machine, a coordinator can take five seconds to move. Only such a delay justifies a warning.
     was_refused = REFUSED in "".join(logbook.lines())
     if was_refused or max(map(trial.longest_stall, trial.recorders)) >= WARN_AFTER_SECONDS:

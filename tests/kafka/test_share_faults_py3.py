@@ -31,7 +31,7 @@ async def test_no_job_is_lost_when_workers_and_a_broker_are_killed(queue, rounds
 
 
 @scenario(KAFKA, brokers=3, record_lock_duration_ms=LOCK_SECONDS * 1000)
-async def test_leader_change_drops_locks_and_closes_old_share_session(queue):
+async def test_leader_change_drops_locks_and_closes_old_share_session(queue, logbook):
     await queue.put([0])
     consumer = await queue.consumer()
     await next_batch(consumer)
@@ -39,7 +39,7 @@ async def test_leader_change_drops_locks_and_closes_old_share_session(queue):
     await queue.admin.reassign_partitions({queue.topic: {0: sorted({1, 2, 3} - {old})}})
     # The old leader refuses the next renewal.
     await until(lambda: not consumer.health()["locks"])
-    await check_failed_acknowledgement(queue, consumer)
+    await check_failed_acknowledgement(queue, consumer, logbook)
     await until(lambda: not consumer._fetcher.links[old].session.is_open)
 
 
@@ -51,6 +51,6 @@ async def test_restarted_leader_fails_acknowledgements(queue, logbook):
     await next_batch(consumer)
     queue.cluster.shut_down(1)
     queue.cluster.start_broker(1)
-    await check_failed_acknowledgement(queue, consumer)
+    await check_failed_acknowledgement(queue, consumer, logbook)
     logbook.allow("broker")
     logbook.allow("coordinator")

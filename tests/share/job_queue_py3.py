@@ -82,14 +82,14 @@ def outcomes(consumer):
     return {name: count for name, count in consumer.metrics()["acknowledgements"].items() if count}
 
 
-async def check_failed_acknowledgement(queue, consumer):
-    """A leader change or a single disconnection has released the lock, which causes no warning."""
+async def check_failed_acknowledgement(queue, consumer, logbook):
     consumer.acknowledge()
     with pytest.raises(kiel.CommitFailedError) as raised:
         await consumer.commit()
     assert raised.value.partitions == {(queue.topic, 0)} and outcomes(consumer)["failed"] == 1
     assert [value for value, _ in await collect(consumer, 1)] == [0]
     await consumer.commit()
+    logbook.expect("could not acknowledge 1 records")
 
 
 def scenario(backends=EMBEDDED, brokers=1, **options):

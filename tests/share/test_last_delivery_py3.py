@@ -186,7 +186,8 @@ async def test_last_delivery_is_retried_after_its_lock_is_lost(queue, logbook):
     processing = consumer.process(handle)
     await until(lambda: done == [7])
     await asyncio.gather(consumer.close(), processing)
-    logbook.expect("retrying")
+    for text in "retrying", "could not acknowledge":
+        logbook.expect(text)
 
 
 @pytest.mark.parametrize("on_failure", ["skip", "dead-letter"])

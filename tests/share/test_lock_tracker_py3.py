@@ -28,7 +28,7 @@ def locks(failures, unfinished):
     return LockTracker(
         collections.Counter(),
         lambda: None,
-        lambda acquisition, count, reason: failures.append(count),
+        lambda tp, count, reason: failures.append(count),
         lambda acquisition, first, last, reason: unfinished.append((first, last)),
     )
 

@@ -68,7 +68,7 @@ async def test_acknowledgements_are_resent_after_the_share_session_is_reopened(q
 
 
 @scenario(ALL_BACKENDS)
-async def test_disconnect_fails_acknowledgements(queue):
+async def test_disconnect_fails_acknowledgements(queue, logbook):
     await queue.put([0])
     proxy, consumer = await queue.proxied()
     await next_batch(consumer)
@@ -77,7 +77,7 @@ async def test_disconnect_fails_acknowledgements(queue):
         proxy.hooks.clear()
 
     proxy.hooks["share_acknowledge"] = disconnect
-    await check_failed_acknowledgement(queue, consumer)
+    await check_failed_acknowledgement(queue, consumer, logbook)
 
 
 @scenario(partitions=2, record_lock_duration_ms=1000, renew_acknowledge_enable="false")
@@ -104,12 +104,12 @@ async def test_confirmed_acknowledgement_does_not_fail_with_another_partitions_e
 
 
 @scenario(brokers=2)
-async def test_leader_error_without_new_leader_refreshes_metadata(queue):
+async def test_leader_error_without_new_leader_refreshes_metadata(queue, logbook):
     await queue.put([0])
     consumer = await queue.consumer()
     await next_batch(consumer)
     queue.cluster.set_leader(queue.topic, 0, 2)
-    await check_failed_acknowledgement(queue, consumer)
+    await check_failed_acknowledgement(queue, consumer, logbook)
     assert not queue.cluster._store.state.broker(1).share_sessions
 
 
@@ -173,19 +173,3 @@ async def test_slow_member_locks_only_the_records_it_requested(queue):
         assert await other.consume() == []
     slow.acknowledge()
     await slow.commit()
-
-
-@scenario(brokers=2)
-async def test_recurring_leader_changes_get_a_warning(queue, logbook):
-    consumer = await queue.consumer()
-    for leader in [2, 1] * 6:
-        await queue.put([0])
-        await next_batch(consumer)
-        queue.cluster.set_leader(queue.topic, 0, leader)
-        consumer.acknowledge()
-        with pytest.raises(kiel.CommitFailedError):
-            await consumer.commit()
-        await collect(consumer, 1)
-        await consumer.commit()
-        await asyncio.sleep(1)
-    logbook.expect("could not acknowledge 1 records")

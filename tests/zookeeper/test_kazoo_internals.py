@@ -95,14 +95,14 @@ def test_unexpected_log_message_reports_nothing_and_does_not_raise(log, message)
 
 
 @on_loop()
-def test_failed_attempts_to_connect_are_not_warnings(refusing_address, no_dns, caplog):
-    """Only a name that has never resolved is reported, once."""
+def test_each_startup_error_is_a_warning_once(refusing_address, no_dns, caplog):
     caplog.set_level(logging.INFO, "kazoo")
     bridge = Bridge(refusing_address + ",misspelled.invalid:2181", 2, {}, ignore)
     bridge.start()
     yield until(lambda: caplog.text.count("Cannot resolve misspelled.invalid") >= 3)
     yield bridge.stop()
     assert "Connection dropped" in caplog.text
-    assert bridge.connection_error_suffix.startswith(" (Connection dropped")
-    (warning,) = [each.getMessage() for each in caplog.records if each.levelno >= logging.WARNING]
-    assert "misspelled.invalid" in warning
+    assert bridge.connection_error_suffix[2:-1] in caplog.messages
+    unresolved, refused = sorted(each.getMessage() for each in caplog.records if each.levelno >= logging.WARNING)
+    assert "misspelled.invalid" in unresolved
+    assert "refused" in refused
