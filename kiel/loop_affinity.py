@@ -166,13 +166,6 @@ class LoopAffinity(object):
         """Whether the owning loop is still running, possibly in another thread."""
         return six.PY3 and self._running.is_running()
 
-    def is_closed(self):
-        # type: () -> bool
-        """Whether the owning loop has ended permanently, as after ``asyncio.run``."""
-        if six.PY2:
-            return bool(self._running._closing)  # noqa: SLF001 - Tornado 5.1 has no public equivalent
-        return self._running.is_closed()
-
     def is_running_in_another_thread(self):
         # type: () -> bool
         if six.PY2:

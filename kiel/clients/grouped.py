@@ -146,7 +146,7 @@ class GroupedConsumer(GroupConsumer):
         member.publish_subscription()
         self._group.used.on_change.append(self._publish_reading)
         self._publish_reading()
-        self._exit_hooks.leave_group_at_exit(self._home, self.allocator._stop_before_exit)
+        self._exit_hooks.leave_group_at_exit(self._home, self._leave_before_exit)
         yield self._join()
         member.start()
         self.cluster.on_change.append(self._follow_metadata)
@@ -203,6 +203,10 @@ class GroupedConsumer(GroupConsumer):
         return self.allocator._is_current and not self._partition_list.unlisted()
 
     # -- consume
+
+    def _leave_before_exit(self, deadline):
+        self._group.member.has_left_at_exit = True
+        self.allocator._stop_before_exit(deadline)
 
     def _rebalance(self):
         """Claim and revoke partitions as allocated. The inherited ``consume`` reads those that the member owns."""

@@ -244,6 +244,7 @@ class BrokerMember(Member):
         machine = self.machine
         if machine.coordinator is None or not machine.member_id or machine.settings.static:
             return
+        self.has_left_at_exit = True
         # The event loop may keep running in a daemon thread, where the next heartbeat would make this member rejoin.
         self._inbox.append(events.Leave())
         # The request must follow the commits in flight. A JoinGroup could delay it on the member's own connection.

@@ -82,8 +82,6 @@ class GroupContext(PartitionSource):
         self.last_report = ()  # type: Any  # a new 1-tuple for each reported error
         self._omitted_batches = OmittedBatchWarning(self)
         self._errors = ErrorPacing()
-        # Whether it has had a whole, non-empty assignment since it joined the group or changed its subscription
-        self._was_assigned = False
         assignment.on_acknowledged.append(self._commit_acknowledged)
 
     def set_up(self, member, callback_seconds, commit_seconds, keeps_offsets_in_zookeeper=False):
@@ -233,7 +231,6 @@ class GroupContext(PartitionSource):
 
     def _subscription_changed(self, removed):
         # type: (Set[str]) -> None
-        self._was_assigned = False
         self.subscription.note_assigned(self.assignment.fetcher.readers)
         self.assignment.stop_delivering(self.subscription.covers, removed)
         for topic in removed:
@@ -259,25 +256,13 @@ class GroupContext(PartitionSource):
         self.revocation_gate.retain(self._follows)
         self._release_incarnations()
 
-    def note_assignment(self):
-        # type: () -> None
-        """A rebalance may have completed."""
-        self.starts.note_assignment()
-        if self.ownership.tps:
-            self._was_assigned = self._was_assigned or self._is_assignment_current
-        elif not self.member.claims_partitions:
-            # An eager rebalance has revoked everything, so it no longer waits for this application.
-            self._was_assigned = False
-        elif not (self.member.is_assigned or self.member.is_rebalancing):
-            self._was_assigned = False
-
     def member_changed(self):
         # type: () -> None
         """Apply a possible change in the member's assigned, revoked or withheld partitions."""
         if self.member.in_doubt:
             # Calls in progress must not deliver records that they took from these partitions.
             self.assignment.take_back(self.member.in_doubt)
-        self.note_assignment()
+        self.starts.note_assignment()
         self.ownership.withhold()
         self.revocation_gate.follow(self.member.awaits_application)
         self.assignment.fetcher.wake()
@@ -293,15 +278,17 @@ class GroupContext(PartitionSource):
     @property
     def has_assignment(self):
         # type: () -> bool
-        """Only a topic's first call waits for a later rebalance, which may itself be waiting for the next call."""
-        has_first_call = any(self.used.read_at.get(topic) is None for topic in self.assignment.calls)
-        return (self._was_assigned and not has_first_call) or self._is_assignment_current
-
-    @property
-    def _is_assignment_current(self):
-        # type: () -> bool
         subscription = self.subscription
         return subscription.is_empty or bool(self.member.is_current and not subscription.awaits_metadata)
+
+    def has_assignment_of(self, topic):
+        # type: (Optional[str]) -> bool
+        """A repeated call does not wait for other topics' partitions, whose owners may be waiting for this member."""
+        if self.has_assignment:
+            return True
+        if topic is None or self.used.read_at.get(topic) is None or self.subscription.awaits_metadata:
+            return False
+        return not self.member.may_gain(topic)
 
     def connected(self):
         # type: () -> None

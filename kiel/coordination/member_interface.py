@@ -27,7 +27,7 @@ class Member(object):
     - ``awaits_application``: whether the member is waiting for the application to finish its batches
 
     ``has_epochs`` is true if the generation is a member epoch, which rises without a loss of partitions (KIP-848).
-    ``claims_partitions`` is true if it acquires each partition separately, when the previous owner releases it.
+    ``has_left_at_exit`` is true once kiel's exit function has left the group, after which no commit can succeed.
     """
 
     coordinator_id = None  # type: Optional[int]
@@ -38,7 +38,7 @@ class Member(object):
     withheld = draining = in_doubt = frozenset()  # type: TPs
     is_assigned = is_rebalancing = awaits_application = has_epochs = False
     is_current = True
-    claims_partitions = False
+    has_left_at_exit = False
 
     # One attempt to find the coordinator. A GroupContext replaces it, to include an override of that step.
     look_up = staticmethod(coordinator.find)  # type: Any
@@ -46,6 +46,11 @@ class Member(object):
     def is_session_valid(self, now):
         # type: (float) -> bool
         """Return False as soon as the session may have expired, even before the member's timer notices."""
+        return True
+
+    def may_gain(self, topic):
+        # type: (str) -> bool
+        """Whether the current rebalance may still add a partition of the topic."""
         return True
 
     def may_abandon_commit(self):

@@ -14,22 +14,12 @@ pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 PROGRAM = """
 import atexit, logging, os, sys, threading
-own_hooks = []
-atexit.register(lambda: [hook() for hook in own_hooks])
+last_hooks = []
+atexit.register(lambda: [hook() for hook in last_hooks])
 
 from tornado import autoreload, gen, ioloop
 import kiel
 from kiel.clients import exit_hooks
-
-# These run directly after kiel has left the groups, which no exit function does.
-last_hooks = []
-
-class LastMember(object):
-    home = None
-    at_exit = staticmethod(lambda: None)
-    leave_group = staticmethod(lambda _: [hook() for hook in last_hooks])
-
-exit_hooks._own_hooks = lambda find=exit_hooks._own_hooks: find() + [LastMember]
 
 logging.basicConfig(level=logging.ERROR)
 exit_hooks.LEAVE_SECONDS = 30  # for a busy machine
@@ -70,7 +60,7 @@ for each in members:
     loop.add_callback(each.close)
 loop.run_sync(lambda: None)
 """,
-    "later close": "own_hooks.append(lambda: loop.run_sync(lambda: [each.close() for each in members]))",
+    "later close": "last_hooks.append(lambda: loop.run_sync(lambda: [each.close() for each in members]))",
     "autoreload": "loop.run_sync(lambda: [hook() for hook in autoreload._reload_hooks + [lambda: os._exit(0)]])",
 }
 
@@ -98,7 +88,8 @@ def finish(loops):
 BUSY_LOOP = """
 import time
 busy = threading.Event()
-own_hooks += [lambda: loop.add_callback(lambda: [%s, busy.set(), time.sleep(0.5)]), busy.wait]
+atexit.register(busy.wait)
+atexit.register(loop.add_callback, lambda: [%s, busy.set(), time.sleep(0.5)])
 """
 
 OWN_SHUTDOWN = """
@@ -109,7 +100,23 @@ def shut_down():
         assert (yield each.committed("t")) == {0: 5}
     yield [each.close() for each in members]
 
-own_hooks.append(lambda: loop.run_sync(shut_down))
+atexit.register(loop.run_sync, shut_down)
+"""
+
+LATE_COMMIT = """
+@gen.coroutine
+def shut_down():
+    for each in members[:3]:
+        each.seek("t", 0, 5)
+    for commit in [each.commit_offsets() for each in members[:3]]:
+        try:
+            yield commit
+            print("committed")
+        except kiel.CommitFailedError as error:
+            assert "import kiel before" in str(error)
+    yield [each.close(timeout_ms=15000) for each in members]
+
+last_hooks.append(lambda: loop.run_sync(shut_down))
 """
 
 # As on Python 3.12.1
@@ -164,12 +171,16 @@ def test_exit_waits_for_a_busy_event_loop_in_another_thread(kiel_zookeeper, acti
 
 
 @pytest.mark.parametrize("limit", ["", NO_THREADS_AT_EXIT], ids=["threads", "no threads"])
-def test_exit_function_that_predates_the_import_commits_and_closes(kiel_zookeeper, limit):
+def test_exit_function_commits_and_closes(kiel_zookeeper, limit):
     assert groups_with_members_after(OWN_SHUTDOWN + limit, kiel_zookeeper) == {"static"}
 
 
-def test_members_of_a_closed_event_loop_leave_before_a_hard_exit(kiel_zookeeper):
-    ending = "loop.close(); own_hooks.append(lambda: os._exit(0))"
+def test_exit_function_that_predates_the_import_is_told_why_it_cannot_commit(kiel_zookeeper):
+    assert groups_with_members_after(LATE_COMMIT, kiel_zookeeper) == {"static"}
+
+
+def test_members_leave_before_earlier_exit_functions(kiel_zookeeper):
+    ending = "last_hooks.append(lambda: os._exit(0))"
     assert groups_with_members_after(ending, kiel_zookeeper) == {"static"}
 
 

@@ -118,6 +118,23 @@ def test_only_the_first_call_for_an_unowned_topic_waits_for_a_later_rebalance(is
     run(scenario)
 
 
+def test_repeated_call_waits_for_a_partition_that_is_moving_to_this_member():
+    async def scenario(shared):
+        settings = dict(topics=["views"], auto_offset_reset="earliest", max_poll_records=1)
+        shared.produce("views", 1)
+        owner = await shared.member(client_id="a", **settings)
+        standby = await shared.member(client_id="b", **dict(settings, topics=["orders", "views"]))
+        assert await owner.consume("views") == [0]
+        assert await standby.consume("views") == []
+        owner.acknowledge()
+        owner.pre_rebalance_callback = lambda *_: asyncio.sleep(3)
+        owner.subscribe(["clicks"])
+        await asyncio.sleep(0.5)
+        assert await standby.consume("views") == [1]
+
+    run(scenario)
+
+
 def test_first_call_waits_for_an_eager_rebalance():
     def member():
         settings = dict(auto_offset_reset="earliest", heartbeat_interval_ms=500, max_poll_records=1)
