@@ -16,7 +16,7 @@ log = escaping.logger("kiel.coordination.group_context")
 # A consume loop is usually back sooner, so its partitions are revoked during a call rather than between two.
 GRACE_SECONDS = 1.0
 
-# A topic that was never committed may be read-only, so its first commit is awaited only this long after acknowledge().
+# A topic that the application's commits omit may be read-only. Its commit is awaited this long after acknowledge().
 FIRST_COMMIT_SECONDS = 3.0
 
 
@@ -36,6 +36,8 @@ class RevocationGate(object):
         self._last_batches = {}  # type: Dict[str, Collection[int]]
         # The topics of which the application has committed a delivered record, outside its rebalance callbacks
         self._committed_topics = set()  # type: Set[str]
+        # The topics with an acknowledged batch that was followed by a commit of any topic
+        self._followed_by_commit = set()  # type: Set[str]
         self.has_committed = False  # any topic, even one that it no longer reads
         self._commit_due_at = {}  # type: Dict[str, float]
         self.is_waiting = False
@@ -111,8 +113,8 @@ class RevocationGate(object):
         """A repeated ``acknowledge()`` ends no batch."""
         if self._group.client.autocommit or not self._assignment.has_unacked(topic):
             return
-        if self._group.has_concurrent_calls and topic not in self._commit_due_at:
-            # The topic's own loop has not shown yet whether it commits, and other loops' calls say nothing about it.
+        if self._group.has_concurrent_calls:
+            # Other loops' calls and commits say nothing about this topic's loop.
             self._commit_due_at[topic] = clock.now() + self._drain_seconds
         else:
             self._commit_due_at[topic] = clock.now() + FIRST_COMMIT_SECONDS
@@ -131,14 +133,17 @@ class RevocationGate(object):
         if self._group.ownership.is_calling_back:
             return
         first = self._assignment.uncommitted.first
-        self._committed_topics.update(tp[0] for tp, offset in offsets.items() if offset > first.get(tp, offset))
-        if self._committed_topics:
+        topics = {tp[0] for tp, offset in offsets.items() if offset > first.get(tp, offset)}
+        if topics:
+            self._committed_topics |= topics
+            self._followed_by_commit.update(self._commit_due_at)
             self.has_committed = True
 
     def retain(self, is_kept):
         # type: (Callable[[str], bool]) -> None
         """Discard the state of deleted and unsubscribed topics."""
         self._committed_topics = set(filter(is_kept, self._committed_topics))
+        self._followed_by_commit = set(filter(is_kept, self._followed_by_commit))
         self._commit_due_at = {topic: time for topic, time in self._commit_due_at.items() if is_kept(topic)}
 
     # -- decisions
@@ -197,9 +202,13 @@ class RevocationGate(object):
 
     def _commits_topic(self, topic):
         # type: (str) -> bool
-        """Whether the application has committed the topic before, or its open transaction may do so."""
+        """False if the application has never committed the topic, and a commit or its open transaction omits it."""
+        if topic in self._committed_topics:
+            return True
         transaction = self._assignment.taken
-        return topic in self._committed_topics or (transaction is not None and transaction.may_commit(topic))
+        if transaction is not None:
+            return transaction.may_commit(topic)
+        return topic not in self._followed_by_commit
 
     def _was_just_acknowledged(self, tp):
         # type: (TP) -> bool

@@ -389,7 +389,8 @@ def check_rebalance_awaits_first_commit(group, first):
 
 @pytest.mark.parametrize("kind", KINDS)
 @on_loop()
-def test_rebalance_awaits_first_commit_that_soon_follows_acknowledge(kind):
+def test_rebalance_awaits_first_commit_of_a_topic_that_no_commit_has_omitted(kind, monkeypatch):
+    monkeypatch.setattr("kiel.coordination.revocation_gate.FIRST_COMMIT_SECONDS", 0)
     with group_of(kind) as group:
         first = yield group.join(autocommit=False)
         yield commit_first_batch(group, first, "b")
