@@ -271,7 +271,7 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
         if tps:
             yield self._group.offsets.commit(tps, text, self.api_timeout_ms / 1000.0, is_automatic=is_automatic)
         if offsets is None and not self._group.commits_starts:
-            yield self._group.starts.commit_manually(text, has_responded=bool(tps))
+            yield self._group.starts.commit_manually(text)
 
     def _transaction_input(self):
         """Return the TransactionInput through which a transaction commits this consumer's offsets."""

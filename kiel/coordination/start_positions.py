@@ -68,7 +68,7 @@ class StartPositions(object):
         self.policy = LatestPolicy(group)
         self._zookeeper_offsets = ZookeeperOffsetWarning(group)
         self._choices = {}  # type: Dict[TP, _Choice]  # for partitions that had no committed offset when last assigned
-        self._probe = futures.resolved(None)  # the latest request that tests whether the coordinator responds
+        self._probe = futures.resolved(None)  # the latest offset fetch of commit_manually()
         self._looking_up = set()  # type: Set[PartitionReader]
         self._resets = {}  # type: Dict[TP, _Reset]
         self._revoked = set()  # type: Set[TP]  # those of `_choices` that the current rebalance has revoked
@@ -433,19 +433,22 @@ class StartPositions(object):
         return starts
 
     @gen.coroutine
-    def commit_manually(self, metadata, has_responded):
-        # type: (str, bool) -> Any
+    def commit_manually(self, metadata):
+        # type: (str) -> Any
         """Commit those positions. The application's own commit neither fails nor waits long for that.
 
-        A revocation waits for every commit in flight, so the coordinator must first respond to another request.
+        It first fetches their offsets, because another client may have set one. That also spares an unresponsive
+        coordinator the commit, for which a revocation would wait.
         """
+        tps = list(self._awaiting_manual_commit()) if self._probe.done() else []
+        if not tps:
+            return
         try:
-            if not has_responded and self._awaiting_manual_commit():
-                if not self._probe.done():
-                    return
-                self._probe = self._offsets.fetch_once([min(self._commits.urgent)], skips_overrides=True)
-                yield futures.within(MANUAL_COMMIT_SECONDS, self._probe)
-            starts = self._awaiting_manual_commit()
+            self._probe = self._offsets.fetch_once(tps, skips_overrides=True)
+            stored = yield futures.within(MANUAL_COMMIT_SECONDS, self._probe)
+            self._commits.urgent -= {tp for tp in tps if isinstance(stored[tp], Committed)}
+            missing = {tp for tp in tps if stored[tp] is None}
+            starts = {tp: offset for tp, offset in self._awaiting_manual_commit().items() if tp in missing}
             if starts:
                 attempt = self._attempt_manual_commit(starts, metadata)
                 self._group.tasks.spawn(attempt)

@@ -416,6 +416,17 @@ def test_manual_commit_stores_the_start_of_a_quiet_topic_in_use(logbook):
     logbook.allow("not stored until its first commit")
 
 
+def test_manual_commit_keeps_an_offset_that_another_client_has_set():
+    async def scenario(shared):
+        consumer = await shared.member("views", autocommit=False)
+        async with kiel.Admin(servers.BROKERS) as admin:
+            await admin.set_offsets(servers.GROUP, {"views": {0: 0}})
+        await consumer.commit_offsets()
+        assert await consumer.committed("views") == {0: 0}
+
+    run(scenario)
+
+
 def test_manual_commit_stores_no_start_under_earliest():
     async def scenario(shared):
         consumer = await shared.member(topics=["orders"], autocommit=False, auto_offset_reset="earliest")
