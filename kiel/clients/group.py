@@ -151,7 +151,9 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
         positions = self._group.offsets.step.positions()
         unused = {topic: positions.pop(topic) for topic in list(positions) if not self._group.used.stores_start(topic)}
         # Some serializers accept no dict subclass.
-        return CommittableOffsets(positions, unused) if unused and self._group.ownership.is_calling_back else positions
+        if unused and self._group.ownership.is_calling_back:
+            return CommittableOffsets(positions, unused, self._group.used.looked_up)
+        return positions
 
     @property
     def topics_to_commit(self):
@@ -265,6 +267,7 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
                 self._reader(topic, partition)
         if offsets is not None:
             self._group.check_incarnations(tps)
+            tps = self._group.used.without_unused_starts(tps)
         if not is_automatic:
             for topic, _ in tps:
                 self._group.use_topic(topic)

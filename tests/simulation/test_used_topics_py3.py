@@ -363,11 +363,13 @@ def test_member_that_has_yet_to_read_an_occasional_topic_passes_liveness(logbook
     logbook.expect("has never requested the topic")
 
 
-def test_callback_finds_unused_topics_in_committable_offsets_but_commits_none():
+@pytest.mark.parametrize("is_by_topic", [False, True])
+def test_callback_finds_unused_topics_in_committable_offsets_but_commits_none(is_by_topic):
     async def scenario(shared):
         def save(consumer, revoked):
             saved.append(consumer.committable_offsets)
-            return consumer.commit_offsets(saved[0])
+            by_topic = {topic: saved[0][topic] for topic, _ in revoked}
+            return consumer.commit_offsets(by_topic if is_by_topic else saved[0])
 
         saved = []
         consumer = await shared.member("orders", autocommit=False, auto_offset_reset="earliest")
