@@ -59,6 +59,9 @@ class RecordSlice:
         offset: int = self.columns.offset(self.start + index)
         return offset
 
+    def has_unacknowledged(self) -> bool:
+        return bool(self.values) and self.acquisition.holds_any(self.offset(0), self.offset(len(self) - 1))
+
     def take(self, count: int) -> RecordSlice:
         """Remove and return the first `count` records."""
         head = RecordSlice(self.acquisition, self.columns, self.timestamp_type, self.start, self.values[:count])

@@ -272,7 +272,7 @@ def _report_timeout(consumer):
         group.has_outlasted_shutdown = consumer.autocommit or group.revocation_gate.has_committed
         return
     batch = internal_api.share_delivery(consumer).batch
-    if batch:
+    if any(each.has_unacknowledged() for each in batch):
         text = (
             "share group %s: releasing a batch of %d records, whose unacknowledged records will be redelivered. "
             "It outlasted the shutdown wait of run_until_stopped(); set max_poll_records to get smaller batches"

@@ -123,3 +123,15 @@ def test_unfinished_batch_of_a_share_group_is_reported(cluster, logbook):
     cluster.produce("a", 1)
     yield kiel.run_until_stopped(consumer, hold_batch(consumer))
     logbook.expect("releasing a batch of 1 records")
+
+
+@pytest.mark.skipif(six.PY2, reason="share groups need Python 3")
+@on_loop()
+def test_rejected_batch_of_a_share_group_is_not_reported(cluster, logbook):
+    consumer = yield connected(kiel.ShareConsumer(cluster.brokers, GROUP, ["a"]))
+    yield consumer.wait_until_ready()
+    cluster.produce("a", 1)
+    (record,) = yield consumer.consume_records(timeout_ms=30000)
+    consumer.reject(record)
+    yield kiel.run_until_stopped(consumer, gen.sleep(0.1), gen.sleep(5))
+    assert logbook.lines() == []

@@ -348,10 +348,11 @@ class GroupAdmin(TopicAdmin):
         return not self._offsets_in_zookeeper and (version is None or version >= LISTS_ALL)
 
     async def _check_unlisted_commits(self, group: str, tps: List[TP], deadline: float) -> None:
-        """Complete ``_check_inactive`` where the brokers cannot list offsets, by reading those of `tps`."""
-        if self._can_list_offsets or self._observer is not None:
+        """Complete ``_check_inactive`` where the brokers cannot list offsets, by reading those of these topics."""
+        if self._can_list_offsets or self._observer is not None or not tps:
             return
-        if _has_kiel_commit(await self._committed(group, preliminary(deadline), tps)):
+        partitions = await self._select_partitions(sorted({topic for topic, _ in tps}), deadline)
+        if _has_kiel_commit(await self._committed(group, preliminary(deadline), list(successes(partitions)))):
             checked({group: UsageError(_NEEDS_ZOOKEEPER % group)})
 
     async def _check_inactive(self, names: List[str], deadline: float, only_zookeeper: bool = False) -> Results:
