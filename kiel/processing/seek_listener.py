@@ -26,7 +26,7 @@ from kiel.type_aliases import TP
 log = escaping.logger(__name__)
 
 # How long a rewind waits for running handlers, one of which may have requested it
-DRAIN_SECONDS = 1.0
+DRAIN_SECONDS = 0.5
 
 # How often a rewind checks whether earlier records are finished, and their output is committed
 POLL_SECONDS = 0.05
@@ -71,7 +71,7 @@ class SeekListener:
         partition = self._tracker.partition(tp)
         is_restarting = self._replaced.get(tp) is partition
         is_running = self._context.is_owned(tp) and not (partition.is_closing or is_restarting)
-        target = self._assignment.sought[tp]
+        target = self._valid_target(partition)
         if is_running and target >= partition.received_end:
             self._skip_unread(partition)
             return
@@ -85,12 +85,19 @@ class SeekListener:
             self.restarts.add(job)
             job.add_done_callback(self.restarts.discard)
 
+    def _valid_target(self, partition: PartitionState) -> int:
+        """Buffered records that Kafka has deleted cannot be fetched again, so a rewind must keep them."""
+        sought = self._assignment.sought
+        log_start = self._assignment.assigned_reader(partition.tp).leader.log_start
+        if partition.offset < log_start and self._group.client.auto_offset_reset == "earliest":
+            sought[partition.tp] = max(sought[partition.tp], log_start)
+        return sought[partition.tp]
+
     def _skip_unread(self, partition: PartitionState) -> None:
         tp = partition.tp
         target = self._assignment.sought.pop(tp)
         self._tracker.seek_forward(tp, target)
-        if partition.position < target:
-            self._move_reader(tp, self._tracker.position(tp), target)
+        self._move_reader(tp, self._tracker.position(tp) if partition.position < target else target, target)
         self._context.start_soon()
 
     def is_rereading(self, tp: TP, offset: int) -> bool:
@@ -110,10 +117,6 @@ class SeekListener:
         if position < offset <= partition.seek_target:
             # Only records before the target were deleted, so the seek stands.
             self._tracker.passed(tp, offset)
-        elif position < partition.seek_target < log_start and self._group.client.auto_offset_reset == "latest":
-            # The target was deleted too, so the reset policy applies to it.
-            self._tracker.passed(tp, partition.seek_target)
-            self._assignment.rewind(tp, partition.seek_target)
         elif offset < position or partition.owes_before(offset):
             # Rereading a deleted record would cause another reset, which would skip the retained ones.
             self._tracker.passed(tp, min(offset, log_start))
@@ -124,7 +127,7 @@ class SeekListener:
         tp = partition.tp
         # A program may seek to the beginning only to read position(), and then return.
         await asyncio.sleep(POLL_SECONDS)
-        while self._awaits_earlier_records(partition):
+        while is_by_handler and self._awaits_earlier_records(partition):
             await asyncio.sleep(POLL_SECONDS)
         if self._is_withdrawn(partition):
             self._resume(tp)
@@ -190,7 +193,7 @@ class SeekListener:
             self._assignment.fetcher.wake()
 
     def _begin_again(self, partition: PartitionState) -> None:
-        """Track the partition from the seek's target, or from an unfinished record before that."""
+        """Track the partition from the seek's target. Earlier unfinished records stay buffered, or are reread."""
         tp = partition.tp
         target = self._assignment.sought.pop(tp)
         progress = partition.after_seek(partition.metadata(), target)
@@ -200,8 +203,12 @@ class SeekListener:
         replacement.skip(progress.done)
         replacement.seek_target = target
         replacement.owed = partition.unfinished_ranges()
+        if partition.overflow is None:
+            self._feeder.restore(tp, [task.record for task in partition.tasks.values() if task.offset < target])
+            if replacement.position < min(target, partition.position):
+                self._tracker.passed(tp, min(target, partition.position), is_done=True)
         self._resume(tp)
-        self._move_reader(tp, progress.offset, target)
+        self._move_reader(tp, self._tracker.position(tp), target)
 
     def _move_reader(self, tp: TP, offset: int, target: int) -> None:
         reader = self._assignment.assigned_reader(tp)

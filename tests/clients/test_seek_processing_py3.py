@@ -548,9 +548,9 @@ def test_rewind_does_not_refetch_for_each_finished_range(cluster, connect, logbo
 @pytest.mark.parametrize(
     "policy, target, replayed", [("latest", 4, [4, 5]), ("earliest", 4, [4, 5]), ("latest", 1, [])]
 )
-def test_rewind_after_an_unfinished_record_was_deleted(cluster, connect, logbook, policy, target, replayed):
+def test_rewind_keeps_a_buffered_record_that_was_deleted(cluster, connect, logbook, policy, target, replayed):
     def handle(record):
-        if record.value == 0:
+        if record.value in failing:
             raise kiel.Retry(after_ms=600000)
         finished.append(record.value)
 
@@ -561,14 +561,19 @@ def test_rewind_after_an_unfinished_record_was_deleted(cluster, connect, logbook
             processing = consumer.process(handle)
             await until(lambda: len(finished) == 5)
             cluster.delete_records("parts", 0, 2)
+            failing.clear()
+            consumer.pause("parts")
             consumer.seek("parts", 0, target)
+            await asyncio.sleep(2)
+            assert consumer.position("parts", 0) == target
+            consumer.resume("parts")
             await asyncio.sleep(5)
         await processing
-        assert finished == [1, 2, 3, 4, 5, *replayed]
+        assert finished == [1, 2, 3, 4, 5, 0, *replayed]
 
+    failing = {0}
     finished = []
     run(main())
-    logbook.expect("skips 0 retained records")
     if not replayed:
         logbook.expect("skips 4 retained records")
     logbook.allow("retrying")
@@ -620,3 +625,47 @@ def test_close_commits_no_seek_beyond_the_end(cluster, connect, policy):
         assert await handled_by_successor(connect, auto_offset_reset=policy) == [3]
 
     run(main())
+
+
+def test_seek_before_the_log_start_keeps_buffered_records_that_were_deleted(cluster, connect):
+    async def main():
+        cluster.produce_many("parts", range(4))
+        handler = Handler([0])
+        async with await connect() as consumer:
+            processing = consumer.process(handler, concurrency=1)
+            await until(lambda: handler.started)
+            cluster.delete_records("parts", 0, 4)
+            await asyncio.sleep(2)
+            consumer.seek("parts", 0, 0)
+            handler.blocked = ()
+            await consumer.stop_at("parts")
+        await processing
+        assert handler.started == [0, 1, 2, 3]
+
+    run(main())
+
+
+def test_rewind_stands_if_a_backlog_that_must_be_reread_was_deleted(cluster, connect, logbook):
+    def handle(record):
+        if record.key:
+            raise kiel.Retry(after_ms=600000)
+        finished.append(record.value)
+
+    async def main():
+        for _ in range(200):
+            cluster.produce("parts", "x" * 1000, key="failing", partition=0)
+        cluster.produce_many("parts", range(3))
+        async with await connect(auto_offset_reset="latest", prefetch_bytes=20000, max_bytes=5000) as consumer:
+            await consumer.seek_to_beginning("parts")
+            processing = consumer.process(handle)
+            await until(lambda: len(finished) == 3, 120)
+            cluster.delete_records("parts", 0, 200)
+            consumer.seek("parts", 0, 201)
+            await until(lambda: finished.count(2) == 2)
+        await processing
+        assert finished == [0, 1, 2, 1, 2]
+
+    finished = []
+    run(main())
+    logbook.expect("skips 0 retained records")
+    logbook.allow("retrying")
