@@ -97,6 +97,12 @@ def test_reset_refuses_a_group_that_may_be_active(old, group, kiel_cli, storage)
         assert status == 1 and "set --zookeeper" in err
 
 
+def test_reset_of_an_uncommitted_partition_checks_the_whole_topic(old, group, kiel_cli):
+    asyncio.run(group.read("kafka", 4))
+    status, _, err = kiel_cli(old, "groups", "reset", group.name, "--topic=orders", "--partition=1", "--to=0", "--yes")
+    assert status == 1 and "--zookeeper" in err
+
+
 def test_errors_name_the_missing_option_or_version(old, kiel_cli):
     expected = {
         "groups lag other --offset-storage zookeeper": "pass --topic",

@@ -72,7 +72,9 @@ def test_group_that_never_commits_gets_no_warning(cluster, logbook):
     assert logbook.lines() == []
 
 
-@pytest.mark.parametrize("others, delay, timeouts", [("bcd", 0, [30000]), ("bcd", 2.8, [None]), ("bcd", 1.5, [None] * 2)])
+@pytest.mark.parametrize(
+    "others, delay, timeouts", [("bcd", 0, [30000]), ("bcd", 2.8, [None]), ("bcd", 1.5, [None] * 2)]
+)
 @on_loop()
 def test_call_that_awaits_a_reply_does_not_time_out_early(cluster, logbook, others, delay, timeouts):
     consumer = yield join(cluster)

@@ -156,7 +156,7 @@ def test_confirmation_counts_from_when_it_was_sent_and_is_not_repeated_while_in_
 
 
 @pytest.mark.parametrize("create", [grouped, managed, share])
-def test_rolling_broker_restart_logs_no_warning(create):
+def test_rolling_broker_restart_logs_no_warning(logbook, create):
     async def main(world):
         async with processing(world, create()):
             for broker in world.cluster.state.brokers:
@@ -166,9 +166,11 @@ def test_rolling_broker_restart_logs_no_warning(create):
                 await asyncio.sleep(5)
 
     simulate(main, brokers=3)
+    if create is share:
+        logbook.expect("could not acknowledge")
 
 
-def test_share_locks_that_a_leader_election_releases_are_counted_without_a_warning():
+def test_share_locks_that_a_leader_election_releases_are_reported(logbook):
     async def main(world):
         consumer = share()
         async with processing(world, consumer):
@@ -178,18 +180,6 @@ def test_share_locks_that_a_leader_election_releases_are_counted_without_a_warni
             assert consumer.metrics()["acknowledgements"]["failed"] > 0
 
     simulate(main, brokers=3)
-
-
-def test_share_locks_that_repeated_disconnections_release_cause_a_warning(logbook):
-    async def main(world):
-        (broker,) = world.cluster.state.brokers
-        async with processing(world, share()):
-            for _ in range(3):
-                world.cluster.stop_broker(broker)
-                world.cluster.start_broker(broker)
-                await asyncio.sleep(5)
-
-    simulate(main)
     logbook.expect("could not acknowledge")
 
 
@@ -203,6 +193,8 @@ def test_broker_outage_warns_once_per_client_with_the_address(logbook, create):
             world.cluster.start_broker(broker)
 
     simulate(main)
+    if create is share:
+        logbook.expect("could not acknowledge")
     lines = logbook.expect("no broker could be reached")
     # In a consumer group, process() has a second client, which looks for retry topics.
     assert len(lines) == (1 if create is share else 2)

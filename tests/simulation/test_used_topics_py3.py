@@ -418,7 +418,7 @@ def test_manual_commit_stores_the_start_of_a_quiet_topic_in_use(logbook):
     logbook.allow("not stored until its first commit")
 
 
-def test_manual_commit_keeps_an_offset_that_another_client_has_set():
+def test_manual_commit_keeps_an_offset_that_another_client_has_set(logbook):
     async def scenario(shared):
         consumer = await shared.member("views", autocommit=False)
         async with kiel.Admin(servers.BROKERS) as admin:
@@ -427,6 +427,7 @@ def test_manual_commit_keeps_an_offset_that_another_client_has_set():
         assert await consumer.committed("views") == {0: 0}
 
     run(scenario)
+    logbook.expect("skips 1 records")
 
 
 def test_manual_commit_stores_no_start_under_earliest():
