@@ -25,7 +25,7 @@ from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)
 
-# How long a rewind waits for running handlers, one of which may have requested it
+# A rewind waits at least this long for running handlers, one of which may have requested it
 DRAIN_SECONDS = 0.5
 
 # How often a rewind checks whether earlier records are finished, and their output is committed
@@ -71,7 +71,7 @@ class SeekListener:
         partition = self._tracker.partition(tp)
         is_restarting = self._replaced.get(tp) is partition
         is_running = self._context.is_owned(tp) and not (partition.is_closing or is_restarting)
-        target = self._valid_target(partition)
+        target = self._assignment.sought[tp]
         if is_running and target >= partition.received_end:
             self._skip_unread(partition)
             return
@@ -81,23 +81,16 @@ class SeekListener:
         if target <= partition.offset:
             self._tracker.close([tp])
         if is_running and not self._context.is_halted:
-            job = asyncio.ensure_future(self._restart(partition, is_by_handler))
+            job = self._context.loop.create_task(self._restart(partition, is_by_handler))
             self.restarts.add(job)
             job.add_done_callback(self.restarts.discard)
-
-    def _valid_target(self, partition: PartitionState) -> int:
-        """Buffered records that Kafka has deleted cannot be fetched again, so a rewind must keep them."""
-        sought = self._assignment.sought
-        log_start = self._assignment.assigned_reader(partition.tp).leader.log_start
-        if partition.offset < log_start and self._group.client.auto_offset_reset == "earliest":
-            sought[partition.tp] = max(sought[partition.tp], log_start)
-        return sought[partition.tp]
 
     def _skip_unread(self, partition: PartitionState) -> None:
         tp = partition.tp
         target = self._assignment.sought.pop(tp)
         self._tracker.seek_forward(tp, target)
-        self._move_reader(tp, self._tracker.position(tp) if partition.position < target else target, target)
+        if partition.position < target:
+            self._move_reader(tp, self._tracker.position(tp), target)
         self._context.start_soon()
 
     def is_rereading(self, tp: TP, offset: int) -> bool:
@@ -112,8 +105,10 @@ class SeekListener:
         if tp not in self._ever_sought or not self._tracker.has(tp):
             return
         partition = self._tracker.partition(tp)
-        position = self._tracker.position(tp)
         log_start = self._assignment.assigned_reader(tp).leader.log_start
+        deleted = [record for record in partition.unbuffered if partition.position <= record.offset < log_start]
+        self._feeder.restore(tp, deleted)
+        position = self._tracker.position(tp)
         if position < offset <= partition.seek_target:
             # Only records before the target were deleted, so the seek stands.
             self._tracker.passed(tp, offset)
@@ -176,7 +171,9 @@ class SeekListener:
             return [job.handling for job in self._handlers.of(some)]
 
         start = clock.now()
-        await drain(lambda: handling(tasks), lambda: start + DRAIN_SECONDS)
+        # A pending fetch can delay any seek by half of max_wait_time.
+        seconds = max(DRAIN_SECONDS, self._context.consumer.max_wait_time / 2000.0)
+        await drain(lambda: handling(tasks), lambda: start + seconds)
         # A handler that seeks past its own record would seek again after each cancellation.
         earlier = [task for task in tasks if is_by_handler and task.offset < self._assignment.sought.get(task.tp, 0)]
         await drain(lambda: handling(earlier), lambda: start + self._context.consumer.rebalance_drain_ms / 1000.0)
@@ -204,7 +201,10 @@ class SeekListener:
         replacement.seek_target = target
         replacement.owed = partition.unfinished_ranges()
         if partition.overflow is None:
-            self._feeder.restore(tp, [task.record for task in partition.tasks.values() if task.offset < target])
+            buffered = [task.record for task in partition.tasks.values()]
+            self._feeder.restore(tp, [record for record in buffered if record.offset < target])
+            replacement.unbuffered = [record for record in buffered if record.offset >= target]
+            replacement.unbuffered += [record for record in partition.unbuffered if record.offset >= partition.position]
             if replacement.position < min(target, partition.position):
                 self._tracker.passed(tp, min(target, partition.position), is_done=True)
         self._resume(tp)

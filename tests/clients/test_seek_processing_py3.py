@@ -1,6 +1,8 @@
 """Seeks under process()."""
 
 import asyncio
+import contextlib
+import random
 
 import pytest
 
@@ -511,8 +513,7 @@ def test_later_move_does_not_skip_what_a_rewind_has_unbuffered(
                 consumer.resume("parts")
                 await until(lambda: 5 in finished)
         await processing
-        deleted = [3] if start > 3 else []
-        assert sorted(finished + deleted + await handled_by_successor(connect)) == list(range(8))
+        assert sorted(finished + await handled_by_successor(connect)) == list(range(8))
 
     failing = {3, 5}
     finished = []
@@ -627,7 +628,7 @@ def test_close_commits_no_seek_beyond_the_end(cluster, connect, policy):
     run(main())
 
 
-def test_seek_before_the_log_start_keeps_buffered_records_that_were_deleted(cluster, connect):
+def test_seek_before_the_log_start_keeps_buffered_records_that_were_deleted(cluster, connect, logbook):
     async def main():
         cluster.produce_many("parts", range(4))
         handler = Handler([0])
@@ -635,14 +636,14 @@ def test_seek_before_the_log_start_keeps_buffered_records_that_were_deleted(clus
             processing = consumer.process(handler, concurrency=1)
             await until(lambda: handler.started)
             cluster.delete_records("parts", 0, 4)
-            await asyncio.sleep(2)
             consumer.seek("parts", 0, 0)
             handler.blocked = ()
-            await consumer.stop_at("parts")
+            await until(lambda: 3 in handler.started)
         await processing
         assert handler.started == [0, 1, 2, 3]
 
     run(main())
+    logbook.expect("is out of range")
 
 
 def test_rewind_stands_if_a_backlog_that_must_be_reread_was_deleted(cluster, connect, logbook):
@@ -668,4 +669,74 @@ def test_rewind_stands_if_a_backlog_that_must_be_reread_was_deleted(cluster, con
     finished = []
     run(main())
     logbook.expect("skips 0 retained records")
+    logbook.allow("retrying")
+
+
+def test_rewind_gives_handlers_as_long_as_a_fetch_waits(cluster, connect):
+    async def handle(record):
+        started.append(record.value)
+        await asyncio.sleep(2)
+
+    async def main():
+        cluster.produce_many("parts", range(2))
+        async with await connect(max_wait_time=5000) as consumer:
+            processing = consumer.process(handle)
+            await until(lambda: len(started) == 2)
+            consumer.seek("parts", 0, 1)
+            await until(lambda: len(started) > 2)
+        await processing
+        assert started == [0, 1, 1]
+
+    started = []
+    run(main())
+
+
+def test_seek_while_the_event_loop_is_stopped(cluster, connect):
+    async def start():
+        cluster.produce_many("parts", range(2))
+        consumer = await connect()
+        processing = consumer.process(handler)
+        await until(lambda: len(handler.started) == 2)
+        return consumer, processing
+
+    async def finish():
+        await until(lambda: len(handler.started) == 4)
+        await consumer.close()
+        await processing
+
+    handler = Handler()
+    with contextlib.closing(asyncio.new_event_loop()) as loop:
+        asyncio.set_event_loop(loop)
+        consumer, processing = loop.run_until_complete(start())
+        consumer.seek("parts", 0, 0)
+        loop.run_until_complete(finish())
+        asyncio.set_event_loop(None)
+    assert handler.started == [0, 1, 0, 1]
+
+
+@either_committer
+@pytest.mark.parametrize("seed", range(5))
+def test_successor_gets_exactly_the_unfinished_and_rewound_records(cluster, connect, logbook, transactional_id, seed):
+    def handle(record):
+        if record.value in failing:
+            raise kiel.Retry(after_ms=1000)
+        finished.append(record.value)
+
+    async def main():
+        cluster.produce_many("parts", range(20))
+        async with await connect() as consumer:
+            processing = consumer.process(handle, transactional_id=transactional_id, max_attempts=100)
+            await until(lambda: len(finished) == 16)
+            consumer.pause("parts")
+            for target in targets:
+                consumer.seek("parts", 0, target)
+                await asyncio.sleep(2)
+        await processing
+        assert await handled_by_successor(connect) == sorted({*failing, *range(targets[-1], 20)})
+
+    choices = random.Random(seed)
+    failing = choices.sample(range(20), 4)
+    targets = [choices.randrange(5, 20) for _ in range(2)]
+    finished = []
+    run(main())
     logbook.allow("retrying")
