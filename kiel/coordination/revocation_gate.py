@@ -16,9 +16,6 @@ log = escaping.logger("kiel.coordination.group_context")
 # A consume loop is usually back sooner, so its partitions are revoked during a call rather than between two.
 GRACE_SECONDS = 1.0
 
-# A topic that the application's commits omit may be read-only. Its commit is awaited this long after acknowledge().
-FIRST_COMMIT_SECONDS = 3.0
-
 
 class RevocationGate(object):
     """A revocation waits only for work on its own partitions. With several topics, some batch is always outstanding.
@@ -39,7 +36,7 @@ class RevocationGate(object):
         # The topics with an acknowledged batch that was followed by a commit of any topic
         self._followed_by_commit = set()  # type: Set[str]
         self.has_committed = False  # any topic, even one that it no longer reads
-        self._commit_due_at = {}  # type: Dict[str, float]
+        self._commit_due_at = {}  # type: Dict[str, float]  # even a topic that seems read-only gets until then
         self.is_waiting = False
         self.is_overdue = False
         self._waiting_since = 0.0
@@ -113,11 +110,7 @@ class RevocationGate(object):
         """A repeated ``acknowledge()`` ends no batch."""
         if self._group.client.autocommit or not self._assignment.has_unacked(topic):
             return
-        if self._group.has_concurrent_calls:
-            # Other loops' calls and commits say nothing about this topic's loop.
-            self._commit_due_at[topic] = clock.now() + self._drain_seconds
-        else:
-            self._commit_due_at[topic] = clock.now() + FIRST_COMMIT_SECONDS
+        self._commit_due_at[topic] = clock.now() + self._drain_seconds
 
     def forget_batch(self, topic):
         # type: (Optional[str]) -> None

@@ -285,6 +285,11 @@ def test_callback_gives_back_batch_of_retained_partitions(kind, callback, argume
         yield group.close()
 
 
+def expire_commit_wait(member, topic):
+    """Act as if the topic had been acknowledged rebalance_drain_ms ago, which is an hour here."""
+    member._group.revocation_gate._commit_due_at[topic] -= member.rebalance_drain_ms / 1000.0
+
+
 @pytest.mark.parametrize("is_busy", [False, True])
 @pytest.mark.parametrize("kind", INCREMENTAL)
 @on_loop()
@@ -297,6 +302,7 @@ def test_rebalance_awaits_no_commit_of_topic_that_is_never_committed(kind, is_bu
         first.acknowledge("a" if is_busy else None)
         # The commit of a start position covers no record.
         yield first.commit_offsets({"a": {0: 0, 1: 0}, "b": {0: 1, 1: 1}})
+        expire_commit_wait(first, "a")
         second = yield group.join(["a"], autocommit=False)
         while not owned(second):
             yield first.consume("idle")
@@ -311,6 +317,7 @@ def test_rebalance_awaits_no_transaction_that_excludes_the_topic():
         first = yield group.join(autocommit=False)
         yield group.hold_batch(first, "a")
         first.acknowledge("a")
+        expire_commit_wait(first, "a")
         second = yield group.join(["a"], autocommit=False)
         while not owned(second):
             transaction = producer.transaction(first, topics=["b"])
@@ -380,7 +387,6 @@ def test_callback_applies_handled_count_to_revoked_batch(kind):
 def check_rebalance_awaits_first_commit(group, first):
     joining = group.join(["a"], autocommit=False)
     yield until(lambda: is_draining(first))
-    first.acknowledge("a")
     yield first.consume("b", timeout_ms=500)
     yield first.commit_offsets({"a": {0: 1, 1: 1}})
     assert (yield first.committed("a")) == {0: 1, 1: 1}
@@ -389,24 +395,26 @@ def check_rebalance_awaits_first_commit(group, first):
 
 @pytest.mark.parametrize("kind", KINDS)
 @on_loop()
-def test_rebalance_awaits_first_commit_of_a_topic_that_no_commit_has_omitted(kind, monkeypatch):
-    monkeypatch.setattr("kiel.coordination.revocation_gate.FIRST_COMMIT_SECONDS", 0)
+def test_rebalance_awaits_first_commit_of_a_topic_that_no_commit_has_omitted(kind):
     with group_of(kind) as group:
         first = yield group.join(autocommit=False)
         yield commit_first_batch(group, first, "b")
         yield group.hold_batch(first, "a")
+        first.acknowledge("a")
+        expire_commit_wait(first, "a")
         yield check_rebalance_awaits_first_commit(group, first)
         yield group.close()
 
 
 @pytest.mark.parametrize("kind", KINDS)
 @on_loop()
-def test_rebalance_awaits_slow_first_commit_of_a_separate_loop(kind, monkeypatch):
-    monkeypatch.setattr("kiel.coordination.revocation_gate.FIRST_COMMIT_SECONDS", 0)
+def test_rebalance_awaits_first_commit_that_follows_another_topics(kind):
     with group_of(kind) as group:
         first = yield group.join(autocommit=False)
-        yield commit_first_batch(group, first, "b")
-        yield [first.consume("b", timeout_ms=500), group.hold_batch(first, "a")]
+        for topic in TOPICS:
+            yield group.hold_batch(first, topic)
+        first.acknowledge()
+        yield first.commit_offsets({"b": {0: 1, 1: 1}})
         yield check_rebalance_awaits_first_commit(group, first)
         yield group.close()
 
