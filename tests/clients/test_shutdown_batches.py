@@ -104,9 +104,10 @@ def test_unfinished_batch_is_reported_and_not_committed(cluster, logbook):
     assert not (yield committed(cluster)).get("a", {}).get(0)
 
 
+@pytest.mark.parametrize("autocommit", [False, True])
 @on_loop()
-def test_batch_that_the_callback_commits_is_not_reported(cluster, logbook):
-    consumer = yield join(cluster, autocommit=False)
+def test_batch_that_the_callback_commits_is_not_reported(cluster, logbook, autocommit):
+    consumer = yield join(cluster, autocommit=autocommit)
     while not (yield consumer.consume("b")):
         pass
     consumer.acknowledge()
