@@ -27,6 +27,7 @@ class Member(object):
     - ``awaits_application``: whether the member is waiting for the application to finish its batches
 
     ``has_epochs`` is true if the generation is a member epoch, which rises without a loss of partitions (KIP-848).
+    ``fences_commits`` is true if Kafka rejects a commit that arrives after the member has left.
     ``has_left_at_exit`` is true once kiel's exit function has left the group, after which no commit can succeed.
     """
 
@@ -39,6 +40,7 @@ class Member(object):
     is_assigned = is_rebalancing = awaits_application = has_epochs = False
     is_current = True
     has_left_at_exit = False
+    fences_commits = True
 
     # One attempt to find the coordinator. A GroupContext replaces it, to include an override of that step.
     look_up = staticmethod(coordinator.find)  # type: Any
@@ -53,9 +55,9 @@ class Member(object):
         """Whether the current rebalance may still add a partition of the topic."""
         return True
 
-    def may_abandon_commit(self):
+    def may_recommit_at_close(self):
         # type: () -> bool
-        """Whether a commit that arrives after this member has left is harmless. Kafka fences it in its own groups."""
+        """Whether ``close()`` can refresh idle offsets without holding up another member."""
         return True
 
     def set_coordinator(self, broker_id):

@@ -120,6 +120,7 @@ class OffsetRecommitter(object):
 
     def __init__(self, group, group_offsets, seconds):
         # type: (GroupContext, GroupOffsets, float) -> None
+        self._group = group
         self._client = group.client
         self._tasks = group.tasks
         self._assignment = group.assignment
@@ -216,16 +217,25 @@ class OffsetRecommitter(object):
     @gen.coroutine
     def _recommit_before(self, tps, deadline):
         # type: (List[TP], float) -> Any
-        """Raise TimeoutError if the coordinator is slow. No commit is sent after that."""
-        deadline = min(deadline, clock.now() + CLOSE_SECONDS)
+        """Raise TimeoutError if the coordinator is slow. An unfenced commit must precede the next owner's, though."""
+        send_by = min(deadline, clock.now() + CLOSE_SECONDS)
+        selected = {}  # type: Dict[TP, Committed]
 
         def select(fetched):
             # type: (Fetched) -> Dict[TP, Committed]
-            return self._select_at_close(fetched) if clock.now() < deadline else {}
+            if clock.now() < send_by:
+                selected.update(self._select_at_close(fetched))
+            return selected
 
         recommitting = self._recommit(tps, select)
         self._tasks.spawn(recommitting)
-        yield futures.within(deadline - clock.now(), recommitting)
+        try:
+            yield futures.within(send_by - clock.now(), recommitting)
+        except gen.TimeoutError:
+            if selected and not self._group.member.fences_commits:
+                yield futures.within(deadline - clock.now(), recommitting)
+            else:
+                raise
 
     def _select_at_close(self, fetched):
         # type: (Fetched) -> Dict[TP, Committed]

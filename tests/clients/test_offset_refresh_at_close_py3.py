@@ -134,3 +134,21 @@ async def test_job_without_permission_to_commit_gets_no_warning(cluster, logbook
             cluster.push_errors("offset_commit", ["GROUP_AUTHORIZATION_FAILED"])
         assert commits(proxy) == [(0, 1)]
     assert logbook.lines() == []
+
+
+@pytest.mark.real_time
+@async_test
+async def test_zookeeper_member_waits_for_a_recommit_that_it_has_sent(cluster, kiel_zookeeper, monkeypatch):
+    async def delay(request, forward):
+        await asyncio.sleep(offset_recommit.CLOSE_SECONDS + 0.2)
+        allocations.append(member.allocation["parts"])
+        return await forward()
+
+    allocations = []
+    monkeypatch.setattr(offset_recommit, "CLOSE_SECONDS", 2)
+    async with coordinator(cluster, {0: 1, 1: 1}) as proxy:
+        member = kiel.GroupedConsumer(cluster.brokers, "g", kiel_zookeeper.hosts, address_map=proxy.address_map)
+        async with member:
+            await drain(member)
+            proxy.hooks["offset_commit"] = delay
+        assert allocations == [[0, 1]]
