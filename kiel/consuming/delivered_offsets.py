@@ -11,7 +11,7 @@ import weakref
 
 if False:  # Python 2.7 has no typing module.
     from contextvars import ContextVar  # noqa: F401
-    from typing import Any, Collection, Dict, Iterable, Optional, Sequence, Set, Tuple  # noqa: F401
+    from typing import Any, Dict, Iterable, Optional, Sequence, Set, Tuple  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401
 
@@ -124,20 +124,13 @@ class DeliveredOffsets(object):
 
     ``first`` is {(topic, partition): first delivered offset}. Revoked or recreated partitions move to ``gone``.
     ``delivered`` has the topics that were delivered since it was last cleared.
-
-    :param topics: the only topics that the transaction commits, if the application named any
     """
 
-    def __init__(self, topics=None):
-        # type: (Optional[Collection[str]]) -> None
-        self._topics = topics
+    def __init__(self):
+        # type: () -> None
         self.first = {}  # type: Dict[TP, int]
         self.delivered = set()  # type: Set[str]
         self.gone = set()  # type: Set[TP]
-
-    def may_commit(self, topic):
-        # type: (str) -> bool
-        return self._topics is None or topic in self._topics
 
     def note(self, topic, runs):
         # type: (str, Runs) -> None
@@ -170,6 +163,7 @@ class UncommittedOffsets(object):
         self.gone = {}  # type: Dict[TP, int]
         self._last = {}  # type: Dict[TP, int]
         self.rewound = set()  # type: Set[str]
+        self.has_committed = False  # whether the application has ever committed a delivered record
         self.owners = BatchOwners()
 
     def note(self, topic, runs):
@@ -188,6 +182,7 @@ class UncommittedOffsets(object):
         """Record a commit of {(topic, partition): next offset}."""
         for tp, offset in offsets.items():
             if tp in self.first:
+                self.has_committed = self.has_committed or offset > self.first[tp]
                 self.first[tp] = max(self.first[tp], offset)
                 if self._last[tp] < offset:
                     del self.first[tp], self._last[tp]

@@ -253,7 +253,6 @@ class GroupContext(PartitionSource):
             self.slow_batches.forget(topic)
         self.starts.forget_unused_topics()
         self.used.retain(self._follows)
-        self.revocation_gate.retain(self._follows)
         self._release_incarnations()
 
     def member_changed(self):
@@ -368,7 +367,6 @@ class GroupContext(PartitionSource):
     def batch_ended(self, topic, is_handled):
         # type: (str, bool) -> None
         self.slow_batches.ended(topic, is_handled)
-        self.revocation_gate.batch_ended(topic)
         self._omitted_batches.batch_ended(topic, is_handled)
 
     def barrier(self):

@@ -5,7 +5,7 @@ import logging
 from kiel import clock, escaping
 
 if False:  # Python 2.7 has no typing module.
-    from typing import AbstractSet, Callable, Collection, Dict, Optional, Set  # noqa: F401
+    from typing import AbstractSet, Collection, Dict, Optional  # noqa: F401
 
     from kiel.coordination.group_context import GroupContext  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
@@ -31,12 +31,6 @@ class RevocationGate(object):
         self._assignment = group.assignment
         # {topic: the partitions of its last batch}. A commit may follow until the application requests the next batch.
         self._last_batches = {}  # type: Dict[str, Collection[int]]
-        # The topics of which the application has committed a delivered record, outside its rebalance callbacks
-        self._committed_topics = set()  # type: Set[str]
-        # The topics with an acknowledged batch that was followed by a commit of any topic
-        self._followed_by_commit = set()  # type: Set[str]
-        self.has_committed = False  # any topic, even one that it no longer reads
-        self._commit_due_at = {}  # type: Dict[str, float]  # even a topic that seems read-only gets until then
         self.is_waiting = False
         self.is_overdue = False
         self._waiting_since = 0.0
@@ -105,13 +99,6 @@ class RevocationGate(object):
         # type: (str) -> None
         self._last_batches[topic] = self._assignment.unacked[topic]
 
-    def batch_ended(self, topic):
-        # type: (str) -> None
-        """A repeated ``acknowledge()`` ends no batch."""
-        if self._group.client.autocommit or not self._assignment.has_unacked(topic):
-            return
-        self._commit_due_at[topic] = clock.now() + self._drain_seconds
-
     def forget_batch(self, topic):
         # type: (Optional[str]) -> None
         """The application has requested the next batch of `topic` (None: any topic), or has unsubscribed from it."""
@@ -119,25 +106,6 @@ class RevocationGate(object):
             self._last_batches.clear()
         else:
             self._last_batches.pop(topic, None)
-
-    def note_commit(self, offsets):
-        # type: (Dict[TP, int]) -> None
-        """Call this before the Assignment's UncommittedOffsets learns of the commit."""
-        if self._group.ownership.is_calling_back:
-            return
-        first = self._assignment.uncommitted.first
-        topics = {tp[0] for tp, offset in offsets.items() if offset > first.get(tp, offset)}
-        if topics:
-            self._committed_topics |= topics
-            self._followed_by_commit.update(self._commit_due_at)
-            self.has_committed = True
-
-    def retain(self, is_kept):
-        # type: (Callable[[str], bool]) -> None
-        """Discard the state of deleted and unsubscribed topics."""
-        self._committed_topics = set(filter(is_kept, self._committed_topics))
-        self._followed_by_commit = set(filter(is_kept, self._followed_by_commit))
-        self._commit_due_at = {topic: time for topic, time in self._commit_due_at.items() if is_kept(topic)}
 
     # -- decisions
 
@@ -179,32 +147,13 @@ class RevocationGate(object):
         # type: (Collection[TP]) -> bool
         """Whether an application with a call in progress is still going to commit these partitions."""
         assignment = self._assignment
-        is_committer = self.has_committed or assignment.taken is not None
-        if is_committer:
-            uncommitted = [tp for tp in uncommitted if self._commits_topic(tp[0]) or self._was_just_acknowledged(tp)]
         if not uncommitted:
             return False
         is_in_last_batch = any(partition in self._last_batches.get(topic, ()) for topic, partition in uncommitted)
         is_busy = assignment.has_unacked()
         has_callback = self._group.rebalance_listener.pre_rebalance_callback is not None
-        if assignment.taken is not None or (is_committer and not has_callback):
+        if assignment.taken is not None or (assignment.uncommitted.has_committed and not has_callback):
             # An idle application may commit older batches only after more records, which the rebalance withholds.
             return is_in_last_batch or is_busy
         # A callback can commit during the revocation, and some applications never commit.
         return is_in_last_batch and is_busy
-
-    def _commits_topic(self, topic):
-        # type: (str) -> bool
-        """False if the application has never committed the topic, and a commit or its open transaction omits it."""
-        if topic in self._committed_topics:
-            return True
-        transaction = self._assignment.taken
-        if transaction is not None:
-            return transaction.may_commit(topic)
-        return topic not in self._followed_by_commit
-
-    def _was_just_acknowledged(self, tp):
-        # type: (TP) -> bool
-        topic, partition = tp
-        is_recent = clock.now() < self._commit_due_at.get(topic, float("-inf"))
-        return is_recent and partition in self._last_batches.get(topic, ())

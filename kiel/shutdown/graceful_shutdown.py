@@ -269,7 +269,7 @@ def _report_timeout(consumer):
         # The revocation logs the warning, unless pre_rebalance_callback still commits the records.
         group = internal_api.group_context(consumer)
         # A group without commits resumes by its reset policy instead.
-        group.has_outlasted_shutdown = consumer.autocommit or group.revocation_gate.has_committed
+        group.has_outlasted_shutdown = consumer.autocommit or group.assignment.uncommitted.has_committed
         return
     batch = internal_api.share_delivery(consumer).batch
     if any(each.has_unacknowledged() for each in batch):

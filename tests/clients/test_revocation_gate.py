@@ -285,49 +285,6 @@ def test_callback_gives_back_batch_of_retained_partitions(kind, callback, argume
         yield group.close()
 
 
-def expire_commit_wait(member, topic):
-    """Act as if the topic had been acknowledged rebalance_drain_ms ago, which is an hour here."""
-    member._group.revocation_gate._commit_due_at[topic] -= member.rebalance_drain_ms / 1000.0
-
-
-@pytest.mark.parametrize("is_busy", [False, True])
-@pytest.mark.parametrize("kind", INCREMENTAL)
-@on_loop()
-def test_rebalance_awaits_no_commit_of_topic_that_is_never_committed(kind, is_busy):
-    with group_of(kind) as group:
-        group.cluster.create_topic("idle")
-        first = yield group.join(TOPICS + ["idle"], autocommit=False)
-        for topic in TOPICS:
-            yield group.hold_batch(first, topic)
-        first.acknowledge("a" if is_busy else None)
-        # The commit of a start position covers no record.
-        yield first.commit_offsets({"a": {0: 0, 1: 0}, "b": {0: 1, 1: 1}})
-        expire_commit_wait(first, "a")
-        second = yield group.join(["a"], autocommit=False)
-        while not owned(second):
-            yield first.consume("idle")
-        assert (yield first.committed("a")) == {0: 0, 1: 0}
-        yield group.close()
-
-
-@on_loop()
-def test_rebalance_awaits_no_transaction_that_excludes_the_topic():
-    with group_of("eager") as group:
-        producer = yield connected(Producer(group.cluster.brokers, transactional_id="id"))
-        first = yield group.join(autocommit=False)
-        yield group.hold_batch(first, "a")
-        first.acknowledge("a")
-        expire_commit_wait(first, "a")
-        second = yield group.join(["a"], autocommit=False)
-        while not owned(second):
-            transaction = producer.transaction(first, topics=["b"])
-            yield transaction.begin()
-            yield first.consume("b")
-            yield transaction.commit()
-        assert not any((yield first.committed("a")).values())
-        yield [group.close(), producer.close()]
-
-
 @gen.coroutine
 def commit_first_batch(group, member, topic):
     yield group.hold_batch(member, topic)
@@ -401,7 +358,6 @@ def test_rebalance_awaits_first_commit_of_a_topic_that_no_commit_has_omitted(kin
         yield commit_first_batch(group, first, "b")
         yield group.hold_batch(first, "a")
         first.acknowledge("a")
-        expire_commit_wait(first, "a")
         yield check_rebalance_awaits_first_commit(group, first)
         yield group.close()
 
@@ -416,17 +372,4 @@ def test_rebalance_awaits_first_commit_that_follows_another_topics(kind):
         first.acknowledge()
         yield first.commit_offsets({"b": {0: 1, 1: 1}})
         yield check_rebalance_awaits_first_commit(group, first)
-        yield group.close()
-
-
-@on_loop()
-def test_member_is_expected_to_commit_after_its_committed_topics_are_gone():
-    with group_of("cooperative") as group:
-        first = yield group.join(autocommit=False)
-        yield commit_first_batch(group, first, "b")
-        gate = first._group.revocation_gate
-        gate.retain(lambda topic: topic != "b")
-        yield group.hold_batch(first, "a")
-        first.acknowledge("a")
-        assert gate.unfinished_work({("a", 0)}, is_polling=True) == "uncommitted offsets"
         yield group.close()
