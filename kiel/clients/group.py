@@ -7,7 +7,7 @@ from tornado import gen
 
 from kiel import clock, futures, loop_affinity, settings
 from kiel.clients.assignment_readiness import AssignmentReadiness
-from kiel.clients.attribute_snapshots import CommittableOffsets, ReportingSet
+from kiel.clients.attribute_snapshots import ReportingSet
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.process_owner import ProcessOwner
 from kiel.clients.readiness import POLL_SECONDS, GroupReadiness
@@ -142,18 +142,14 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
         """A new dict {topic: {partition: offset of the first unacknowledged record}}, which is always safe to store.
 
         It has the assigned partitions whose starting offset is known, and is empty while ``process()`` is running.
-        It omits the topics that are not :ref:`in use <topics-in-use>`, but ``[topic]`` finds them during a rebalance
-        callback, whose arguments include them.
+        It omits the topics that are not :ref:`in use <topics-in-use>`. A rebalance callback's arguments include
+        those, so use ``get(topic, {})`` there.
         """
         if self._group.offsets is None or self._group.is_processing:
             return {}
         self._assignment.report_cursors()
         positions = self._group.offsets.step.positions()
-        unused = {topic: positions.pop(topic) for topic in list(positions) if not self._group.used.stores_start(topic)}
-        # Some serializers accept no dict subclass.
-        if unused and self._group.ownership.is_calling_back:
-            return CommittableOffsets(positions, unused, self._group.used.looked_up)
-        return positions
+        return {topic: offsets for topic, offsets in positions.items() if self._group.used.stores_start(topic)}
 
     @property
     def topics_to_commit(self):
@@ -267,7 +263,6 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
                 self._reader(topic, partition)
         if offsets is not None:
             self._group.check_incarnations(tps)
-            tps = self._group.used.without_unused_starts(tps)
         if not is_automatic:
             for topic, _ in tps:
                 self._group.use_topic(topic)

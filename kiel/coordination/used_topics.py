@@ -20,7 +20,6 @@ class UsedTopics(object):
     - ``is_on_demand``: the application passed no `topics`
     - ``read_at`` is {topic that the application has used: when its latest consume call ended, or None}
     - ``read_by_others`` are the topics that other members use
-    - ``looked_up`` has the start positions of unused topics that a callback has taken from ``committable_offsets``
     - ``on_change`` are called when topics have come into use
     """
 
@@ -31,7 +30,6 @@ class UsedTopics(object):
         self.is_on_demand = False
         self.read_at = {}  # type: Dict[Optional[str], Optional[float]]
         self.read_by_others = set()  # type: Set[str]
-        self.looked_up = {}  # type: Dict[str, Dict[int, int]]
         self.on_change = []  # type: List[Callable[[], None]]
         self._stored = set()  # type: Set[str]  # topics whose starts are committed even if they are not in use
 
@@ -118,15 +116,6 @@ class UsedTopics(object):
         """Whether auto commit stores the topic's start positions."""
         return topic in self._stored or self.includes(topic)
 
-    def without_unused_starts(self, offsets):
-        # type: (Dict[TP, int]) -> Dict[TP, int]
-        """A callback that commits each revoked partition must not bring other applications' topics into use."""
-        return {
-            (topic, partition): offset
-            for (topic, partition), offset in offsets.items()
-            if self.includes(topic) or offset != self.looked_up.get(topic, {}).get(partition)
-        }
-
     def store_starts(self, topics):
         # type: (Iterable[str]) -> None
         """Commit the start positions of these topics although they are not in use, because the group needs them."""
@@ -143,4 +132,3 @@ class UsedTopics(object):
             if not (topic is None or topic in calls or is_kept(topic)):
                 del self.read_at[topic]
         self._stored = {topic for topic in self._stored if is_kept(topic)}
-        self.looked_up = {topic: offsets for topic, offsets in self.looked_up.items() if is_kept(topic)}

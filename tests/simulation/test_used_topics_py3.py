@@ -3,7 +3,6 @@
 import asyncio
 
 import pytest
-import yaml
 
 import kiel
 from kiel.testing.state.errors import InjectedError, codes
@@ -363,24 +362,19 @@ def test_member_that_has_yet_to_read_an_occasional_topic_passes_liveness(logbook
     logbook.expect("has never requested the topic")
 
 
-@pytest.mark.parametrize("is_by_topic", [False, True])
-def test_callback_finds_unused_topics_in_committable_offsets_but_commits_none(is_by_topic):
+def test_callback_gets_a_plain_dict_of_the_topics_in_use():
     async def scenario(shared):
         def save(consumer, revoked):
             saved.append(consumer.committable_offsets)
-            by_topic = {topic: saved[0][topic] for topic, _ in revoked}
-            return consumer.commit_offsets(by_topic if is_by_topic else saved[0])
+            return consumer.commit_offsets(saved[0])
 
         saved = []
         consumer = await shared.member("orders", autocommit=False, auto_offset_reset="earliest")
-        assert type(consumer.committable_offsets) is dict
         consumer.pre_rebalance_callback = save
         await consumer.close()
         (offsets,) = saved
-        assert offsets["clicks"] == {0: 0, 1: 0}
-        with pytest.raises(KeyError):
-            offsets["unassigned"]
-        assert yaml.safe_dump(offsets) == yaml.dump(offsets) == yaml.dump(dict(offsets))
+        assert type(offsets) is dict
+        assert list(offsets) == ["orders"]
         assert shared.fetched == shared.committed == {"orders"}
 
     run(scenario)
