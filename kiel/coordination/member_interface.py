@@ -55,11 +55,6 @@ class Member(object):
         """Whether the current rebalance may still add a partition of the topic."""
         return True
 
-    def may_recommit_at_close(self):
-        # type: () -> bool
-        """Whether ``close()`` can refresh idle offsets without holding up another member."""
-        return True
-
     def set_coordinator(self, broker_id):
         # type: (Optional[int]) -> bool
         """Use this coordinator, or with None look it up again. Returns False if the member cannot change it."""

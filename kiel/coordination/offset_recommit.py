@@ -193,6 +193,9 @@ class OffsetRecommitter(object):
         """
         if self._group_offsets.are_in_zookeeper or not self._group_offsets.are_forgotten():
             return
+        if not (self._group.member.fences_commits or self._assignment.fetcher.bounds):
+            # close() must wait for an unfenced commit, which only a job needs.
+            return
         idle = yield futures.in_slices(self._idle_partitions(tps))
         try:
             for some in chunks(idle, CLOSE_AT_A_TIME):

@@ -110,21 +110,12 @@ async def test_close_abandons_an_unanswered_request(cluster, api, expected, auto
 
 @pytest.mark.real_time
 @async_test
-async def test_only_the_last_zookeeper_member_recommits(cluster, kiel_zookeeper, monkeypatch):
-    def member():
-        return kiel.GroupedConsumer(
-            cluster.brokers, "g", kiel_zookeeper.hosts, topics=["parts"], address_map=proxy.address_map
-        )
-
-    monkeypatch.setattr(offset_recommit, "CLOSE_SECONDS", 30)
+async def test_zookeeper_member_without_a_bound_recommits_nothing(cluster, kiel_zookeeper):
     async with coordinator(cluster, {0: 1, 1: 1}) as proxy:
-        async with member() as last:
-            async with member() as first:
-                await first.wait_until_ready()
-            assert commits(proxy) == []
-            await until(lambda: last.allocation["parts"] == [0, 1])
-            await last.wait_until_ready()
-        assert commits(proxy) == [(0, 1), (1, 1)]
+        member = kiel.GroupedConsumer(cluster.brokers, "g", kiel_zookeeper.hosts, address_map=proxy.address_map)
+        async with member:
+            await member.wait_until_ready("parts")
+        assert commits(proxy) == []
 
 
 @async_test
