@@ -26,7 +26,6 @@ class PartitionLeader(object):
         self.behind_since = None  # type: Optional[float]  # since when `epoch` has been older than a fetched record's
         self.failures = 0  # consecutive errors
         self.not_before = 0.0  # the earliest time for the next request
-        self.log_start = -1  # unknown
         self.high_watermark = None  # type: Optional[int]
         self.last_stable_offset = None  # type: Optional[int]
         self.end_known_at = float("-inf")  # the start of the last successful end offset lookup

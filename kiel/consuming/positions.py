@@ -82,7 +82,6 @@ class Positions(object):
             if reader.progress.reset_from is not None:
                 _log_reset(reader, result.offset, oldest)
                 log_start = 0 if isinstance(oldest, KielError) else oldest.offset
-                reader.leader.log_start = log_start
                 # A range excludes the records before its position, even if that was beyond the end.
                 first = max(log_start, reader.progress.reset_from)
                 self._fetcher.reset_gaps.add(reader.topic, reader.partition, first, result.offset)
@@ -177,11 +176,6 @@ class Positions(object):
     def out_of_range(self, reader):
         """The offset to fetch next isn't there: do what `auto_offset_reset` says."""
         policy = self._client.auto_offset_reset
-        processor = self._fetcher.assignment.processor
-        tp = reader.topic, reader.partition
-        if policy == "latest" and processor is not None and processor.is_rereading(tp, reader.buffer.fetch_offset):
-            # The application's own position is further on, and may be valid.
-            policy = "earliest"
         where = "%s[%d]: offset %d is out of range" % (reader.topic, reader.partition, reader.buffer.fetch_offset)
         if reader.buffer.size:
             # What came before is handed out first; by then the offset is asked for again.

@@ -14,10 +14,10 @@ from kiel.processing.context import GroupProcessingContext
 from kiel.processing.handler_batches import CONCURRENCY_LIMIT
 from kiel.processing.output_records import to_messages, with_schema_ids
 from kiel.processing.partition_state import PartitionState, Task
-from kiel.processing.rebalance_listener import LOST, TOPIC_CHANGED, RebalanceListener
+from kiel.processing.pending_rewinds import PendingRewinds
+from kiel.processing.rebalance_listener import LOST, REWOUND, TOPIC_CHANGED, RebalanceListener
 from kiel.processing.record_feeder import RETRY_SECONDS, RecordFeeder
 from kiel.processing.retry_consumer import RetryConsumer
-from kiel.processing.seek_listener import SeekListener
 from kiel.processing.transactional_output import Outbox, TransactionalOutput
 from kiel.type_aliases import TP
 
@@ -81,15 +81,14 @@ class ConsumerGroupRunner(BaseRunner):
             self._committer = committer
         self._retry_consumer = RetryConsumer(context, reader, lambda tps: self.rebalancer.abandon(tps, TOPIC_CHANGED))
         self._failure_policy.on_retry_stored = self._retry_consumer.note_written
-        self.feeder = RecordFeeder(
-            context, take, self._retry_consumer.forwarded, lambda tp: self.rebalancer.abandon([tp], TOPIC_CHANGED)
-        )
+        self.feeder = RecordFeeder(context, take, self._retry_consumer.forwarded, self._abandon_rewound)
         self.rebalancer: RebalanceListener = RebalanceListener(
             context, self.feeder, self._retry_consumer, self._handlers, self._failure_policy, self._committer
         )
-        self.seeks = SeekListener(
-            context, self.feeder, self.rebalancer, self._handlers, self._failure_policy, self._committer
-        )
+        self.rewinds = PendingRewinds(context.group, self._committer)
+
+    def _abandon_rewound(self, tp: TP) -> None:
+        self.rebalancer.abandon([tp], REWOUND if tp in self._context.group.assignment.sought else TOPIC_CHANGED)
 
     async def run(self, connect: Callable[[], Awaitable[None]]) -> None:
         """Call `connect`, then process records until the consumer closes or a fatal error is raised."""
@@ -113,7 +112,6 @@ class ConsumerGroupRunner(BaseRunner):
                 await wait_or_close(self._context.group.tasks, jobs[-1])
         finally:
             jobs += self.rebalancer.offset_loads
-            jobs += self.seeks.restarts
             self._halt(jobs)
             async with contextlib.AsyncExitStack() as cleanup:
                 # These run in reverse order, each of them even if process() is cancelled during an earlier step.
@@ -154,13 +152,11 @@ class ConsumerGroupRunner(BaseRunner):
         """Rewind the consumer to the first unfinished record of each partition."""
         if not self._consumer.closing:
             self._retry_consumer.warn_if_stranded()
-            self.seeks.take_back_uncommitted()
             # With transactions, a record is unfinished until its transaction commits.
             if self._outbox is None:
                 self.feeder.rewind(self._tracker.offsets())
             else:
                 self.feeder.rewind(self._tracker.confirmed(), self._outbox.is_in_doubt)
-        self.seeks.keep_state(self._tracker.sources())
         # Handlers that are still running can no longer change any state.
         self.rebalancer.drop(self._tracker.of(self._tracker.sources()))
 
@@ -211,7 +207,7 @@ class ConsumerGroupRunner(BaseRunner):
         self._committer.hurry()
 
     def progress(self, tp: TP) -> Tuple[Optional[int], int]:
-        if not self._tracker.has(tp) or tp in self._context.group.assignment.sought:
+        if not self._tracker.has(tp):
             return None, 0
         partition = self._tracker.partition(tp)
         return None if partition.committed is None else partition.committed.offset, partition.unfinished

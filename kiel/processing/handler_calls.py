@@ -312,9 +312,6 @@ class HandlerCalls:
         """Whether a running handler is calling. One in a thread can reach the event loop only through another task."""
         tasks = current_attempt.CURRENT_TASKS.get(None)
         jobs = [job for job in self._active if job.tasks is tasks]
-        if not jobs:
-            # The event loop need not be running, as between two run_sync() calls.
-            return False
         current = asyncio.current_task()
         # An eager task calls the handler before `start` has stored it.
         return any(job.holds_thread or current in (None, getattr(job, "handling", current)) for job in jobs)

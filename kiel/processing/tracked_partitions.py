@@ -98,11 +98,6 @@ class TrackedPartitions:
             self._dirty[partition] = None
         return [task for partition in closing for task in partition.tasks.values() if task.state == RUNNING]
 
-    def undo_close(self, tp: TP) -> None:
-        """Start the partition's records again. None of its handlers may have been cancelled."""
-        self._partitions[tp].is_closing = False
-        self.reopen()
-
     def may_start(self, task: Task) -> bool:
         """Whether the record's handler may be called now. An executor's thread may ask."""
         return self._is_runnable(task.partition)
@@ -203,26 +198,6 @@ class TrackedPartitions:
             self._dirty[partition] = None
             for task in partition.queues.unblock_all() if partition.delay != NONE else ():
                 self._make_ready_again(task)
-
-    def seek_forward(self, tp: TP, offset: int) -> None:
-        """Skip the unread records before `offset`. The commit metadata lists them as finished."""
-        partition = self._partitions[tp]
-        self._dirty[partition] = None
-        is_rereading = partition.position < partition.seek_target and partition.position <= offset
-        if is_rereading or partition.owes_before(offset):
-            partition.move_target(offset)
-            if partition.next_to_reread() > partition.position:
-                self.passed(tp, partition.next_to_reread(), is_done=True)
-        else:
-            if partition.overflow is None:
-                # A program may seek to the end only to read position(), and then return.
-                partition.position = partition.received_end
-                partition.skipped = range(partition.position, offset)
-            if offset < partition.seek_target:
-                partition.move_target(offset)
-            self.passed(tp, offset, is_done=True)
-        if self._is_exact:
-            partition.reset_budget()
 
     def note_retry(self, tp: TP, key: Optional[Hashable], delay: int, offset: int) -> None:
         """Record that a record of source partition `tp` is at `offset` in the retry topic for `delay`.
@@ -374,10 +349,6 @@ class TrackedPartitions:
     def has_changes(self) -> bool:
         """Whether ``commits`` may return anything."""
         return bool(self._dirty)
-
-    def has_changed(self, partition: PartitionState) -> bool:
-        """Whether ``commits`` may return this partition."""
-        return partition in self._dirty
 
     def commits(self, excluded: Collection[str] = ()) -> Dict[TP, Commit]:
         """Return a Commit for each partition that has changed since its last commit, except for some topics."""

@@ -12,7 +12,6 @@ from tests.support.clients import member_of
 from tests.support.intercepting_proxy import InterceptingProxy
 from tests.support.ranges import drain
 from tests.support.schemas import async_test
-from tests.support.waiting import until
 
 pytestmark = pytest.mark.embedded
 
@@ -114,7 +113,7 @@ async def test_zookeeper_member_without_a_bound_recommits_nothing(cluster, kiel_
     async with coordinator(cluster, {0: 1, 1: 1}) as proxy:
         member = kiel.GroupedConsumer(cluster.brokers, "g", kiel_zookeeper.hosts, address_map=proxy.address_map)
         async with member:
-            await member.wait_until_ready("parts")
+            await member.consume("parts")
         assert commits(proxy) == []
 
 

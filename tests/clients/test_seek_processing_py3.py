@@ -37,24 +37,6 @@ async def handled_by_successor(connect, **options):
 
 
 @either_committer
-def test_rewind_with_a_full_buffer_cancels_handlers_and_replays(cluster, connect, logbook, transactional_id):
-    async def main():
-        cluster.produce_many("parts", range(1500))
-        handler = Handler([5])
-        async with await connect() as consumer:
-            processing = consumer.process(handler, concurrency=1, transactional_id=transactional_id)
-            await until(lambda: 5 in handler.started)
-            await consumer.seek_to_beginning("parts")
-            await until(lambda: len(handler.started) == 12)
-            assert handler.started == [0, 1, 2, 3, 4, 5] * 2
-            handler.blocked = ()
-        await processing
-
-    run(main())
-    logbook.expect("a seek has rewound their partitions")
-
-
-@either_committer
 @pytest.mark.parametrize("ending", ["close", "pause", "cancel", "drain", "callback"])
 def test_rewind_survives_a_restart(cluster, connect, transactional_id, ending):
     async def main():
@@ -110,7 +92,7 @@ def test_seek_of_a_partition_that_never_starts_is_committed(cluster, connect, se
     run(main())
 
 
-async def leave_first_record_unfinished(connect, transactional_id=None, skips=False):
+async def leave_first_record_unfinished(connect):
     def handle(record):
         started.append(record.value)
         if record.value == 0:
@@ -119,22 +101,9 @@ async def leave_first_record_unfinished(connect, transactional_id=None, skips=Fa
     started = []
     async with await connect() as consumer:
         consumer.stop_at("parts", {0: 3}).add_done_callback(lambda done: done.exception())
-        processing = consumer.process(handle, transactional_id=transactional_id)
+        processing = consumer.process(handle)
         await until(lambda: 2 in started)
-        if skips:
-            consumer.seek("parts", 0, 8)
     await processing
-
-
-@either_committer
-def test_forward_seek_behind_an_unfinished_record_survives_a_restart(cluster, connect, logbook, transactional_id):
-    async def main():
-        cluster.produce_many("parts", range(10))
-        await leave_first_record_unfinished(connect, transactional_id, skips=True)
-        assert await handled_by_successor(connect) == [0, 8, 9]
-
-    run(main())
-    logbook.allow("retrying")
 
 
 @pytest.mark.parametrize(
@@ -186,73 +155,6 @@ def test_reset_corrects_a_seek_beyond_the_end(cluster, connect, logbook):
     logbook.expect("1000")
 
 
-def test_rewind_by_a_handler_keeps_the_output_of_the_open_transaction(cluster, connect):
-    async def main():
-        def copy(batch):
-            if len(batch) == 4:
-                consumer.seek("parts", 0, 2)
-            return [kiel.Message("events", each.value) for each in batch]
-
-        cluster.produce_many("parts", range(3))
-        cluster.produce("parts", 9, partition=1)
-        async with await connect(auto_commit_interval_ms=2000) as consumer:
-            processing = consumer.process(copy, transactional_id="id", batch_size=4, batch_wait_ms=5000)
-            await until(lambda: len(cluster.values("events")) >= 5, 30)
-        await processing
-        assert sorted(cluster.values("events")) == [0, 1, 2, 2, 9]
-
-    run(main())
-
-
-@pytest.mark.parametrize("iterations", range(4))
-def test_records_taken_before_a_rewind_do_not_overtake_it(cluster, connect, iterations):
-    async def main():
-        cluster.produce_many("parts", range(3))
-        await handled_by_successor(connect)
-        cluster.produce_many("parts", range(3, 6))
-        handler = Handler()
-        async with await connect() as consumer:
-            await consumer.wait_until_ready()
-            processing = consumer.process(handler)
-            # until() would miss the event-loop iteration in which the records are taken.
-            while consumer.position("parts", 0) == 3:
-                await asyncio.sleep(0)
-            for _ in range(iterations):
-                await asyncio.sleep(0)
-            consumer.seek("parts", 0, 0)
-            handler.started.clear()
-            await consumer.stop_at("parts")
-        await processing
-        assert handler.started == list(range(6))
-
-    run(main())
-
-
-@either_committer
-@pytest.mark.parametrize("pauses, offset, expected", [(True, 1, [0, 1, 1, 2, 3]), (False, 3, [0, 1, 2, 3])])
-def test_slow_handler_survives_its_own_seek(cluster, connect, transactional_id, pauses, offset, expected):
-    async def main():
-        started = []
-
-        async def handle(record):
-            started.append(record.value)
-            if started == [0, 1]:
-                if pauses:
-                    consumer.pause("parts")
-                consumer.seek("parts", 0, offset)
-                await asyncio.sleep(3)
-                consumer.resume("parts")
-
-        cluster.produce_many("parts", range(4))
-        async with await connect() as consumer:
-            processing = consumer.process(handle, concurrency=1, transactional_id=transactional_id)
-            await until(lambda: 3 in started)
-        await processing
-        assert started == expected
-
-    run(main())
-
-
 def test_cancelled_start_keeps_an_explicit_commit_that_followed_a_seek(cluster, connect):
     async def main():
         cluster.produce_many("parts", range(5))
@@ -270,33 +172,27 @@ def test_cancelled_start_keeps_an_explicit_commit_that_followed_a_seek(cluster, 
 
 
 @either_committer
-@pytest.mark.parametrize("moment", ["running", "slowly", "closing", "cancelled", "callback"])
-@pytest.mark.parametrize(
-    "targets, expected", [([8], [8, 9]), ([3], [3, 4, 5, 6, 7, 8, 9]), ([3, 8], [8, 9]), ([8, 3, 0], range(1, 10))]
-)
+@pytest.mark.parametrize("moment", ["closing", "cancelled", "callback"])
+@pytest.mark.parametrize("targets, expected", [([3], range(3, 10)), ([3, 5], range(5, 10)), ([8, 3, 0], range(1, 10))])
 def test_seek_neither_skips_nor_repeats_earlier_records(
     cluster, connect, logbook, transactional_id, moment, targets, expected
 ):
     def handle(record):
-        if record.value == 0 and is_failing:
+        if record.value == 0:
             raise kiel.Retry(after_ms=1000)
         finished.append(record.value)
 
     async def seek(consumer, *_):
         for target in targets:
             consumer.seek("parts", 0, target)
-            if moment == "slowly":
-                await asyncio.sleep(2)
 
     async def main():
-        nonlocal is_failing
         cluster.produce_many("parts", range(5))
         async with await connect() as consumer:
             processing = consumer.process(handle, transactional_id=transactional_id, max_attempts=100)
             await until(lambda: len(finished) == 4)
             consumer.pause("parts")
             cluster.produce_many("parts", range(5, 10))
-            await until(lambda: consumer.lag("parts")[0] == 5)
             finished.clear()
             if moment == "cancelled":
                 processing.cancel()
@@ -307,16 +203,11 @@ def test_seek_neither_skips_nor_repeats_earlier_records(
                 consumer.pre_rebalance_callback = seek
             else:
                 await seek(consumer)
-            if moment in ("running", "slowly"):
-                is_failing = False
-                consumer.resume("parts")
-                await consumer.stop_at("parts")
-            elif moment == "cancelled":
+            if moment == "cancelled":
                 await asyncio.wait([processing])
         await asyncio.wait([processing])
         assert sorted(finished + await handled_by_successor(connect)) == [0, *expected]
 
-    is_failing = True
     finished = []
     run(main())
     logbook.allow("retrying")
@@ -403,23 +294,6 @@ def test_handlers_that_repeat_a_seek_share_one_rewind(cluster, connect):
         assert len(cluster.requests("offset_commit")) < 20
 
     run(main())
-
-
-def test_slow_handler_of_an_earlier_record_does_not_hold_a_replay(cluster, connect, logbook):
-    async def main():
-        cluster.produce_many("parts", range(3))
-        handler = Handler([0])
-        async with await connect() as consumer:
-            processing = consumer.process(handler)
-            await until(lambda: 2 in handler.started)
-            consumer.seek("parts", 0, 2)
-            await asyncio.sleep(4)
-            handler.blocked = ()
-            assert handler.started == [0, 1, 2, 0, 2]
-        await processing
-
-    run(main())
-    logbook.expect("a seek has rewound their partitions")
 
 
 def test_invalid_seek_without_a_reset_policy_is_not_committed(cluster, connect, logbook):
@@ -522,64 +396,6 @@ def test_later_move_does_not_skip_what_a_rewind_has_unbuffered(
     logbook.allow("is out of range")
 
 
-def test_rewind_does_not_refetch_for_each_finished_range(cluster, connect, logbook):
-    def handle(record):
-        if record.value % 20 == 0:
-            raise kiel.Retry(after_ms=600000)
-        finished.append(record.value)
-
-    async def main():
-        cluster.produce_many("parts", range(400))
-        async with await connect(max_poll_records=10) as consumer:
-            processing = consumer.process(handle)
-            await until(lambda: len(finished) == 380)
-            progress = consumer._assignment.reader(("parts", 0)).progress
-            moves = progress.moves
-            consumer.seek("parts", 0, 399)
-            await until(lambda: len(finished) == 381)
-            assert progress.moves - moves <= 3
-        await processing
-
-    finished = []
-    run(main())
-    logbook.allow("retrying")
-    logbook.allow("circuit breaker")
-
-
-@pytest.mark.parametrize(
-    "policy, target, replayed", [("latest", 4, [4, 5]), ("earliest", 4, [4, 5]), ("latest", 1, [])]
-)
-def test_rewind_keeps_a_buffered_record_that_was_deleted(cluster, connect, logbook, policy, target, replayed):
-    def handle(record):
-        if record.value in failing:
-            raise kiel.Retry(after_ms=600000)
-        finished.append(record.value)
-
-    async def main():
-        cluster.produce_many("parts", range(6))
-        async with await connect(auto_offset_reset=policy) as consumer:
-            await consumer.seek_to_beginning("parts")
-            processing = consumer.process(handle)
-            await until(lambda: len(finished) == 5)
-            cluster.delete_records("parts", 0, 2)
-            failing.clear()
-            consumer.pause("parts")
-            consumer.seek("parts", 0, target)
-            await asyncio.sleep(2)
-            assert consumer.position("parts", 0) == target
-            consumer.resume("parts")
-            await asyncio.sleep(5)
-        await processing
-        assert finished == [1, 2, 3, 4, 5, 0, *replayed]
-
-    failing = {0}
-    finished = []
-    run(main())
-    if not replayed:
-        logbook.expect("skips 4 retained records")
-    logbook.allow("retrying")
-
-
 @pytest.mark.parametrize("policy", ["latest", "none"])
 def test_invalid_seek_during_a_reread_follows_the_reset_policy(cluster, connect, logbook, policy):
     def handle(record):
@@ -626,50 +442,6 @@ def test_close_commits_no_seek_beyond_the_end(cluster, connect, policy):
         assert await handled_by_successor(connect, auto_offset_reset=policy) == [3]
 
     run(main())
-
-
-def test_seek_before_the_log_start_keeps_buffered_records_that_were_deleted(cluster, connect, logbook):
-    async def main():
-        cluster.produce_many("parts", range(4))
-        handler = Handler([0])
-        async with await connect() as consumer:
-            processing = consumer.process(handler, concurrency=1)
-            await until(lambda: handler.started)
-            cluster.delete_records("parts", 0, 4)
-            consumer.seek("parts", 0, 0)
-            handler.blocked = ()
-            await until(lambda: 3 in handler.started)
-        await processing
-        assert handler.started == [0, 1, 2, 3]
-
-    run(main())
-    logbook.expect("is out of range")
-
-
-def test_rewind_stands_if_a_backlog_that_must_be_reread_was_deleted(cluster, connect, logbook):
-    def handle(record):
-        if record.key:
-            raise kiel.Retry(after_ms=600000)
-        finished.append(record.value)
-
-    async def main():
-        for _ in range(200):
-            cluster.produce("parts", "x" * 1000, key="failing", partition=0)
-        cluster.produce_many("parts", range(3))
-        async with await connect(auto_offset_reset="latest", prefetch_bytes=20000, max_bytes=5000) as consumer:
-            await consumer.seek_to_beginning("parts")
-            processing = consumer.process(handle)
-            await until(lambda: len(finished) == 3, 120)
-            cluster.delete_records("parts", 0, 200)
-            consumer.seek("parts", 0, 201)
-            await until(lambda: finished.count(2) == 2)
-        await processing
-        assert finished == [0, 1, 2, 1, 2]
-
-    finished = []
-    run(main())
-    logbook.expect("skips 0 retained records")
-    logbook.allow("retrying")
 
 
 def test_rewind_gives_handlers_as_long_as_a_fetch_waits(cluster, connect):
@@ -740,3 +512,61 @@ def test_successor_gets_exactly_the_unfinished_and_rewound_records(cluster, conn
     finished = []
     run(main())
     logbook.allow("retrying")
+
+
+def test_rewind_cancels_handlers_and_names_the_seek(cluster, connect, logbook):
+    async def main():
+        cluster.produce_many("parts", range(3))
+        handler = Handler([2])
+        async with await connect() as consumer:
+            processing = consumer.process(handler, concurrency=1)
+            await until(lambda: 2 in handler.started)
+            await consumer.seek_to_beginning("parts")
+            await until(lambda: len(handler.started) == 6)
+            handler.blocked = ()
+        await processing
+        assert handler.started == [0, 1, 2] * 2
+
+    run(main())
+    logbook.expect("a seek has rewound their partitions")
+
+
+@pytest.mark.parametrize("log_start, first", [(0, 0), (2, 6)])
+def test_rewind_with_a_full_buffer_survives_a_restart_if_it_is_valid(cluster, connect, logbook, log_start, first):
+    async def main():
+        cluster.produce_many("parts", range(1500))
+        handler = Handler([5])
+        async with await connect(auto_offset_reset="latest") as consumer:
+            await consumer.seek_to_beginning("parts")
+            processing = consumer.process(handler, concurrency=1)
+            await until(lambda: 5 in handler.started)
+            await asyncio.sleep(2)
+            cluster.delete_records("parts", 0, log_start)
+            consumer.seek("parts", 0, 0)
+            handler.blocked = ()
+        await processing
+        assert await handled_by_successor(connect, auto_offset_reset="latest") == list(range(first, 1500))
+
+    run(main())
+    if log_start:
+        logbook.expect("it is out of range")
+
+
+def test_rewind_redoes_the_output_that_it_aborts(cluster, connect, logbook):
+    async def main():
+        def copy(record):
+            copied.append(record.value)
+            return kiel.Message("events", record.value)
+
+        copied = []
+        cluster.produce_many("parts", range(3))
+        async with await connect(auto_commit_interval_ms=5000) as consumer:
+            processing = consumer.process(copy, transactional_id="id")
+            await until(lambda: len(copied) == 3)
+            consumer.seek("parts", 0, 2)
+            await until(lambda: copied.count(2) == 2, 30)
+        await processing
+        assert cluster.values("events") == [0, 1, 2]
+
+    run(main())
+    logbook.expect("the transaction was aborted")

@@ -105,6 +105,7 @@ def test_replay_during_a_backlog_survives_a_deploy(kafka, zookeeper, record_prop
     stall = 0
     for partition in range(PARTITIONS):
         times, numbers = zip(*[row for row in handled if row[1] % PARTITIONS == partition])
-        assert list(numbers) == list(range(partition, RECORDS, PARTITIONS))
+        # Buffered records are still handled until the replay starts.
+        assert list(numbers[numbers.index(partition) :]) == list(range(partition, RECORDS, PARTITIONS))
         stall = max(stall, *[later - earlier for earlier, later in zip((sought_at, *times), times)])
     record_property("figures", "Replay (%s): %d records, longest stall %.1f s" % (kind, len(handled), stall))

@@ -85,9 +85,6 @@ class Processing(BaseProcessing[GroupProcessingContext], Processor):
         self._group.is_processing = False
         # Unfinished records are redelivered.
         self._group.assignment.uncommitted.forget()
-        for (topic, partition), offset in self._group.assignment.sought.items():
-            # The consumer's next commit includes the seeks that process() has not committed.
-            self._group.assignment.acknowledge(topic, {partition: offset})
         if self._group.starts is not None:
             self._group.starts.commit_remaining()
 
@@ -108,7 +105,6 @@ class Processing(BaseProcessing[GroupProcessingContext], Processor):
         self._runner = runner
         assignment.processor = self
         assignment.on_start.append(runner.rebalancer.started)
-        assignment.on_start.append(runner.seeks.started)
         assignment.on_topic_recreated.append(runner.rebalancer.topic_recreated)
         try:
             context.retries.check_names(consumer.subscribed)
@@ -123,10 +119,9 @@ class Processing(BaseProcessing[GroupProcessingContext], Processor):
                 raise
         finally:
             assignment.on_start.remove(runner.rebalancer.started)
-            assignment.on_start.remove(runner.seeks.started)
             assignment.on_topic_recreated.remove(runner.rebalancer.topic_recreated)
             try:
-                await runner.seeks.close()
+                await runner.rewinds.commit(set(assignment.sought))
             finally:
                 assignment.processor = None
                 if not consumer.closing:
@@ -175,17 +170,6 @@ class Processing(BaseProcessing[GroupProcessingContext], Processor):
         if self._runner is not None:
             self._runner.partitions_resumed()
 
-    def is_rereading(self, tp: TP, offset: int) -> bool:
-        return self._runner is not None and self._runner.seeks.is_rereading(tp, offset)
-
-    def taken_back(self, tp: TP, first: int, end: int) -> None:
-        if self._runner is not None:
-            self._runner.feeder.expect_again(tp, first, end)
-
-    def sought(self, tp: TP) -> None:
-        if self._runner is not None:
-            self._runner.seeks.sought(tp, self.is_caller)
-
     def bound_reached(self) -> None:
         if self._runner is not None:
             self._runner.bound_reached()
@@ -212,18 +196,11 @@ class Processing(BaseProcessing[GroupProcessingContext], Processor):
         return found
 
     async def pre_rebalance_callback(self, consumer: GroupMember, revoked: Collection[TP]) -> None:
-        runner = self._runner
-        if runner is None:
-            await self._call(consumer.pre_rebalance_callback, revoked)
-            return
-        runner.seeks.keep_state(revoked)
-        try:
-            if self._is_ready:
-                await runner.rebalancer.revoke(revoked)
-            await self._call(consumer.pre_rebalance_callback, revoked)
-            await runner.seeks.commit(revoked)
-        finally:
-            runner.seeks.forget(revoked)
+        if self._runner is not None and self._is_ready:
+            await self._runner.rebalancer.revoke(revoked)
+        await self._call(consumer.pre_rebalance_callback, revoked)
+        if self._runner is not None:
+            await self._runner.rewinds.commit(revoked)
 
     async def post_rebalance_callback(self, consumer: GroupMember, old: Collection[TP], new: Collection[TP]) -> Any:
         if self._runner is not None and self._is_ready:

@@ -155,29 +155,17 @@ class ProcessingOperation(OperatedService):
     async def seek(self):
         await self.restart_alone()
         partition = self._some_partition()
-        key = self.new_key()
-        rewind = await self.prepare_replay(partition, key)
-        is_paused = self.random.random() < 0.4
+        rewind = await self.prepare_replay(partition, self.new_key())
+        # Like a full buffer, a pause keeps the rewound records from arriving.
+        is_paused = self.random.random() < 0.6
         if is_paused:
-            # A rewind cancels no handler of a paused partition, so a blocked one would time out.
-            backlog = []
             self.process.run(self.consumer.pause, INPUT)
-        else:
-            backlog = self.write(partition, [key] * self.random.choice([1, 12]), size=500)
-            self.behaviours.update(dict.fromkeys(backlog, self.block))
-            await self.until(lambda: backlog[0] not in self.behaviours, "the backlog")
-            await asyncio.sleep(0.2)
-        await rewind(backlog)
-        for each in backlog:
-            self.behaviours.pop(each, None)
+        await rewind([])
         if self.random.random() < 0.3:
             async with self.interrupted():
                 pass
         if is_paused or self.random.random() < 0.7:
             await self.hand_over()
-        await self.settle()
-        await self.skip_while_paused(partition)
-        await self.hand_over()
 
     @step("process() held a partition during a deserializer outage")
     async def hold_partitions(self):

@@ -1,0 +1,90 @@
+"""Commits the rewinds that ``process()`` has not applied when it stops reading their partitions.
+
+It applies a rewind when the first earlier record arrives, which a pause or a full buffer delays. Until then, the seek
+stays in ``Assignment.sought``. These commits only ever move progress back, so they cannot skip a record.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Collection, Dict, Optional
+
+from kiel import escaping, futures
+from kiel.consuming import offsets
+from kiel.coordination.commits import Committed
+from kiel.coordination.group_context import GroupContext
+from kiel.exc import DeadlineError, KielError
+from kiel.processing import commit_metadata
+from kiel.processing.commit_metadata import CommitMetadata
+from kiel.processing.committer import LAST_SECONDS, Committer
+from kiel.processing.partition_state import NO_LIMIT
+from kiel.protocol.list_offsets import EARLIEST
+from kiel.type_aliases import TP
+
+log = escaping.logger(__name__)
+
+_NOT_COMMITTED = "group %s: the seek to %r was not committed, so the next owner will not apply it: %s"
+
+
+class PendingRewinds:
+    def __init__(self, group: GroupContext, committer: Committer) -> None:
+        self._group = group
+        self._assignment = group.assignment
+        self._committer = committer
+
+    async def commit(self, tps: Collection[TP]) -> None:
+        """Call this after the last ordinary commit of these partitions."""
+        sought = self._assignment.sought
+        # The application may seek again during a commit.
+        while sought.keys() & tps:
+            targets = {tp: sought.pop(tp) for tp in sought.keys() & tps}
+            try:
+                await self._commit(targets)
+            except KielError as error:
+                log.warning(_NOT_COMMITTED, self._group.name, targets, error)
+                return
+
+    async def _commit(self, targets: Dict[TP, int]) -> None:
+        stored = await futures.shielded(self._group.offsets.fetch(set(targets), LAST_SECONDS))
+        rewinds = {}
+        for tp, target in targets.items():
+            progress = _rewound(stored[tp], target)
+            if progress is not None:
+                rewinds[tp] = progress
+        if rewinds and self._group.client.auto_offset_reset != "earliest":
+            await self._discard_deleted(rewinds)
+        # A later seek replaces this one.
+        rewinds = {tp: progress for tp, progress in rewinds.items() if tp not in self._assignment.sought}
+        for tp, progress in rewinds.items():
+            if not self._group.client.closing and self._assignment.reader(tp) is not None:
+                self._assignment.rewind(tp, progress.offset)
+        if rewinds:
+            await self._committer.commit_dropped(rewinds)
+
+    async def _discard_deleted(self, rewinds: Dict[TP, CommitMetadata]) -> None:
+        """At an offset before the log start, the next owner would fail, or skip to the end."""
+        lookup = offsets.ask(self._group.client, dict.fromkeys(rewinds, EARLIEST), False)
+        try:
+            starts, _ = await asyncio.wait_for(futures.shielded(lookup), LAST_SECONDS)
+        except asyncio.TimeoutError:
+            raise DeadlineError("the lookup of the log start offsets timed out") from None
+        for tp, start in starts.items():
+            if isinstance(start, KielError):
+                log.warning(_NOT_COMMITTED, self._group.name, {tp: rewinds.pop(tp).offset}, start)
+            elif rewinds[tp].offset < start.offset:
+                log.warning(_NOT_COMMITTED, self._group.name, {tp: rewinds.pop(tp).offset}, "it is out of range")
+
+
+def _rewound(stored: Optional[Committed], target: int) -> Optional[CommitMetadata]:
+    """Return the stored progress before `target`, or None if no record from there on is finished."""
+    if stored is None:
+        return None
+    progress = commit_metadata.read(stored.metadata or "", stored.offset, NO_LIMIT)
+    if target >= max([progress.offset] + [stop for _, stop in progress.done]):
+        return None
+    return progress._replace(
+        offset=min(progress.offset, target),
+        done=[(first, min(stop, target)) for first, stop in progress.done if first < target],
+        attempts={offset: count for offset, count in progress.attempts.items() if offset < target},
+        not_before={offset: due for offset, due in progress.not_before.items() if offset < target},
+    )
