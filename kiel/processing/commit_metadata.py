@@ -210,3 +210,13 @@ def _varints(data: bytes) -> Iterator[int]:
     while at < len(data):
         value, at = varints.decode_raw(data, at, varints.INT64_BYTES)
         yield value
+
+
+def truncated(progress: CommitMetadata, end: int) -> CommitMetadata:
+    """Return the progress of the records before `end`."""
+    return progress._replace(
+        offset=min(progress.offset, end),
+        done=[(first, min(stop, end)) for first, stop in progress.done if first < end],
+        attempts={offset: count for offset, count in progress.attempts.items() if offset < end},
+        not_before={offset: due for offset, due in progress.not_before.items() if offset < end},
+    )

@@ -77,14 +77,10 @@ class PendingRewinds:
 
 def _rewound(stored: Optional[Committed], target: int) -> Optional[CommitMetadata]:
     """Return the stored progress before `target`, or None if no record from there on is finished."""
-    if stored is None:
+    if stored is None or target == stored.offset:
+        # A program that restores the committed offset asks for no replay.
         return None
     progress = commit_metadata.read(stored.metadata or "", stored.offset, NO_LIMIT)
     if target >= max([progress.offset] + [stop for _, stop in progress.done]):
         return None
-    return progress._replace(
-        offset=min(progress.offset, target),
-        done=[(first, min(stop, target)) for first, stop in progress.done if first < target],
-        attempts={offset: count for offset, count in progress.attempts.items() if offset < target},
-        not_before={offset: due for offset, due in progress.not_before.items() if offset < target},
-    )
+    return commit_metadata.truncated(progress, target)

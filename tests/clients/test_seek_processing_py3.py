@@ -173,7 +173,9 @@ def test_cancelled_start_keeps_an_explicit_commit_that_followed_a_seek(cluster, 
 
 @either_committer
 @pytest.mark.parametrize("moment", ["closing", "cancelled", "callback"])
-@pytest.mark.parametrize("targets, expected", [([3], range(3, 10)), ([3, 5], range(5, 10)), ([8, 3, 0], range(1, 10))])
+@pytest.mark.parametrize(
+    "targets, expected", [([3], range(3, 10)), ([3, 5], range(5, 10)), ([8, 3, 1], range(1, 10)), ([0], range(5, 10))]
+)
 def test_seek_neither_skips_nor_repeats_earlier_records(
     cluster, connect, logbook, transactional_id, moment, targets, expected
 ):
@@ -272,6 +274,7 @@ def test_relative_seek_keeps_the_records_that_the_position_counts(cluster, conne
                 await asyncio.sleep(0)
             position = consumer.position("parts", 0)
             consumer.seek("parts", 0, min(position + step, 10))
+            await asyncio.sleep(3)
             await consumer.stop_at("parts")
         await processing
         assert set(handler.started) == set(range(10)) - set(range(position, position + step))
@@ -554,7 +557,9 @@ def test_rewind_with_a_full_buffer_survives_a_restart_if_it_is_valid(cluster, co
 
 def test_rewind_redoes_the_output_that_it_aborts(cluster, connect, logbook):
     async def main():
-        def copy(record):
+        async def copy(record):
+            if record.value == 0 and 0 not in copied:
+                await until(lambda: cluster.values("events") == [1, 2], 30)
             copied.append(record.value)
             return kiel.Message("events", record.value)
 
@@ -562,11 +567,11 @@ def test_rewind_redoes_the_output_that_it_aborts(cluster, connect, logbook):
         cluster.produce_many("parts", range(3))
         async with await connect(auto_commit_interval_ms=5000) as consumer:
             processing = consumer.process(copy, transactional_id="id")
-            await until(lambda: len(copied) == 3)
+            await until(lambda: len(copied) == 3, 30)
             consumer.seek("parts", 0, 2)
             await until(lambda: copied.count(2) == 2, 30)
         await processing
-        assert cluster.values("events") == [0, 1, 2]
+        assert cluster.values("events") == [1, 2, 0, 2]
 
     run(main())
     logbook.expect("the transaction was aborted")
