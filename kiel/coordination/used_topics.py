@@ -72,10 +72,10 @@ class UsedTopics(object):
 
     def describe(self, tps):
         # type: (Collection[TP]) -> str
-        """Describe partitions for the log. Those of topics that are not in use are only counted."""
+        """Describe partitions for the log. Once any topic is in use, those of the others are only counted."""
         topics = set(filter(self.includes, {topic for topic, _ in tps}))
         used = [tp for tp in tps if tp[0] in topics]
-        if len(used) == len(tps):
+        if self.is_empty or len(used) == len(tps):
             return describe(tps)
         unused = "%d partitions of topics that are not in use" % (len(tps) - len(used))
         return "%s, and %s" % (describe(used), unused) if used else unused

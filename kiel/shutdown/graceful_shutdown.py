@@ -267,9 +267,7 @@ def _report_timeout(consumer):
     # type: (Union[GroupConsumer, ShareConsumer]) -> None
     if isinstance(consumer, GroupConsumer):
         # The revocation logs the warning, unless pre_rebalance_callback still commits the records.
-        group = internal_api.group_context(consumer)
-        # A group without commits resumes by its reset policy instead.
-        group.has_outlasted_shutdown = consumer.autocommit or group.assignment.uncommitted.has_committed
+        internal_api.group_context(consumer).has_outlasted_shutdown = True
         return
     batch = internal_api.share_delivery(consumer).batch
     if any(each.has_unacknowledged() for each in batch):

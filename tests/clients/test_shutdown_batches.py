@@ -65,9 +65,10 @@ def test_loop_over_idle_topics_does_not_commit_a_queued_batch_early(cluster, log
     logbook.expect("revoked with 1 unacknowledged records")
 
 
+@pytest.mark.parametrize("options", [{"autocommit": False}, {"post_rebalance_callback": lambda *_: {("a", 0): 0}}])
 @on_loop()
-def test_group_that_never_commits_gets_no_warning(cluster, logbook):
-    consumer = yield join(cluster, autocommit=False)
+def test_group_that_does_not_resume_at_its_commits_gets_no_warning(cluster, logbook, options):
+    consumer = yield join(cluster, **options)
     yield kiel.run_until_stopped(consumer, hold_batch(consumer))
     assert logbook.lines() == []
 
