@@ -77,7 +77,6 @@ class GroupContext(PartitionSource):
         self.revocation_gate = RevocationGate(self)
         self.coordinator = CoordinatorOverride(self)
         self.is_processing = False  # from the call of process(), which becomes the Assignment's processor later
-        self.has_outlasted_shutdown = False  # run_until_stopped() has stopped waiting for the application's batches
         self.log_once = LogOnce(log)
         self.last_report = ()  # type: Any  # a new 1-tuple for each reported error
         self._omitted_batches = OmittedBatchWarning(self)

@@ -5,13 +5,11 @@ finds a position for the others, so that a later first call misses nothing. It d
 """
 
 from kiel import clock
-from kiel.coordination.partition_lists import describe
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Callable, Collection, Dict, Iterable, List, Optional, Set, Union  # noqa: F401
+    from typing import Callable, Dict, Iterable, List, Optional, Set, Union  # noqa: F401
 
     from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
 
 
 class UsedTopics(object):
@@ -69,16 +67,6 @@ class UsedTopics(object):
             return []
         named = filter(None, self.read_at)
         return [topic for topic in named if subscription.covers(topic) and not subscription.follows(topic)]
-
-    def describe(self, tps):
-        # type: (Collection[TP]) -> str
-        """Describe partitions for the log. Once any topic is in use, those of the others are only counted."""
-        topics = set(filter(self.includes, {topic for topic, _ in tps}))
-        used = [tp for tp in tps if tp[0] in topics]
-        if self.is_empty or len(used) == len(tps):
-            return describe(tps)
-        unused = "%d partitions of topics that are not in use" % (len(tps) - len(used))
-        return "%s, and %s" % (describe(used), unused) if used else unused
 
     def published(self):
         # type: () -> Union[List[str], bool]

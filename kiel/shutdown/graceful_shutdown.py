@@ -252,7 +252,8 @@ def _finish_records(consumer, parts, end):
     # Poll twice: a call that found records before the first poll has delivered them by the second.
     while polls < 2 and not consumer.closing and not all(each.done() for each in parts):
         if clock.now() >= end:
-            _report_timeout(consumer)
+            if isinstance(consumer, ShareConsumer):
+                _warn_of_release(consumer)
             return
         topics = ", ".join(_pause_delivery(consumer))
         polls = 0 if topics else polls + 1
@@ -263,12 +264,9 @@ def _finish_records(consumer, parts, end):
         yield gen.sleep(POLL_SECONDS)
 
 
-def _report_timeout(consumer):
-    # type: (Union[GroupConsumer, ShareConsumer]) -> None
-    if isinstance(consumer, GroupConsumer):
-        # The revocation logs the warning, unless pre_rebalance_callback still commits the records.
-        internal_api.group_context(consumer).has_outlasted_shutdown = True
-        return
+def _warn_of_release(consumer):
+    # type: (ShareConsumer) -> None
+    """Other consumers log at INFO, because their application may store its own offsets."""
     batch = internal_api.share_delivery(consumer).batch
     if any(each.has_unacknowledged() for each in batch):
         text = (

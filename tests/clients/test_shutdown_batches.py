@@ -1,4 +1,4 @@
-"""run_until_stopped() commits the batches that were handled, and reports those that outlast its wait."""
+"""run_until_stopped() commits no unfinished batch, and warns only of a certain redelivery."""
 
 import os
 import signal
@@ -49,7 +49,7 @@ def hold_batch(consumer):
 
 
 @on_loop()
-def test_loop_over_idle_topics_does_not_commit_a_queued_batch_early(cluster, logbook):
+def test_loop_over_idle_topics_does_not_commit_a_queued_batch_early(cluster):
     consumer = yield join(cluster)
     yield [consumer.seek_to_end(topic) for topic in TOPICS[1:]]
 
@@ -62,7 +62,6 @@ def test_loop_over_idle_topics_does_not_commit_a_queued_batch_early(cluster, log
 
     yield kiel.run_until_stopped(consumer, read())
     assert not (yield committed(cluster))["a"].get(0)
-    logbook.expect("revoked with 1 unacknowledged records")
 
 
 @pytest.mark.parametrize("options", [{"autocommit": False}, {"post_rebalance_callback": lambda *_: {("a", 0): 0}}])
@@ -77,7 +76,7 @@ def test_group_that_does_not_resume_at_its_commits_gets_no_warning(cluster, logb
     "others, delay, timeouts", [("bcd", 0, [30000]), ("bcd", 2.8, [None]), ("bcd", 1.5, [None] * 2)]
 )
 @on_loop()
-def test_call_that_awaits_a_reply_does_not_time_out_early(cluster, logbook, others, delay, timeouts):
+def test_call_that_awaits_a_reply_does_not_time_out_early(cluster, others, delay, timeouts):
     consumer = yield join(cluster)
     yield [consumer.seek_to_end(topic) for topic in others]
     replies = []
@@ -93,30 +92,6 @@ def test_call_that_awaits_a_reply_does_not_time_out_early(cluster, logbook, othe
 
     yield kiel.run_until_stopped(consumer, work())
     assert replies == []
-    logbook.expect("revoked with 1 unacknowledged records")
-
-
-@on_loop()
-def test_unfinished_batch_is_reported_and_not_committed(cluster, logbook):
-    consumer = yield join(cluster)
-    yield kiel.run_until_stopped(consumer, hold_batch(consumer))
-    (warning,) = logbook.expect("revoked with 1 unacknowledged records")
-    assert "run_until_stopped()" in warning
-    assert not (yield committed(cluster)).get("a", {}).get(0)
-
-
-@pytest.mark.parametrize("autocommit", [False, True])
-@on_loop()
-def test_batch_that_the_callback_commits_is_not_reported(cluster, logbook, autocommit):
-    consumer = yield join(cluster, autocommit=autocommit)
-    while not (yield consumer.consume("b")):
-        pass
-    consumer.acknowledge()
-    yield consumer.commit_offsets()
-    consumer.pre_rebalance_callback = lambda *_: consumer.commit_offsets(offsets={"a": {0: 1}})
-    yield kiel.run_until_stopped(consumer, hold_batch(consumer))
-    assert (yield committed(cluster))["a"] == {0: 1}
-    assert logbook.lines() == []
 
 
 @pytest.mark.skipif(six.PY2, reason="share groups need Python 3")

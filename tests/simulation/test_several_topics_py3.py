@@ -1,7 +1,6 @@
 """One GroupedConsumer reads busy, idle, unowned and missing topics."""
 
 import asyncio
-import logging
 
 import pytest
 
@@ -210,20 +209,3 @@ def test_lookup_of_a_forbidden_topic_raises_nothing(logbook):
 
     run(scenario)
     logbook.expect("topic secrets was not found")
-
-
-def test_assignment_log_only_counts_unused_topics(caplog):
-    caplog.set_level(logging.INFO, "kiel")
-    run(lambda shared: shared.member("orders"))
-    lines = [line for line in caplog.messages if "now assigned" in line]
-    assert lines[-1].endswith("4 partitions: orders[0, 1, 2, 3], and 7 partitions of topics that are not in use")
-
-
-def test_assignment_log_names_partitions_before_the_first_call(caplog):
-    async def scenario(shared):
-        await shared.member()
-        await asyncio.sleep(5)
-
-    caplog.set_level(logging.INFO, "kiel")
-    run(scenario)
-    assert "orders[0, 1, 2, 3]" in caplog.text
