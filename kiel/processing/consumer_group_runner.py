@@ -81,11 +81,16 @@ class ConsumerGroupRunner(BaseRunner):
             self._committer = committer
         self._retry_consumer = RetryConsumer(context, reader, lambda tps: self.rebalancer.abandon(tps, TOPIC_CHANGED))
         self._failure_policy.on_retry_stored = self._retry_consumer.note_written
-        self.feeder = RecordFeeder(context, take, self._retry_consumer.forwarded, self._abandon_rewound)
+        self.feeder = RecordFeeder(
+            context, take, self._retry_consumer.forwarded, self._abandon_rewound, self._has_output
+        )
         self.rebalancer: RebalanceListener = RebalanceListener(
             context, self.feeder, self._retry_consumer, self._handlers, self._failure_policy, self._committer
         )
         self.rewinds = PendingRewinds(context.group, self._committer)
+
+    def _has_output(self, partition: PartitionState) -> bool:
+        return self._outbox is not None and self._outbox.has_output(partition)
 
     def _abandon_rewound(self, tp: TP) -> None:
         self.rebalancer.abandon([tp], REWOUND if tp in self._context.group.assignment.sought else TOPIC_CHANGED)

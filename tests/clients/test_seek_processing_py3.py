@@ -575,3 +575,38 @@ def test_rewind_redoes_the_output_that_it_aborts(cluster, connect, logbook):
 
     run(main())
     logbook.expect("the transaction was aborted")
+
+
+def test_rewind_without_uncommitted_output_replays_no_skipped_record(cluster, connect):
+    async def main():
+        handler = Handler()
+        async with await connect(auto_commit_interval_ms=5000) as consumer:
+            processing = consumer.process(handler, transactional_id="id")
+            await consumer.wait_until_ready()
+            await asyncio.sleep(2)
+            consumer.pause("parts")
+            cluster.produce_many("parts", range(10))
+            consumer.seek("parts", 0, 10)
+            consumer.resume("parts")
+            await asyncio.sleep(1.5)
+            consumer.seek("parts", 0, 8)
+            await until(lambda: 9 in handler.started, 30)
+        await processing
+        assert handler.started == [8, 9]
+
+    run(main())
+
+
+def test_forward_seek_costs_close_no_offset_fetch(cluster, connect):
+    async def main():
+        cluster.produce_many("parts", range(2))
+        handler = Handler()
+        async with await connect() as consumer:
+            processing = consumer.process(handler)
+            await until(lambda: 1 in handler.started)
+            consumer.seek("parts", 0, 5)
+            cluster.track_requests()
+        await processing
+        assert cluster.requests("offset_fetch") == []
+
+    run(main())
