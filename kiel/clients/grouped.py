@@ -202,11 +202,11 @@ class GroupedConsumer(GroupConsumer):
     def _is_allocated(self):
         return self.allocator._is_current and not self._partition_list.unlisted()
 
-    # -- consume
-
     def _leave_before_exit(self, deadline):
         self._group.member.has_left_at_exit = True
         self.allocator._stop_before_exit(deadline)
+
+    # -- consume
 
     def _rebalance(self):
         """Claim and revoke partitions as allocated. The inherited ``consume`` reads those that the member owns."""

@@ -89,8 +89,8 @@ class ConsumerGroupRunner(BaseRunner):
         )
         self.rewinds = PendingRewinds(context.group, self._committer)
 
-    def _has_output(self, partition: PartitionState) -> bool:
-        return self._outbox is not None and self._outbox.has_output(partition)
+    def _has_output(self, partition: PartitionState, end: int) -> bool:
+        return self._outbox is not None and self._outbox.has_output_before(partition, end)
 
     def _abandon_rewound(self, tp: TP) -> None:
         self.rebalancer.abandon([tp], REWOUND if tp in self._context.group.assignment.sought else TOPIC_CHANGED)
@@ -172,7 +172,7 @@ class ConsumerGroupRunner(BaseRunner):
         assert self._outbox is not None
         messages = await with_schema_ids(to_messages(result, self._serialize))
         partitions = {task.partition for task in tasks}
-        await self._context.topics.with_compression_fallback(self._outbox.send, partitions, messages)
+        await self._context.topics.with_compression_fallback(self._outbox.send, partitions, messages, None, tasks)
 
     def _intake_limit(self, partition: PartitionState, now: float) -> Optional[str]:
         if self._tracker.lacks_budget(partition) and not partition.isolating:

@@ -13,16 +13,20 @@ from kiel import escaping, futures
 from kiel.consuming import offsets
 from kiel.coordination.commits import Committed
 from kiel.coordination.group_context import GroupContext
-from kiel.exc import DeadlineError, KielError
+from kiel.exc import KielError
 from kiel.processing import commit_metadata
 from kiel.processing.commit_metadata import CommitMetadata
-from kiel.processing.committer import LAST_SECONDS, Committer
+from kiel.processing.committer import Committer
 from kiel.processing.partition_state import NO_LIMIT
 from kiel.protocol.list_offsets import EARLIEST
 from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)
 
+# How long a rebalance or close() waits for them. A lookup can queue behind a fetch.
+COMMIT_SECONDS = 2.0
+
+_UNCONFIRMED = "group %s: the commit of the seek to %r timed out, so the next owner may not apply it"
 _NOT_COMMITTED = "group %s: the seek to %r was not committed, so the next owner will not apply it: %s"
 
 
@@ -39,13 +43,16 @@ class PendingRewinds:
         while sought.keys() & tps:
             targets = {tp: sought.pop(tp) for tp in sought.keys() & tps}
             try:
-                await self._commit(targets)
+                await asyncio.wait_for(self._commit(targets), COMMIT_SECONDS)
+            except asyncio.TimeoutError:
+                log.warning(_UNCONFIRMED, self._group.name, targets)
+                return
             except KielError as error:
                 log.warning(_NOT_COMMITTED, self._group.name, targets, error)
                 return
 
     async def _commit(self, targets: Dict[TP, int]) -> None:
-        stored = await futures.shielded(self._group.offsets.fetch(set(targets), LAST_SECONDS))
+        stored = await futures.shielded(self._group.offsets.fetch(set(targets), COMMIT_SECONDS))
         rewinds = {}
         for tp, target in targets.items():
             progress = _rewound(stored[tp], target)
@@ -64,10 +71,7 @@ class PendingRewinds:
     async def _discard_deleted(self, rewinds: Dict[TP, CommitMetadata]) -> None:
         """At an offset before the log start, the next owner would fail, or skip to the end."""
         lookup = offsets.ask(self._group.client, dict.fromkeys(rewinds, EARLIEST), False)
-        try:
-            starts, _ = await asyncio.wait_for(futures.shielded(lookup), LAST_SECONDS)
-        except asyncio.TimeoutError:
-            raise DeadlineError("the lookup of the log start offsets timed out") from None
+        starts, _ = await futures.shielded(lookup)
         for tp, start in starts.items():
             if isinstance(start, KielError):
                 log.warning(_NOT_COMMITTED, self._group.name, {tp: rewinds.pop(tp).offset}, start)

@@ -9,6 +9,7 @@ import pytest
 import kiel
 from tests.clients.test_consumer_py3 import run
 from tests.support import ranges
+from tests.support.intercepting_proxy import InterceptingProxy
 from tests.support.waiting import until
 
 connect = ranges.connect
@@ -577,24 +578,29 @@ def test_rewind_redoes_the_output_that_it_aborts(cluster, connect, logbook):
     logbook.expect("the transaction was aborted")
 
 
-def test_rewind_without_uncommitted_output_replays_no_skipped_record(cluster, connect):
+def test_rewind_that_aborts_no_earlier_output_replays_no_skipped_record(cluster, connect, logbook):
+    def handler(record):
+        started.append(record.value)
+        return kiel.Message("events", record.value)
+
     async def main():
-        handler = Handler()
         async with await connect(auto_commit_interval_ms=5000) as consumer:
             processing = consumer.process(handler, transactional_id="id")
             await consumer.wait_until_ready()
             await asyncio.sleep(2)
             consumer.pause("parts")
             cluster.produce_many("parts", range(10))
-            consumer.seek("parts", 0, 10)
+            consumer.seek("parts", 0, 9)
             consumer.resume("parts")
             await asyncio.sleep(1.5)
             consumer.seek("parts", 0, 8)
-            await until(lambda: 9 in handler.started, 30)
+            await until(lambda: started.count(9) == 2, 30)
         await processing
-        assert handler.started == [8, 9]
+        assert started == [9, 8, 9]
 
+    started = []
     run(main())
+    logbook.expect("the transaction was aborted")
 
 
 def test_forward_seek_costs_close_no_offset_fetch(cluster, connect):
@@ -610,3 +616,21 @@ def test_forward_seek_costs_close_no_offset_fetch(cluster, connect):
         assert cluster.requests("offset_fetch") == []
 
     run(main())
+
+
+def test_unanswered_commit_of_a_rewind_does_not_fail_close(cluster, connect, logbook):
+    async def main():
+        cluster.set_coordinator("group", "g", 1)
+        cluster.produce_many("parts", range(2))
+        handler = Handler()
+        async with InterceptingProxy(cluster.brokers[0], ["offset_fetch"]) as proxy:
+            consumer = await connect(address_map=proxy.address_map)
+            processing = consumer.process(handler)
+            await consumer.stop_at("parts")
+            consumer.seek("parts", 0, 0)
+            proxy.hooks["offset_fetch"] = lambda request, forward: asyncio.Future()
+            await consumer.close(timeout_ms=10000)
+            await processing
+
+    run(main())
+    logbook.expect("timed out, so the next owner may not apply it")
