@@ -171,8 +171,7 @@ class ConsumerGroupRunner(BaseRunner):
         """Produce the messages that the tasks' handler returned."""
         assert self._outbox is not None
         messages = await with_schema_ids(to_messages(result, self._serialize))
-        partitions = {task.partition for task in tasks}
-        await self._context.topics.with_compression_fallback(self._outbox.send, partitions, messages, None, tasks)
+        await self._context.topics.with_compression_fallback(self._outbox.send, tasks, messages)
 
     def _intake_limit(self, partition: PartitionState, now: float) -> Optional[str]:
         if self._tracker.lacks_budget(partition) and not partition.isolating:

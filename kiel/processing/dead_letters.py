@@ -12,7 +12,7 @@ from kiel.processing.events import message_of
 from kiel.processing.failure_producer import FailureProducer
 from kiel.processing.failure_topic_admin import TopicSpec
 from kiel.processing.failure_topic_names import RENAME, FailureTopicNames
-from kiel.processing.partition_state import PartitionState
+from kiel.processing.partition_state import Task
 
 if TYPE_CHECKING:
     from kiel.protocol.records.record_interface import Record
@@ -115,7 +115,7 @@ class DeadLetters:
                 raise ConfigurationError("dead-letter topic %s is also a retry topic; %s" % (min(retry_names), RENAME))
         await self._topics.admin.prepare(specs)
 
-    async def put(self, record: Record, attempts: int, error: BaseException, origin: PartitionState) -> None:
+    async def put(self, record: Record, attempts: int, error: BaseException, origin: Task) -> None:
         """Produce a dead letter with the record's key, raw value and headers. Raises KielError on failure."""
         await self.prepare([record.topic])
         name = self._names.dead_letter(record.topic)

@@ -141,7 +141,7 @@ class FailurePolicy:
         """Make one attempt to write the record to the dead-letter topic. Raises KielError on failure."""
         context = self._context
         assert context.dead_letters is not None
-        await context.dead_letters.put(task.record, task.all_attempts, error, task.partition)
+        await context.dead_letters.put(task.record, task.all_attempts, error, task)
         text = "group %s: %s failed and was sent to the dead-letter topic: %s"
         log.warning(text, context.group_name, events.origin(task), describe(error))
         context.reporter.emit(events.DEAD_LETTERED, task, error)

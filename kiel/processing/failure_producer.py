@@ -9,7 +9,7 @@ from kiel.exc import ConfigurationError, DeadlineError, KielError, ProduceError
 from kiel.processing.failure_topic_admin import FailureTopicAdmin
 from kiel.processing.failure_topic_names import RENAME, FailureTopicNames
 from kiel.processing.output_records import Message
-from kiel.processing.partition_state import PartitionState
+from kiel.processing.partition_state import Task
 from kiel.type_aliases import TP
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ MAX_RESENDS = 3
 class FailureProducer:
     """Owns the clients that manage and write to retry and dead-letter topics. ``admin`` is their FailureTopicAdmin.
 
-    ``send`` takes a Message, the input's PartitionState and a callback for the RecordMetadata. It returns once the
+    ``send`` takes a Message, the input's Task and a callback for the RecordMetadata. It returns once the
     message is stored. With transactions, it goes through an Outbox.
 
     :param producer: an unconnected OutputProducer
@@ -39,7 +39,7 @@ class FailureProducer:
         self.producer = producer
         self._admin = admin
         self.admin = FailureTopicAdmin(admin)
-        self.send: Callable[[Message, PartitionState, Callable[[RecordMetadata], None]], Awaitable[None]] = self._send
+        self.send: Callable[[Message, Task, Callable[[RecordMetadata], None]], Awaitable[None]] = self._send
         self.has_connected = False  # whether any broker has responded
 
     async def connect(self) -> None:
@@ -99,13 +99,13 @@ class FailureProducer:
         record: Record,
         headers: List[Tuple[str, Optional[bytes]]],
         *,
-        origin: Optional[PartitionState] = None,
+        origin: Optional[Task] = None,
         partition: Optional[int] = None,
         stored: Callable[[RecordMetadata], None] = lambda metadata: None,
     ) -> None:
         """Produce the record's key and raw value to topic `name`, and call `stored` with the RecordMetadata.
 
-        `origin` is the input's PartitionState, if this write finishes one of its records.
+        `origin` is the input's Task, if this write finishes it.
         """
         message = Message(name, record.value, record.key, partition, None, headers)
         try:
@@ -125,7 +125,7 @@ class FailureProducer:
                 self.producer.disable_compression()
         await send(*arguments)
 
-    async def _send(self, message: Message, _: PartitionState, stored: Callable[[RecordMetadata], None]) -> None:
+    async def _send(self, message: Message, _: Task, stored: Callable[[RecordMetadata], None]) -> None:
         stored(await self.producer.produce(*message))
 
     async def close(self) -> None:

@@ -23,7 +23,7 @@ from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)
 
-# How long a rebalance or close() waits for them. A lookup can queue behind a fetch.
+# How long their requests may take. A revocation still awaits a commit that was sent, like any other.
 COMMIT_SECONDS = 2.0
 
 _UNCONFIRMED = "group %s: the commit of the seek to %r timed out, so the next owner may not apply it"
@@ -39,11 +39,13 @@ class PendingRewinds:
     async def commit(self, tps: Collection[TP]) -> None:
         """Call this after the last ordinary commit of these partitions."""
         sought = self._assignment.sought
+        # The lookup of a log start offset can queue behind a fetch, which waits half of max_wait_time.
+        seconds = COMMIT_SECONDS + self._group.client.max_wait_time / 2000.0
         # The application may seek again during a commit.
         while sought.keys() & tps:
             targets = {tp: sought.pop(tp) for tp in sought.keys() & tps}
             try:
-                await asyncio.wait_for(self._commit(targets), COMMIT_SECONDS)
+                await asyncio.wait_for(self._commit(targets), seconds)
             except asyncio.TimeoutError:
                 log.warning(_UNCONFIRMED, self._group.name, targets)
                 return

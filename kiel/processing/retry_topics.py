@@ -197,7 +197,7 @@ class RetryTopics:
         name = self._names.retry(task.record.topic, delay)
         await self._topics.admin.prepare([TopicSpec(name, record.topic, delay, record.partition + 1)])
         headers = headers_of(record, task.all_attempts, self._names.group, task.error)
-        await self._topics.put(name, record, headers, origin=task.partition, partition=record.partition, stored=stored)
+        await self._topics.put(name, record, headers, origin=task, partition=record.partition, stored=stored)
 
 
 class PendingRetryScan:

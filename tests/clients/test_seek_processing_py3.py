@@ -578,9 +578,12 @@ def test_rewind_redoes_the_output_that_it_aborts(cluster, connect, logbook):
     logbook.expect("the transaction was aborted")
 
 
-def test_rewind_that_aborts_no_earlier_output_replays_no_skipped_record(cluster, connect, logbook):
+@pytest.mark.parametrize("rejects", [False, True])
+def test_rewind_that_aborts_no_earlier_output_replays_no_skipped_record(cluster, connect, logbook, rejects):
     def handler(record):
         started.append(record.value)
+        if rejects:
+            raise kiel.Reject("invalid")
         return kiel.Message("events", record.value)
 
     async def main():
@@ -601,6 +604,7 @@ def test_rewind_that_aborts_no_earlier_output_replays_no_skipped_record(cluster,
     started = []
     run(main())
     logbook.expect("the transaction was aborted")
+    logbook.allow("dead-letter")
 
 
 def test_forward_seek_costs_close_no_offset_fetch(cluster, connect):
@@ -634,3 +638,19 @@ def test_unanswered_commit_of_a_rewind_does_not_fail_close(cluster, connect, log
 
     run(main())
     logbook.expect("timed out, so the next owner may not apply it")
+
+
+def test_commit_of_a_rewind_outwaits_a_long_fetch(cluster, connect):
+    async def main():
+        cluster.produce_many("parts", range(2))
+        handler = Handler()
+        async with await connect(auto_offset_reset="latest", max_wait_time=10000) as consumer:
+            await consumer.seek_to_beginning("parts")
+            processing = consumer.process(handler)
+            await until(lambda: 1 in handler.started, 30)
+            consumer.pause("parts")
+            consumer.seek("parts", 0, 0)
+        await processing
+        assert await handled_by_successor(connect) == [0, 1]
+
+    run(main())

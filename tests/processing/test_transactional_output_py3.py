@@ -70,7 +70,7 @@ class Member:
     async def handle(self, tasks):
         await asyncio.sleep(self.cluster.rng.random() * 0.004)
         messages = [Message("out", task.record) for task in tasks]
-        await self.outbox.send({task.partition for task in tasks}, messages)
+        await self.outbox.send(tasks, messages)
         for task in tasks:
             self.tracker.done(task)
         self.start()
@@ -234,7 +234,7 @@ def test_missing_output_topic_does_not_block_other_output():
         member = await new_member(cluster)
         (task, other) = member.tracker.take(0.0)[:2]
         with pytest.raises(UnknownTopicError):
-            await member.outbox.send([task.partition], [Message("missing", "x")])
+            await member.outbox.send([task], [Message("missing", "x")])
         await asyncio.ensure_future(member.handle([other]))
         await member.commit()
         assert cluster.output == [other.record or "%d-%d" % (other.tp[1], other.offset)]
