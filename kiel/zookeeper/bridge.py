@@ -17,7 +17,7 @@ from kazoo.protocol.states import KeeperState
 from tornado import ioloop
 from tornado.concurrent import Future
 
-from kiel import escaping, futures
+from kiel import clock, escaping, futures
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, FrozenSet, Optional, Tuple  # noqa: F401
@@ -46,6 +46,12 @@ class _Watch(collections.namedtuple("_Watch", ("tell", "watch"))):
 
     def __call__(self, event):
         self.tell(self.watch)
+
+
+class Response(Future):  # type: ignore[type-arg]  # not generic on Python 2.7
+    """The Future of a request. ``received_at`` is when kazoo's thread got the response, however busy the event loop."""
+
+    received_at = float("inf")
 
 
 class Bridge(object):
@@ -128,7 +134,7 @@ class Bridge(object):
 
     def _result(self, send, error_in=None):
         """Return a Future of the request that `send` issues; `error_in` finds an exception in its value, or None."""
-        future = futures.keep_quiet(Future())
+        future = futures.keep_quiet(Response())
         if self._has_ended:
             # A stopped kazoo may never complete it, and the pending requests may have been rejected already.
             futures.reject(future, _closed_error())
@@ -136,7 +142,7 @@ class Bridge(object):
         asked = send()
         self._asked.add(future)
         future.add_done_callback(self._asked.discard)
-        asked.rawlink(lambda ended: self._tell(_settle, future, ended, error_in))
+        asked.rawlink(lambda ended: self._tell(_settle, future, ended, error_in, clock.now()))
         return future
 
     @property
@@ -249,7 +255,8 @@ def _closed_error():
     return ConnectionClosedError("the ZooKeeper session was closed")
 
 
-def _settle(future, ended, error_in):
+def _settle(future, ended, error_in, received_at):
+    future.received_at = received_at
     if not ended.successful():
         futures.reject(future, ended.exception)
     elif error_in is None:

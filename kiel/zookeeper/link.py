@@ -89,10 +89,10 @@ class Link(object):
         """Begin anew, where kazoo has given up; a Future of when it does."""
         return self._bridge.restart()
 
-    def answered(self, session_id, sent):
-        """A request of that session was answered, which was sent at that time."""
+    def answered(self, session_id, sent, received):
+        """Record a confirmation; see ``Session.heard``."""
         before = self.session.state
-        self.session.heard(session_id, sent)
+        self.session.heard(session_id, sent, received)
         # An answer that was long on its way may say nothing of now.
         self.session.tick(clock.now())
         self._set_timer()

@@ -3,9 +3,6 @@
 ZooKeeper ends a session that it has heard nothing of for the session's time-out, and with it the nodes that say what
 this member owns. Others take that over at once. So from then on nothing may be handled or committed any more.
 
-Its leader counts that time. The other servers tell it with each of its pings, half a tick apart, whom they have heard
-of. So what has been answered shows that the session lives, but the leader may count from what came before that.
-
 But silence doesn't say that the session is over: a ZooKeeper that was started again, or has another leader, gives every
 session its whole time-out anew. So what the session holds is kept as it is until ZooKeeper speaks: either it says that
 the session is over, or it answers a request, and then the session goes on.
@@ -49,6 +46,9 @@ UNREPORTED, QUIET = 1 / 4.0, 1 / 3.0
 # So long (in seconds) it may take until a doubt is removed.
 DOUBT_SECONDS = 1.0
 
+_Confirmation = collections.namedtuple("_Confirmation", ("sent", "received"))
+_NO_CONFIRMATION = _Confirmation(float("-inf"), float("-inf"))
+
 
 class Session(object):
     """``state`` is one of the table's; ``session_id`` that of the session which is connected now, or was last.
@@ -60,7 +60,8 @@ class Session(object):
         self.state, self.session_id = "lost", None
         self.timeout = timeout
         self._ends = self._doubted_until = None
-        self._heard = collections.deque()  # when answered requests were sent: one that was reported, and all later ones
+        self._reported = _NO_CONFIRMATION  # the latest one that the leader knows of
+        self._unreported = collections.deque()  # all later ones
 
     @property
     def deadline(self):
@@ -83,23 +84,40 @@ class Session(object):
         if session_id != self.session_id and self.state != "lost":
             self._move("expired")
         if session_id != self.session_id:
-            self._heard.clear()
+            self._reported = _NO_CONFIRMATION
+            self._unreported.clear()
         self.session_id = session_id
         if granted is not None:
             self.timeout = min(self.timeout, granted)
 
-    def heard(self, session_id, sent):
-        """A request that was sent at that time, in that session, was answered."""
-        if session_id == self.session_id:
-            self._heard.append(sent)
-            reported = sent - UNREPORTED * self.timeout
-            while len(self._heard) > 1 and self._heard[1] <= reported:
-                self._heard.popleft()
-            counted = reported - QUIET * self.timeout
-            if self._heard[0] <= reported:
-                counted = max(counted, self._heard[0])
-            self._ends = counted + self.timeout
-            self._move("heard")
+    def heard(self, session_id, sent, received):
+        """Extend the session by a confirmation, given when it was sent and when kazoo received its response.
+
+        The session is never certain after the leader has expired it, for these reasons:
+
+        1. The leader counts the timeout from the last request that it knows of. A follower reports requests at most
+           UNREPORTED after they arrive, but only if it is still connected to the leader.
+        2. A confirmation needs a quorum, so its response proves that the follower was connected at `sent`. The leader
+           therefore knows of every request that reached the follower UNREPORTED before that.
+        3. A request reaches the follower at an unknown time between its sending and its response. The response thus
+           decides whether it has been reported, and the timeout counts from the sending.
+        4. No confirmation is in flight before a connection, or while the event loop is blocked. If that lasts for
+           QUIET, kazoo has sent a handshake or a ping. It does not report their timing, so this step alone assumes
+           that the request was not delayed.
+        """
+        if session_id != self.session_id:
+            return
+        self._unreported.append(_Confirmation(sent, received))
+        reported_until = sent - UNREPORTED * self.timeout
+        while self._unreported and self._unreported[0].received <= reported_until:
+            self._reported = self._unreported.popleft()
+        idle_until = min([reported_until] + [each.sent for each in self._unreported])
+        pinged_after = idle_until - QUIET * self.timeout
+        if pinged_after > self._reported.received:
+            self._ends = pinged_after + self.timeout
+        else:
+            self._ends = self._reported.sent + self.timeout
+        self._move("heard")
 
     def suspended(self):
         """The connection is gone."""

@@ -4,7 +4,8 @@ Any server answers a read, even if it is cut off from the leader that expires se
 it is cut off from its followers. Only a write needs a quorum.
 
 A confirmation counts from when it was sent, so every event-loop iteration that it takes shortens its validity. This
-module therefore uses plain callbacks, and waits for no other request.
+module therefore uses plain callbacks, and waits for no other request. Safety does not depend on this schedule; see
+``Session.heard``.
 """
 
 import functools
@@ -17,8 +18,9 @@ from kiel import clock, futures
 from kiel.zookeeper.party import NO_VERSION
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Optional  # noqa: F401
+    from typing import Optional  # noqa: F401
 
+    from kiel.zookeeper.bridge import Response  # noqa: F401
     from kiel.zookeeper.link import Link  # noqa: F401
 
 # Confirmations per session timeout. kazoo also pings, but does not report the responses.
@@ -55,11 +57,11 @@ class SessionHeartbeat(object):
             futures.keep_quiet(self.confirm())
 
     def _on_response(self, confirmed, session_id, sent_at, write):
-        # type: (Future[None], Optional[int], float, Future[Any]) -> None
+        # type: (Future[None], Optional[int], float, Response) -> None
         error = write.exception()
         if error is None or isinstance(error, (BadVersionError, NoNodeError)):
             futures.resolve(confirmed, None)
-            self._link.answered(session_id, sent_at)
+            self._link.answered(session_id, sent_at, write.received_at)
         else:
             futures.reject(confirmed, error)
         due_at = sent_at + self._link.session.timeout / BEATS

@@ -624,7 +624,7 @@ def test_while_zookeeper_is_silent_for_longer_than_the_session_nobody_has_anythi
 def count_on_less(link, seconds=0.5):
     """Have it take no more for granted of its session: its silence comes sooner, and is sure to end in time."""
     link.session.timeout = seconds
-    link.answered(link.session_id, clock.now())
+    link.answered(link.session_id, clock.now(), clock.now())
 
 
 def restore_timeout(link):

@@ -20,6 +20,9 @@ def play(*script):
 
 
 def do(session, now, call):
+    if call[0] == "heard" and len(call) == 3:
+        # kazoo received the response immediately.
+        call += call[-1:]
     getattr(session, call[0])(*((now,) if call == TICK else call[1:]))
 
 
@@ -197,7 +200,7 @@ def test_whatever_happens_nothing_is_certain_for_longer_than_zookeeper_has_promi
             promised = None
         elif word == "heard":
             session_id, sent = newest - chance.choice([0, 0, 0, 1]), now - 12 * chance.random() ** 3
-            session.heard(session_id, sent)
+            session.heard(session_id, sent, now)
             if session_id == newest:
                 promised = sent + TIMEOUT
                 met.add((before, word))
@@ -242,5 +245,55 @@ def cut_off(chance):
         is_to_report = True
         # (Of kazoo's own pings the session hears nothing.)
         if arrives < cut and chance.random() < 0.7:
-            session.heard(1, now)
+            session.heard(1, now, arrives)
     return session, counts_from + TIMEOUT
+
+
+@pytest.mark.parametrize("received", [8, 11])
+def test_late_confirmation_counts_as_reported_only_after_its_response(received):
+    play(
+        *BEGINNING + (
+            (received, ("heard", 1, 4, received), "connected", 12, True),
+            (received, ("heard", 1, received), "connected", 15, True),
+            (received + 2.9, ("heard", 1, received + 2.9), "connected", 15, True),
+            (received + 3, ("heard", 1, received + 3), "connected", received + TIMEOUT, True),
+        )
+    )
+
+
+@pytest.mark.parametrize("round_trip", [0.01, 1, 2, 2.3])
+def test_session_stays_certain_on_a_slow_link(round_trip):
+    session = Session(TIMEOUT)
+    session.connected(1)
+    for number in range(30):
+        sent = number * max(round_trip, TIMEOUT / 6.0)
+        assert session.is_certain(sent + round_trip) or sent < TIMEOUT
+        session.heard(1, sent, sent + round_trip)
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_expired_session_is_never_certain_under_generated_delays_and_cuts(seed):
+    """Each confirmation is treated as the last one before the follower loses its leader."""
+    chance = random.Random(seed)
+
+    def delay(longest):
+        return chance.choice([0, 0, 0.01, 1]) * chance.uniform(0, longest)
+
+    for _ in range(300):
+        session = Session(TIMEOUT)
+        session.connected(1)
+        half_tick = TIMEOUT / chance.choice([4.0, 10.0])
+        phase = chance.uniform(0, half_tick)
+        reports = [0.0]  # The leader created the session.
+        sent = arrived = received = 0.0
+        for _ in range(20):
+            arrived = max(arrived, sent + delay(TIMEOUT))
+            received = max(received, arrived + delay(TIMEOUT))
+            expires = max(each for each in reports if each <= arrived) + TIMEOUT
+            if expires <= arrived:
+                break
+            reports.append(arrived + (phase - arrived) % half_tick)
+            session.heard(1, sent, received)
+            assert not session.is_certain(expires)
+            # A rebalance can send the next confirmation before this one's response.
+            sent = chance.choice([sent, received, received]) + delay(TIMEOUT / 3.0)
