@@ -191,6 +191,7 @@ def test_whatever_happens_nothing_is_certain_for_longer_than_zookeeper_has_promi
     chance, session = random.Random(seed), Session(TIMEOUT)
     now, newest, promised, met = 0.0, 1, None, set()
     session.connected(newest)
+    sent = -TIMEOUT
     for _ in range(800):
         now += chance.choice([0, 0.1, 1, 4, 11]) * chance.random()
         before, word = session.state, chance.choice(["heard"] * 4 + ["tick", "tick", "suspended", "expired", "new"])
@@ -199,7 +200,9 @@ def test_whatever_happens_nothing_is_certain_for_longer_than_zookeeper_has_promi
             session.connected(newest)
             promised = None
         elif word == "heard":
-            session_id, sent = newest - chance.choice([0, 0, 0, 1]), now - 12 * chance.random() ** 3
+            session_id = newest - chance.choice([0, 0, 0, 1])
+            # ZooKeeper responds in order.
+            sent = max(sent, now - 12 * chance.random() ** 3)
             session.heard(session_id, sent, now)
             if session_id == newest:
                 promised = sent + TIMEOUT
