@@ -28,6 +28,8 @@ from kiel.protocol.list_offsets import EARLIEST, LATEST
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Collection, Dict, Iterable, Iterator, List, Optional, Set, Union  # noqa: F401
 
+    from tornado.concurrent import Future  # noqa: F401
+
     from kiel.consuming.partition import PartitionReader  # noqa: F401
     from kiel.coordination.group_context import GroupContext  # noqa: F401
     from kiel.coordination.latest_policy import Fetched, Lookup, TopicCommits  # noqa: F401
@@ -38,7 +40,7 @@ if False:  # Python 2.7 has no typing module.
 
 log = escaping.logger(__name__)
 
-# How long commit_offsets() waits for each request about start positions. Its next call tries again.
+# How long commit_offsets() waits for each request about start positions
 MANUAL_COMMIT_SECONDS = 0.5
 
 # The longest backoff between lookups, and the one after a non-retriable error
@@ -443,22 +445,25 @@ class StartPositions(object):
         tps = list(self._awaiting_manual_commit()) if self._probe.done() else []
         if not tps:
             return
+        self._probe = self._offsets.fetch_once(tps, skips_overrides=True)
+        # It continues in the background if a response is late.
+        attempt = self._attempt_manual_commit(self._probe, metadata)
+        self._group.tasks.spawn(attempt)
         try:
-            self._probe = self._offsets.fetch_once(tps, skips_overrides=True)
-            stored = yield futures.within(MANUAL_COMMIT_SECONDS, self._probe)
-            self._commits.urgent -= {tp for tp in tps if isinstance(stored[tp], Committed)}
-            missing = {tp for tp in tps if stored[tp] is None}
-            starts = {tp: offset for tp, offset in self._awaiting_manual_commit().items() if tp in missing}
-            if starts:
-                attempt = self._attempt_manual_commit(starts, metadata)
-                self._group.tasks.spawn(attempt)
-                yield futures.within(MANUAL_COMMIT_SECONDS, attempt)
+            yield futures.within(MANUAL_COMMIT_SECONDS, self._probe)
+            yield futures.within(MANUAL_COMMIT_SECONDS, attempt)
         except gen.TimeoutError:
             log.info("group %s: the coordinator is slow, so start positions are not committed yet", self._group.name)
 
     @gen.coroutine
-    def _attempt_manual_commit(self, starts, metadata):
-        # type: (Dict[TP, int], str) -> Any
+    def _attempt_manual_commit(self, probe, metadata):
+        # type: (Future[Fetched], str) -> Any
+        stored = yield probe
+        self._commits.urgent -= {tp for tp in stored if isinstance(stored[tp], Committed)}
+        missing = {tp for tp in stored if stored[tp] is None}
+        starts = {tp: offset for tp, offset in self._awaiting_manual_commit().items() if tp in missing}
+        if not starts:
+            return
         try:
             # An automatic commit never replaces one that the application has requested.
             yield self._offsets.commit(starts, metadata, MANUAL_COMMIT_SECONDS, is_automatic=True)

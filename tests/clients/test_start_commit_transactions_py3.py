@@ -58,3 +58,21 @@ async def test_unresponsive_coordinator_gets_no_start_commit(cluster):
             await asyncio.wait_for(member.commit_offsets(), 1)
             await asyncio.wait_for(member.commit_offsets(), 0.1)
         assert not proxy.seen["offset_commit"]
+
+
+@async_test
+async def test_start_is_committed_over_a_slow_link(cluster):
+    async def delay(request, forward):
+        await asyncio.sleep(0.8)
+        return await forward()
+
+    cluster.set_coordinator("group", "g", 1)
+    async with InterceptingProxy(cluster.brokers[0], ["offset_commit", "offset_fetch"]) as proxy:
+        options = dict(autocommit=False, auto_offset_reset="latest", address_map=proxy.address_map)
+        async with await member_of(cluster, topics=["events"], **options) as member:
+            await member.wait_until_ready()
+            proxy.hooks.update(offset_commit=delay, offset_fetch=delay)
+            await member.commit_offsets()
+            await until(lambda: proxy.seen["offset_commit"])
+            assert await member.committed("events") == {0: 0}
+            await asyncio.wait_for(member.commit_offsets(), 0.1)

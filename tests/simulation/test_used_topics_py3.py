@@ -412,6 +412,18 @@ def test_manual_commit_stores_the_start_of_a_quiet_topic_in_use(logbook):
     logbook.allow("not stored until its first commit")
 
 
+def test_manual_commit_after_wait_until_ready_stores_no_start_of_unused_topics(logbook):
+    async def scenario(shared):
+        consumer = await shared.member(autocommit=False)
+        await consumer.wait_until_ready()
+        await consumer.consume("orders")
+        await consumer.commit_offsets()
+        assert shared.committed == {"orders"}
+
+    run(scenario)
+    logbook.allow("not stored until its first commit")
+
+
 def test_manual_commit_keeps_an_offset_that_another_client_has_set(logbook):
     async def scenario(shared):
         consumer = await shared.member("views", autocommit=False)
