@@ -9,13 +9,14 @@ from numbers import Integral
 
 from tornado import gen
 
-from kiel import constants, escaping, futures, generic_classes, settings
+from kiel import escaping, futures, generic_classes, settings
 from kiel.clients.attribute_snapshots import Allocation, OffsetsAttribute, SyncedOffsets
 from kiel.clients.lookup import OffsetLookup
 from kiel.clients.readiness import PositionReadiness
 from kiel.clients.record_serialization import from_json
 from kiel.clients.serde_arguments import DESERIALIZER, check_deserializer
 from kiel.clients.times import is_time, timestamp_of
+from kiel.constants import MAX_FETCH_BYTES
 from kiel.consuming import subclass_overrides
 from kiel.consuming.assignment import Assignment
 from kiel.consuming.consume_call import CallArguments, ConsumeCall, StartUp
@@ -40,9 +41,6 @@ log = escaping.logger(__name__)
 _RAW = RecordDeserializer(bytes)
 
 PREFETCH_BYTES = 16 * 1024 * 1024
-
-# A response of this size, plus one oversized batch, still fits in a frame.
-MAX_FETCH_BYTES = constants.MAX_FRAME_BYTES // 2
 
 NEGATIVE_OFFSET = (
     "offset must be at least 0, not %d; use seek_to_beginning() or seek_to_end(). An unknown position also reads as "

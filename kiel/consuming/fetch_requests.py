@@ -2,6 +2,7 @@
 
 import collections
 
+from kiel.constants import MAX_FETCH_BYTES
 from kiel.protocol.fetch import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic
 from kiel.protocol.primitives import NO_UUID
 
@@ -70,6 +71,12 @@ class FetchRequests(object):
         # {topic id: name} for the session, and for the last sessionless request
         self._names = {}  # type: Dict[bytes, str]
         self._sessionless_names = {}  # type: Dict[bytes, str]
+
+    @property
+    def max_partition_bytes(self):
+        # type: () -> int
+        """The largest fetch size for a truncated batch. In a session, every partition has the same size."""
+        return self._client.max_bytes if self.session.is_open else MAX_FETCH_BYTES
 
     def changed(self, reader, is_ready):
         # type: (PartitionReader, bool) -> None
@@ -199,15 +206,16 @@ class FetchRequests(object):
         """Return {tp: FetchEntry} for as many readers as fit, rotating the first one for fairness."""
         entries = collections.OrderedDict()  # type: Dict[TP, FetchEntry]
         limit = self._partition_bytes(min(len(readers), MAX_PARTITIONS))
-        extra = max(self._client.max_bytes, RESPONSE_BYTES)
+        max_extra = max(self._client.max_bytes, RESPONSE_BYTES)
+        extra = 0
         self.has_more = len(readers) > MAX_PARTITIONS
         self._turn += MAX_PARTITIONS if self.has_more else 1
         for reader in _rotated(list(readers), self._turn)[:MAX_PARTITIONS]:
             if reader.buffer.cut_size > limit:
-                if entries and reader.buffer.cut_size > extra:
+                if extra and extra + reader.buffer.cut_size > max_extra:
                     # Its large batch is fetched in a later rotation.
                     continue
-                extra -= reader.buffer.cut_size
+                extra += reader.buffer.cut_size
             entries[reader.topic, reader.partition] = self._entry(reader, max(limit, reader.buffer.cut_size))
         return entries
 
