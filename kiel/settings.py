@@ -41,6 +41,7 @@ NEWER_DEFAULTS = {"allow_auto_create_topics": True, "max_poll_interval_ms": None
 
 # {name: the setting with the same meaning}. A Setting declares its own Java and librdkafka properties.
 _SYNONYMS = {
+    "api_version": "broker_version",
     "auto_commit_enable": "autocommit",
     "consumer_group": "group",
     "fetch_error_backoff_ms": "retry_backoff_ms",

@@ -27,6 +27,10 @@ PROXY = "If the issuer is reachable only through an HTTP proxy, check https_prox
 KERBEROS = "Check your Kerberos tickets with klist, or obtain one with kinit."
 ODD = "Check the broker log."
 
+BROKER_VERSION = (
+    "kiel's version request can stall other clients of Kafka 0.9. "
+    'Pass --broker-version 0.9 to every command, and broker_version="0.9" to every client.'
+)
 ADVERTISED = (
     "This address comes from advertised.listeners of broker %d, which must be reachable from this network. "
     "Through a tunnel or port-forward, use --address-map."

@@ -24,6 +24,7 @@ _SWITCHES = ("--tls", "--json", "--yes")
 _NEWER_OPTIONS = (
     "--address-map",
     "--api-timeout-ms",
+    "--broker-version",
     "--command-config",
     "--no-schema-registry",
     "--offset-storage",

@@ -42,6 +42,7 @@ _QUOTED = re.compile(r"""(?:"([^"]*)"|'([^']*)')(?:\s+[#;].*)?\Z""")
 _STRUCTURED = (
     "brokers",
     "address_map",
+    "broker_version",
     "tls",
     "sasl_mechanism",
     "timeout_ms",

@@ -7,6 +7,7 @@ A finding is a dict that tells it, as JSON can have it:
 - "stages": [{"stage": one of STAGES, "ok", "ms"}], up to the one that failed
 - "tls" (its version) and "certificate_until" (a date), where TLS is used
 - "kafka" (the version that its APIs imply) and "apis" ({name: [lowest version, highest]}), once it has told
+- "warning", if Kafka 0.9 was examined without --broker-version
 """
 import ssl
 import time
@@ -15,7 +16,7 @@ from tornado import gen
 
 from kiel import clock, futures
 from kiel.cli import advice, error_rewriting
-from kiel.connection import attempts, handshake
+from kiel.connection import attempts, broker_version, handshake
 from kiel.exc import AuthenticationError, KielError, text_of
 from kiel.protocol import releases
 from kiel.protocol.coordinator import GroupCoordinatorRequest
@@ -96,6 +97,8 @@ def examine(host, port, settings):
     if attempt.versions:
         finding["kafka"] = releases.implied(attempt.versions)
         finding["apis"] = {name: list(attempt.versions[api.key]) for name, api in APIS if api.key in attempt.versions}
+    if broker_version.is_missing(attempt):
+        finding["warning"] = advice.BROKER_VERSION
     if error is not None:
         stage = finding["stages"][-1]["stage"]
         problem = getattr(error, "reason", None) or text_of(error)

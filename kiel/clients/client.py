@@ -15,6 +15,7 @@ from kiel.clients.pending_responses import HANDLER_NAMES, Dispatch, PendingRespo
 from kiel.cluster import Cluster
 from kiel.connection import Settings, tls
 from kiel.connection.address_map import parse as parse_address_map
+from kiel.connection.broker_version import parse as parse_broker_version
 from kiel.consuming.handover import Handover
 from kiel.exc import ClosedError, DeadlineError, KielError, UnhandledResponseError, UsageError
 from kiel.log_once import LogOnce
@@ -59,6 +60,10 @@ SETTINGS = (
         attribute="_sasl",
     ),
     Setting("connect_in_background", FLAG, ":ref:`Start while Kafka is down <connect-in-background>`"),
+    Setting(
+        "broker_version", Kind(parse_broker_version), "For :ref:`Kafka 0.8.2 and 0.9 <old-brokers>`",
+        also=["broker.version.fallback"], attribute="_broker_version",
+    ),
 )
 
 
@@ -83,6 +88,9 @@ class Client(object):
         that returns the reachable address or None. TLS and SASL still use the advertised host name
     :param connect_in_background: ``connect()`` returns immediately, and the client retries until it reaches a broker.
         Meanwhile it behaves as during an outage; see :ref:`connect-in-background`
+    :param broker_version: "0.9" or "0.8.2" for :ref:`those brokers <old-brokers>`, so that kiel sends them no
+        ApiVersions request. A full version such as "0.9.0.1" also works. With a later version or with `sasl`, kiel
+        negotiates as usual
     """
 
     def __init__(
@@ -102,6 +110,7 @@ class Client(object):
         connections_max_idle_ms=540000,
         address_map=None,
         connect_in_background=False,
+        broker_version=None,
         **unknown
     ):
         if unknown:
@@ -253,6 +262,7 @@ class Client(object):
                 sasl=self._sasl,
                 max_idle=self.connections_max_idle_ms / 1000.0,
                 address_map=self.address_map,
+                broker_version=self._broker_version,
             ),
             reconnect_delay=self._reconnect_delay,
             retry_delay=self._tasks.backoff,
@@ -425,8 +435,9 @@ class Client(object):
 
     def _client_settings(self):
         """Return the settings with which another client reaches the same cluster. Its owner retries connect()."""
-        names = settings.names(Client) - {"brokers", "ssl_options", "sasl", "connect_in_background"}
+        names = settings.names(Client) - {"brokers", "ssl_options", "sasl", "connect_in_background", "broker_version"}
         found = {name: getattr(self, name) for name in names}
+        found["broker_version"] = self._broker_version
         addresses = [settings.address_text(*each) for each in self.brokers]
         return dict(found, brokers=addresses, ssl_options=self._ssl, sasl=self._sasl)
 

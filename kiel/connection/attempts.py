@@ -6,7 +6,7 @@ import six
 from tornado import gen
 
 from kiel import backoff, clock, futures
-from kiel.connection import Connection, handshake, reaching, tls
+from kiel.connection import Connection, broker_version, handshake, reaching, tls
 from kiel.exc import AuthenticationError, BrokerConnectionError, KielError, RequestTimeoutError
 
 # How long an address is left alone after it has refused this client, each time longer; chance takes up to half of it.
@@ -31,21 +31,10 @@ def connect(host, port, settings, alive, addresses=None):
     """
     addresses = addresses or reaching.Addresses()
     deadline, silent = clock.now() + settings.connect_timeout, set()
-    probes = [handshake.ask_versions, handshake.ask_versions]
-    ask_old = handshake.ask_metadata if settings.sasl is None else handshake.tell_tokens
-
-    def ask_only(connection):
-        return ask_old(connection, {})
-
-    if not addresses.tell_versions and (settings.sasl is None or settings.sasl.name == "GSSAPI"):
-        probes += [ask_only, handshake.ask_versions, ask_old]
-    old = [each.versions for each in alive if (each.host, each.port) == (host, port) and each.is_old]
-    if old:
-        probes = [lambda connection: ask_old(connection, old[0])]
-    for number, probe in enumerate(probes):
+    for number, probe in enumerate(_probes(host, port, settings, alive, addresses)):
         connection, failure = yield _open(host, port, settings, alive, probe, deadline, addresses, silent)
         if failure is None:
-            if probe is ask_only:
+            if probe is _ask_only:
                 connection.close()
                 continue
             addresses.tell_versions = addresses.tell_versions or not connection.is_old
@@ -73,7 +62,7 @@ def connect(host, port, settings, alive, addresses=None):
             if (yield _opens(plain, deadline)):
                 failure = BrokerConnectionError(connection.address, "tls", tls.NOT_TLS, permanent=True)
             raise failure
-        if probe is ask_only:
+        if probe is _ask_only:
             break
     if addresses.tell_versions:
         raise failure
@@ -83,6 +72,30 @@ def connect(host, port, settings, alive, addresses=None):
         hint = "the listener may require " + ("TLS" if settings.ssl is None else "a client certificate")
     reason = "%s; %s, or this is not a Kafka port" % (failure.reason, hint)
     raise BrokerConnectionError(connection.address, "handshake", reason)
+
+
+def _probes(host, port, settings, alive, addresses):
+    """Return the probes to try, each on a new connection if the broker has closed the previous one."""
+    old = [each.versions for each in alive if (each.host, each.port) == (host, port) and each.is_old]
+    if old:
+        return [lambda connection: _old_probe(settings)(connection, old[0])]
+    probes = [handshake.ask_versions, handshake.ask_versions]
+    if addresses.tell_versions:
+        return probes
+    if settings.sasl is None and settings.broker_version is not None:
+        # One disconnect may be a network fault, which must not lead to an ApiVersions request.
+        probes = [broker_version.verify, broker_version.verify] + probes
+    if settings.sasl is None or settings.sasl.name == "GSSAPI":
+        probes += [_ask_only, handshake.ask_versions, _old_probe(settings)]
+    return probes
+
+
+def _old_probe(settings):
+    return handshake.ask_metadata if settings.sasl is None else handshake.tell_tokens
+
+
+def _ask_only(connection):
+    return _old_probe(connection.settings)(connection, {})
 
 
 @gen.coroutine
@@ -180,6 +193,7 @@ class Attempts(object):
             if self._opening.get(address) is opening:
                 del self._opening[address]
         self._refusals.pop(address, None)
+        broker_version.warn_if_missing(opened)
         opened.on_fail.append(lambda broken: self._broke(address, broken))
         raise gen.Return(opened)
 

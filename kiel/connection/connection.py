@@ -68,6 +68,7 @@ class Settings(object):
     sasl = None  # a Mechanism, or None
     max_idle = 540.0
     address_map = None
+    broker_version = None  # "0.8.2", "0.9", or None to negotiate
 
     def __init__(self, **values):
         for name, value in values.items():
@@ -270,6 +271,8 @@ class Connection(object):
             advice = "%s is required" % ("a newer kiel" if high == request.versions[1] else "an older Kafka")
         else:
             advice = "Kafka %s or later is required" % kafka
+        if self.is_old and self.settings.broker_version == "0.8.2":
+            advice += ". If the broker is newer than 0.8.2, update broker_version"
         raise UnsupportedVersionError(
             "broker at %s and kiel have no common version of %s: the broker supports %s, kiel %d to %d; %s"
             % (self.address, request.api, "%d to %d" % theirs if theirs else "none", low, high, advice)

@@ -117,6 +117,19 @@ def everything(kafka, topic, count, **options):
     raise gen.Return(found)
 
 
+@pytest.mark.parametrize("version", ["0.8.2", "0.9"])
+@on_loop(timeout=60)
+def test_broker_version_works_before_and_after_an_upgrade(kafka, version):
+    topic = "broker-version-" + version
+    values = [b"before", b"x" * 300000, b"after"]
+    producer = yield producer_of(kafka, serializer=bytes, broker_version=version)
+    for value in values:
+        yield producer.produce(topic, value, partition=0)
+    yield producer.close()
+    found = yield everything(kafka, topic, 3, broker_version=version, max_bytes=200000)
+    assert [record.value for record in found] == values
+
+
 @on_loop(timeout=60)
 def test_the_doctor_knows_it(kafka):
     document, text = yield doctor(kafka.bootstrap)

@@ -32,6 +32,7 @@ from kiel import Admin
 from kiel.cli import error_rewriting, options
 from kiel.cli.commands import output
 from kiel.clients.admin.per_resource_results import by_topic
+from kiel.connection import broker_version
 from kiel.exc import AdminError, ConfigurationError, KielError, UnsupportedVersionError, UsageError
 from kiel.protocol.schema import Request
 
@@ -55,6 +56,8 @@ def run(work: Callable[[], Coroutine[Any, Any, Optional[int]]], logs_warnings: b
     handler = logging.StreamHandler()
     handler.setFormatter(error_rewriting.FlagFormatter())
     logging.basicConfig(handlers=[handler], level=logging.WARNING if logs_warnings else logging.CRITICAL)
+    # This warning is logged only once, at the first connection.
+    logging.getLogger(broker_version.__name__).setLevel(logging.WARNING)
     try:
         status = asyncio.run(work())
         sys.stdout.flush()

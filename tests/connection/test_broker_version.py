@@ -1,0 +1,108 @@
+"""broker_version keeps ApiVersions from old brokers, and does no harm on others."""
+
+import logging
+
+import pytest
+from tornado import gen
+
+import kiel
+from kiel.connection import Settings, attempts, broker_version
+from kiel.log_once import LogOnce
+from kiel.protocol import releases
+from kiel.protocol.heartbeat import HeartbeatRequest
+from tests.support.consulting import doctor
+from tests.support.loop import on_loop
+from tests.support.scripted import HangUp, ScriptedBroker, Skip
+
+
+@pytest.fixture(autouse=True)
+def _unlogged_warning(monkeypatch):
+    monkeypatch.setattr(broker_version, "_log_once", LogOnce(logging.getLogger(broker_version.__name__)))
+
+
+def kafka_0_9():
+    broker = ScriptedBroker()
+    broker.versions["metadata"] = (0, 0)
+    broker.on("api_versions", Skip())
+    return broker
+
+
+@gen.coroutine
+def release_of(broker, version):
+    connection = yield attempts.Attempts(Settings(broker_version=version)).connect(broker.host, broker.port)
+    connection.close()
+    raise gen.Return(releases.implied(connection.versions))
+
+
+@pytest.mark.parametrize(
+    "value, release",
+    [("0.9", "0.9"), ("0.9.0.1", "0.9"), ("0.8.2", "0.8.2"), ("0.8.2.2", "0.8.2"), ("0.10", None), ("4.4.0", None)],
+)
+def test_full_versions_are_accepted(value, release):
+    assert broker_version.parse("broker_version", value) == release
+
+
+@pytest.mark.parametrize("value", [0.9, (0, 9), "", "9", "0.9.x", "0.9\n", "0.8", "0.8.1"])
+def test_invalid_version_is_refused(value):
+    with pytest.raises(kiel.ConfigurationError, match="broker_version must be"):
+        kiel.Producer("127.0.0.1:1", broker_version=value)
+
+
+@pytest.mark.parametrize("version", ["0.9", "0.8.2"])
+@on_loop()
+def test_old_broker_gets_no_api_versions_request_even_after_a_disconnect(version):
+    with kafka_0_9() as broker:
+        broker.on("metadata", [HangUp()])
+        assert (yield release_of(broker, version)) == version
+        assert not broker.seen("api_versions")
+
+
+@on_loop()
+def test_derived_client_inherits_the_setting_and_a_subclass_keeps_its_attribute():
+    class Own(kiel.SingleConsumer):
+        broker_version = "its own"
+
+    with kafka_0_9() as broker:
+        consumer = Own("%s:%d" % (broker.host, broker.port), broker_version="0.9.0.1")
+        for client in consumer, kiel.Producer(**consumer._client_settings()):
+            yield client.connect()
+            yield client.close()
+        assert not broker.seen("api_versions")
+        assert consumer.broker_version == "its own"
+
+
+@on_loop()
+def test_missing_setting_logs_one_warning(logbook):
+    with kafka_0_9() as broker:
+        for _ in range(2):
+            assert (yield release_of(broker, None)) == "0.9"
+    assert len(logbook.expect('set broker_version="0.9"')) == 1
+
+
+@on_loop()
+def test_upgraded_broker_negotiates():
+    with ScriptedBroker() as broker:
+        assert (yield release_of(broker, "0.9")) == (yield release_of(broker, None))
+
+
+@on_loop()
+def test_error_names_a_setting_that_hides_an_api():
+    with kafka_0_9() as broker:
+        connection = yield attempts.connect(broker.host, broker.port, Settings(broker_version="0.8.2"), set())
+        with pytest.raises(kiel.UnsupportedVersionError, match="update broker_version"):
+            yield connection.send(HeartbeatRequest())
+        connection.close()
+
+
+@pytest.mark.parametrize("source", ["flag", "file", None])
+@on_loop()
+def test_doctor_uses_the_setting_or_names_it(source, tmpdir, monkeypatch):
+    config = tmpdir.join("kiel.ini")
+    config.write("[DEFAULT]\n" + ("broker-version = 0.9.0.1  # old\n" if source == "file" else ""))
+    monkeypatch.setenv("KIEL_CONFIG", str(config))
+    flags = ["--broker-version", "0.9"] if source == "flag" else []
+    with kafka_0_9() as broker:
+        document, text = yield doctor(["%s:%d" % (broker.host, broker.port)], *flags)
+        assert document["ok"], text
+        assert bool(broker.seen("api_versions")) == (source is None)
+    assert ("Pass --broker-version 0.9" in text) == (source is None)
