@@ -22,7 +22,7 @@ def _unlogged_warning(monkeypatch):
 
 def kafka_0_9():
     broker = ScriptedBroker()
-    broker.versions["metadata"] = (0, 0)
+    broker.versions.update(metadata=(0, 0), describe_groups=(0, 0))
     broker.on("api_versions", Skip())
     return broker
 
