@@ -1,0 +1,28 @@
+"""Keeps the traceback of an error that is raised repeatedly at a constant length."""
+
+import six
+
+if False:  # Python 2.7 has no typing module.
+    from typing import TypeVar
+
+    Error = TypeVar("Error", bound=BaseException)
+
+
+def reset_traceback(error):
+    # type: (Error) -> Error
+    """Return `error` with the traceback that it had before the first call. Use it to raise any stored error.
+
+    On Python 3, each ``raise`` adds its frames to the error's traceback, which keeps them and their variables alive.
+    This function's own frame marks where the original traceback begins. An attribute would make the error unpicklable.
+    """
+    if six.PY2:
+        return error
+    mark = error.__traceback__
+    while mark is not None and mark.tb_frame.f_code is not reset_traceback.__code__:
+        mark = mark.tb_next
+    if mark is not None:
+        return error.with_traceback(mark)
+    try:
+        raise error
+    except BaseException:
+        return error
