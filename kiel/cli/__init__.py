@@ -8,6 +8,7 @@ from kiel import __version__, escaping
 from kiel.cli import doctor, error_rewriting, help_examples, options
 from kiel.cli.command_parser import CommandParser
 from kiel.exc import AuthenticationError, KielError, NoBrokersError, text_of
+from kiel.zookeeper.validation import MISPLACED_CHROOT, has_misplaced_chroot
 
 if six.PY3:
     from kiel.cli.commands import COMMANDS
@@ -33,6 +34,9 @@ def main(arguments=None):
     try:
         if hasattr(chosen, "brokers"):
             options.complete(chosen)
+        if has_misplaced_chroot(getattr(chosen, "zookeeper", None) or ""):
+            # Commands do not show the library's warnings while they connect.
+            sys.stderr.write("warning: %s\n" % error_rewriting.with_flags(MISPLACED_CHROOT))
         return chosen.run(chosen)
     except KeyboardInterrupt:
         return 130

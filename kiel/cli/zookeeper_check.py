@@ -5,7 +5,7 @@ from tornado import gen
 from kiel.cli import error_rewriting
 from kiel.exc import ZooKeeperError, text_of
 from kiel.zookeeper.group_inspector import AccessDenied, GroupInspector
-from kiel.zookeeper.validation import check_hosts
+from kiel.zookeeper.validation import each_server
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Dict, List, Optional  # noqa: F401
@@ -24,8 +24,7 @@ def check(zk_hosts, zk_options, timeout_ms):
 
     A finding has "address" and "ok", and either the "readable" and "denied" groups, or "problem" and "advice".
     """
-    hosts, chroot = check_hosts(zk_hosts)
-    findings = yield [_check_server(host.strip() + chroot, zk_options, timeout_ms) for host in hosts.split(",")]
+    findings = yield [_check_server(address, zk_options, timeout_ms) for address in each_server(zk_hosts)]
     raise gen.Return(findings)
 
 

@@ -1,6 +1,7 @@
 """Inspects ZooKeeper consumer groups without joining them."""
 
 import json
+import logging
 
 import six
 from kazoo.client import KazooState
@@ -42,10 +43,11 @@ class GroupInspector(object):
 
     :param zk_hosts: as for PartitionAllocator, like `zk_options`
     :param timeout_ms: the timeout for connecting and for each request
+    :param max_log_level: kazoo's messages above this level are logged at this level
     """
 
-    def __init__(self, zk_hosts, zk_options, timeout_ms):
-        # type: (Union[str, Sequence[str]], Optional[Mapping[str, Any]], float) -> None
+    def __init__(self, zk_hosts, zk_options, timeout_ms, max_log_level=logging.CRITICAL):
+        # type: (Union[str, Sequence[str]], Optional[Mapping[str, Any]], float, int) -> None
         self._hosts, chroot = check_hosts(zk_hosts)
         self._root = chroot + "/kiel/groups"
         self._seconds = timeout_ms / 1000.0
@@ -54,7 +56,8 @@ class GroupInspector(object):
         self._is_started = False
         self._is_stopped = False
         try:
-            self._bridge = Bridge(self._hosts, SESSION_SECONDS, dict(zk_options or {}), self._state_changed)
+            options = dict(zk_options or {})
+            self._bridge = Bridge(self._hosts, SESSION_SECONDS, options, self._state_changed, max_log_level)
         except Exception as error:
             six.raise_from(invalid_options(error), None)
 
@@ -72,18 +75,22 @@ class GroupInspector(object):
 
     def member_names(self, group):
         # type: (str) -> Future[List[str]]
+        try:
+            check_name("group", group)
+        except ConfigurationError:
+            # A Kafka group name need not be a valid znode name.
+            return futures.resolved([])
         return self._children("%s/%s/members" % (self._root, group))
 
     @futures.public_coroutine
     def members(self, group):
         # type: (str) -> Any
         """Return {member name: {topic: [owned partitions]}}, which is empty for an unknown group."""
-        try:
-            root = "%s/%s" % (self._root, check_name("group", group))
-        except ConfigurationError:
-            # A Kafka group name need not be a valid znode name.
+        names = yield self.member_names(group)
+        if not names:
             raise gen.Return({})
-        names, topics = yield _all([self.member_names(group), self._children(root + "/owners")])
+        root = "%s/%s" % (self._root, group)
+        topics = yield self._children(root + "/owners")
         found = {name: {} for name in names}  # type: Dict[str, Dict[str, List[int]]]
         for topic in sorted(topics):
             numbers = yield self._children("%s/owners/%s" % (root, topic))
@@ -176,7 +183,7 @@ class GroupInspector(object):
 
     def abandon(self):
         # type: () -> None
-        """Close the session without waiting, because the event loop has stopped."""
+        """Close the session without waiting, which also works after the event loop has stopped."""
         if self._is_started:
             self._bridge.stop()
 

@@ -6,13 +6,28 @@ import re
 from kazoo.hosts import collect_hosts
 from six.moves import reprlib
 
-from kiel import settings
+from kiel import escaping, settings
 from kiel.exc import ConfigurationError
+from kiel.log_once import warn_of_mistake
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, List, Tuple  # noqa: F401
 
     from kiel.type_aliases import TP  # noqa: F401
+
+log = escaping.logger(__name__)
+
+MISPLACED_CHROOT = (
+    'zk_hosts has a comma in its chroot. Everything after the first "/" is the chroot, so kiel uses no server listed '
+    "there, and members that list the servers in another order form a separate group. Write the chroot once, as in "
+    '"a:2181,b:2181/kafka". That moves the group to other znodes, so stop all of its members before you change it'
+)
+
+
+def has_misplaced_chroot(hosts):
+    # type: (str) -> bool
+    """Whether further servers seem to follow the chroot, as in "a:2181/kafka,b:2181/kafka"."""
+    return "," in hosts.partition("/")[2]
 
 
 def check_hosts(given):
@@ -32,8 +47,17 @@ def check_hosts(given):
         )
     if not found or not all(host for host, _ in found):
         raise ConfigurationError('zk_hosts contains an empty host name; use "host:port,host:port"')
+    if has_misplaced_chroot(hosts):
+        warn_of_mistake(log, MISPLACED_CHROOT)
     hosts, slash, chroot = hosts.partition("/")
     return hosts, slash + chroot.strip("/") if chroot.strip("/") else ""
+
+
+def each_server(zk_hosts):
+    # type: (str) -> List[str]
+    """Return a separate `zk_hosts` for each server, with the same chroot."""
+    hosts, chroot = check_hosts(zk_hosts)
+    return [host.strip() + chroot for host in hosts.split(",")]
 
 
 def invalid_options(error):

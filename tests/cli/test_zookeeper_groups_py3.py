@@ -1,8 +1,9 @@
-"""``kiel groups`` and ``kiel doctor`` with ZooKeeper groups: unowned partitions, credentials and ACLs."""
+"""Commands and ZooKeeper groups: refusals, hints, unowned partitions, credentials and ACLs."""
 
 import asyncio
 import contextlib
 import json
+import socket
 import uuid
 
 import pytest
@@ -10,6 +11,7 @@ from kazoo.client import KazooClient
 from kazoo.security import make_digest_acl
 
 import kiel
+from tests.support.commands import produce_raw_records
 from tests.support.secrets import PASSWORD, WRONG_PASSWORD, found_in
 from tests.support.zookeeper import LONG_SESSION_MS, ZooKeeperServer
 
@@ -78,6 +80,81 @@ def test_describe_reports_a_malformed_partition_list(kiel_cluster, kiel_zookeepe
 
 
 @pytest.fixture
+def orders(kiel_cluster, kiel_cli):
+    """A cluster with two orders, of which the group billing has committed the first."""
+    kiel_cluster.create_topic("orders", 1)
+    produce_raw_records(kiel_cluster, "orders", [{"message": b"1"}, {"message": b"2"}])
+    assert kiel_cli(kiel_cluster, *"groups reset billing --offsets orders:0=1 --yes".split())[0] == 0
+    return kiel_cluster
+
+
+def test_commands_refuse_a_group_until_its_members_have_left(orders, kiel_zookeeper, kiel_cli, ini):
+    ini.write("[DEFAULT]\nzookeeper = %s\n" % kiel_zookeeper.hosts[0])
+    refusals = {
+        "consume orders -e --group billing": "1 active GroupedConsumer member(s) in ZooKeeper",
+        "groups reset billing --to end --yes": "1 active member",
+        "groups reset billing --offsets orders:0=2 --yes": "1 active member",
+        "groups delete-offsets billing orders --yes": "1 active member",
+        "groups delete billing --yes": "1 active member",
+        "groups remove-members billing --yes": "stop them instead",
+    }
+    with session(kiel_zookeeper.hosts) as client:
+        add_group(client, "/kiel/groups/billing")
+        for command, text in refusals.items():
+            status, out, err = kiel_cli(orders, *command.split())
+            assert (status, out) == (1, "") and text in err, command
+        for other in "audit", "billing/":
+            assert kiel_cli(orders, *"consume orders -e --from beginning --group".split(), other) == (0, "1\n2\n", "")
+        client.delete("/kiel/groups/billing/members/m")
+    assert kiel_cli(orders, *"consume orders -e --group billing".split()) == (0, "2\n", "")
+
+
+@pytest.mark.parametrize(
+    "fault", ["refused", "malformed hosts", "malformed auth", pytest.param("silent", marks=pytest.mark.slow)]
+)
+def test_consume_warns_and_joins_if_zookeeper_cannot_be_read(orders, kiel_cli, ini, monkeypatch, fault):
+    with socket.socket() as server:
+        server.bind(("127.0.0.1", 0))
+        port = "x" if fault == "malformed hosts" else server.getsockname()[1]
+        ini.write(f"[DEFAULT]\nzookeeper = 127.0.0.1:{port}\n")
+        if fault == "silent":
+            server.listen()
+        if fault == "malformed auth":
+            monkeypatch.setenv("KIEL_ZOOKEEPER_AUTH", PASSWORD)
+        assert kiel_cli(orders, "consume", "orders", "-e") == (0, "1\n2\n", "")
+        status, out, err = kiel_cli(orders, *"consume orders -e --group billing".split())
+    assert (status, out) == (0, "2\n")
+    assert "warning: joining group billing without checking" in err and found_in(err) == []
+
+
+def test_consume_refuses_an_active_group_although_servers_are_down(orders, kiel_zookeeper, kiel_cli):
+    with session(kiel_zookeeper.hosts) as client:
+        add_group(client, "/apps/kiel/groups/billing")
+    with socket.create_server(("127.0.0.1", 0)) as silent, socket.socket() as refusing:
+        refusing.bind(("127.0.0.1", 0))
+        hosts = ",".join(["%s:%d" % each.getsockname() for each in (silent, refusing)] + kiel_zookeeper.hosts)
+        status, _, err = kiel_cli(orders, *"consume orders -e --group billing --zookeeper".split(), hosts + "/apps")
+    assert status == 1 and "1 active GroupedConsumer member" in err
+
+
+def test_empty_and_unknown_groups_get_a_hint_without_zookeeper(orders, kiel_zookeeper, kiel_cli):
+    statuses = {"list": 0, "describe billing": 0, "describe a b": 1, "lag a": 1, "lag a --topic orders": 1}
+    for action, expected in statuses.items():
+        command = ["groups", *action.split(), "--json"]
+        status, out, err = kiel_cli(orders, *command)
+        assert (status, err.count("pass --zookeeper")) == (expected, 1), action
+        status, same_out, err = kiel_cli(orders, *command, "--zookeeper", kiel_zookeeper.hosts[0])
+        assert (status, same_out) == (expected, out) and "--zookeeper" not in err, action
+
+
+@pytest.mark.parametrize("command", ["doctor", "groups describe billing"])
+def test_commands_warn_about_a_chroot_after_each_server(orders, kiel_zookeeper, kiel_cli, command):
+    hosts = "{0}/kafka,{0}/kafka".format(kiel_zookeeper.hosts[0])
+    status, _, err = kiel_cli(orders, *command.split(), "--zookeeper", hosts)
+    assert (status, err.count("warning: --zookeeper has a comma in its chroot")) == (0, 1)
+
+
+@pytest.fixture
 def secured(zookeeper):
     """The hosts of a real ZooKeeper with the groups audit and billing. Only the user of that name may read each."""
     chroot = "/cli-" + uuid.uuid4().hex
@@ -133,6 +210,16 @@ def test_acl_of_one_group_does_not_hide_the_others(kiel_cluster, kiel_cli, secur
         kiel_cluster, *"groups reset audit --topic orders --to 0 --yes --zookeeper".split(), secured
     )
     assert status == 1 and "is denied" in err
+
+
+@pytest.mark.slow
+def test_consume_checks_the_group_with_the_credentials(orders, kiel_cli, secured, monkeypatch):
+    command = [*"consume orders -e --group billing --zookeeper".split(), secured]
+    status, _, err = kiel_cli(orders, *command)
+    assert status == 0 and "is denied; check KIEL_ZOOKEEPER_AUTH" in err
+    monkeypatch.setenv("KIEL_ZOOKEEPER_AUTH", "billing:" + PASSWORD)
+    status, _, err = kiel_cli(orders, *command)
+    assert status == 1 and "1 active GroupedConsumer member" in err
 
 
 class EnforcingServer(ZooKeeperServer):

@@ -2,9 +2,20 @@
 
 import pytest
 
-from kiel import ConfigurationError, PartitionAllocator, UsageError
+from kiel import ConfigurationError, PartitionAllocator, UsageError, log_once
+from kiel.zookeeper.validation import check_hosts
 from tests.support.loop import on_loop
 from tests.zookeeper.test_allocator import Member, joined, stop
+
+
+def test_chroot_after_each_server_warns_once_and_keeps_its_meaning(logbook, monkeypatch):
+    monkeypatch.setattr(log_once, "_reported_mistakes", set())
+    assert check_hosts("a:2181,b:2181/kafka") == ("a:2181,b:2181", "/kafka")
+    assert logbook.lines() == []
+    for hosts in "a:2181/kafka,b:2181/kafka", ["a:2181/kafka,b:2181/kafka"]:
+        assert check_hosts(hosts) == ("a:2181", "/kafka,b:2181/kafka")
+    (line,) = logbook.expect("comma in its chroot")
+    assert "stop all of its members" in line
 
 
 @on_loop()

@@ -15,7 +15,7 @@ from typing import Any, Callable, Dict, List, Optional, Tuple
 
 from kiel import Admin, Record, settings
 from kiel.cli import options
-from kiel.cli.commands import command_runner, output, signals
+from kiel.cli.commands import command_runner, output, signals, zookeeper_groups
 from kiel.cli.commands.records import filters, offset_bounds, output_formats, schema_registry_options
 from kiel.cli.commands.records.range_reader import BOUNDED_WAIT_MS, RangeReader, RangeResolver
 from kiel.clients.consumer import BaseConsumer
@@ -62,7 +62,7 @@ def add_to(commands: command_runner.Subparsers) -> None:
         "--group",
         metavar="NAME",
         help="join this consumer group, resume from its committed offsets and commit printed records; --from "
-        "(beginning or end) applies only if the group has no committed offsets",
+        "(beginning or end) applies only if the group has no committed offsets. Do not use an application's group",
     )
     parser.add_argument(
         "--isolation",
@@ -72,6 +72,7 @@ def add_to(commands: command_runner.Subparsers) -> None:
     )
     schema_registry_options.add_to(parser, "print values as JSON")
     options.add_to(parser)
+    options.add_zookeeper_to(parser)
     parser.set_defaults(run=run)
 
 
@@ -81,7 +82,13 @@ def run(args: argparse.Namespace) -> int:
     if args.count is not None:
         settings.whole("--count", args.count, 1)
     command = ConsumeCommand(args, options.client_settings(args))
-    return command_runner.run(lambda: signals.until_stopped(command.run()), logs_warnings=False)
+
+    async def check_and_run() -> int:
+        if args.group is not None:
+            await zookeeper_groups.refuse_if_active(args)
+        return await command.run()
+
+    return command_runner.run(lambda: signals.until_stopped(check_and_run()), logs_warnings=False)
 
 
 def _default_start(until: Optional[offset_bounds.OffsetBound], group: Optional[str]) -> str:

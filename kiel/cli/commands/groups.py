@@ -10,7 +10,7 @@ from typing import Dict, List, Tuple
 
 from kiel import Admin
 from kiel.cli import options
-from kiel.cli.commands import changes, command_runner, offset_reset, output
+from kiel.cli.commands import changes, command_runner, offset_reset, output, zookeeper_groups
 from kiel.cli.commands.records import offset_bounds
 from kiel.clients.admin import OffsetAndMetadata
 from kiel.clients.admin.groups import NOT_FOUND, SHARE, ZOOKEEPER, Group, GroupMember
@@ -30,7 +30,7 @@ def add_to(commands: command_runner.Subparsers) -> None:
     def action(
         name: str, work: command_runner.Action, text: str, *arguments: Tuple[str, str]
     ) -> argparse.ArgumentParser:
-        parser = add(name, work, text)
+        parser = add(name, zookeeper_groups.with_not_found_hint(work), text)
         options.add_zookeeper_to(parser)
         for dest, number in arguments:
             parser.add_argument(dest, metavar=dest.rstrip("s").upper(), nargs=number or None)
@@ -69,6 +69,7 @@ def add_to(commands: command_runner.Subparsers) -> None:
 async def _list(args: argparse.Namespace, admin: Admin) -> None:
     found = await admin.list_groups(args.state)
     command_runner.present(args, found, ("GROUP", "STATE", "KIND"), found.values())
+    zookeeper_groups.hint_if_empty(args, found.values())
 
 
 async def _describe(args: argparse.Namespace, admin: Admin) -> None:
@@ -86,6 +87,7 @@ async def _describe(args: argparse.Namespace, admin: Admin) -> None:
             for each in members:
                 rows.append((name, group.state, each.id, each.host, command_runner.partitions_text(each.partitions)))
         command_runner.present(args, documents, ("GROUP", "STATE", "MEMBER", "HOST", "PARTITIONS"), rows)
+        zookeeper_groups.hint_if_empty(args, found.values())
 
 
 async def _unowned_partitions(args: argparse.Namespace, group: Group) -> Dict[str, List[int]]:
@@ -156,6 +158,9 @@ def _show_deleted_offsets(group: str, offsets: Dict[str, Dict[int, OffsetAndMeta
 
 async def _remove_members(args: argparse.Namespace, admin: Admin) -> None:
     for group in (await changes.current(admin, "the members", admin.describe_groups(args.group)) or {}).values():
+        if group.kind == ZOOKEEPER:
+            raise UsageError("Kafka cannot remove the members of ZooKeeper group %s; stop them instead" % args.group)
+        zookeeper_groups.hint_if_empty(args, [group])
         kept = [each for each in group.members if args.members and not {each.id, each.instance_id} & {*args.members}]
         changes.show("group %s, members" % args.group, len(group.members), len(kept))
     changes.show_irreversible("a removed member must rejoin, which a running one does automatically")
