@@ -1,17 +1,20 @@
-"""Chooses the HTTP proxy for token and Schema Registry requests."""
+"""Proxy URLs, CONNECT tunnels, and the choice of a proxy for token and Schema Registry requests."""
 
 import base64
 import re
 
 import six
 from six.moves.urllib.parse import unquote_to_bytes, urlsplit
+from tornado import gen
 
-from kiel import escaping, settings
+from kiel import escaping, futures, settings
 from kiel.exc import ConfigurationError, KielError
 from kiel.log_once import LogOnce
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Dict, List, Optional, Set  # noqa: F401
+    from typing import Any, Dict, List, Optional, Set  # noqa: F401
+
+    from tornado.iostream import IOStream  # noqa: F401
 
 log = escaping.logger(__name__)
 
@@ -19,14 +22,23 @@ log = escaping.logger(__name__)
 _URL = re.compile(r"(?i)(?:http://|(?!\w+://))(?:(.*)@)?([a-z0-9_.-]+|\[[0-9a-f:.]+\])(?::([0-9]{1,5}))?/?\Z")
 _URL_FORM = "http://[USER:PASSWORD@]HOST[:PORT]"
 
+_MAX_HEADER_BYTES = 64 * 1024
+_STATUS_LINE = re.compile(b"HTTP/1\\.[01] +([0-9]{3})")
+
+CHECK_CREDENTIALS = "check the user and password in its URL"
+
 
 class ProxyError(KielError):
-    """A proxy did not forward a request. ``permanent`` is True if a setting probably has to change."""
+    """A proxy did not forward a request. ``permanent`` is True if a setting probably has to change.
 
-    def __init__(self, reason, permanent=False):
-        # type: (str, bool) -> None
+    ``is_about_target`` means that the proxy works, but cannot or may not connect to the requested address.
+    """
+
+    def __init__(self, reason, permanent=False, is_about_target=False):
+        # type: (str, bool, bool) -> None
         super(ProxyError, self).__init__(reason)
         self.permanent = permanent
+        self.is_about_target = is_about_target
 
 
 class Proxy(object):
@@ -35,8 +47,10 @@ class Proxy(object):
     ``name`` has no credentials, and ``secrets`` lists the forms in which a response could repeat them.
     """
 
-    def __init__(self, url, source):
-        # type: (str, str) -> None
+    def __init__(self, url, source, scheme="http"):
+        # type: (str, str, str) -> None
+        self.scheme = scheme
+        self.credentials = []  # type: List[bytes]  # the user and the password, if any
         self.name = "the proxy in %s" % source
         self.host = None  # type: Optional[str]
         self.headers = {}  # type: Dict[str, str]
@@ -46,11 +60,12 @@ class Proxy(object):
             return
         self.host = str(match.group(2).strip("[]"))
         self.port = int(match.group(3) or 80)
-        self.name = "the proxy http://%s:%d (%s)" % (match.group(2), self.port, source)
+        self.name = "the proxy %s://%s:%d (%s)" % (scheme, match.group(2), self.port, source)
         if match.group(1):
             # Python 3 represents a variable's undecodable bytes as surrogates.
             quoted = six.ensure_binary(match.group(1), errors="surrogateescape")
             user, _, password = map(unquote_to_bytes, quoted.partition(b":"))
+            self.credentials = [user, password]
             basic = base64.b64encode(user + b":" + password)
             self.headers["Proxy-Authorization"] = "Basic " + six.ensure_str(basic)
             self.secrets = [basic, password or user]
@@ -59,6 +74,32 @@ class Proxy(object):
         # type: () -> None
         if self.host is None:
             raise ProxyError("its URL must have the form " + _URL_FORM)
+
+
+@gen.coroutine
+def open_tunnel(stream, proxy, host, port):
+    # type: (IOStream, Proxy, str, int) -> Any
+    """Ask `proxy`, at the other end of `stream`, to connect to `host`. A refusal raises ProxyError."""
+    futures.keep_quiet(stream.write(_connect_request(settings.address_text(host, port), proxy)))
+    match = _STATUS_LINE.match((yield stream.read_until_regex(b"\r?\n\r?\n", max_bytes=_MAX_HEADER_BYTES)))
+    if match is None:
+        raise ProxyError("the proxy's response is not HTTP; check its port")
+    if not match.group(1).startswith(b"2"):
+        raise refusal(int(match.group(1)))
+
+
+def _connect_request(target, proxy):
+    # type: (str, Proxy) -> bytes
+    headers = "".join("%s: %s\r\n" % each for each in dict(proxy.headers, Host=target).items())
+    return six.ensure_binary("CONNECT %s HTTP/1.1\r\n%s\r\n" % (target, headers))
+
+
+def refusal(status):
+    # type: (int) -> ProxyError
+    reason = "the proxy answered HTTP %d" % status
+    if status in (401, 407):
+        return ProxyError("%s; %s" % (reason, CHECK_CREDENTIALS), permanent=True)
+    return ProxyError(reason, permanent=status == 403, is_about_target=status == 403 or status >= 500)
 
 
 class ProxySelector(object):

@@ -8,7 +8,6 @@ import socket
 import ssl
 import time
 
-import six
 import tornado
 from six.moves.urllib.parse import urlsplit
 from tornado import gen, httputil, ioloop, netutil
@@ -16,7 +15,7 @@ from tornado.http1connection import HTTP1Connection, HTTP1ConnectionParameters
 from tornado.httpclient import HTTPRequest, HTTPResponse
 from tornado.iostream import IOStream, StreamClosedError
 
-from kiel import clock, futures, settings
+from kiel import clock, futures, http_proxy, settings
 from kiel.exc import text_of
 from kiel.http_proxy import ProxyError, ProxySelector
 from kiel.tls_handshake import TLSStream
@@ -39,8 +38,6 @@ _FALLBACK_CONNECT_RATIO = 0.7
 _FIRST_ROUTE_RATIO = 0.9
 # A server's or proxy's mistake must not stop kiel for longer than this.
 MAX_RETRY_AFTER_SECONDS = 300.0
-_MAX_HEADER_BYTES = 64 * 1024
-_STATUS_LINE = re.compile(b"HTTP/1\\.[01] +([0-9]{3})")
 _JSON_START = re.compile(b"(?:\xef\xbb\xbf)?\\s*[{[]")
 
 
@@ -214,7 +211,7 @@ class _Attempt(object):
         except StreamClosedError as error:
             raise error.real_error or error
         if proxy is not None and response.code == 407:
-            raise _refusal(response.code)
+            raise http_proxy.refusal(response.code)
         raise gen.Return(response)
 
     @gen.coroutine
@@ -295,13 +292,7 @@ class _Attempt(object):
     def _tunnel(self, stream, proxy, context):
         # type: (IOStream, Proxy, ssl.SSLContext) -> Any
         """Return a TLS stream to the server, through an HTTP CONNECT tunnel."""
-        target = ("[%s]:%d" if ":" in self._host else "%s:%d") % (self._host, self._port)
-        futures.keep_quiet(stream.write(_connect_request(target, proxy)))
-        match = _STATUS_LINE.match((yield stream.read_until_regex(b"\r?\n\r?\n", max_bytes=_MAX_HEADER_BYTES)))
-        if match is None:
-            raise ProxyError("the proxy's response is not HTTP; check its port")
-        if not match.group(1).startswith(b"2"):
-            raise _refusal(int(match.group(1)))
+        yield http_proxy.open_tunnel(stream, proxy, self._host, self._port)
         if stream.closed():
             raise StreamClosedError()
         # IOStream.start_tls() hides its stream until the handshake ends, so abort() could not close it.
@@ -341,18 +332,6 @@ class _Attempt(object):
         if reader.response is None:
             raise httputil.HTTPInputError("the response is malformed or too large")
         raise gen.Return(reader.response)
-
-
-def _connect_request(target, proxy):
-    # type: (str, Proxy) -> bytes
-    headers = "".join("%s: %s\r\n" % each for each in dict(proxy.headers, Host=target).items())
-    return six.ensure_binary("CONNECT %s HTTP/1.1\r\n%s\r\n" % (target, headers))
-
-
-def _refusal(status):
-    # type: (int) -> ProxyError
-    advice = "; check the user and password in its URL" if status in (401, 407) else ""
-    return ProxyError("the proxy answered HTTP %d%s" % (status, advice), status in (401, 403, 407))
 
 
 class _ResponseReader(httputil.HTTPMessageDelegate):

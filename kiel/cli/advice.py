@@ -1,6 +1,8 @@
 """What to do about an address that can't be used: the errors say what is wrong, and this is where to look."""
 from kiel.cli import error_rewriting
+from kiel.connection.broker_proxy import CANNOT_REACH_BROKER
 from kiel.exc import AuthenticationError
+from kiel.http_proxy import CHECK_CREDENTIALS
 from kiel.sasl import TokenError
 
 RESOLVE = "Check name resolution: getent hosts %s. The host must be in DNS or /etc/hosts."
@@ -27,13 +29,17 @@ PROXY = "If the issuer is reachable only through an HTTP proxy, check https_prox
 KERBEROS = "Check your Kerberos tickets with klist, or obtain one with kinit."
 ODD = "Check the broker log."
 
+PROXY_ITSELF = "Check that the proxy is running, and that --proxy has its scheme, host and port."
+PROXY_CREDENTIALS = "Put USER:PASSWORD@ before the proxy's host, and percent-encode special characters."
+BEHIND_PROXY = "Check that the proxy's host can resolve and reach this address, and that its rules allow the port."
+
 BROKER_VERSION = (
     "kiel's version request can stall other clients of Kafka 0.9. "
     'Pass --broker-version 0.9 to every command, and broker_version="0.9" to every client.'
 )
 ADVERTISED = (
     "This address comes from advertised.listeners of broker %d, which must be reachable from this network. "
-    "Through a tunnel or port-forward, use --address-map."
+    "Through a tunnel or port-forward, use --address-map or --proxy."
 )
 HERE = "Broker %d advertises %s, which points each client to its own machine. Correct advertised.listeners."
 SHARED = "Clients must reach each broker directly. Give each broker a unique address in advertised.listeners."
@@ -47,6 +53,10 @@ def on(stage, error, problem, host, settings):
     named = ["%s is %s" % (flag, name.split()[-1]) for name, flag in flags if name in problem]
     if named:
         return "In an application, %s." % ", ".join(named)
+    if CANNOT_REACH_BROKER in problem:
+        return BEHIND_PROXY
+    if settings.proxy is not None and stage in ("resolve", "connect"):
+        return PROXY_CREDENTIALS if CHECK_CREDENTIALS in problem else PROXY_ITSELF
     if stage == "sasl":
         if isinstance(getattr(error, "__cause__", None), TokenError):
             is_unreachable = "no valid HTTP response" in problem or "timed out" in problem

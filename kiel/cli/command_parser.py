@@ -29,6 +29,7 @@ _NEWER_OPTIONS = (
     "--no-schema-registry",
     "--offset-storage",
     "--partitioner",
+    "--proxy",
     "--replication-factor",
     "--to-command-config",
     "--unavailable-partitions",

@@ -31,7 +31,7 @@ VARIABLE = "KIEL_CONFIG"
 DEFAULT_PATH = os.path.join("~", ".config", "kiel.ini")
 
 # configparser appends an indented line to the previous value, which errors and prompts may show.
-_SECRET = r"((key.)?password|zookeeper.auth)"
+_SECRET = r"((key.)?password|zookeeper.auth|proxy(?=\s*[=:]\s*\S+://))"
 _MERGED_OPTION = re.compile(r"\n.*=|\n%s\s|\s%s\s*[=:]" % (_SECRET, _SECRET), re.IGNORECASE)
 
 # Passwords keep their quotes and comment characters.
@@ -43,6 +43,7 @@ _STRUCTURED = (
     "brokers",
     "address_map",
     "broker_version",
+    "proxy",
     "tls",
     "sasl_mechanism",
     "timeout_ms",

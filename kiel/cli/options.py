@@ -10,7 +10,7 @@ import six
 
 from kiel import sasl, settings
 from kiel.cli import config_file
-from kiel.connection import Settings, address_map, broker_version, tls
+from kiel.connection import Settings, address_map, broker_proxy, broker_version, tls
 from kiel.exc import ConfigurationError
 
 if False:  # Python 2.7 has no typing module.
@@ -29,6 +29,7 @@ DEFAULTS = {"tls": False, "service": "kafka"}
 NAMES = (
     "brokers", "command_config", "address_map", "timeout_ms", "api_timeout_ms", "tls", "ca", "cert", "key",
     "key_password", "sasl_mechanism", "username", "password", "service", "principal", "keytab", "broker_version",
+    "proxy",
 )  # fmt: skip
 
 # The config file's Schema Registry options. They apply together, and only to the registry that the file names.
@@ -70,6 +71,9 @@ def add_to(parser, reserved=()):
     )
     connection.add_argument(
         "--broker-version", metavar="VERSION", help="0.9 or 0.8.2 for those brokers (default: negotiate)"
+    )
+    connection.add_argument(
+        "--proxy", metavar="URL", help="reach the brokers through socks5://HOST:PORT or http://HOST:PORT"
     )
     connection.add_argument("--timeout-ms", type=float, metavar="MS", help="connection timeout (default: 10000)")
     connection.add_argument(
@@ -135,6 +139,7 @@ def complete(options, inherit=True):
     if options.brokers is None:
         raise ConfigurationError("no brokers specified; use --brokers HOST:PORT, %s or --command-config" % BROKERS)
     addresses_of(options)
+    options.proxy = broker_proxy.parse("--proxy", options.proxy)
     options.broker_version = broker_version.parse("--broker-version", options.broker_version)
     if options.sasl_mechanism is not None:
         options.sasl_mechanism = settings.one_of("sasl-mechanism", options.sasl_mechanism.upper(), MECHANISMS)
@@ -200,6 +205,7 @@ def settings_of(options):
         sasl=_sasl_of(options),
         address_map=address_map.parse("--address-map", _address_map_of(options)),
         broker_version=options.broker_version,
+        proxy=options.proxy,
     )
 
 
@@ -213,6 +219,7 @@ def client_settings(options):
         sasl=_sasl_of(options),
         address_map=_address_map_of(options),
         broker_version=options.broker_version,
+        proxy=options.proxy,
     )
     if options.api_timeout_ms is not None:
         found["api_timeout_ms"] = _milliseconds("api-timeout-ms", options.api_timeout_ms)

@@ -15,6 +15,7 @@ from kiel.clients.pending_responses import HANDLER_NAMES, Dispatch, PendingRespo
 from kiel.cluster import Cluster
 from kiel.connection import Settings, tls
 from kiel.connection.address_map import parse as parse_address_map
+from kiel.connection.broker_proxy import parse as parse_proxy
 from kiel.connection.broker_version import parse as parse_broker_version
 from kiel.consuming.handover import Handover
 from kiel.exc import ClosedError, DeadlineError, KielError, UnhandledResponseError, UsageError
@@ -54,6 +55,7 @@ SETTINGS = (
         ["connections.max.idle.ms"],
     ),
     Setting("address_map", Kind(parse_address_map), "Redirects advertised addresses, for :doc:`tunnels <hosted>`"),
+    Setting("proxy", Kind(parse_proxy), ":ref:`SOCKS5 or HTTP proxy <broker-proxy>`", attribute="_broker_proxy"),
     Setting("ssl_options", Kind(tls.context), ":doc:`TLS <security>`", attribute="_ssl"),
     Setting(
         "sasl", Kind(functools.partial(settings.instance, kind=Mechanism)), ":doc:`Authentication <security>`",
@@ -91,6 +93,7 @@ class Client(object):
     :param broker_version: "0.9" or "0.8.2" for :ref:`those brokers <old-brokers>`, so that kiel sends them no
         ApiVersions request. A full version such as "0.9.0.1" also works. With a later version or with `sasl`, kiel
         negotiates as usual
+    :param proxy: "socks5://HOST:PORT" or "http://HOST:PORT", a :ref:`proxy <broker-proxy>` for all broker connections
     """
 
     def __init__(
@@ -111,6 +114,7 @@ class Client(object):
         address_map=None,
         connect_in_background=False,
         broker_version=None,
+        proxy=None,
         **unknown
     ):
         if unknown:
@@ -263,6 +267,7 @@ class Client(object):
                 max_idle=self.connections_max_idle_ms / 1000.0,
                 address_map=self.address_map,
                 broker_version=self._broker_version,
+                proxy=self._broker_proxy,
             ),
             reconnect_delay=self._reconnect_delay,
             retry_delay=self._tasks.backoff,
@@ -435,11 +440,8 @@ class Client(object):
 
     def _client_settings(self):
         """Return the settings with which another client reaches the same cluster. Its owner retries connect()."""
-        names = settings.names(Client) - {"brokers", "ssl_options", "sasl", "connect_in_background", "broker_version"}
-        found = {name: getattr(self, name) for name in names}
-        found["broker_version"] = self._broker_version
-        addresses = [settings.address_text(*each) for each in self.brokers]
-        return dict(found, brokers=addresses, ssl_options=self._ssl, sasl=self._sasl)
+        found = {each.name: getattr(self, each.attribute) for each in SETTINGS if each.name != "connect_in_background"}
+        return dict(found, brokers=[settings.address_text(*each) for each in self.brokers])
 
     def _reconnect_delay(self, attempt):
         longest = self.reconnect_backoff_max_ms

@@ -14,9 +14,9 @@ from tornado import gen, ioloop, iostream
 from tornado.concurrent import Future, future_add_done_callback
 
 from kiel import clock, constants, escaping, futures
-from kiel.connection import address_map, handshake, reaching, tls
+from kiel.connection import address_map, broker_proxy, handshake, reaching, tls
 from kiel.connection.pending_requests import PendingRequest, PendingRequests
-from kiel.connection.stream import LARGE_BYTES, ReadBuffer, TLSBrokerStream
+from kiel.connection.stream import LARGE_BYTES, BrokerStream, ProxyStream, ReadBuffer, TLSBrokerStream, detach
 from kiel.exc import (
     AuthenticationError,
     BrokerConnectionError,
@@ -25,6 +25,7 @@ from kiel.exc import (
     RequestTimeoutError,
     UnsupportedVersionError,
 )
+from kiel.http_proxy import ProxyError
 from kiel.protocol import releases
 from kiel.protocol.conversation import HTTP, TLS, Conversation
 from kiel.protocol.sasl_authenticate import SaslAuthenticateRequest
@@ -68,6 +69,7 @@ class Settings(object):
     sasl = None  # a Mechanism, or None
     max_idle = 540.0
     address_map = None
+    proxy = None  # a Proxy, or None for direct connections
     broker_version = None  # "0.8.2", "0.9", or None to negotiate
 
     def __init__(self, **values):
@@ -153,14 +155,17 @@ class Connection(object):
         """
         self._move("open")
         try:
-            found = yield self._resolve_host(deadline)
+            target = self._map_address()
+            found = yield self._resolve_host(target, deadline)
             addresses = choose(found)
             self._move("resolved")
             yield self._reach(addresses, deadline)
-            self._move("connected")
             self.others = [each for each in addresses if each != self.peer]
             if self.others:
                 deadline -= (deadline - clock.now()) / 2.0
+            if self.settings.proxy is not None:
+                yield self._open_tunnel(target, deadline)
+            self._move("connected")
             if self.settings.ssl is not None:
                 yield self._secure(deadline)
             self._move("secured")
@@ -183,20 +188,41 @@ class Connection(object):
             self._fail(error)
             raise self.cause
 
-    @gen.coroutine
-    def _resolve_host(self, deadline):
+    def _map_address(self):
+        """Return the broker's (host, port) after address_map."""
         if not 0 < self.port < 65536:
             raise BrokerConnectionError(self.address, "resolve", "the port must be from 1 to 65535")
         target = address_map.target(self.settings.address_map, self.host, self.port)
         if target != (self.host, self.port):
             self._via = " (mapped to %s)" % address_text(*target)
+        return target
+
+    @property
+    def _first_hop(self):
+        """For error messages: where the TCP connection leads, if not to the broker's own address."""
+        proxy = self.settings.proxy
+        return self._via if proxy is None else " (%s is unreachable)" % proxy.name
+
+    @property
+    def _tunnel_hint(self):
+        """For a disconnect before the broker's first byte. ``ssh -D`` reports success before it has connected."""
+        proxy = self.settings.proxy
+        if proxy is None or self._stream.active_at:
+            return ""
+        return "; perhaps %s %s" % (proxy.name, broker_proxy.CANNOT_REACH_BROKER)
+
+    @gen.coroutine
+    def _resolve_host(self, target, deadline):
+        proxy = self.settings.proxy
+        if proxy is not None:
+            target = proxy.host, proxy.port
         try:
             resolving = reaching.resolve(*target)
             found = yield futures.within(deadline - clock.now(), self._unless_it_fails(resolving))
         except gen.TimeoutError:
-            raise BrokerConnectionError(self.address, "resolve", "the DNS lookup timed out" + self._via)
+            raise BrokerConnectionError(self.address, "resolve", "the DNS lookup timed out" + self._first_hop)
         except (IOError, UnicodeError) as error:
-            reason = "cannot resolve the hostname%s: %s" % (self._via, error)
+            reason = "cannot resolve the hostname%s: %s" % (self._first_hop, error)
             raise BrokerConnectionError(self.address, "resolve", reason)
         raise gen.Return(found)
 
@@ -208,12 +234,30 @@ class Connection(object):
             connecting.add_done_callback(self._connected)
             yield self._unless_it_fails(connecting)
         except gen.TimeoutError:
-            raise BrokerConnectionError(self.address, "connect", "the connection attempt timed out" + self._via)
+            raise BrokerConnectionError(self.address, "connect", "the connection attempt timed out" + self._first_hop)
         except (IOError, iostream.StreamClosedError) as error:
             reason = reaching.describe_failure(getattr(error, "real_error", None) or error)
-            raise BrokerConnectionError(self.address, "connect", "cannot connect%s: %s" % (self._via, reason))
+            raise BrokerConnectionError(self.address, "connect", "cannot connect%s: %s" % (self._first_hop, reason))
         finally:
             abandoned.set_result(None)
+
+    @gen.coroutine
+    def _open_tunnel(self, target, deadline):
+        proxy = self.settings.proxy
+        try:
+            self._stream = ProxyStream(detach(self._stream))
+            opening = broker_proxy.open_tunnel(self._stream, proxy, *target)
+            yield futures.within(deadline - clock.now(), self._unless_it_fails(opening))
+            self._stream = BrokerStream(detach(self._stream))
+        except gen.TimeoutError:
+            reason = "%s opened no tunnel in time; it is stalled, uses another protocol, or %s"
+            reason %= proxy.name, broker_proxy.CANNOT_REACH_BROKER
+            raise BrokerConnectionError(self.address, "connect", reason + self._via)
+        except ProxyError as error:
+            raise BrokerConnectionError(self.address, "connect", "%s%s" % (error, self._via), error.permanent)
+        except EnvironmentError as error:
+            reason = "the tunnel failed%s: %s%s" % (self._via, error, self._tunnel_hint)
+            raise BrokerConnectionError(self.address, "connect", reason)
 
     @gen.coroutine
     def _secure(self, deadline):
@@ -230,7 +274,10 @@ class Connection(object):
             raise
         except (EnvironmentError, ValueError) as error:
             reason = getattr(error, "real_error", None) or error
-            raise BrokerConnectionError(self.address, "tls", *tls.explain(reason, self.host))
+            message, permanent = tls.explain(reason, self.host)
+            if not permanent:
+                message += self._tunnel_hint
+            raise BrokerConnectionError(self.address, "tls", message, permanent)
 
     def _unless_it_fails(self, future):
         """`future`, or the cause as soon as the connection fails: a resolver or a KDC can't be told to stop."""
@@ -485,7 +532,7 @@ class Connection(object):
         message = "the broker closed the connection%s" % (": %s" % reason if reason else "")
         if self.state == "ready" and self.settings.sasl is None and not self._is_served:
             message += "; if the listener requires SASL, set sasl"
-        return BrokerConnectionError(self.address, self._stage, message)
+        return BrokerConnectionError(self.address, self._stage, message + self._tunnel_hint)
 
     def _wrong_protocol(self):
         """Return the error for a peer that answers the handshake with TLS or HTTP, otherwise None."""

@@ -89,6 +89,12 @@ class ReadBuffer(object):
         return data
 
 
+class ProxyStream(iostream.IOStream):
+    """The stream of a proxy's handshake, which needs IOStream's read methods. The broker has not been active yet."""
+
+    active_at = 0.0
+
+
 class BrokerStream(iostream.IOStream):
     """A plaintext stream. It reads nothing before `start_reading`.
 
@@ -231,10 +237,7 @@ class TLSBrokerStream(BrokerStream, TLSStream):
 
         ``IOStream.start_tls`` cannot create a subclass, and before the handshake ends it offers no stream to close.
         """
-        if plain.closed():
-            raise iostream.StreamClosedError()
-        duplicate = plain.socket.dup()
-        plain.close()
+        duplicate = detach(plain)
         try:
             wrapped = context.wrap_socket(duplicate, server_hostname=host, do_handshake_on_connect=False)
         finally:
@@ -287,6 +290,16 @@ class TLSBrokerStream(BrokerStream, TLSStream):
     def _has_unpolled_input(self):
         # type: () -> bool
         return not self.closed() and (self._is_at_end or self.socket.pending() > 0)
+
+
+def detach(stream):
+    # type: (iostream.IOStream) -> socket.socket
+    """Close `stream`, and return a socket with its connection, for another stream to take over."""
+    if stream.closed():
+        raise iostream.StreamClosedError()
+    duplicate = stream.socket.dup()  # type: socket.socket
+    stream.close()
+    return duplicate
 
 
 def _would_block(error):

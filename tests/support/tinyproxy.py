@@ -43,10 +43,17 @@ class Tinyproxy(object):
         for name, text in self._files.items():
             with open(os.path.join(self._server.directory, name), "w") as target:
                 target.write(text)
-        self._server.start(["tinyproxy", "-d", "-c", "config"])
-        block_until(self._server.log, accept=lambda log: "Accepting connections" in log or not self._server.running)
-        assert self._server.running, self._server.log()
+        self.start()
         return self
+
+    def start(self):
+        offset = len(self._server.log())
+        self._server.start(["tinyproxy", "-d", "-c", "config"])
+        block_until(lambda: "Accepting connections" in self._server.log()[offset:] or not self._server.running)
+        assert self._server.running, self._server.log()
+
+    def kill(self):
+        self._server.kill()
 
     def __exit__(self, *error):
         self._server.close()

@@ -1,0 +1,65 @@
+"""The ``proxy`` setting: tunnels to brokers through a SOCKS5 or HTTP proxy."""
+
+import re
+
+import six
+from tornado import gen
+
+from kiel import http_proxy, settings
+from kiel.connection import socks5
+from kiel.exc import ConfigurationError
+from kiel.http_proxy import Proxy, ProxyError
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Optional  # noqa: F401
+
+    from tornado.iostream import IOStream  # noqa: F401
+
+# The doctor chooses its advice by this phrase.
+CANNOT_REACH_BROKER = "cannot reach the broker"
+
+# The proxy resolves host names under every scheme.
+_PROTOCOLS = {"http": http_proxy.open_tunnel, "socks5": socks5.open_tunnel, "socks5h": socks5.open_tunnel}
+
+_URL = re.compile(r"(\w+)://(?!\w+://)(.+:[0-9]+/?)\Z")
+_HOST = re.compile(r"[\w.:%%-]{1,%d}\Z" % socks5.MAX_FIELD_BYTES)
+
+
+def parse(name, value):
+    # type: (str, object) -> Optional[Proxy]
+    """Validate the setting `name`. Errors do not quote the URL, which may contain a password."""
+    if value is None or isinstance(value, Proxy):
+        return value
+    match = _URL.match(settings.secret(name, value).strip())
+    proxy = None if match is None else Proxy(match.group(2), "proxy setting", match.group(1).lower())
+    if proxy is None or proxy.host is None or proxy.scheme not in _PROTOCOLS:
+        raise ConfigurationError("%s must be socks5:// or http://, followed by [USER:PASSWORD@]HOST:PORT" % name)
+    if proxy.scheme != "http" and any(len(each) > socks5.MAX_FIELD_BYTES for each in proxy.credentials):
+        raise ConfigurationError("%s: SOCKS5 limits the user and password to 255 bytes each" % name)
+    return proxy
+
+
+@gen.coroutine
+def open_tunnel(stream, proxy, host, port):
+    # type: (IOStream, Proxy, str, int) -> Any
+    """Make `stream` lead to the broker, or raise a ProxyError that names the proxy. The caller limits the time."""
+    try:
+        yield _PROTOCOLS[proxy.scheme](stream, proxy, _ascii_host(host), port)
+    except ProxyError as error:
+        outcome = CANNOT_REACH_BROKER if error.is_about_target else "opened no tunnel"
+        raise ProxyError("%s %s: %s" % (proxy.name, outcome, error), error.permanent)
+    except EnvironmentError:
+        # Tornado's frames in that traceback may hold the password.
+        six.raise_from(ProxyError("%s sent no complete response; check its scheme and port" % proxy.name), None)
+
+
+def _ascii_host(host):
+    # type: (str) -> str
+    """A broker chooses its advertised name, which must not be able to alter the request to the proxy."""
+    try:
+        encoded = six.ensure_str(six.ensure_text(host).encode("idna"))
+    except UnicodeError:
+        encoded = ""
+    if not _HOST.match(encoded):
+        raise ProxyError("the host name is invalid", is_about_target=True)
+    return encoded

@@ -1,0 +1,110 @@
+"""The client side of SOCKS5's CONNECT command (RFC 1928), with user and password (RFC 1929).
+
+It is written here because no maintained non-blocking SOCKS library supports Python 2.7.
+"""
+
+import socket
+import struct
+
+import six
+from tornado import gen
+
+from kiel.http_proxy import CHECK_CREDENTIALS, ProxyError
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any  # noqa: F401
+
+    from tornado.iostream import IOStream  # noqa: F401
+
+    from kiel.http_proxy import Proxy  # noqa: F401
+
+# The longest user, password or host name
+MAX_FIELD_BYTES = 255
+
+_VERSION = b"\x05"
+_CONNECT = b"\x01"
+_RESERVED = b"\x00"
+_SUCCEEDED = b"\x00"
+_NOT_ALLOWED = b"\x02"
+
+_NO_AUTHENTICATION = b"\x00"
+_PASSWORD = b"\x02"
+_PASSWORD_VERSION = b"\x01"
+
+_IPV4 = b"\x01"
+_NAME = b"\x03"
+_IPV6 = b"\x04"
+_ADDRESS_BYTES = {_IPV4: 4, _IPV6: 16}
+_PORT = struct.Struct(">H")
+
+_FAILURES = {
+    1: "general failure",
+    2: "not allowed by its rules",
+    3: "network unreachable",
+    4: "host unreachable",
+    5: "connection refused",
+    6: "TTL expired",
+    7: "command not supported",
+    8: "address type not supported",
+}
+
+_NOT_SOCKS5 = "the proxy's response is not SOCKS5; check its scheme and port"
+
+
+@gen.coroutine
+def open_tunnel(stream, proxy, host, port):
+    # type: (IOStream, Proxy, str, int) -> Any
+    """Ask `proxy`, at the other end of `stream`, to connect to the ASCII `host`. A refusal raises ProxyError."""
+    yield _authenticate(stream, proxy)
+    yield stream.write(_VERSION + _CONNECT + _RESERVED + _address(host) + _PORT.pack(port))
+    status = yield _read_status(stream)
+    if status != _SUCCEEDED:
+        reason = _FAILURES.get(ord(status), "error %d" % ord(status))
+        raise ProxyError('the proxy answered "%s"' % reason, status == _NOT_ALLOWED, is_about_target=True)
+    address_type = (yield stream.read_bytes(2))[1:]
+    if address_type == _NAME:
+        size = ord((yield stream.read_bytes(1)))
+    elif address_type in _ADDRESS_BYTES:
+        size = _ADDRESS_BYTES[address_type]
+    else:
+        raise ProxyError(_NOT_SOCKS5)
+    yield stream.read_bytes(size + _PORT.size)
+
+
+@gen.coroutine
+def _authenticate(stream, proxy):
+    # type: (IOStream, Proxy) -> Any
+    methods = _NO_AUTHENTICATION + _PASSWORD if proxy.credentials else _NO_AUTHENTICATION
+    yield stream.write(_VERSION + _with_length(methods))
+    method = yield _read_status(stream)
+    if method not in methods:
+        raise ProxyError("the proxy requires authentication; " + CHECK_CREDENTIALS, permanent=True)
+    if method == _PASSWORD:
+        yield stream.write(_PASSWORD_VERSION + b"".join(map(_with_length, proxy.credentials)))
+        if (yield stream.read_bytes(2))[1:] != _SUCCEEDED:
+            raise ProxyError("the proxy refused the credentials; " + CHECK_CREDENTIALS, permanent=True)
+
+
+@gen.coroutine
+def _read_status(stream):
+    # type: (IOStream) -> Any
+    """Return the byte that follows a reply's version."""
+    reply = yield stream.read_bytes(2)
+    if not reply.startswith(_VERSION):
+        raise ProxyError(_NOT_SOCKS5)
+    raise gen.Return(reply[1:])
+
+
+def _address(host):
+    # type: (str) -> bytes
+    for address_type, family in (_IPV4, socket.AF_INET), (_IPV6, socket.AF_INET6):
+        try:
+            return address_type + socket.inet_pton(family, host)
+        except EnvironmentError:  # It is no address of this family.
+            continue
+    return _NAME + _with_length(host.encode("ascii"))
+
+
+def _with_length(field):
+    # type: (bytes) -> bytes
+    return six.int2byte(len(field)) + field
