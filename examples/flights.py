@@ -96,7 +96,8 @@ class Member(object):
             self.progress.add_consumed(self.name, len(flights))
             self.empty_batches = 0 if flights else self.empty_batches + 1
         self.say("leaves the group and releases")
-        yield self.consumer.close(acknowledge=True)
+        self.consumer.acknowledge(self.topic)
+        yield self.consumer.close()
         self.partitions = []
 
     def say(self, what):

@@ -92,7 +92,7 @@ def serve(options):
         sys.stdout.flush()
         yield count(consumer, options.topic, counts, stopping)
         server.stop()
-        yield consumer.close(acknowledge=True, timeout_ms=CLOSE_MS)
+        consumer.acknowledge(options.topic)
     finally:
         # After an error the batch in hand isn't acknowledged: it comes again, here or at another member.
         yield consumer.close(timeout_ms=CLOSE_MS)

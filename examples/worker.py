@@ -92,10 +92,10 @@ def work(options):
             on_signal(number, stopping.set)
         print("joined as %s" % consumer.name)
         while not stopping.is_set():
-            # Waits a second at most. Asking for a batch acknowledges the one before, which is committed then.
+            # Waits a second at most.
             for record in (yield consumer.consume_records(options.topic, max_records=BATCH)):
                 yield handle(record)
-        yield consumer.close(acknowledge=True)
+            consumer.acknowledge(options.topic)
     finally:
         # After an error the batch in hand isn't acknowledged: it comes again, here or at another process.
         yield consumer.close()

@@ -246,8 +246,9 @@ class BaseConsumer(OffsetLookup):
     def close(self, acknowledge=False, timeout_ms=30000):
         """Stop consuming and release all sockets and tasks. A pending ``consume`` raises ClosedError.
 
-        The last delivered batch is acknowledged only if `acknowledge` is true. A member of a consumer group commits
-        the acknowledged offsets (with `autocommit`) and leaves the group immediately.
+        A member of a consumer group commits the acknowledged offsets (with `autocommit`) and leaves the group
+        immediately, so call ``acknowledge(topic)`` first for a handled batch. If `acknowledge` is true, every topic's
+        last batch is acknowledged, even one that another loop is still handling.
         """
         settings.acknowledge_flag(acknowledge)
         return self._at_home(lambda: self._close(timeout_ms, acknowledge))
@@ -267,7 +268,7 @@ class BaseConsumer(OffsetLookup):
             if count:
                 log.info(
                     "closing: the last %d records of %s were not acknowledged and will be redelivered; "
-                    "use close(acknowledge=True) only if all of them were handled, or the rest is lost",
+                    "call acknowledge(topic) before close() only if all of them were handled, or the rest is lost",
                     count,
                     topic,
                 )
@@ -413,7 +414,9 @@ class BaseConsumer(OffsetLookup):
     # -- acknowledging
 
     def acknowledge(self, topic=None):
-        """Mark the topic's last batch as handled. Without a topic, do so for every topic.
+        """Mark the topic's last batch as handled.
+
+        Without a topic, it marks every topic's batch, so a batch that another loop is still handling can be lost.
 
         This advances ``acknowledged``, which is {topic: {partition: offset of the next record}}.
         """
@@ -425,9 +428,10 @@ class BaseConsumer(OffsetLookup):
         self._source.acknowledged()
 
     def give_back(self, topic=None, handled=0):
-        """Redeliver the topic's last batch on the next call. Without a topic, do so for every topic.
+        """Redeliver the topic's last batch on the next call.
 
         Use it when handling a batch fails. The first `handled` records are acknowledged instead of redelivered.
+        Without a topic, it redelivers every topic's batch, even one that another loop is still handling.
         """
         self.check_usable()
         if topic is not None:

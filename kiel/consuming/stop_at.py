@@ -44,7 +44,7 @@ PAUSED = "paused; call resume()"
 HELD = "the deserializer is failing or slow; see health()"
 NOT_WRITTEN = "the end offset has not been written yet, or an open transaction precedes it"
 NOT_FETCHED = "no records arrive; the topic or its leader may be unavailable"
-UNACKNOWLEDGED = "the last batch is not acknowledged; call consume() again, or acknowledge()"
+UNACKNOWLEDGED = "the last batch is not acknowledged; call acknowledge(topic) once it is handled"
 
 SKIPPED = (
     "stop_at() did not read the whole range of topic %s: an out-of-range reset skipped retained records in %d "

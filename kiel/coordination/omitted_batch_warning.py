@@ -33,6 +33,6 @@ class OmittedBatchWarning(object):
         if self._omitted and not self._has_acknowledged:
             self._group.log_once.warning(
                 "group %s: commit_offsets() does not include the current batch, which will be redelivered after a "
-                "restart; call acknowledge() before commit_offsets() once the batch is handled (logged once)",
+                "restart; call acknowledge(topic) before commit_offsets() once its batch is handled (logged once)",
                 self._group.name,
             )

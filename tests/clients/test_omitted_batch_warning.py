@@ -28,7 +28,7 @@ def test_commit_without_acknowledge_warns_once_and_omits_batch(logbook, topic, a
             yield consumer.consume_records(topic, max_records=1, timeout_ms=60000)
             yield consumer.commit_offsets()
         assert (yield consumer.committed("t")) == {0: 2}
-        assert len(logbook.expect("call acknowledge() before commit_offsets()")) == 1
+        assert len(logbook.expect("call acknowledge(topic) before commit_offsets()")) == 1
         yield consumer.close()
 
 
@@ -60,7 +60,7 @@ def test_idle_topic_of_the_same_loop_does_not_suppress_warning(logbook):
             yield consumer.consume(topic, timeout_ms=2000)
             yield consumer.commit_offsets()
         yield consumer.close()
-        logbook.expect("call acknowledge() before commit_offsets()")
+        logbook.expect("call acknowledge(topic) before commit_offsets()")
 
 
 @on_loop()
