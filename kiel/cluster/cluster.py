@@ -5,7 +5,8 @@ import itertools
 from tornado import gen, ioloop
 
 from kiel import clock, escaping, futures
-from kiel.cluster.connection_pool import Broker, ConnectionPool, no_brokers
+from kiel.cluster.connection_pool import WITNESS_LANE, Broker, ConnectionPool, no_brokers
+from kiel.cluster.failure_detector import FailureDetector
 from kiel.cluster.lookup_queue import LookupQueue
 from kiel.cluster.refusal_tracker import RefusalTracker
 from kiel.cluster.throttle_tracker import ThrottleTracker
@@ -96,6 +97,8 @@ class Cluster(ConnectionPool):
         self._failure = None  # the error of the latest Metadata request, if no broker responded
         self._first_lookups = LookupQueue(self._look_up, 0, self._sleep)
         self._repeated_lookups = LookupQueue(self._look_up, 1.0 / REFRESHES_PER_SECOND, self._sleep)
+        self._detector = FailureDetector(self, self._attempts, self._find_departed, self._sleep)
+        self._silence.on_silence.append(self._detector.suspect)
 
     def start(self):
         """Reach one of the brokers and learn of the others; errors as of refresh."""
@@ -107,6 +110,7 @@ class Cluster(ConnectionPool):
         self._stopping.ring()
         self._aging.stop()
         under_way = list(self._opening.values()) + [self._first_lookups.running, self._repeated_lookups.running]
+        under_way += self._detector.running.values()
         under_way += self._close_connections()
         if self._refreshing is not None:
             under_way.append(self._refreshing)
@@ -300,11 +304,7 @@ class Cluster(ConnectionPool):
         Raises if it belongs to another cluster. Only the topics that differ are refreshed. In a diskless cluster, each
         broker may name different leaders, and following those would need yet another verified connection.
         """
-        answer, failure = yield self._ask(broker_id, sorted(names), False)
-        if not isinstance(answer, _Answer):
-            raise failure
-        if answer.response.error_code == REBOOTSTRAP:
-            raise BrokerConnectionError(answer.connection.address, "read", "it asked this client to bootstrap again")
+        answer = _checked(*(yield self._ask(broker_id, sorted(names), False)))
         response = answer.response
         response.topics = [topic for topic in response.topics if not self._topics.has_same_id(topic)]
         yield futures.in_slices(read_partitions(response, self._is_followed))
@@ -315,6 +315,27 @@ class Cluster(ConnectionPool):
             self._take(answer, False)
             self._tell_change({topic.name for topic in response.topics})
         raise gen.Return(answer.connection)
+
+    @gen.coroutine
+    def _find_departed(self, witness, silent):
+        """Return the ids in {broker id: Connection} that the broker `witness` does not list, and that lead nothing.
+
+        The cluster may be overloaded, so this requests only the broker list, and then the topics of a missing broker.
+        """
+        # Before Kafka 0.10, a request without topics lists them all.
+        fewest = [] if self.spoken_by_all(MetadataRequest.key) else sorted(self.topics)[:1]
+        answer = _checked(*(yield self._ask(witness, fewest, False, WITNESS_LANE)))
+        listed = {(each.node_id, each.host, each.port) for each in answer.response.brokers}
+        missing = {each for each in silent if (each, silent[each].host, silent[each].port) not in listed}
+        if missing.intersection(self.brokers):
+            answer = _checked(*(yield self._ask(witness, self._topics.led_by(missing) or fewest, False, WITNESS_LANE)))
+            yield futures.in_slices(self._read(answer.response))
+            if answer.connection.cause is not None:
+                # The client may have closed, or moved to another cluster.
+                raise answer.connection.cause
+            self._take(answer, False)
+            self._tell_change({topic.name for topic in answer.response.topics})
+        raise gen.Return(missing.difference(self.brokers))
 
     @gen.coroutine
     def _refresh(self, chosen=None):
@@ -409,14 +430,14 @@ class Cluster(ConnectionPool):
         raise gen.Return((answer, None))
 
     @gen.coroutine
-    def _ask(self, candidate, names, creates):
+    def _ask(self, candidate, names, creates, lane=None):
         """(_Answer, None) of a broker's id or an address, or (who that is, the KielError)."""
         is_known, who = not isinstance(candidate, tuple), None
         try:
             if is_known:
                 who = "broker %d" % candidate
                 self.was_asked(API, candidate)
-                chosen = yield self.connection(candidate)
+                chosen = yield self.connection(candidate, lane)
             else:
                 chosen = yield self._attempts.connect(*candidate)
                 who = chosen.address
@@ -547,6 +568,15 @@ def _check_name(name):
         reason = "the name is not UTF-8" if size is None else "name has %d bytes; limit is %d" % (size, LONGEST_TOPIC)
         code = errors.named("INVALID_TOPIC_EXCEPTION").code
         raise errors.exception(code, about="topic %s" % partition_name(name), text=reason)
+
+
+def _checked(answer, failure):
+    """Return the _Answer in a known broker's result of ``_ask``, or raise why it is unusable."""
+    if failure is not None:
+        raise failure
+    if answer.response.error_code == REBOOTSTRAP:
+        raise BrokerConnectionError(answer.connection.address, "read", "it asked this client to bootstrap again")
+    return answer
 
 
 def _close_bootstrap(late):

@@ -6,6 +6,7 @@ import random
 from tornado import gen
 
 from kiel import clock, escaping, futures
+from kiel.cluster.silence_monitor import SilenceMonitor
 from kiel.connection.attempts import Attempts
 from kiel.exc import AuthenticationError, BrokerConnectionError, KielError, NoBrokersError, text_of
 from kiel.log_once import LogOnce
@@ -47,6 +48,10 @@ RECENT_SECONDS = 10.0
 # The number of recent brokers to skip. More are rarely stale at once, and each alternative may need a new connection.
 SKIPPED_BROKERS = 2
 
+# The FailureDetector's dedicated connection. A live broker's other connections may be blocked by a long poll, or by a
+# write that awaits the dead broker's replica.
+WITNESS_LANE = "failure detection"
+
 
 class ConnectionPool(object):
     """Opens connections to ``brokers``, {id: Broker}, on demand. Its subclass Cluster fills that from metadata.
@@ -63,6 +68,8 @@ class ConnectionPool(object):
         self._attempts = Attempts(settings)
         self._connections = {}  # type: Dict[Tuple[int, Lane], Connection]
         self._opening = {}  # type: Dict[Tuple[int, Lane], Future[Connection]]
+        self._connecting = {}  # type: Dict[Tuple[int, Lane], Broker]  # those of `_opening` that are past their backoff
+        self._silence = SilenceMonitor(self._monitored_connections)
         self._reach = ReconnectBackoff(reconnect_delay)
         self._turns = collections.defaultdict(BrokerRotation)  # type: Dict[str, BrokerRotation]
         self._source = None  # type: Optional[str]  # the address of the broker that last advertised `brokers`
@@ -165,9 +172,12 @@ class ConnectionPool(object):
         pause = self._reach.pause(broker_id)
         if pause > 0:
             yield self._stopping.wait(pause)
+            self._check_running()
         broker = self.brokers.get(broker_id)
         if broker is None:
             raise BrokerConnectionError("broker %d" % broker_id, "resolve", "not listed in the cluster metadata")
+        self._connecting[broker_id, lane] = broker
+        self._silence.start()
         try:
             opened = yield self._attempts.connect(broker.host, broker.port)
             if opened.state == "broken":
@@ -175,6 +185,8 @@ class ConnectionPool(object):
         except KielError as error:
             address = broker.host, broker.port
             raise self._reach.failed(broker.id, address, error, self._source, self._unreachable or self.stopped)
+        finally:
+            del self._connecting[broker_id, lane]
         self._check_running(opened)
         self._reach.mark_reached(broker.host, broker.port)
         if (broker_id, lane) in self._connections:
@@ -189,6 +201,17 @@ class ConnectionPool(object):
         self._connections[broker_id, lane] = opened
         self._reach.connected(broker_id)
         opened.on_fail.append(lambda broken: self._lost(broker_id, lane, broken))
+        self._silence.start()
+
+    def _monitored_connections(self):
+        # type: () -> List[Tuple[int, Connection]]
+        """Return (broker id, Connection) for those that are open or opening. A silent witness delays no caller."""
+        found = [(broker_id, each) for (broker_id, lane), each in self._connections.items() if lane != WITNESS_LANE]
+        for (broker_id, lane), broker in self._connecting.items():
+            if lane != WITNESS_LANE:
+                connections = connections_to(self._attempts, broker.host, broker.port)
+                found += [(broker_id, each) for each in connections if each.is_opening]
+        return found
 
     def _lost(self, broker_id, lane, broken):
         # type: (int, Lane, Connection) -> None
@@ -218,6 +241,7 @@ class ConnectionPool(object):
         # type: () -> List[Future[None]]
         """Close all connections for good, and return the Futures of their running re-authentications."""
         self._attempts.alive.is_over = True
+        self._silence.stop()
         renewals = []
         for each in list(self._attempts.alive):
             each.close()
@@ -235,6 +259,13 @@ class ConnectionPool(object):
     def _sleep(self, seconds):
         # type: (float) -> Future[Any]
         return futures.resolved(None) if self.stopped else self._stopping.wait(seconds)
+
+
+def connections_to(attempts, host, port):
+    # type: (Attempts, str, int) -> List[Connection]
+    """Return the open and opening connections to an address, oldest first."""
+    found = [each for each in attempts.alive if (each.host, each.port) == (host, port)]
+    return sorted(found, key=lambda each: each.since["resolving"])
 
 
 class ReconnectBackoff(object):

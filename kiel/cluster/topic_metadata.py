@@ -9,7 +9,7 @@ from kiel.protocol.chunked_decoder import finish
 from kiel.protocol.primitives import NO_UUID
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Callable, Container, Dict, FrozenSet, Iterator, Optional, Set, Tuple, Union  # noqa: F401
+    from typing import Callable, Container, Dict, FrozenSet, Iterator, List, Optional, Set, Tuple, Union  # noqa: F401
 
     from kiel.exc import BrokerError  # noqa: F401
     from kiel.protocol.leaders import LeaderIdAndEpoch  # noqa: F401
@@ -178,6 +178,12 @@ class TopicMetadataCache(object):
         # type: () -> Set[Optional[int]]
         """Return the ids of all brokers that lead a partition."""
         return {each.leader for partitions in self.known.values() for each in partitions.values()}
+
+    def led_by(self, broker_ids):
+        # type: (Container[Optional[int]]) -> List[str]
+        """Return the topics in which one of these brokers leads a partition."""
+        known = self.known
+        return sorted(name for name in known if any(each.leader in broker_ids for each in known[name].values()))
 
 
 def read_partitions(response, is_followed):

@@ -27,7 +27,7 @@ from kiel.exc import (
 )
 from kiel.http_proxy import ProxyError
 from kiel.protocol import releases
-from kiel.protocol.conversation import HTTP, TLS, Conversation
+from kiel.protocol.conversation import HTTP, TLS, Conversation, CorrelationError
 from kiel.protocol.sasl_authenticate import SaslAuthenticateRequest
 from kiel.sasl.mechanism import LastToken
 from kiel.settings import address_text, tls_server_name
@@ -89,6 +89,7 @@ class Connection(object):
     ``cause`` is the error that broke it, ``versions`` {api key: (low, high)}, ``features`` {name: level} of what the
     cluster has switched on, and ``renewal`` a Future of the end of its session's last renewal, or None. Of the name's
     addresses ``peer`` is the one that it has, and ``others`` are those that weren't tried.
+    ``on_next_request`` is None, or a function that is called once, when the next request is written.
     """
 
     def __init__(self, host, port, settings):
@@ -98,6 +99,7 @@ class Connection(object):
         self.cause = None
         self.versions, self.features = {}, {}
         self.on_fail = []
+        self.on_next_request = None
         self.renewal = None
         self.is_getting_token = False  # from the client's own SASL mechanism
         self.peer, self.others = None, []
@@ -136,6 +138,23 @@ class Connection(object):
     def silent_since(self):
         """Since when (clock.now) the broker has owed a response without any activity; None if nothing is in flight."""
         return self._requests.silent_since(self.settings.request_timeout)
+
+    @property
+    def is_opening(self):
+        """Whether it has neither become ready nor failed."""
+        return "ready" not in self.since and self.state != "broken"
+
+    @property
+    def active_at(self):
+        """When (clock.now) the broker last sent bytes or freed space for a blocked write; 0 if it never has."""
+        return 0.0 if self._stream is None else self._stream.active_at
+
+    @property
+    def response_due_at(self):
+        """When (clock.now) a healthy broker would send its next bytes, whatever the timeouts; possibly infinity."""
+        if self.state in ("connecting", "securing"):
+            return self.since[self.state]
+        return self._requests.response_due_at()
 
     @property
     def socket(self):
@@ -439,6 +458,9 @@ class Connection(object):
             futures.reject(waiting.future, self.cause)
             return waiting.future
         self._requests.add(correlation_id, waiting)
+        if self.on_next_request is not None:
+            self.on_next_request()
+            self.on_next_request = None
         try:
             if is_answered:
                 self._stream.send(data)
@@ -480,7 +502,7 @@ class Connection(object):
         except ProtocolError as error:
             if self.state == "ready":
                 log.warning("broker at %s: %s; the connection is closed", self.address, error)
-            self._fail(self._wrong_protocol() or error)
+            self._fail(self._invalid_response_error(error))
         except Exception as error:
             log.exception("broker at %s: a response could not be read; the connection is closed", self.address)
             self._fail(BrokerConnectionError(self.address, "read", "a response could not be read: %r" % error))
@@ -534,14 +556,17 @@ class Connection(object):
             message += "; if the listener requires SASL, set sasl"
         return BrokerConnectionError(self.address, self._stage, message + self._tunnel_hint)
 
-    def _wrong_protocol(self):
-        """Return the error for a peer that answers the handshake with TLS or HTTP, otherwise None."""
+    def _invalid_response_error(self, error):
+        """Return the error with which the ProtocolError `error` fails the pending requests."""
+        if isinstance(error, CorrelationError) and not self.is_opening:
+            # The handshake has shown that the peer is Kafka, so a retry on a new connection can succeed.
+            return BrokerConnectionError(self.address, "read", "a request or response was dropped: %s" % error)
         spoken = self._conversation.spoken if self.state == "handshaking" else None
         if spoken == TLS:
             return BrokerConnectionError(self.address, "tls", "the listener uses TLS; set ssl_options", permanent=True)
         if spoken == HTTP:
             return BrokerConnectionError(self.address, "handshake", "the port serves HTTP, not Kafka", permanent=True)
-        return None
+        return error
 
     def _overdue(self, waiting):
         if waiting.request.answered:
@@ -617,7 +642,7 @@ class Connection(object):
 
     def time_out(self, reason):
         """End a silent connection before its requests time out; they fail with RequestTimeoutError."""
-        self._fail(RequestTimeoutError(self.address, "read", reason))
+        self._fail(RequestTimeoutError(self.address, "connect" if self.is_opening else "read", reason))
 
     def _fail(self, cause):
         if self.state == "broken":

@@ -19,6 +19,11 @@ if False:  # Python 2.7 has no typing module.
 # Caps the broker's throttle time, in seconds, so that no request waits indefinitely.
 MAX_THROTTLE_SECONDS = 300.0
 
+NEVER = float("inf")
+
+# A coordinator answers these only when the group's other members have sent theirs.
+_REBALANCE_APIS = ("join_group", "sync_group")
+
 
 class PendingRequest(object):
     """A request, and the Future of its response.
@@ -101,6 +106,15 @@ class PendingRequests(object):
         self._extend_deadlines()
         oldest = next(iter(self.sent.values()), None)
         return None if oldest is None else oldest.deadline - min(oldest.timeout, usual_timeout)
+
+    def response_due_at(self):
+        # type: () -> float
+        """Return when a healthy broker would send its next bytes, or NEVER if it owes none or may take any time."""
+        oldest = next(iter(self.sent.values()), None)
+        if oldest is None or self.is_reading or oldest.request.api in _REBALANCE_APIS:
+            return NEVER
+        read_at = max(oldest.deadline - oldest.timeout, self._active_at(), self.held_until)
+        return read_at + getattr(oldest.request, "max_wait_ms", 0) / 1000.0
 
     def _extend_deadlines(self):
         # type: () -> None

@@ -27,6 +27,10 @@ TLS, HTTP = "TLS", "HTTP"
 _SPOKEN = {b"\x15\x03": TLS, b"\x16\x03": TLS, b"HTTP": HTTP}
 
 
+class CorrelationError(ProtocolError):
+    """A response does not belong to the oldest unanswered request, usually because that request was dropped."""
+
+
 class Conversation(object):
     """Turns requests into bytes, and bytes into the responses to them.
 
@@ -209,7 +213,7 @@ class Conversation(object):
         """Return the request that a response answers, its version, and where the body starts in the frame."""
         (received,) = _length.unpack_from(frame)
         if not self._sent:
-            raise ProtocolError("received correlation id %d with no request in flight" % received)
+            raise CorrelationError("received correlation id %d with no request in flight" % received)
         expected, request, version = self._sent[0]
         if received != expected:
             if request.may_be_left_out and len(self._sent) > 1 and self._sent[1][0] == received:
@@ -217,7 +221,7 @@ class Conversation(object):
                 _, request, version = self._sent[0]
             elif not (received == 0 and request.may_lose_its_id):
                 text = "received correlation id %d, expected %d" % (received, expected)
-                raise ProtocolError(text, request.api, version, 0)
+                raise CorrelationError(text, request.api, version, 0)
         response_class = request.response
         if not (response_class.flexible_header and response_class.is_flexible(version)):
             return request, version, 4

@@ -348,7 +348,7 @@ def test_a_response_without_a_handler():
 @pytest.mark.parametrize("answer, kind", [
     (HangUp(), BrokerConnectionError),
     (Never(), RequestTimeoutError),
-    (WrongId(), ProtocolError),
+    (WrongId(), BrokerConnectionError),
     (Body(b"\xff" * 20), ProtocolError),
     (Frame(b"\xff" * 20), ProtocolError),
 ])

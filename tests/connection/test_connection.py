@@ -395,7 +395,6 @@ WRONG = {
     "TLS": (Frame(scripted.TLS_ALERT, hang_up=True), "TLS"),
     "HTTP": (Frame(scripted.HTTP_ANSWER, hang_up=True), "HTTP"),
     "a frame of nothing": (Frame(frame(b"")), ""),
-    "a correlation id that was never sent": (WrongId(by=7), "correlation"),
     "a body that is too short": (Body(b"\0\0"), "metadata"),
     "null where an array is required": (Body(b"\0" * 400), "metadata"),
     "an array too long": (Body(b"\0\0\0\0" + b"\xff\xff\xff\xff\x07" * 20), "metadata"),
@@ -420,14 +419,16 @@ def test_wrong_bytes_end_the_connection(name, logbook):
         logbook.expect(broker.address)
 
 
+@pytest.mark.parametrize("answer", [Skip(), WrongId(by=7)], ids=["dropped request", "unknown id"])
 @on_loop()
-def test_a_response_out_of_turn(logbook):
+def test_a_response_out_of_turn(answer, logbook):
     with ScriptedBroker() as broker:
         opened = yield connect(broker, PATIENT)
-        broker.on("metadata", [Skip()])
+        broker.on("metadata", [answer])
         asked = [opened.send(ask("first")), opened.send(ask("second"))]
         error = yield failure(asked[0])
-        assert isinstance(error, ProtocolError)
+        assert isinstance(error, BrokerConnectionError) and not error.permanent
+        assert "correlation id" in str(error)
         assert (yield failure(asked[1])) is error
         logbook.expect(broker.address)
 

@@ -1,0 +1,122 @@
+"""Ends the requests to a dead broker before they time out.
+
+Silence alone proves nothing, and a retry without idempotence would duplicate a slow broker's records. A silent broker
+is dead only if all of this holds:
+
+1. Another broker, the witness, no longer lists it.
+2. It leads no partition in the refreshed metadata.
+3. It answers on no connection, not even a new one. A stale witness or a gateway may omit a live broker.
+"""
+
+import random
+
+from tornado import gen, ioloop
+
+from kiel import clock, escaping
+from kiel.cluster.connection_pool import WITNESS_LANE, connections_to
+from kiel.cluster.silence_monitor import READ_SECONDS, SILENT_SECONDS
+from kiel.exc import AuthenticationError, KielError
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Dict, Optional, Set, Tuple  # noqa: F401
+
+    from tornado.concurrent import Future  # noqa: F401
+
+    from kiel.cluster.connection_pool import ConnectionPool  # noqa: F401
+    from kiel.connection import Connection  # noqa: F401
+    from kiel.connection.attempts import Attempts  # noqa: F401
+
+    FindDeparted = Callable[[int, Dict[int, Connection]], Future[Set[int]]]
+
+log = escaping.logger(__name__)
+
+# A broker that has left the cluster gets this long for each step of opening a new connection.
+ANSWER_SECONDS = 0.5
+
+
+class FailureDetector(object):
+    """``running`` is {witness: Future of its check}. A witness is not asked again until it has responded.
+
+    :param find_departed: given a witness and the silent brokers, returns the ids of those that meet conditions 1 and 2
+    :param sleep: returns a Future that resolves after a number of seconds, or earlier if the client closes
+    """
+
+    def __init__(self, pool, attempts, find_departed, sleep):
+        # type: (ConnectionPool, Attempts, FindDeparted, Callable[[float], Future[Any]]) -> None
+        self.running = {}  # type: Dict[int, Future[None]]
+        self._pool = pool
+        self._attempts = attempts
+        self._find_departed = find_departed
+        self._sleep = sleep
+        self._last_witness = None  # type: Optional[int]
+
+    def suspect(self, silent):
+        # type: (Dict[int, Connection]) -> None
+        """Ask at most one witness about the brokers of {broker id: silent Connection}."""
+        self.running = {witness: check for witness, check in self.running.items() if not check.done()}
+        candidates = [each for each in self._pool if each not in self.running and set(silent) != {each}]
+        if not candidates:
+            return
+
+        def rank(broker_id):
+            # type: (int) -> Tuple[bool, bool, bool, float]
+            # Two witnesses alternate, because one may have stale metadata. More would need more connections.
+            needs_connection = self._pool.connected(broker_id, WITNESS_LANE) is None
+            return broker_id in silent, broker_id == self._last_witness, needs_connection, random.random()
+
+        witness = min(candidates, key=rank)
+        self._last_witness = witness
+        self.running[witness] = self._check(witness, silent)
+        # Nobody awaits the check, so the event loop logs an unexpected error.
+        ioloop.IOLoop.current().add_future(self.running[witness], lambda check: check.result())
+
+    @gen.coroutine
+    def _check(self, witness, silent):
+        # type: (int, Dict[int, Connection]) -> Any
+        try:
+            departed = yield self._find_departed(witness, silent)
+        except KielError as error:
+            log.debug("cannot get the broker list from broker %d: %s", witness, error)
+            return
+        yield [self._disconnect_if_dead(each, silent[each]) for each in sorted(departed)]
+
+    @gen.coroutine
+    def _disconnect_if_dead(self, broker_id, silent):
+        # type: (int, Connection) -> Any
+        if not self._is_host_silent(silent.host, silent.port):
+            return
+        is_alive = yield self._answers(silent.host, silent.port)
+        if not is_alive and self._is_host_silent(silent.host, silent.port) and broker_id not in self._pool.brokers:
+            log.info("broker %d at %s has left the cluster; closing its connections", broker_id, silent.address)
+            for each in connections_to(self._attempts, silent.host, silent.port):
+                each.time_out("the broker does not respond, and has left the cluster")
+
+    def _is_host_silent(self, host, port):
+        # type: (str, int) -> bool
+        """Whether one connection to the address is silent, and no other shows activity."""
+        limit = clock.now() - SILENT_SECONDS
+        connections = connections_to(self._attempts, host, port)
+        is_overdue = any(each.response_due_at <= limit for each in connections)
+        return is_overdue and all(each.active_at <= limit for each in connections)
+
+    @gen.coroutine
+    def _answers(self, host, port):
+        # type: (str, int) -> Any
+        """Return whether the broker answers a new connection. An attempt that is already stalled is evidence too."""
+        opening = self._attempts.connect(host, port)
+        opening.add_done_callback(_close)
+        while not opening.done() and not self._pool.stopped:
+            limit = clock.now() - ANSWER_SECONDS
+            yield self._sleep(READ_SECONDS)
+            connections = connections_to(self._attempts, host, port)
+            if any(each.is_opening and each.response_due_at <= limit for each in connections):
+                break
+        if not opening.done():
+            raise gen.Return(False)
+        raise gen.Return(opening.exception() is None or isinstance(opening.exception(), AuthenticationError))
+
+
+def _close(opening):
+    # type: (Future[Connection]) -> None
+    if opening.exception() is None:
+        opening.result().close()

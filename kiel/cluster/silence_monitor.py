@@ -1,0 +1,102 @@
+"""Detects brokers that owe a response and send nothing. A dead host resets no connection, so this is its only sign."""
+
+from tornado import ioloop
+
+from kiel import clock, escaping
+from kiel.log_once import WARN_AFTER_SECONDS
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Callable, Dict, List, Tuple  # noqa: F401
+
+    from kiel.connection import Connection  # noqa: F401
+
+log = escaping.logger(__name__)
+
+# A broker is silent once a response is overdue by this long.
+SILENT_SECONDS = 1.0
+
+# Silence is reported at this interval while it lasts.
+REPORT_SECONDS = 0.5
+
+# A blocked event loop may run its timers before it reads its sockets, so it gets this long to read them.
+READ_SECONDS = 0.05
+
+# A broker gets another warning only after this long without silence.
+RECOVERED_SECONDS = 15.0
+
+
+class SilenceMonitor(object):
+    """Calls each of ``on_silence`` with {broker id: silent Connection}, and warns of a long silence.
+
+    One timer serves all requests of a client, and it stops while none is in flight.
+
+    :param connections: returns [(broker id, Connection)], including those that are still opening
+    """
+
+    def __init__(self, connections):
+        # type: (Callable[[], List[Tuple[int, Connection]]]) -> None
+        self.on_silence = []  # type: List[Callable[[Dict[int, Connection]], None]]
+        self._connections = connections
+        self._check_alarm = clock.Alarm(ioloop.IOLoop.current(), self._check)
+        self._report_alarm = clock.Alarm(ioloop.IOLoop.current(), self._report)
+        self._checked_at = 0.0
+        self._warned = {}  # type: Dict[int, float]  # {broker id: when it was last silent}
+
+    def start(self):
+        # type: () -> None
+        """Start the timer, because there is a new connection or request."""
+        self._check_alarm.set_by(clock.now() + SILENT_SECONDS)
+
+    def stop(self):
+        # type: () -> None
+        self._check_alarm.stop()
+        self._report_alarm.stop()
+
+    def _check(self):
+        # type: () -> None
+        now = clock.now()
+        connections = self._connections()
+        due_times = [each.response_due_at for _, each in connections if each.pending or each.is_opening]
+        if not due_times:
+            for _, each in connections:
+                each.on_next_request = self.start
+            return
+        # A request that is sent from now on does not start the timer.
+        silent_at = min(now, *due_times) + SILENT_SECONDS
+        if now < silent_at:
+            self._check_alarm.set(silent_at)
+            return
+        self._checked_at = now
+        self._report_alarm.set(now + READ_SECONDS)
+        self._check_alarm.set(now + REPORT_SECONDS)
+
+    def _silent_for(self, seconds):
+        # type: (float) -> Dict[int, Connection]
+        limit = self._checked_at - seconds
+        return {broker_id: each for broker_id, each in self._connections() if each.response_due_at <= limit}
+
+    def _report(self):
+        # type: () -> None
+        silent = self._silent_for(SILENT_SECONDS)
+        if silent:
+            self._warn(silent)
+            for callback in self.on_silence:
+                callback(silent)
+
+    def _warn(self, silent):
+        # type: (Dict[int, Connection]) -> None
+        """Name all silent brokers in one warning: with acks=all, a dead follower also delays the other leaders."""
+        now = self._checked_at
+        for broker_id, silent_at in list(self._warned.items()):
+            if now - silent_at >= RECOVERED_SECONDS:
+                del self._warned[broker_id]
+            elif broker_id in silent:
+                self._warned[broker_id] = now
+        if set(self._silent_for(WARN_AFTER_SECONDS)).issubset(self._warned):
+            return
+        self._warned.update(dict.fromkeys(silent, now))
+        log.warning(
+            "requests have waited %d s for a response from %s; check the cluster's load and the network",
+            WARN_AFTER_SECONDS,
+            ", ".join("broker %d at %s" % (each, silent[each].address) for each in sorted(silent)),
+        )
