@@ -118,6 +118,18 @@ class Cluster:
         self.state.changed.notify_all()
         self._route()
 
+    def silence_broker(self, broker, until):
+        """Let no packet reach or leave the broker's host."""
+        self.network.silent_until[broker] = until
+        for channel in broker.channels:
+            channel.connection.requests.hold(until)
+            channel.connection.responses.hold(until)
+
+    def fence_broker(self, broker):
+        """Remove the broker from the metadata without closing its connections."""
+        broker.is_up = False
+        self._route()
+
     def _route(self):
         live = self.state.live_brokers()
         self.network.listeners = {(broker.host, PORT): broker for broker in live}

@@ -22,6 +22,7 @@ class Network:
     """Connects sockets to the brokers in ``listeners``, which is {(host, port): broker}.
 
     Faults change ``bandwidth_limits`` (bytes per second), ``max_delay`` and ``blocked_until`` (for new connections).
+    ``silent_until`` is {broker: time}, and blocks the new connections to one broker.
     None of these delays anything beyond ``faults_end_at``. Each of ``on_request`` is called with the Connection and the
     API name, when a request has left the client. ``on_receive`` get the Connection when a response reaches its socket.
     """
@@ -35,6 +36,7 @@ class Network:
         self.bandwidth_limits = [math.inf]
         self.max_delay = 0.0
         self.blocked_until = 0.0
+        self.silent_until = {}
         self.listeners = {}
         self.connections = []
         self.on_request = []
@@ -55,7 +57,10 @@ class Network:
 
     def _accept(self, sock, address):
         broker = self.listeners.get(address)
-        if broker is None or sock.is_closed or sock.process.has_crashed:
+        silences = [end for each, end in self.silent_until.items() if each is broker or each.host == address[0]]
+        if max(silences, default=0) > self.loop.time():
+            self.call_at(max(silences) + self.latency, self._accept, sock, address)
+        elif broker is None or sock.is_closed or sock.process.has_crashed:
             sock.fail(errno.ECONNREFUSED)
         else:
             sock.connection = Connection(self, sock, broker)
@@ -111,7 +116,10 @@ class Pipe:
 
 
 class Connection:
-    """A client's socket, the broker's channel and the pipes between them. Requests travel as whole frames."""
+    """A client's socket, the broker's channel and the pipes between them. Requests travel as whole frames.
+
+    ``awaited`` is (API, time) of the first request since the last response, or None.
+    """
 
     def __init__(self, network, sock, broker):
         self.name = f"{sock.process.name}#{sock.number}"
@@ -119,6 +127,8 @@ class Connection:
         self.requests = Pipe(network, self._deliver_request)
         self.responses = Pipe(network, self._deliver_response)
         self.loses_responses = False
+        self.awaited = None
+        self.closed_at = math.inf
         self.channel = broker.accept(self)
         self._network = network
         self._partial = bytearray()
@@ -138,6 +148,7 @@ class Connection:
             del self._partial[:size]
             self.requests.send(frame)
             api = apis.REQUESTS[struct.unpack_from(">h", frame, 4)[0]].api
+            self.awaited = self.awaited or (api, self._network.loop.time())
             for callback in list(self._network.on_request):
                 callback(self, api)
 
@@ -146,6 +157,7 @@ class Connection:
         self.channel.receive(frame)
 
     def _deliver_response(self, data):
+        self.awaited = None
         self.socket.receive(data)
         for callback in list(self._network.on_receive) if data != END else ():
             callback(self)
@@ -158,6 +170,7 @@ class Connection:
         """Close the client's side. As in TCP, the requests that it has written are still delivered."""
         if self.is_open:
             self._network.connections.remove(self)
+            self.closed_at = self._network.loop.time()
             self.responses.clear()
             self.requests.send(END)
 

@@ -17,6 +17,8 @@ from tests.simulation.workloads.groups import GROUP
 FAVOUR = 3
 # These divide all seeds by weight. Append a new workload after them.
 FIRST_WORKLOADS = 10
+# Of the runs that have faults and several brokers
+DEAD_HOST_SHARE = 0.35
 
 
 @dataclasses.dataclass
@@ -126,7 +128,19 @@ def choose(seed):
     if workload.is_varied:
         _draw_from_ranges(settings, source, workload.fixed_settings)
     settings.consumer["fetch_interval_ms"] = setting_ranges.draw_fetch_interval(random.Random(f"{seed} fetch interval"))
+    if faults and not is_mild and settings.brokers > 1 and "dead_host" not in workload.excluded_faults:
+        _draw_dead_host(settings, workload, random.Random(f"{seed} dead host"))
     return settings
+
+
+def _draw_dead_host(settings, workload, source):
+    if source.random() >= DEAD_HOST_SHARE:
+        return
+    settings.faults.append("dead_host")
+    if workload.is_varied and source.random() < 0.7:
+        # A short timeout would end the requests before the client has any evidence.
+        for name in ("request_timeout_ms", "connect_timeout_ms"):
+            settings.client[name] = setting_ranges.DEFAULTS[name]
 
 
 def _choose_workload(seed, source):

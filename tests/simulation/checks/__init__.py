@@ -12,6 +12,7 @@ from tests.simulation.checks import (
     assignments,
     commits,
     deliveries,
+    failover,
     failures,
     fencing,
     ledgers,
@@ -34,6 +35,7 @@ from tests.simulation.history import APPLIED
 CHECKS = (
     *records.CHECKS,
     *failures.CHECKS,
+    *failover.CHECKS,
     *requests.CHECKS,
     *fencing.CHECKS,
     *transactions.CHECKS,

@@ -20,7 +20,7 @@ BATCH_OVERHEAD_BYTES = 150
 # A producer that bumps its epoch right after EndTxn needs at most this long.
 BUMP_SECONDS = 0.1
 DELAYING_FAULTS = {"delay", "slow_link", "congested_link", "network_partition", "throttling", "freeze"}
-DELAYING_FAULTS.add(DELAYED_READ)
+DELAYING_FAULTS.update([DELAYED_READ, "dead_host"])
 
 
 def _pipelined(history):

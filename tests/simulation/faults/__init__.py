@@ -13,6 +13,8 @@ FAULTS = {fault.__name__: fault for module in _MODULES for fault in module.FAULT
 # These apply only to the workloads that list them, because the others have no guarantee under them.
 OPTIONAL_FAULTS = ("unclean_election", "freeze", "member_removal")
 OPTIONAL_FAULTS += tuple(fault.__name__ for fault in producing.FAULTS + consuming.FAULTS)
+# settings.py draws this one separately, because it needs several brokers and long timeouts.
+OPTIONAL_FAULTS += ("dead_host",)
 # These often recur while a consumer is still recovering from them.
 _BURSTY_FAULTS = ("unclean_election", "leader_move", "retention", "cancellation")
 

@@ -7,6 +7,7 @@ from kiel.protocol.coordinator import GROUP, TRANSACTION
 from kiel.protocol.metadata import MetadataRequest
 from kiel.testing import apis
 from kiel.testing.state.errors import NO_ERROR, InjectedError, codes
+from tests.simulation.checks.failover import AWAITS_DEAD_HOST
 from tests.simulation.faults.scope import duration, fault_period, overridden, registered
 from tests.simulation.history import (
     BATCH_LIMIT,
@@ -51,19 +52,63 @@ async def restart(world, random):
     broker = random.choice(state.brokers)
     cluster.stop_broker(broker)
     successors = [each.node_id for each in state.live_brokers()] if random.random() < 0.5 else []
+    elect_successors(cluster, broker, successors, random)
+    await fault_period(world, random, f"broker {broker.node_id} is down")
+    if cluster.state is state:
+        _rejoin(cluster, broker)
+
+
+async def dead_host(world, random):
+    """A broker falls silent without a reset, and then leaves the cluster. Later its host reboots or thaws."""
+    cluster = world.cluster
+    state = cluster.state
+    if len(state.live_brokers()) < 2:
+        return
+    channels = [channel for each in state.live_brokers() for channel in each.channels]
+    broker = random.choice([channel.broker for channel in channels] or state.live_brokers())
+    election_seconds = random.uniform(0, 2)
+    returns_at = min(world.now() + election_seconds + random.uniform(2, 6), world.faults_end_at)
+    world.history.log("fault", f"broker {broker.node_id} is silent")
+    cluster.silence_broker(broker, returns_at)
+    await world.sleep(election_seconds)
+    if cluster.state is not state:
+        return
+    world.history.log("fault", f"broker {broker.node_id} leaves the cluster")
+    cluster.fence_broker(broker)
+    elect_successors(cluster, broker, [each.node_id for each in state.live_brokers()], random)
+    elected_at = world.now()
+    # A reboot must precede the delivery of the packets that were held back.
+    await world.sleep(returns_at - world.now() - world.network.latency)
+    for connection in [channel.connection for channel in broker.channels]:
+        if connection.awaited and connection.closed_at > elected_at:
+            wait = world.history.begin(AWAITS_DEAD_HOST, (connection.name, *connection.awaited))
+            wait.start = elected_at
+            wait.end = min(connection.closed_at, world.now())
+    if cluster.state is state:
+        has_rebooted = random.random() < 0.5
+        world.history.log("fault", f"broker {broker.node_id} {'has rebooted' if has_rebooted else 'thaws'}")
+        if has_rebooted:
+            cluster.stop_broker(broker)
+        _rejoin(cluster, broker)
+
+
+def elect_successors(cluster, broker, successors, random):
+    """Move a broker's partitions and coordinators to the brokers with these ids, or take them offline."""
+    state = cluster.state
     for topic, partition in cluster.partitions():
         if state.topics[topic][partition] == broker.node_id:
             cluster.set_leader(topic, partition, random.choice(successors or [None]))
     for key in _coordinator_keys(state):
         if successors and state.coordinator_id(*key) == broker.node_id:
             state.coordinators[key] = random.choice(successors)
-    await fault_period(world, random, f"broker {broker.node_id} is down")
-    if cluster.state is state:
-        cluster.start_broker(broker)
-        for topic, partition in cluster.partitions():
-            if state.topics[topic][partition] is None:
-                state.log(topic, partition).reload_producers()
-                cluster.set_leader(topic, partition, broker.node_id)
+
+
+def _rejoin(cluster, broker):
+    cluster.start_broker(broker)
+    for topic, partition in cluster.partitions():
+        if cluster.state.topics[topic][partition] is None:
+            cluster.state.log(topic, partition).reload_producers()
+            cluster.set_leader(topic, partition, broker.node_id)
 
 
 async def leader_move(world, random):
@@ -246,6 +291,7 @@ async def replaced_cluster(world, random):
 
 FAULTS = (
     restart,
+    dead_host,
     leader_move,
     unclean_election,
     stale_metadata,

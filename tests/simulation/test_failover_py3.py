@@ -1,0 +1,236 @@
+"""Every client, with default settings, leaves a dead host soon after the election, and survives a dropped request."""
+
+import asyncio
+import contextlib
+import functools
+import random
+import types
+
+import pytest
+
+import kiel
+from kiel.protocol.coordinator import GROUP as GROUP_KEY
+from kiel.protocol.coordinator import TRANSACTION
+from tests.programs.servers import BROKERS, GROUP, ZK_HOSTS
+from tests.simulation import checks
+from tests.simulation.checks import failover
+from tests.simulation.faults.broker import elect_successors
+from tests.simulation.history import FAULT, Condition, History
+from tests.simulation.test_delay_warnings_py3 import simulate
+from tests.support.waiting import until
+
+TOPIC = "invoices"
+WARNING = "requests have waited 5 s"
+
+# Each of these context managers yields a coroutine function that needs the client's leader and coordinator.
+
+
+@contextlib.asynccontextmanager
+async def producing(world, **settings):
+    sent = []
+
+    async def produce():
+        sent.append(len(sent))
+        async with producer.transaction() if "transactional_id" in settings else contextlib.AsyncExitStack():
+            await producer.produce(TOPIC, b"%d:" % sent[-1])
+
+    async with kiel.Producer(BROKERS, bytes, **settings) as producer:
+        yield produce
+    stored = [(each.record_id, each.state) for each in world.cluster.read_topic(TOPIC)]
+    assert stored == [(each, "committed") for each in sent]
+
+
+@contextlib.asynccontextmanager
+async def consuming(create, world):
+    async def consume():
+        world.cluster.feed(TOPIC, 0, 1)
+        values = []
+        while not values:
+            values = await consumer.consume(TOPIC)
+        assert len(values) == 1
+        if isinstance(consumer, (kiel.GroupedConsumer, kiel.ManagedConsumer)):
+            consumer.acknowledge()
+            await consumer.commit_offsets()
+
+    async with create() as consumer:
+        # Keep a long poll in flight at every broker.
+        for topic in (TOPIC, "orders"):
+            await consumer.consume(topic, timeout_ms=8000)
+        yield consume
+
+
+@contextlib.asynccontextmanager
+async def sharing(world):
+    async def consume():
+        world.cluster.feed(TOPIC, 0, 1)
+        while not await consumer.consume():
+            pass
+
+    async with kiel.ShareConsumer(BROKERS, GROUP, [TOPIC], deserializer=bytes) as consumer:
+        await consumer.consume(timeout_ms=8000)
+        yield consume
+
+
+@contextlib.asynccontextmanager
+async def administering(world):
+    async with kiel.Admin(BROKERS) as admin:
+        yield admin.list_groups
+
+
+def managed(**settings):
+    return kiel.ManagedConsumer(BROKERS, GROUP, [TOPIC, "orders"], deserializer=bytes, **settings)
+
+
+CLIENTS = {
+    "producer": producing,
+    "without idempotence": functools.partial(producing, enable_idempotence=False),
+    "transactions": functools.partial(producing, transactional_id="billing"),
+    "single": functools.partial(consuming, lambda: kiel.SingleConsumer(BROKERS, deserializer=bytes)),
+    "grouped": functools.partial(consuming, lambda: kiel.GroupedConsumer(BROKERS, GROUP, ZK_HOSTS, deserializer=bytes)),
+    "classic": functools.partial(consuming, managed),
+    "KIP-848": functools.partial(consuming, lambda: managed(group_protocol="consumer")),
+    "share": sharing,
+    "admin": administering,
+}
+LEADER = 1
+COORDINATOR = 2
+DEATHS = [(name, LEADER) for name in CLIENTS]
+DEATHS += [(name, COORDINATOR) for name in ("transactions", "grouped", "classic", "KIP-848")]
+
+
+def assign_roles(world):
+    world.cluster.set_leader(TOPIC, 0, LEADER)
+    world.cluster.state.coordinators.update({(GROUP_KEY, GROUP): COORDINATOR, (TRANSACTION, "billing"): COORDINATOR})
+
+
+async def die(world, broker_id, election_seconds):
+    cluster = world.cluster
+    broker = cluster.state.brokers[broker_id - 1]
+    cluster.silence_broker(broker, world.now() + 1000)
+    await asyncio.sleep(election_seconds)
+    cluster.fence_broker(broker)
+    elect_successors(cluster, broker, [3], random)
+
+
+def count_requests(world):
+    apis = []
+    world.network.on_request.append(lambda connection, api: apis.append(api))
+    return apis
+
+
+@pytest.mark.parametrize("election_seconds", [3.1, 8.3])
+@pytest.mark.parametrize("name, victim", DEATHS)
+def test_client_recovers_within_two_seconds_of_the_election(name, victim, election_seconds, logbook):
+    async def main(world):
+        assign_roles(world)
+        async with CLIENTS[name](world) as call:
+            await call()
+            await asyncio.sleep(2)
+            calling = asyncio.ensure_future(call())
+            await die(world, victim, election_seconds)
+            assert not calling.done()
+            await asyncio.wait_for(calling, 2)
+            await call()
+
+    simulate(main, brokers=3)
+    logbook.allow("could not acknowledge")  # The share session died with its leader.
+    if election_seconds > 5:
+        (warning,) = logbook.expect(WARNING)
+        assert f"from broker {victim} at 192.0.2.{victim}:9092;" in warning
+
+
+@pytest.mark.parametrize("is_connected", [True, False])
+def test_idle_producer_that_missed_the_election_recovers_within_two_seconds(is_connected):
+    async def main(world):
+        assign_roles(world)
+        async with producing(world) as produce:
+            await produce()
+            await asyncio.sleep(10)
+            if not is_connected:
+                for connection in list(world.network.connections):
+                    connection.reset()
+            await die(world, LEADER, 9)
+            await asyncio.wait_for(produce(), 2)
+
+    simulate(main, brokers=3)
+
+
+@pytest.mark.parametrize("name", CLIENTS)
+def test_healthy_client_requests_no_metadata(name):
+    async def main(world):
+        async with CLIENTS[name](world) as call:
+            await call()
+            await asyncio.sleep(2)
+            apis = count_requests(world)
+            await asyncio.sleep(10)
+            assert "metadata" not in apis
+
+    simulate(main, brokers=3)
+
+
+def test_idle_producer_has_no_frequent_timer():
+    async def main(world):
+        async with producing(world) as produce:
+            await produce()
+            await asyncio.sleep(2)
+            timers = world.network.connections[0].socket.process.timers
+            timers.clear()
+            await asyncio.sleep(30)
+            assert len(timers) < 5
+
+    simulate(main, brokers=3)
+
+
+@pytest.mark.parametrize(
+    "name, api",
+    [
+        ("producer", "produce"),
+        ("transactions", "end_txn"),
+        ("single", "fetch"),
+        ("grouped", "fetch"),
+        ("grouped", "offset_commit"),
+        ("classic", "offset_commit"),
+        ("share", "share_fetch"),
+        ("admin", "list_groups"),
+    ],
+)
+def test_client_retries_after_a_correlation_id_mismatch(name, api, logbook):
+    shifted = []
+
+    def answer_the_next_request(channel, call, response):
+        if call.api == api and not shifted:
+            shifted.append(call)
+            channel.connection.respond(b"\0\0\0\4" + (call.correlation_id + 1).to_bytes(4, "big"))
+
+    async def main(world):
+        async with CLIENTS[name](world) as call:
+            await call()
+            await asyncio.sleep(2)
+            world.cluster.on_response.append(answer_the_next_request)
+            await call()
+            await until(lambda: shifted)
+            await call()
+
+    simulate(main)
+    logbook.allow("could not acknowledge")  # A share session ends with its connection.
+    assert len(logbook.expect("received correlation id")) == 1
+
+
+@pytest.mark.parametrize(
+    "api, closed_at, fault, is_valid",
+    [
+        ("produce", 11.9, "crash", True),
+        ("produce", 12.1, "crash", False),
+        ("produce", 12.1, "stale_metadata", True),
+        ("join_group", 20, "crash", True),
+        ("fetch", 15.9, "crash", True),
+        ("fetch", 16.1, "crash", False),
+    ],
+)
+def test_check_rejects_a_long_wait_for_a_dead_host(api, closed_at, fault, is_valid):
+    history = History(types.SimpleNamespace(brokers=3, producer={}, consumer={"max_wait_time": 5000}))
+    history.conditions = [
+        Condition(FAULT, fault, 1),
+        Condition(failover.AWAITS_DEAD_HOST, ("a", api, 9), 10, closed_at),
+    ]
+    assert bool(checks.check(history, failover.CHECKS)) != is_valid
