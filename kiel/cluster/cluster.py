@@ -23,6 +23,7 @@ from kiel.exc import (
 )
 from kiel.protocol import errors
 from kiel.protocol.metadata import MetadataRequest, MetadataRequestTopic
+from kiel.stored_errors import reset_traceback
 
 log = escaping.logger(__name__)
 
@@ -174,7 +175,7 @@ class Cluster(ConnectionPool):
             if name in self.topics:
                 break
             if isinstance(cause, BrokerError) and not cause.retriable:
-                raise cause
+                raise reset_traceback(cause)
             yield self._sleep(min(self._retry_delay(attempt), deadline - clock.now()))
             attempt += 1
         raise gen.Return(self.topics[name])
@@ -240,7 +241,7 @@ class Cluster(ConnectionPool):
 
     def _not_ready(self, name, timeout_ms, cause):
         if isinstance(cause, (UnknownTopicError, NoBrokersError)):
-            return cause
+            return reset_traceback(cause)
         return DeadlineError("topic %s was not ready within %d ms: %s" % (name, timeout_ms, cause), cause)
 
     def track(self, name):

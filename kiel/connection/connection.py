@@ -31,6 +31,7 @@ from kiel.protocol.conversation import HTTP, TLS, Conversation, CorrelationError
 from kiel.protocol.sasl_authenticate import SaslAuthenticateRequest
 from kiel.sasl.mechanism import LastToken
 from kiel.settings import address_text, tls_server_name
+from kiel.stored_errors import reset_traceback
 
 log = escaping.logger(__name__)
 
@@ -147,7 +148,7 @@ class Connection(object):
     @property
     def active_at(self):
         """When (clock.now) the broker last sent bytes or freed space for a blocked write; 0 if it never has."""
-        return 0.0 if self._stream is None else self._stream.active_at
+        return self._stream.active_at if "handshaking" in self.since else 0.0
 
     @property
     def response_due_at(self):
@@ -323,7 +324,7 @@ class Connection(object):
 
     def _check_unbroken(self):
         if self.state == "broken":
-            raise self.cause
+            raise reset_traceback(self.cause)
 
     def version_for(self, request):
         """The highest version that both sides speak, and that can carry `request`; else UnsupportedVersionError."""
@@ -356,7 +357,8 @@ class Connection(object):
             self._renew()
         try:
             if self.state not in ("ready", "renewing"):
-                raise self.cause or BrokerConnectionError(self.address, "closed", "the connection is not open")
+                self._check_unbroken()
+                raise BrokerConnectionError(self.address, "closed", "the connection is not open")
             version = self.version_for(request)
         except KielError as error:
             future.set_exception(error)
@@ -455,7 +457,7 @@ class Connection(object):
     def _write(self, correlation_id, data, waiting, is_answered):
         if self.state == "broken":
             # A handshake coroutine can resume after the failure. Nothing would end its request or stop the timer.
-            futures.reject(waiting.future, self.cause)
+            futures.reject(waiting.future, reset_traceback(self.cause))
             return waiting.future
         self._requests.add(correlation_id, waiting)
         if self.on_next_request is not None:

@@ -12,6 +12,7 @@ from kiel import constants
 from kiel.exc import ProtocolError
 from kiel.protocol.codec import skip_tags
 from kiel.protocol.primitives import String
+from kiel.stored_errors import reset_traceback
 
 LAST_CORRELATION_ID = 0x7FFFFFFF
 
@@ -72,7 +73,7 @@ class Conversation(object):
     def wanted(self):
         """How many bytes it needs next: those of a length, or of the frame after it."""
         if self._broken is not None:
-            raise self._broken
+            raise reset_traceback(self._broken)
         return (4 if self._frame_bytes is None else self._frame_bytes) - self._held_bytes
 
     def send(self, request, version, answered=True):
@@ -98,7 +99,7 @@ class Conversation(object):
 
     def _number(self, request, version, answered):
         if self._broken is not None:
-            raise self._broken
+            raise reset_traceback(self._broken)
         correlation_id = self._next_id
         self._next_id = 0 if correlation_id == LAST_CORRELATION_ID else correlation_id + 1
         if answered:
@@ -125,7 +126,7 @@ class Conversation(object):
         the responses that were complete before it.
         """
         if self._broken is not None:
-            raise self._broken
+            raise reset_traceback(self._broken)
         if self._is_receiving:
             raise RuntimeError("the previous data has not been fully processed")
         self._is_receiving = True

@@ -110,5 +110,5 @@ async def test_job_whose_lock_has_expired_is_not_retried_under_it(queue, logbook
     assert deliveries == [1]
     del proxy.hooks["share_fetch"]
     await queue.until_lag()
-    for text in "retrying", "renew":
+    for text in "retrying", "renew", "requests have waited":
         logbook.allow(text)
