@@ -13,14 +13,19 @@ if False:  # Python 2.7 has no typing module.
 STOP_SIGNALS = {getattr(signal, name): name for name in ("SIGINT", "SIGTERM", "SIGBREAK") if hasattr(signal, name)}
 
 
+def install_restarting(number, handler):
+    # type: (int, Callable[..., None]) -> None
+    """Install a handler on Python 2.7, so that a blocking call, such as a database query, does not fail with EINTR."""
+    signal.signal(number, handler)
+    if hasattr(signal, "siginterrupt"):  # not on Windows
+        signal.siginterrupt(number, False)
+
+
 def add_handler(loop, number, callback):
     # type: (Any, signal.Signals, Callable[[signal.Signals], None]) -> None
     """Call ``callback(number)`` on the event loop when the signal arrives."""
     if six.PY2:
-        signal.signal(number, lambda *_: loop.add_callback_from_signal(callback, number))
-        if hasattr(signal, "siginterrupt"):  # not on Windows
-            # Otherwise a blocking call of the application, such as a database query, fails with EINTR.
-            signal.siginterrupt(number, False)
+        install_restarting(number, lambda *_: loop.add_callback_from_signal(callback, number))
         return
     try:
         loop.add_signal_handler(number, callback, number)

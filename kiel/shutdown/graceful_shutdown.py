@@ -25,7 +25,7 @@ else:
     from kiel.clients.python3 import ShareConsumer, Table
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Awaitable, Dict, Generator, List, Tuple, Type, Union  # noqa: F401
+    from typing import Any, Awaitable, Dict, Generator, List, Optional, Tuple, Type, Union  # noqa: F401
 
 # Applications configure this logger by the name of run_until_stopped()'s module.
 log = escaping.logger("kiel.web.shutdown")
@@ -71,14 +71,17 @@ class GracefulShutdown(object):
     ``tasks`` lists the application's Futures, and those of its coroutines, which start here.
     """
 
-    def __init__(self, server, parts, stream_types, timeout_ms=TIMEOUT_MS, delay_ms=0):
-        # type: (Any, Tuple[Any, ...], Tuple[Type[Any], ...], float, float) -> None
+    def __init__(self, server, parts, stream_types, timeout_ms=TIMEOUT_MS, delay_ms=0, drain_ms=None):
+        # type: (Any, Tuple[Any, ...], Tuple[Type[Any], ...], float, float, Optional[float]) -> None
         if server is not None and not isinstance(server, HTTPServer):
             parts = (server,) + parts
             server = None
         settings.number("timeout_ms", timeout_ms, 1)
         if settings.number("delay_ms", delay_ms) >= timeout_ms:
             raise ConfigurationError("delay_ms must be less than timeout_ms (%d), which includes it" % timeout_ms)
+        if drain_ms is not None and delay_ms + settings.number("drain_ms", drain_ms) >= timeout_ms:
+            text = "delay_ms plus drain_ms must be less than timeout_ms (%d), which includes both; raise timeout_ms"
+            raise ConfigurationError(text % timeout_ms)
         clients = [each for each in parts if isinstance(each, (Client, Table))]  # type: List[Union[Client, Table[Any, Any]]]
         self._streams = [each for each in parts if isinstance(each, stream_types)]
         self.tasks = [gen.convert_yielded(each) for each in parts if _is_task(each)]
@@ -91,6 +94,7 @@ class GracefulShutdown(object):
         self._others = [each for each in clients if each not in self._consumers]
         self._producers = [each for each in clients if isinstance(each, Producer)]
         self._delay = delay_ms / 1000.0
+        self._drain_ms = drain_ms
         self._timeout = timeout_ms / 1000.0
         self._closing = {}  # type: Dict[Future[None], str]  # {task: the class name of what it closes}
         self._errors = []  # type: List[BaseException]
@@ -179,11 +183,16 @@ class GracefulShutdown(object):
             and not internal_api.is_processing(consumer)
             and internal_api.is_on_loop(consumer)
         ):
-            # A task that has already finished will never acknowledge its records.
-            seconds = TASK_GRACE_SECONDS if self._finished_before else ACKNOWLEDGE_WAIT_SECONDS
-            ack_end = clock.now() + min(seconds, _seconds_until(end) * ACKNOWLEDGE_FRACTION)
+            ack_end = clock.now() + min(self._drain_seconds(), _seconds_until(end) * ACKNOWLEDGE_FRACTION)
             yield _finish_records(consumer, self.tasks, ack_end)
         yield consumer.close(timeout_ms=_seconds_until(end) * 1000)
+
+    def _drain_seconds(self):
+        # type: () -> float
+        if self._drain_ms is not None:
+            return self._drain_ms / 1000.0
+        # A task that has already finished will never acknowledge its records.
+        return TASK_GRACE_SECONDS if self._finished_before else ACKNOWLEDGE_WAIT_SECONDS
 
     def _start_closing(self, client, closing):
         # type: (object, Awaitable[None]) -> Future[None]
@@ -254,6 +263,8 @@ def _finish_records(consumer, parts, end):
         if clock.now() >= end:
             if isinstance(consumer, ShareConsumer):
                 _warn_of_release(consumer)
+            else:
+                _report_unacknowledged(consumer)
             return
         topics = ", ".join(_pause_delivery(consumer))
         polls = 0 if topics else polls + 1
@@ -264,13 +275,38 @@ def _finish_records(consumer, parts, end):
         yield gen.sleep(POLL_SECONDS)
 
 
+def _report_unacknowledged(consumer):
+    # type: (GroupConsumer) -> None
+    topics = set(_pause_delivery(consumer))
+    if not consumer.autocommit:
+        # The application may have committed explicit offsets instead of acknowledging.
+        topics &= {topic for topic, _ in internal_api.assignment(consumer).uncommitted.first}
+    if topics:
+        text = (
+            "group %s: shutdown stopped waiting for unacknowledged records of %s. Call acknowledge(topic) as soon as a "
+            "topic's batch is handled, lower max_poll_records, or raise drain_ms and timeout_ms of run_until_stopped()"
+        )
+        report = log.info if _may_store_own_offsets(consumer) else log.warning
+        report(text, consumer.group_name, ", ".join(sorted(topics)))
+
+
+def _may_store_own_offsets(consumer):
+    # type: (GroupConsumer) -> bool
+    """Whether the application can save or load its position itself, so that unacknowledged records need not repeat."""
+    assignment = internal_api.assignment(consumer)
+    if consumer.pre_rebalance_callback or consumer.post_rebalance_callback:
+        return True
+    if assignment.overrides.has("determine_offsets") or assignment.overrides.has("commit_offsets"):
+        return True
+    return not (consumer.autocommit or assignment.uncommitted.has_committed)
+
+
 def _warn_of_release(consumer):
     # type: (ShareConsumer) -> None
-    """Other consumers log at INFO, because their application may store its own offsets."""
     batch = internal_api.share_delivery(consumer).batch
     if any(each.has_unacknowledged() for each in batch):
         text = (
             "share group %s: releasing a batch of %d records, whose unacknowledged records will be redelivered. "
-            "It outlasted the shutdown wait of run_until_stopped(); set max_poll_records to get smaller batches"
+            "It outlasted the shutdown wait of run_until_stopped(); lower max_poll_records, or raise drain_ms"
         )
         log.warning(text, consumer.group_name, sum(len(each.values) for each in batch))

@@ -8,29 +8,13 @@ from tornado.concurrent import Future
 
 from kiel import clock, signals
 from kiel.loop_affinity import original_parent_id
+from kiel.shutdown.child_signals import ChildSignals
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, List, Set  # noqa: F401
+    from typing import Any, List  # noqa: F401
 
 # Poll interval for the parent process, which forwards no signal if it is killed.
 PARENT_POLL_SECONDS = 1.0
-
-_watching = set()  # type: Set[StopTrigger]
-
-
-def _detach_child():
-    # type: () -> None
-    """Before Python 3.12, a forked child passes its signals to the parent's event loop, which would then shut down.
-
-    The child keeps the handlers. Ctrl-C and systemd signal every process, and the parent may wait for the child's work.
-    """
-    if _watching:
-        _watching.clear()
-        signal.set_wakeup_fd(-1)
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_detach_child)
 
 
 class StopTrigger(object):
@@ -39,11 +23,12 @@ class StopTrigger(object):
     From then until the block ends, a signal ends the process immediately. Afterwards, Python's default handlers apply.
     """
 
-    def __init__(self, tasks):
-        # type: (List[Future[Any]]) -> None
+    def __init__(self, tasks, reset_child_signals=False):
+        # type: (List[Future[Any]], bool) -> None
         loop = ioloop.IOLoop.current()
         self._signal_loop = getattr(loop, "asyncio_loop", loop)  # type: Any
         self._tasks = tasks
+        self._child_signals = ChildSignals(reset_child_signals)
         self._parent_id = original_parent_id()
         self._parent_poll = clock.Alarm(loop, self._check_parent)
         self._reason = Future()  # type: Future[str]
@@ -52,7 +37,7 @@ class StopTrigger(object):
         # type: () -> Future[str]
         for number in signals.STOP_SIGNALS:
             signals.add_handler(self._signal_loop, number, self._on_signal)
-        _watching.add(self)
+        self._child_signals.start()
         for task in self._tasks:
             task.add_done_callback(lambda _: self._trigger("an application task finished"))
         # Only forked workers watch their parent; other processes may outlive theirs.
@@ -64,6 +49,7 @@ class StopTrigger(object):
         # type: (*object) -> None
         self._stop_watching()
         signal.signal(signal.SIGINT, signal.default_int_handler)
+        self._child_signals.stop()
 
     def _on_signal(self, number):
         # type: (int) -> None
@@ -83,11 +69,11 @@ class StopTrigger(object):
         self._stop_watching()
         # Python's own KeyboardInterrupt would have asyncio.run wait for clients that are being closed.
         signal.signal(signal.SIGINT, signal.SIG_DFL)
+        self._child_signals.note_installed()
         self._reason.set_result(reason)
 
     def _stop_watching(self):
         # type: () -> None
-        _watching.discard(self)
         self._parent_poll.stop()
         for number in signals.STOP_SIGNALS:
             signals.remove_handler(self._signal_loop, number)

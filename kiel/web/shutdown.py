@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Awaitable, Set, Union
+from typing import Awaitable, Optional, Set, Union
 
 from tornado.httpserver import HTTPServer
 
-from kiel import futures
+from kiel import futures, settings
 from kiel.shutdown.graceful_shutdown import TIMEOUT_MS, GracefulShutdown
 from kiel.shutdown.stop_trigger import StopTrigger
 from kiel.web.client_list_validation import ClientLike
@@ -27,6 +27,8 @@ async def run_until_stopped(
     *parts: Union[ClientLike, Awaitable[object]],
     timeout_ms: float = TIMEOUT_MS,
     delay_ms: float = 0,
+    drain_ms: Optional[float] = None,
+    reset_child_signals: bool = False,
 ) -> None:
     """Wait for SIGTERM or SIGINT, then shut down gracefully: the server and streams, consumers, and producers last.
 
@@ -38,12 +40,17 @@ async def run_until_stopped(
         starts the shutdown, and its error is raised afterwards
     :param timeout_ms: the time limit for the whole shutdown, including `delay_ms`
     :param delay_ms: how long to keep serving while readiness fails, so that load balancers can remove this process
+    :param drain_ms: how long to wait for the unacknowledged batches of ``consume()`` loops; by default 3 s, or 1 s if a
+        finished Future started the shutdown. The wait takes at most 80% of the time that `timeout_ms` leaves consumers
+    :param reset_child_signals: give forked children the signal handlers that they would have without kiel, so that
+        ``terminate()`` ends them. By default, they :doc:`ignore SIGTERM and SIGINT <process_effects>`
     :raises kiel.web.RecordsLostError: a producer's records failed during the shutdown. Uncaught, it ends the process
         with a non-zero exit status
     """
-    shutdown = GracefulShutdown(server, parts, (TopicStream,), timeout_ms, delay_ms)
+    settings.flag("reset_child_signals", reset_child_signals)
+    shutdown = GracefulShutdown(server, parts, (TopicStream,), timeout_ms, delay_ms, drain_ms)
     try:
-        with StopTrigger(shutdown.tasks) as triggered:
+        with StopTrigger(shutdown.tasks, reset_child_signals) as triggered:
             reason = await triggered
             # A shutdown that has begun continues after cancellation: producers still have records to flush.
             await futures.shielded(asyncio.ensure_future(_shut_down(shutdown, reason)))

@@ -12,6 +12,7 @@ from tests.support.clients import GROUP, connected, member_of
 from tests.support.loop import on_loop
 
 TOPICS = list("abcdef")
+GAVE_UP = "shutdown stopped waiting for unacknowledged records of a."
 
 
 @pytest.fixture
@@ -49,7 +50,7 @@ def hold_batch(consumer):
 
 
 @on_loop()
-def test_loop_over_idle_topics_does_not_commit_a_queued_batch_early(cluster):
+def test_loop_over_idle_topics_does_not_commit_a_queued_batch_early(cluster, logbook):
     consumer = yield join(cluster)
     yield [consumer.seek_to_end(topic) for topic in TOPICS[1:]]
 
@@ -62,6 +63,74 @@ def test_loop_over_idle_topics_does_not_commit_a_queued_batch_early(cluster):
 
     yield kiel.run_until_stopped(consumer, read())
     assert not (yield committed(cluster))["a"].get(0)
+    (warning,) = logbook.expect(GAVE_UP)
+    assert all(remedy in warning for remedy in ("acknowledge(topic)", "max_poll_records", "drain_ms"))
+
+
+@pytest.mark.parametrize(
+    "seconds, options, is_committed",
+    [
+        (2.5, {}, True),
+        (3.5, {}, False),
+        (9, {"drain_ms": 10000}, True),
+        (0.5, {"drain_ms": 0}, False),
+        (9, {"drain_ms": 10000, "timeout_ms": 10500}, False),
+    ],
+)
+@on_loop(60)
+def test_batch_is_committed_within_drain_ms_or_reported(cluster, logbook, seconds, options, is_committed):
+    consumer = yield join(cluster)
+
+    @gen.coroutine
+    def work():
+        yield take_batches_and_signal(consumer, ["a"])
+        yield gen.sleep(seconds)
+        consumer.acknowledge("a")
+
+    yield kiel.run_until_stopped(consumer, work(), **options)
+    assert bool((yield committed(cluster))["a"].get(0)) == is_committed
+    if not is_committed:
+        logbook.expect(GAVE_UP)
+
+
+@on_loop(60)
+def test_drain_ms_applies_after_another_task_has_finished(cluster):
+    consumer = yield join(cluster)
+    assert (yield consumer.consume("a", timeout_ms=30000))
+    working = gen.sleep(5)
+    working.add_done_callback(lambda _: consumer.acknowledge("a"))
+    yield kiel.run_until_stopped(consumer, working, gen.sleep(0), drain_ms=10000)
+    assert (yield committed(cluster))["a"] == {0: 1}
+
+
+@pytest.mark.parametrize(
+    "name, value", [("drain_ms", -1), ("drain_ms", "3"), ("drain_ms", 25000), ("reset_child_signals", "no")]
+)
+@on_loop()
+def test_invalid_option_is_rejected(name, value):
+    with pytest.raises(kiel.ConfigurationError, match=name):
+        yield kiel.run_until_stopped(None, **{name: value})
+
+
+@on_loop()
+def test_manual_commits_get_a_warning_only_for_uncommitted_topics(cluster, logbook):
+    consumer = yield join(cluster, autocommit=False)
+    assert (yield consumer.consume("b", timeout_ms=30000))
+    yield consumer.commit_offsets({"b": {0: 1}})
+    yield kiel.run_until_stopped(consumer, hold_batch(consumer))
+    logbook.expect(GAVE_UP)
+
+
+@on_loop()
+def test_subclass_that_loads_its_offsets_gets_no_warning(cluster, logbook):
+    class Stored(kiel.ManagedConsumer):
+        @gen.coroutine
+        def determine_offsets(self, topic, start=None):
+            self.offsets[topic][0] = 0
+
+    consumer = yield connected(Stored(cluster.brokers, GROUP, ["a"]))
+    yield kiel.run_until_stopped(consumer, hold_batch(consumer))
+    assert logbook.lines() == []
 
 
 @pytest.mark.parametrize("options", [{"autocommit": False}, {"post_rebalance_callback": lambda *_: {("a", 0): 0}}])
@@ -76,7 +145,7 @@ def test_group_that_does_not_resume_at_its_commits_gets_no_warning(cluster, logb
     "others, delay, timeouts", [("bcd", 0, [30000]), ("bcd", 2.8, [None]), ("bcd", 1.5, [None] * 2)]
 )
 @on_loop()
-def test_call_that_awaits_a_reply_does_not_time_out_early(cluster, others, delay, timeouts):
+def test_call_that_awaits_a_reply_does_not_time_out_early(cluster, logbook, others, delay, timeouts):
     consumer = yield join(cluster)
     yield [consumer.seek_to_end(topic) for topic in others]
     replies = []
@@ -92,6 +161,7 @@ def test_call_that_awaits_a_reply_does_not_time_out_early(cluster, others, delay
 
     yield kiel.run_until_stopped(consumer, work())
     assert replies == []
+    logbook.expect(GAVE_UP)
 
 
 @pytest.mark.skipif(six.PY2, reason="share groups need Python 3")

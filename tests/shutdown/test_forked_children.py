@@ -4,6 +4,7 @@ import os
 import sys
 
 import pytest
+import six
 
 from tests.support import process
 from tests.support.group_trial import ROOT
@@ -82,3 +83,26 @@ def test_executor_finishes_its_job_after_sigterm_to_all_processes():
 def test_executor_finishes_its_job_although_the_replaced_handler_exits(name):
     program = "import signal, sys; signal.signal(signal.SIGTERM, lambda *_: sys.exit())" + SIGTERM_TO_ALL
     assert process.run([sys.executable, "-c", program.replace("SIGTERM", name)], cwd=ROOT) == b"finished"
+
+
+def run_scenarios(*names):
+    assert process.run([sys.executable, "-m", "tests.shutdown.forking_app"] + list(names), cwd=ROOT) == b"finished"
+
+
+def test_reset_lets_terminate_end_children():
+    run_scenarios("reset", "terminate_blocked_child", "fork_in_thread", "plain_fork", "leave_daemon")
+
+
+def test_reset_gives_children_the_handlers_of_the_application():
+    run_scenarios("reset", "earlier_handler", "later_handler", "fork_during_shutdown")
+
+
+@pytest.mark.skipif(six.PY2, reason="Python 2.7 can drop a signal during a fork, and detects no broken executor")
+def test_reset_lets_pools_end():
+    run_scenarios("reset", "terminate_at_once", "leave_pool", "break_executor")
+
+
+@pytest.mark.skipif(six.PY2, reason="Python 2.7 has no fork hooks or signal masks")
+@pytest.mark.parametrize("mode", ["reset", "default"])
+def test_signal_during_a_fork_does_not_stop_the_parent(mode):
+    run_scenarios(mode, "signal_during_fork", "keep_signal_mask")

@@ -261,7 +261,7 @@ def test_consuming_task_finishes_delivered_records(kiel_cluster, brokers, monkey
 
 
 @pytest.mark.parametrize("acknowledges", [False, True])
-def test_shutdown_waits_for_record_acknowledgement_or_timeout(brokers, caplog, monkeypatch, acknowledges):
+def test_shutdown_waits_for_record_acknowledgement_or_timeout(brokers, caplog, logbook, monkeypatch, acknowledges):
     monkeypatch.setattr(graceful_shutdown, "ACKNOWLEDGE_WAIT_SECONDS", 1000 if acknowledges else 0.1)
     for name in "LOG_AFTER_SECONDS", "TASK_GRACE_SECONDS":
         monkeypatch.setattr(graceful_shutdown, name, 0.01)
@@ -282,11 +282,13 @@ def test_shutdown_waits_for_record_acknowledgement_or_timeout(brokers, caplog, m
             await kiel.run_until_stopped(consumer, work(), timeout_ms=10**6)
         if acknowledges:
             assert await total_committed(brokers) == 1
+        else:
+            logbook.expect("shutdown stopped waiting")
 
     asyncio.run(scenario())
 
 
-def test_failed_task_does_not_delay_shutdown(brokers, monkeypatch):
+def test_failed_task_does_not_delay_shutdown(brokers, logbook, monkeypatch):
     monkeypatch.setattr(graceful_shutdown, "ACKNOWLEDGE_WAIT_SECONDS", 1000)
     monkeypatch.setattr(graceful_shutdown, "TASK_GRACE_SECONDS", 0.05)
 
@@ -299,6 +301,7 @@ def test_failed_task_does_not_delay_shutdown(brokers, monkeypatch):
         async with member(brokers) as consumer:
             with pytest.raises(ValueError, match="the database is gone"):
                 await kiel.run_until_stopped(consumer, fail(consumer), asyncio.sleep(1000), timeout_ms=10**6)
+        logbook.expect("shutdown stopped waiting")
 
     asyncio.run(scenario())
 
