@@ -20,6 +20,9 @@ MIN_SESSION_SECONDS = 4.0
 # This many disconnections in quick succession get a warning. A rolling restart causes fewer.
 WARN_AFTER_DISCONNECTIONS = 20
 
+# So do this many lapses of the session's validity while a confirmation is in flight.
+WARN_AFTER_LAPSES = 4
+
 
 class Link(object):
     """:param on_change: called whenever the connection or the session's state has changed
@@ -40,6 +43,8 @@ class Link(object):
         self._stalls = None  # a StallTimer, once started
         self._disconnections = 0  # each within a session timeout of the previous one
         self._disconnected_at = float("-inf")
+        self._lapses = 0  # counted like the disconnections
+        self._lapsed_at = float("-inf")
         self._log_once = LogOnce(log)
         self.stop_deadline = float("inf")  # ``stop`` does not wait beyond this time
         self.call, self.transact = self._bridge.call, self._bridge.transact
@@ -92,6 +97,7 @@ class Link(object):
     def answered(self, session_id, sent, received):
         """Record a confirmation; see ``Session.heard``."""
         before = self.session.state
+        self._count_lapse(sent)
         self.session.heard(session_id, sent, received)
         # An answer that was long on its way may say nothing of now.
         self.session.tick(clock.now())
@@ -100,6 +106,19 @@ class Link(object):
             log.info("ZooKeeper at %s is responding again and the session has survived; resuming", self._hosts)
         if self.session.state != before:
             self._tell()
+
+    def _count_lapse(self, sent):
+        # type: (float) -> None
+        """Such lapses are too short for the StallTimer, but on a busy event loop every consume() call can meet one."""
+        now = clock.now()
+        if not self.session.lapses_between(sent, now):
+            return
+        if now > self._lapsed_at + self.session.timeout:
+            self._lapses = 0
+        self._lapsed_at = now
+        self._lapses += 1
+        if self._lapses == WARN_AFTER_LAPSES:
+            self._warn_of_late_confirmations()
 
     def doubts(self):
         """While ZooKeeper is asked whether the session is still there, for the loop was held: a Future of when that is
@@ -231,8 +250,12 @@ class Link(object):
         if not self._bridge.is_connected:
             reported.add(OUTAGE)
             self._warn_of_outage()
-        elif self.session.is_in_doubt and not reported:
-            reported.add(LATE_CONFIRMATIONS)
+        elif self.session.is_in_doubt:
+            self._warn_of_late_confirmations()
+
+    def _warn_of_late_confirmations(self):
+        if not self._stalls.reported:
+            self._stalls.reported.add(LATE_CONFIRMATIONS)
             log.warning(
                 "this member cannot confirm its session in time with ZooKeeper at %s, so it pauses delivery and "
                 "commits. The event loop is busy, or responses are slow or lost; move blocking calls to an executor, "

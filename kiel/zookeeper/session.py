@@ -79,6 +79,10 @@ class Session(object):
         """Whether what the session holds is held without doubt."""
         return self.state in ("connected", "suspended") and now < self._ends
 
+    def lapses_between(self, start, end):
+        """Whether the latest confirmation's validity ends in that period."""
+        return self._ends is not None and start < self._ends <= end
+
     def connected(self, session_id, granted=None):
         """There is a connection, of this session or of a new one, whose time-out is `granted` (None: not known)."""
         if session_id != self.session_id and self.state != "lost":

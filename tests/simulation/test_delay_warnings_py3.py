@@ -136,6 +136,24 @@ def test_overloaded_event_loop_is_named_once(monkeypatch, logbook, iteration_sec
     assert len(logbook.expect("The event loop is busy")) == 1
 
 
+def test_brief_lapses_in_every_confirmation_name_the_busy_event_loop(logbook):
+    async def main(world):
+        allocator = kiel.PartitionAllocator(ZK_HOSTS, GROUP, "member")
+        await allocator.start({TOPIC: [0]})
+        link = allocator.link
+        for _ in range(20):
+            # With iterations of 1.5 s, the session's timer and the response share an iteration.
+            sent = clock.now() + 1.5
+            world.network.loop.selector.now += 4.5
+            link.doubts()
+            link.answered(link.session_id, sent, sent)
+            assert link.session.state == "connected"
+        await allocator.stop()
+
+    simulate(main)
+    assert len(logbook.expect("The event loop is busy")) == 1
+
+
 def test_confirmation_counts_from_when_it_was_sent_and_is_not_repeated_while_in_flight():
     async def main(world):
         allocator = kiel.PartitionAllocator(ZK_HOSTS, GROUP, "member")
