@@ -7,6 +7,7 @@ import time
 import uuid
 from numbers import Integral
 
+import six
 from tornado import gen
 
 from kiel import escaping, futures, generic_classes, settings
@@ -170,7 +171,10 @@ class BaseConsumer(OffsetLookup):
         **client_options
     ):
         super(BaseConsumer, self).__init__(brokers, **client_options)
-        self.name = u"%s@%s:%d-%s" % (self.client_id, platform.node(), os.getpid(), uuid.uuid4().hex[:8])
+        client_id = self.client_id
+        if six.PY2 and isinstance(client_id, bytes):
+            client_id = client_id.decode("utf-8", "replace")
+        self.name = u"%s@%s:%d-%s" % (client_id, platform.node(), os.getpid(), uuid.uuid4().hex[:8])
         settings.apply(self, SETTINGS, locals())
         if fetch_interval_ms > max_wait_time / 2.0:
             raise ConfigurationError(

@@ -3,6 +3,7 @@
 orjson, if it is installed, only makes the deserializer faster: every result and every error is that of ``json.loads``.
 """
 
+import codecs
 import collections
 import json
 import numbers
@@ -201,7 +202,19 @@ def read_with_json(value):
             return found
     except (ValueError, StopIteration):
         pass
-    return json.loads(value)
+    return json.loads(_decode_by_bom(value) if six.PY2 else value)
+
+
+def _decode_by_bom(value):
+    # type: (bytes) -> Any
+    """Decode a value that has a byte order mark, as Python 3's ``json.loads`` does."""
+    if value.startswith(codecs.BOM_UTF8):
+        return value.decode("utf-8-sig")
+    if value.startswith((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)):
+        return value.decode("utf-32")
+    if value.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        return value.decode("utf-16")
+    return value
 
 
 def read_with_orjson(value):

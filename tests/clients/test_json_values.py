@@ -3,7 +3,8 @@ import subprocess
 import sys
 
 import pytest
-from hypothesis import given
+import six
+from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from kiel.clients.record_serialization import read_with_json, read_with_orjson, to_json
@@ -84,10 +85,7 @@ def nested(levels, opening=b"[", closing=b"]"):
         b"[1,]",
         b'{"a": 1, "b": 2, "a": 3}',
         b"{1: 2}",
-        b"\xef\xbb\xbf1",
-        u'{"\xe4": 1}'.encode("utf-16"),
         u'{"\xe4": 1}'.encode("utf-16-be"),
-        u'{"\xe4": 1}'.encode("utf-32"),
         # More levels than json follows up to Python 3.11, than orjson does, and than either does.
         nested(1010),
         nested(1010, b'{"a":', b"}"),
@@ -127,6 +125,8 @@ def texts(draw):
     for _ in range(draw(st.integers(0, 2))):
         begin = draw(st.integers(0, len(text)))
         text = text[:begin] + draw(pieces) + text[begin + draw(st.integers(0, 2)) :]
+    # Python 2.7's json rejects a byte order mark.
+    assume(six.PY3 or not text.startswith((b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff", b"\0\0\xfe\xff")))
     return text
 
 
@@ -207,3 +207,9 @@ def test_any_message_is_written_as_the_standard_library_does(message):
 def test_any_text_gives_what_the_standard_library_gives(read, value):
     """Invariant: for all bytes, the value or the error is that of json.loads, whatever reads them."""
     assert outcome(read, value) == outcome(json.loads, value)
+
+
+@both
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"])
+def test_byte_order_mark_selects_the_encoding(read, encoding):
+    assert read(u'\ufeff{"\xe4": 1}'.encode(encoding)) == {u"\xe4": 1}
