@@ -12,7 +12,7 @@ from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTop
 from kiel.protocol.share_fetch import ShareFetchRequest
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, List, Set  # noqa: F401
+    from typing import Any, Dict, List, Mapping, Set, Tuple  # noqa: F401
 
     from kiel.coordination.group_context import GroupContext  # noqa: F401
     from kiel.protocol.offset_fetch import OffsetFetchResponse  # noqa: F401
@@ -31,6 +31,14 @@ _WARNING = (
     "repeats %d. The offsets in ZooKeeper are unchanged. To resume from them and recover skipped records, stop all "
     'members and restart them with offset_storage="zookeeper"'
 )
+
+
+def can_store_offsets_in_zookeeper(versions):
+    # type: (Mapping[int, Tuple[int, int]]) -> bool
+    """Whether a broker with these API versions runs in ZooKeeper mode."""
+    # KRaft brokers before Kafka 4.0 and the embedded cluster advertise version 0, but have no ZooKeeper.
+    is_kraft = DescribeQuorumRequest.key in versions or ShareFetchRequest.key in versions
+    return not is_kraft and 0 in versions.get(OffsetFetchRequest.key, ())
 
 
 class ZookeeperOffsetWarning(object):
@@ -57,10 +65,7 @@ class ZookeeperOffsetWarning(object):
         # type: () -> bool
         if getattr(self._group.client, "offset_storage", None) != "kafka":
             return False
-        versions = self._cluster.metadata_source.versions
-        # KRaft brokers before Kafka 4.0 and the embedded cluster advertise version 0, but have no ZooKeeper.
-        is_kraft = DescribeQuorumRequest.key in versions or ShareFetchRequest.key in versions
-        return not is_kraft and 0 in versions.get(OffsetFetchRequest.key, ())
+        return can_store_offsets_in_zookeeper(self._cluster.metadata_source.versions)
 
     @gen.coroutine
     def _run(self):

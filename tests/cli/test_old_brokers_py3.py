@@ -103,11 +103,35 @@ def test_reset_of_an_uncommitted_partition_checks_the_whole_topic(old, group, ki
     assert status == 1 and "--zookeeper" in err
 
 
+@STORAGES
+def test_lag_and_reset_warn_about_offsets_in_zookeeper(old, group, kiel_cli, storage):
+    group.zk_hosts += "/" + group.name
+    asyncio.run(group.read(storage, 4))
+    reset = f"reset {group.name} --yes"
+    actions = ["lag --topic orders", reset + " --topic orders --to 0", reset + " --offsets orders:0=1"]
+    if old.version == "0.10.2.2":
+        actions.insert(0, "lag")
+    for action in actions:
+        status, _, err = kiel_cli(old, "groups", *action.split(), "--zookeeper", group.zk_hosts)
+        assert (status, "pass --offset-storage zookeeper" in err) == (0, storage == "zookeeper"), action
+        assert "cannot check" not in err
+
+
+def test_listings_warn_if_they_omit_a_group(old, group, kiel_cli):
+    for action in "list", "lag --topic orders", "lag --topic orders --offset-storage zookeeper":
+        status, out, err = kiel_cli(old, "groups", *action.split(), "--json")
+        if old.version == "0.8.2.2":
+            assert status == 1 and "pass --zookeeper" in err
+        else:
+            assert (status, "groups may be missing" in err) == (0, "other" not in json.loads(out)), action
+
+
 def test_errors_name_the_missing_option_or_version(old, kiel_cli):
     expected = {
         "groups lag other --offset-storage zookeeper": "pass --topic",
         "groups lag unknown --topic orders": "--offset-storage",
         "groups delete-offsets other orders": "Kafka 2.4 or later",
+        "groups describe unknown": "pass --zookeeper",
         "groups delete other": "Kafka 1.1 or later",
         "configs unset topic orders retention.ms": "Kafka 2.3 or later",
         "transactions describe other": "Kafka 3.0 or later",
@@ -115,6 +139,10 @@ def test_errors_name_the_missing_option_or_version(old, kiel_cli):
     if old.version != "0.10.2.2":
         expected["groups lag other"] = "Kafka 0.10.2 or later; pass --topic"
         expected["groups reset other --to end"] = "Kafka 0.10.2 or later; pass --topic"
+        expected["topics create new"] = "run `kafka-topics.sh --zookeeper HOSTS --create"
+    else:
+        expected["topics create new --partitions 1"] = "pass both --partitions and --replication-factor"
+        assert kiel_cli(old, *"topics create new --partitions 1 --replication-factor 1 --dry-run".split())[0] == 0
     for command, text in expected.items():
         status, _, err = kiel_cli(old, *command.split())
         assert status == 1 and text in err, command

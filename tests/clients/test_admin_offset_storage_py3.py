@@ -27,3 +27,17 @@ def test_deleting_offsets_in_zookeeper_is_refused(kiel_cluster, kiel_zookeeper):
             yield call
     assert (yield admin.committed("g", "t")) == {"t": {0: 5}}
     yield admin.close()
+
+
+@pytest.mark.real_time
+@on_loop(timeout=60)
+def test_error_names_the_setting_on_kafka_4(kiel_cluster, kiel_zookeeper):
+    kiel_cluster.create_topic("t")
+    for api in "offset_fetch", "offset_commit":
+        kiel_cluster.set_api_versions(api, 2, 7)
+    admin = kiel.Admin(kiel_cluster.brokers, kiel_zookeeper.hosts, offset_storage="zookeeper")
+    yield admin.connect()
+    for call in admin.lag("g", "t"), admin.reset_offsets("g", {"t": [0]}, 0):
+        with pytest.raises(kiel.UnsupportedVersionError, match=r"omit offset_storage \(--offset-storage\)"):
+            yield call
+    yield admin.close()

@@ -1,10 +1,11 @@
-"""Admin calls on brokers that cannot disable topic auto-creation."""
+"""Admin calls on brokers with old versions of Metadata."""
 
 import asyncio
 
 import pytest
 
 import kiel
+from kiel.protocol import errors
 
 pytestmark = pytest.mark.embedded
 
@@ -21,3 +22,19 @@ def test_topic_lookups_create_no_topic(cluster):
             assert await admin.list_topics() == ["events", "orders", "parts"]
 
     asyncio.run(main())
+
+
+def test_partition_with_an_omitted_replica_is_under_replicated(cluster):
+    cluster.set_api_versions("metadata", 0, 0)
+
+    class StoppedFollower(kiel.Admin):
+        def handle_metadata_response(self, response):
+            response.topics[0].partitions[0].error_code = errors.named("REPLICA_NOT_AVAILABLE").code
+            return super().handle_metadata_response(response)
+
+    async def main():
+        async with StoppedFollower(cluster.brokers) as admin:
+            return await admin.describe_topics("parts", under_replicated=True)
+
+    (partition,) = asyncio.run(main())["parts"].partitions.values()
+    assert (partition.isr, partition.offline) == (partition.replicas, [-1])

@@ -4,24 +4,18 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import datetime
-import sys
 from typing import Dict, List, Tuple
 
 from kiel import Admin
 from kiel.cli import options
-from kiel.cli.commands import changes, command_runner, offset_reset, output, zookeeper_groups
+from kiel.cli.commands import changes, command_runner, group_lag, offset_reset, output, zookeeper_groups
 from kiel.cli.commands.records import offset_bounds
 from kiel.clients.admin import OffsetAndMetadata
-from kiel.clients.admin.groups import NOT_FOUND, SHARE, ZOOKEEPER, Group, GroupMember
-from kiel.clients.admin.per_resource_results import Results, checked, successes
-from kiel.exc import BrokerError, UsageError
+from kiel.clients.admin.groups import SHARE, ZOOKEEPER, Group, GroupMember
+from kiel.exc import UsageError
 from kiel.protocol.delete_groups import DeleteGroupsRequest
 from kiel.protocol.offset_delete import OffsetDeleteRequest
-from kiel.zookeeper.group_inspector import AccessDenied, GroupInspector
-
-# Clears the terminal and moves the cursor to the top.
-CLEAR = "\x1b[H\x1b[2J"
+from kiel.zookeeper.group_inspector import GroupInspector
 
 
 def add_to(commands: command_runner.Subparsers) -> None:
@@ -39,7 +33,7 @@ def add_to(commands: command_runner.Subparsers) -> None:
     list_parser = action("list", _list, "list consumer groups")
     list_parser.add_argument("--state", action="append", help="only this state, such as stable or empty; repeatable")
     action("describe", _describe, "show group members and their assignments", ("groups", "+"))
-    lag = action("lag", _lag, "show consumer lag (default: all groups)", ("groups", "*"))
+    lag = action("lag", group_lag.show, "show consumer lag (default: all groups)", ("groups", "*"))
     lag.add_argument(
         "--watch", type=float, nargs="?", const=2.0, metavar="SECONDS", help="refresh at this interval (default: 2)"
     )
@@ -70,6 +64,9 @@ async def _list(args: argparse.Namespace, admin: Admin) -> None:
     found = await admin.list_groups(args.state)
     command_runner.present(args, found, ("GROUP", "STATE", "KIND"), found.values())
     zookeeper_groups.hint_if_empty(args, found.values())
+    warning = zookeeper_groups.unlisted_warning(args, admin)
+    if warning:
+        output.warn(warning)
 
 
 async def _describe(args: argparse.Namespace, admin: Admin) -> None:
@@ -103,37 +100,6 @@ async def _unowned_partitions(args: argparse.Namespace, group: Group) -> Dict[st
     for topic, number in sorted(remaining):
         unowned.setdefault(topic, []).append(number)
     return unowned
-
-
-async def _lag(args: argparse.Namespace, admin: Admin) -> None:
-    while True:
-        results: Results = {}
-        for name in args.groups or await admin.list_groups():
-            try:
-                results[name] = await admin.lag(name, args.topic)
-            except AccessDenied as error:
-                results[name] = error
-            except BrokerError as error:
-                # The group may have been deleted since it was listed, or be of a type that commits no offsets.
-                if args.groups or error.code != NOT_FOUND:
-                    results[name] = error
-        found = successes(results)
-        if not found:
-            checked(results)
-        if args.watch and sys.stdout.isatty():
-            output.show(CLEAR + datetime.datetime.now().strftime("%H:%M:%S"))
-        rows = [
-            (name, topic, number, each.committed, each.end, each.lag)
-            for name, lag in found.items()
-            for topic, parts in lag.items()
-            for number, each in parts.items()
-        ]
-        command_runner.present(args, found, ("GROUP", "TOPIC", "PARTITION", "COMMITTED", "END", "LAG"), rows)
-        checked(results)
-        if not args.watch:
-            return
-        sys.stdout.flush()
-        await asyncio.sleep(args.watch)
 
 
 async def _delete_offsets(args: argparse.Namespace, admin: Admin) -> None:

@@ -8,7 +8,7 @@ from typing import ContextManager, Dict, List, Mapping, Optional, Union
 from urllib.parse import quote, unquote
 
 from kiel import Admin, settings
-from kiel.cli.commands import changes, command_runner, output
+from kiel.cli.commands import changes, command_runner, output, zookeeper_offsets
 from kiel.cli.commands.records import offset_bounds
 from kiel.clients.admin import OffsetAndMetadata
 from kiel.clients.admin.per_resource_results import by_topic
@@ -46,9 +46,14 @@ def add_to(parser: argparse.ArgumentParser) -> None:
 async def reset(args: argparse.Namespace, admin: Admin) -> None:
     if [args.to, args.by, args.offsets].count(None) != 2:
         raise ConfigurationError("resetting offsets requires exactly one of --to POSITION, --by N and --offsets")
-    committed = await _committed(args, admin)
+    named = list(_parse_offsets(args)) if args.offsets else args.topic
+    committed = await _committed(args, admin, named)
+    # Only a warning, because a reset is also how offsets move from ZooKeeper to Kafka.
+    warning = await zookeeper_offsets.warning(args, admin, args.group, named or list(committed))
+    if warning:
+        output.warn(warning)
     planned = await (_exact_offsets(args, admin) if args.offsets else _resolved_offsets(args, admin, committed))
-    if not committed:
+    if not committed and not warning:
         output.warn("group %s has no committed offsets yet" % args.group)
     before = {topic: {n: committed.get(topic, {}).get(n) for n in each} for topic, each in planned.items()}
     if not args.dry_run:
@@ -63,9 +68,10 @@ async def reset(args: argparse.Namespace, admin: Admin) -> None:
     command_runner.present(args, new, ("TOPIC", "PARTITION", "BEFORE", "OFFSET"), rows)
 
 
-async def _committed(args: argparse.Namespace, admin: Admin) -> Dict[str, Dict[int, OffsetAndMetadata]]:
+async def _committed(
+    args: argparse.Namespace, admin: Admin, named: Optional[List[str]]
+) -> Dict[str, Dict[int, OffsetAndMetadata]]:
     """Return all of the group's offsets, or those of the named topics if the brokers cannot list them."""
-    named = list(_parse_offsets(args)) if args.offsets else args.topic
     if args.offset_storage == "zookeeper":
         return await admin.committed(args.group, named, metadata=True)
     try:

@@ -12,7 +12,9 @@ from kiel.cli.commands import changes, command_runner, output
 from kiel.cli.commands.records import offset_bounds
 from kiel.clients.admin.argument_validation import MAX_INT32
 from kiel.clients.admin.per_resource_results import successes
+from kiel.clients.admin.topics import UNKNOWN_BROKER
 from kiel.exc import AdminError, ConfigurationError, KielError
+from kiel.protocol.join_group import JoinGroupRequest
 
 TIMES = "a time (2024-05-01T12:00 or epoch milliseconds) or an age (2h)"
 
@@ -85,6 +87,17 @@ async def _describe(args: argparse.Namespace, admin: Admin) -> None:
             for number, each in topic.partitions.items()
         ]
         command_runner.present(args, found, ("TOPIC", "PARTITION", "LEADER", "REPLICAS", "ISR", "OFFLINE"), rows)
+        if any(UNKNOWN_BROKER in offline for *_, offline in rows):
+            output.warn(
+                "-1 stands for stopped brokers, which Kafka before 0.10 omits from the replicas; "
+                "`kafka-topics.sh --describe` names them"
+            )
+        is_kafka_0_8 = not command_runner.supports(admin, JoinGroupRequest)
+        if is_kafka_0_8:
+            output.warn(
+                "Kafka 0.8.2 reports an outdated ISR when a replica falls behind or catches up; "
+                "`kafka-topics.sh --describe` shows the current one"
+            )
 
 
 async def _offsets(args: argparse.Namespace, admin: Admin) -> None:

@@ -5,14 +5,16 @@ from __future__ import annotations
 import argparse
 import asyncio
 import logging
-from typing import Iterable, List, Union
+from typing import Iterable, List, Optional, Union
 
 from kiel import Admin, futures
 from kiel.cli import error_rewriting, options
 from kiel.cli.commands import command_runner, output
 from kiel.clients.admin.groups import SHARE, Group, GroupListing
-from kiel.clients.admin.per_resource_results import is_error
-from kiel.exc import AdminError, ConfigurationError, KielError, UsageError, ZooKeeperError
+from kiel.clients.admin.per_resource_results import first_error, is_error
+from kiel.exc import AdminError, ConfigurationError, KielError, UnsupportedVersionError, UsageError, ZooKeeperError
+from kiel.protocol.describe_groups import DescribeGroupsRequest
+from kiel.protocol.join_group import JoinGroupRequest
 from kiel.zookeeper.group_inspector import GroupInspector
 from kiel.zookeeper.validation import each_server
 
@@ -63,6 +65,21 @@ def hint_if_empty(args: argparse.Namespace, groups: Iterable[Union[Group, GroupL
         output.note("hint: an Empty group may be running. " + HINT)
 
 
+def unlisted_warning(args: argparse.Namespace, admin: Admin) -> Optional[str]:
+    """Return a warning if ``list_groups()`` may omit groups that have committed offsets."""
+    # Kafka 0.10.1 added both JoinGroup version 1 and the state Empty.
+    if not admin.cluster.spoken_by_all(JoinGroupRequest.key):
+        reason = "brokers before Kafka 0.10.1 list a group only while it has members in Kafka"
+    elif getattr(args, "offset_storage", None) == "zookeeper":
+        reason = "brokers do not list groups that commit to ZooKeeper"
+    else:
+        return None
+    if args.zookeeper:
+        return "groups other than GroupedConsumer groups may be missing: %s. Name them in `kiel groups lag`" % reason
+    text = "groups may be missing: %s. Name them in `kiel groups lag`, or pass --zookeeper for GroupedConsumer groups"
+    return text % reason
+
+
 def with_not_found_hint(work: command_runner.Action) -> command_runner.Action:
     """Wrap an action, so that its error about an unknown group names --zookeeper."""
 
@@ -71,6 +88,9 @@ def with_not_found_hint(work: command_runner.Action) -> command_runner.Action:
             await work(args, admin)
         except AdminError as error:
             is_not_found = any(is_error(each, "GROUP_ID_NOT_FOUND") for each in error.results.values())
+            if first_error(error.results, UnsupportedVersionError):
+                # Kafka 0.8.2 has only ZooKeeper groups.
+                is_not_found = not command_runner.supports(admin, DescribeGroupsRequest)
             if is_not_found and not args.zookeeper:
                 raise KielError("%s. %s" % (str(error).rstrip("."), HINT)) from error
             raise

@@ -6,6 +6,7 @@ import asyncio
 from typing import Any, Awaitable, Dict, Iterable, List, NamedTuple, Optional, Union
 
 from kiel import settings
+from kiel.clients.admin import version_errors
 from kiel.clients.admin.argument_validation import Selection, state_names, texts
 from kiel.clients.admin.per_resource_results import (
     Results,
@@ -137,6 +138,8 @@ class GroupAdmin(TopicAdmin):
 
     async def list_groups(self, states: Union[str, Iterable[str], None] = None) -> Dict[str, GroupListing]:
         """Return {name: :class:`GroupListing`} for all groups, including ZooKeeper groups if `zk_hosts` is set.
+
+        Before Kafka 0.10.1, brokers list a group only while it has members in Kafka.
 
         :param states: only groups in these states, such as "Empty" or "Stable". Requires Kafka 2.6
         """
@@ -314,9 +317,10 @@ class GroupAdmin(TopicAdmin):
         )
         request.in_zookeeper = self._offsets_in_zookeeper
         results = await self._request_each([group], self._at_coordinators, lambda _: request, deadline=deadline)
-        if tps is None and isinstance(results[group], UnsupportedVersionError):
-            text = "listing the offsets of group %s requires Kafka 0.10.2 or later; pass topics= (--topic)"
-            results[group] = UnsupportedVersionError(text % group)
+        if tps is None:
+            results = version_errors.reword(results, version_errors.NO_OFFSET_LISTING % group)
+        elif self._offsets_in_zookeeper:
+            results = version_errors.reword(results, version_errors.NO_ZOOKEEPER_OFFSETS)
         found: Results = checked(results)[group]
         return found
 

@@ -7,6 +7,7 @@ import datetime
 from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Tuple, Union
 
 from kiel import futures, settings
+from kiel.clients.admin import version_errors
 from kiel.clients.admin.argument_validation import Selection, partition_list, partition_values, texts
 from kiel.clients.admin.groups import (
     NOT_FOUND,
@@ -262,6 +263,9 @@ class OffsetAdmin(GroupAdmin):
         Pass the result to another call to undo this one. An offset is an integer or an :class:`OffsetAndMetadata`, and
         is not clamped to the log. None means no committed offset; setting it deletes the offset (Kafka 2.4).
 
+        On Kafka 0.9 to 0.10.1, this call cannot detect a running GroupedConsumer without `zk_hosts`. It succeeds, and
+        the member's next commit overwrites the offsets.
+
         :raises UsageError: the group has active members, whose commits would overwrite the new offsets
         """
         wanted = partition_values("offsets", offsets)
@@ -310,7 +314,10 @@ class OffsetAdmin(GroupAdmin):
             return commit
 
         # The commit is idempotent, so it is safe to retry.
-        return await self._request_each(offsets, self._at_coordinator_of(group), request, deadline=deadline)
+        results = await self._request_each(offsets, self._at_coordinator_of(group), request, deadline=deadline)
+        if self._offsets_in_zookeeper:
+            results = version_errors.reword(results, version_errors.NO_ZOOKEEPER_OFFSETS)
+        return results
 
     def handle_offset_commit_response(self, response: OffsetCommitResponse) -> Dict[TP, Optional[KielError]]:
         """Return {(topic, partition): None or BrokerError}."""

@@ -8,6 +8,7 @@ import itertools
 from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Union
 
 from kiel import clock, escaping, settings
+from kiel.clients.admin import version_errors
 from kiel.clients.admin.argument_validation import (
     MAX_INT32,
     Selection,
@@ -57,11 +58,15 @@ UNKNOWN = errors.named("UNKNOWN_TOPIC_OR_PARTITION").code
 # The DeleteRecords offset that deletes everything before the high watermark.
 HIGH_WATERMARK = -1
 
+# Stands for the stopped brokers that version 0 of Metadata omits from a partition's replicas.
+UNKNOWN_BROKER = -1
+
 
 class TopicPartition(NamedTuple):
     """A partition's ``leader`` (None if leaderless) and ``replicas``, as broker ids.
 
-    ``isr`` lists the in-sync replicas, and ``offline`` the offline replicas.
+    ``isr`` lists the in-sync replicas, and ``offline`` the offline replicas. Before Kafka 0.10, ``replicas`` omits
+    stopped brokers, and ``offline`` is then [-1].
     """
 
     leader: Optional[int]
@@ -141,6 +146,10 @@ class TopicAdmin(RequestRouter):
 
         deadline = self._deadline()
         results = await self._request_each(names, self._at_controller, request, not validate_only, deadline)
+        if self.cluster.spoken_by_all(CreateTopicsRequest.key) is None:
+            results = version_errors.reword(results, version_errors.NO_CREATE_TOPICS)
+        elif not assignment and None in (partitions, replication):
+            results = version_errors.reword(results, version_errors.NO_TOPIC_DEFAULTS)
         count = partitions or len(assignment or ()) or 1
         expected = {name: _Expected(count, topic_ids.get(name)) for name in successes(results)}
         for name in names if exist_ok else ():
@@ -235,7 +244,8 @@ class TopicAdmin(RequestRouter):
 
         With filters, the result has only the partitions that match one of them, and only topics with such partitions.
 
-        :param under_replicated: select partitions with a replica that is not in sync
+        :param under_replicated: select partitions with a replica that is not in sync. Kafka 0.8.2 reveals only
+            stopped replicas, not lagging ones
         :param unavailable: select partitions without a leader
         :param internal: without `topics`, include Kafka's internal topics. A filter always includes them
         """
@@ -249,7 +259,7 @@ class TopicAdmin(RequestRouter):
             matching = {
                 number: each
                 for number, each in topic.partitions.items()
-                if (under_replicated and len(each.isr) < len(each.replicas)) or (unavailable and each.leader is None)
+                if (under_replicated and _is_under_replicated(each)) or (unavailable and each.leader is None)
             }
             if matching:
                 found[name] = topic._replace(partitions=matching)
@@ -275,10 +285,11 @@ class TopicAdmin(RequestRouter):
 
     def handle_metadata_response(self, response: MetadataResponse) -> Dict[Any, Any]:
         """Return {topic: Topic or BrokerError}, or {None: {topic: Topic}} for a request for all topics."""
+        version = response.decoded_version
         if response.request.topics is None:
             # Omit topics that are being deleted. A topic with any other error still exists.
-            return {None: {each.name: _topic(each) for each in response.topics if each.error_code != UNKNOWN}}
-        return {each.name: error_of(each, each.name) or _topic(each) for each in response.topics}
+            return {None: {each.name: _topic(each, version) for each in response.topics if each.error_code != UNKNOWN}}
+        return {each.name: error_of(each, each.name) or _topic(each, version) for each in response.topics}
 
     async def _select_partitions(self, topics: Selection, deadline: float) -> Results:
         """Return {(topic, partition): None or KielError}, and {topic: KielError} for those that cannot be described."""
@@ -391,13 +402,18 @@ def metadata_request(names: Optional[List[str]], may_list_all: bool = True) -> M
     return request
 
 
-def _topic(reported: MetadataResponseTopic) -> Topic:
+def _is_under_replicated(partition: TopicPartition) -> bool:
+    return len(partition.isr) < len(partition.replicas) or UNKNOWN_BROKER in partition.offline
+
+
+def _topic(reported: MetadataResponseTopic, version: Optional[int]) -> Topic:
     partitions = {
         each.partition_index: TopicPartition(
             each.leader_id if each.leader_id >= 0 else None,
             list(each.replica_nodes),
             list(each.isr_nodes),
-            list(each.offline_replicas),
+            # Version 0 reports a stopped broker only as REPLICA_NOT_AVAILABLE or LEADER_NOT_AVAILABLE.
+            [UNKNOWN_BROKER] if version == 0 and each.error_code else list(each.offline_replicas),
         )
         for each in sorted(reported.partitions, key=lambda each: each.partition_index)
     }

@@ -1,0 +1,45 @@
+"""Detects that a command uses a group's offsets in Kafka, although the group has offsets in ZooKeeper."""
+
+from __future__ import annotations
+
+import argparse
+from typing import List, Optional
+
+from kiel import Admin
+from kiel.cli import error_rewriting
+from kiel.cli.commands.zookeeper_groups import CHECK_TIMEOUT_MS
+from kiel.clients.admin.per_resource_results import checked
+from kiel.coordination.zookeeper_offset_warning import can_store_offsets_in_zookeeper
+from kiel.exc import KielError
+from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic
+
+
+async def warning(args: argparse.Namespace, admin: Admin, group: str, topics: Optional[List[str]]) -> Optional[str]:
+    """Return a warning that names --offset-storage, or None. Without `topics`, the group has no offsets in Kafka."""
+    if args.offset_storage == "zookeeper" or not can_store_offsets_in_zookeeper(admin.cluster.metadata_source.versions):
+        return None
+    advice = "If it commits to ZooKeeper, pass --offset-storage zookeeper"
+    if not topics:
+        # Brokers cannot list the offsets in ZooKeeper.
+        return "group %s has no offsets in Kafka. %s and --topic" % (group, advice)
+    try:
+        if await _has_offsets(admin, group, topics):
+            return "group %s has offsets in ZooKeeper, but this command uses those in Kafka. %s" % (group, advice)
+    except KielError as error:
+        return "cannot check where group %s commits: %s. %s" % (group, error_rewriting.with_flags(str(error)), advice)
+    return None
+
+
+async def _has_offsets(admin: Admin, group: str, topics: List[str]) -> bool:
+    """Ask any broker, without retries: the command does not depend on the answer."""
+    described = await admin.describe_topics(topics)
+    asked = [
+        OffsetFetchRequestTopic(name=name, partition_indexes=list(each.partitions)) for name, each in described.items()
+    ]
+    request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=group, topics=asked)])
+    request.in_zookeeper = True
+    broker_id = admin.cluster.by_readiness()[0]
+    by_group = checked(await admin.send({broker_id: request}, CHECK_TIMEOUT_MS))[broker_id]
+    offsets = checked(by_group)[group]
+    # ZooKeeper stores no commit metadata. A server that returns some has answered with an ordinary commit.
+    return any(not each.metadata for each in checked(offsets).values())
