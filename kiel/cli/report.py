@@ -45,7 +45,8 @@ def conclusion(document):
     if not failed and coordinator.get("ok") is False:
         parts.append(["All brokers are reachable, but consumer groups cannot work without a coordinator."])
     elif not failed:
-        parts.append(["All brokers are usable."])
+        stopped = "Kafka does not advertise stopped brokers; see `kiel topics describe --under-replicated-partitions`."
+        parts.append([stopped, "All brokers are usable."])
     elif len(failed) == len(findings):
         parts.append(["No broker is usable."])
     else:

@@ -87,6 +87,7 @@ def test_all_brokers_are_seen_from_one_of_them():
         assert "%s (broker 3)" % cluster.addresses[2] in text and "rack b" in text
         assert "Produce 0-13, Fetch 4-18" in text
         assert "\nAll brokers are usable.\n" in text
+        assert "does not advertise stopped brokers" in text
 
 
 @on_loop()
