@@ -6,17 +6,26 @@ import sys
 import time
 
 import pytest
+import six
 from tornado import gen, ioloop
 
 import kiel
 from tests.docs import blocks
-from tests.support import cache, earlier_version, process
+from tests.support import admin, cache, earlier_version, process
 from tests.support.loop import on_loop
+from tests.support.old_kafka import OldKafka
 from tests.support.waiting import until
 
 RECORDS_PER_SECOND = 2000
 MAX_BURST = 400
 PARTITIONS = 6
+GUIDE_SETTINGS = {
+    "auto_offset_reset": "earliest",
+    "max_poll_records": 50,
+    "max_poll_interval_ms": 60000,
+    "fetch_interval_ms": 20,
+    "connect_in_background": True,
+}
 
 MEMBER = """
 import json, sys, time
@@ -95,26 +104,15 @@ class Deploy(object):
         return until(lambda: not missing(), 60, interval=1, describe=describe)
 
 
-@pytest.mark.release
-@pytest.mark.timeout(400)
-@pytest.mark.parametrize("kind", ["defaults", "guide"])
-@on_loop(timeout=380)
-def test_upgrade_deploy_and_rollback_handle_each_record_once(kafka, zookeeper, tmpdir, record_property, kind):
-    earlier = earlier_version.export(str(tmpdir), earlier_version.FORMAT_7)
-    topics = ["deploy-%s-%d" % (kind, number) for number in range(4)]
-    for topic in topics + ["deploy-%s-unread" % kind]:
-        kafka.create_topic(topic, partitions=PARTITIONS)
-    settings = {}
-    if kind == "guide":
-        settings = dict(topics=topics, auto_offset_reset="earliest", max_poll_records=50, connect_in_background=True)
-    deploy = Deploy(kafka.bootstrap[0], zookeeper.address, topics, settings)
-    producer = kiel.Producer(kafka.bootstrap)
+@gen.coroutine
+def roll(deploy, producer, topic, roots):
+    """Run two members, and replace the oldest with one from each further source tree. Return the figures."""
     try:
         yield producer.connect()
-        for _ in range(2):
-            yield deploy.start_member(earlier)
-        producing = deploy.produce(producer, topics[0])
-        for root in [cache.ROOT] * 4 + [earlier] * 2:
+        for root in roots[:2]:
+            yield deploy.start_member(root)
+        producing = deploy.produce(producer, topic)
+        for root in roots[2:]:
             yield deploy.start_member(root)
             yield deploy.stop_oldest()
             yield deploy.until_handled(len(deploy.sent_at) + RECORDS_PER_SECOND)
@@ -131,5 +129,46 @@ def test_upgrade_deploy_and_rollback_handle_each_record_once(kafka, zookeeper, t
         numbers = [number for _, number in handled if number % PARTITIONS == partition]
         assert numbers == list(range(partition, len(deploy.sent_at), PARTITIONS))
     delays = sorted(at - deploy.sent_at[number] for at, number in handled)
-    figures = kind, len(handled), delays[len(delays) // 2], delays[-1]
-    record_property("figures", "Deploy (%s): %d records, median delay %.2f s, longest stall %.1f s" % figures)
+    figures = len(handled), delays[len(delays) // 2], delays[-1]
+    raise gen.Return("%d records, median delay %.2f s, longest stall %.1f s" % figures)
+
+
+@pytest.mark.release
+@pytest.mark.timeout(400)
+@pytest.mark.parametrize("kind", ["defaults", "guide"])
+@on_loop(timeout=380)
+def test_upgrade_deploy_and_rollback_handle_each_record_once(kafka, zookeeper, tmpdir, record_property, kind):
+    earlier = earlier_version.export(str(tmpdir), earlier_version.RELEASE_0_12)
+    topics = ["deploy-%s-%d" % (kind, number) for number in range(4)]
+    for topic in topics + ["deploy-%s-unread" % kind]:
+        kafka.create_topic(topic, partitions=PARTITIONS)
+    settings = {}
+    if kind == "guide":
+        settings = dict(GUIDE_SETTINGS, topics=topics)
+    deploy = Deploy(kafka.bootstrap[0], zookeeper.address, topics, settings)
+    roots = [earlier] * 2 + [cache.ROOT] * 4 + [earlier] * 2
+    figures = yield roll(deploy, kiel.Producer(kafka.bootstrap), topics[0], roots)
+    record_property("figures", "Deploy (%s): %s" % (kind, figures))
+
+
+@pytest.mark.release
+@pytest.mark.skipif(six.PY2, reason="kiel groups needs Python 3")
+@pytest.mark.timeout(600)
+@on_loop(timeout=580)
+def test_ten_deploys_on_kafka_0_9_beside_a_lag_monitor(zookeeper, record_property):
+    @gen.coroutine
+    def monitor():
+        command = [sys.executable, "-m", "kiel", "groups", "lag", "orders", "--topic", "orders"]
+        command += ["-b", old.bootstrap[0], "--zookeeper", zookeeper.address, "--broker-version", "0.9"]
+        yield until(deploy.handled, 120, interval=1)
+        while deploy.is_producing:
+            yield [ioloop.IOLoop.current().run_in_executor(None, process.run, command), gen.sleep(2)]
+
+    with OldKafka("0.9.0.1", zookeeper.address, {"num.partitions": PARTITIONS}) as old:
+        topics = ["orders", "first"]
+        yield until(lambda: admin.topics_of(old.port, "orders").get("orders"))
+        settings = dict(GUIDE_SETTINGS, topics=topics, broker_version="0.9")
+        deploy = Deploy(old.bootstrap[0], zookeeper.address, topics, settings)
+        producer = kiel.Producer(old.bootstrap, broker_version="0.9")
+        figures, _ = yield [roll(deploy, producer, "orders", [cache.ROOT] * 22), monitor()]
+    record_property("figures", "Ten deploys on Kafka 0.9: " + figures)

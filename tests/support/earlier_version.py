@@ -10,6 +10,7 @@ COMMITS = "7f657d3", "92f1678", "7a6a3ee", "1454756a"
 FORMAT_2, FORMAT_3, FORMAT_4, FORMAT_5 = COMMITS
 FORMAT_6 = "b6c3f02d"
 FORMAT_7 = "e8ab4bac"
+RELEASE_0_12 = "90f741d5"
 WITHOUT_SUBSCRIBE = "fbe42f62"
 # A version whose commit metadata lacks the group's start
 WITHOUT_GROUP_START = FORMAT_5
