@@ -3,7 +3,7 @@
 import socket
 
 import pytest
-from tornado import gen, netutil, tcpclient
+from tornado import gen, netutil
 
 from kiel import connection, futures
 from kiel.connection import attempts, tls
@@ -35,8 +35,7 @@ class Site(object):
 @pytest.fixture
 def site(tmpdir, monkeypatch, logbook):
     site = Site(str(tmpdir))
-    for module in netutil, tcpclient:
-        monkeypatch.setattr(module, "Resolver", lambda: site)
+    monkeypatch.setattr(netutil, "Resolver", lambda: site)
     yield site
     logbook.allow_tls_failures()
 

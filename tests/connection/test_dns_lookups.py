@@ -1,0 +1,114 @@
+"""Lookups do not accumulate during a DNS outage."""
+
+import gc
+import socket
+import weakref
+
+import pytest
+import six
+from tornado import gen, ioloop, netutil
+from tornado.concurrent import Future
+
+from kiel import NoBrokersError, Producer, dns_lookups
+from kiel.dns_lookups import MAX_RUNNING
+from tests.support.loop import on_loop
+from tests.support.waiting import failure, until
+
+FOUND = [(socket.AF_INET, ("127.0.0.1", 9092))]
+needs_cancellation = pytest.mark.skipif(six.PY2, reason="Futures cannot be cancelled")
+
+
+@pytest.fixture
+def started(monkeypatch):
+    """The Futures of the resolver's lookups, which only the test resolves."""
+    lookups = []
+
+    class Resolver(object):
+        def resolve(self, host, port, family):
+            if host == "invalid":
+                raise UnicodeError(host)
+            lookups.append(Future())
+            return lookups[-1]
+
+    monkeypatch.setattr(netutil, "Resolver", Resolver)
+    return lookups
+
+
+def resolve_names(count):
+    return [dns_lookups.resolve("kafka-%d.test" % number, 9092) for number in range(count)]
+
+
+@on_loop()
+def test_clients_share_an_abandoned_lookup(started, logbook):
+    for _ in range(3):
+        producer = Producer("kafka.test", connect_timeout_ms=100)
+        error = yield failure(producer.connect())
+        assert isinstance(error, NoBrokersError) and "the DNS lookup timed out" in str(error)
+        yield producer.close()
+    assert len(started) == 1
+    logbook.expect("the DNS lookup timed out")
+
+
+@on_loop()
+def test_error_reaches_every_caller_and_is_not_cached(started):
+    calls = resolve_names(1) + resolve_names(1)
+    started[0].set_exception(socket.gaierror("no answer"))
+    for call in calls:
+        assert isinstance((yield failure(call)), socket.gaierror)
+    retries = resolve_names(1)
+    started[1].set_result(FOUND)
+    assert (yield retries) == [FOUND]
+
+
+@on_loop()
+def test_many_names_take_turns(started):
+    calls = resolve_names(3 * MAX_RUNNING)
+    for number, call in enumerate(calls):
+        assert len(started) == min(len(calls), number + MAX_RUNNING)
+        started[number].set_result(FOUND)
+        assert (yield call) == FOUND
+
+
+@on_loop()
+def test_resolver_that_raises_does_not_block_the_queue(started):
+    resolve_names(MAX_RUNNING)
+    invalid = dns_lookups.resolve("invalid", 9092)
+    dns_lookups.resolve("last.test", 9092)
+    started[0].set_result(FOUND)
+    assert isinstance((yield failure(invalid)), UnicodeError)
+    yield until(lambda: len(started) == MAX_RUNNING + 1)
+
+
+@needs_cancellation
+@on_loop()
+def test_cancelled_caller_does_not_affect_another(started):
+    cancelled, waiting = resolve_names(1) + resolve_names(1)
+    cancelled.cancel()
+    yield gen.moment
+    started[0].set_result(FOUND)
+    assert (yield waiting) == FOUND
+
+
+@needs_cancellation
+@on_loop()
+def test_shutdown_starts_no_queued_lookup(started):
+    calls = resolve_names(MAX_RUNNING + 2)
+    for lookup in started:
+        lookup.cancel()
+    yield until(lambda: all(call.cancelled() for call in calls))
+    assert len(started) == MAX_RUNNING
+
+
+def test_closed_event_loop_with_a_pending_lookup_is_freed(started):
+    def abandon_lookup():
+        resolve_names(1)
+
+    loop = ioloop.IOLoop(make_current=False)
+    loop.run_sync(abandon_lookup)
+    loop.close()
+    reference = weakref.ref(loop)
+    del loop, started[:]
+    # The first collection frees the lookups, which releases the loop.
+    gc.collect()
+    gc.collect()
+    assert reference() is None
