@@ -24,9 +24,9 @@ from kiel.protocol import errors, records
 # When nothing is due.
 NEVER = float("inf")
 
-# A batch accepts records for this long after its first one, or for this part of the delivery timeout if that is less.
-# Its records expire together, so this limits how late the first one fails.
-MAX_OPEN_SECONDS, MAX_OPEN_FRACTION = 1.0, 0.1
+# A batch accepts records for this part of the delivery timeout. Its records expire together, so this limits how late
+# the first one fails. A request carries one batch per partition, so a broker that takes longer builds a backlog.
+MAX_OPEN_FRACTION = 0.1
 
 _NO_LEADER = errors.named("LEADER_NOT_AVAILABLE").code
 
@@ -175,8 +175,6 @@ class Accumulator(object):
         """Queue a new batch, which has `size` bytes with its first record."""
         batch.is_oversized = size > self._batch_bytes
         open_seconds = MAX_OPEN_FRACTION * self._delivery_timeout()
-        if open_seconds > MAX_OPEN_SECONDS:
-            open_seconds = MAX_OPEN_SECONDS
         batch.max_deadline += open_seconds if open_seconds > self._linger else self._linger
         if queue.waiting:
             # Nothing may join it any more, or it would overtake what is in the new one.
@@ -215,6 +213,7 @@ class Accumulator(object):
         To be called until it gives nothing: what doesn't fit into a request goes into the next.
         """
         requests, sizes = {}, {}
+        with_full_batches = None
         if self.lacks_leader or self.unconnected:
             self.lacks_leader, self.unconnected = set(), set()
         self._next_due = NEVER
@@ -235,6 +234,12 @@ class Accumulator(object):
             earlier = self._in_flight.get(broker_id, 0) - (broker_id in requests)
             if earlier >= self._max_in_flight:
                 continue
+            if earlier and self.windows[broker_id].is_slow:
+                if with_full_batches is None:
+                    with_full_batches = self._leaders_of_full_batches(leader)
+                # Partial batches accompany full ones, which could otherwise keep a request in flight indefinitely.
+                if broker_id not in with_full_batches:
+                    continue
             if queue.in_flight and not (
                 broker_id == queue.in_flight[-1].broker_id and self._may_pipeline(queue, earlier)
             ):
@@ -256,6 +261,9 @@ class Accumulator(object):
             sizes[broker_id] = size, limit
             requests[broker_id].append(self._start_attempt(queue, broker_id, now))
         return requests
+
+    def _leaders_of_full_batches(self, leader):
+        return {leader(queue.topic, queue.partition) for queue in self._sendable if queue.waiting[0].is_full}
 
     def _due(self, queue, batch):
         """Return when a batch may be sent: immediately, after its linger and pacing, or after its retry backoff."""

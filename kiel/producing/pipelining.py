@@ -19,6 +19,9 @@ CONFIRMED_SECONDS = 10.0
 # Each additional request for partial batches must hide at least this much network latency.
 _MIN_SERVICE_SECONDS = 0.004
 
+# A broker is slow if its last response took this much longer than two network round trips.
+_SLOW_SECONDS = 0.2
+
 # Partial batches are paced once this many are in flight, so that sparse traffic never waits.
 _PACED_FROM = 2
 
@@ -56,7 +59,8 @@ class PipelineWindow(object):
     """Estimates how many in-flight requests one connection needs to hide its network latency.
 
     A broker handles a connection's requests one at a time. Further requests would only queue there, so a partial batch
-    does better to keep collecting records. A nearby or busy broker gets a ``size`` of 1.
+    does better to keep collecting records. A nearby or busy broker gets a ``size`` of 1. While the broker ``is_slow``,
+    partial batches also wait for the requests of other partitions, and then share one request.
 
     :param round_trip: seconds that a request without replication took, such as the handshake
     :param max_in_flight: the maximum number of in-flight requests per broker
@@ -67,11 +71,13 @@ class PipelineWindow(object):
         self._network = round_trip
         self._smoothed = round_trip
         self.size = 1
+        self.is_slow = False
         self._max_batches = min(max_in_flight, MAX_IN_FLIGHT)
 
     def update(self, round_trip):
         # type: (float) -> None
         """Record the seconds that a produce request took."""
+        self.is_slow = round_trip > 2 * self._network + _SLOW_SECONDS
         if self._network < _MIN_SERVICE_SECONDS:
             return
         self._network = min(self._network, round_trip)

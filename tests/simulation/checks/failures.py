@@ -206,7 +206,7 @@ def records_finish_in_time(history):
     """Records of produce_many() finish together, so only those with their own result have a deadline."""
     timeout = history.settings.producer["delivery_timeout_ms"] / 1000
     # Manual: "A record can fail slightly later, because a batch expires with its newest record".
-    limit = timeout + min(1, timeout / 10) + 2 * history.settings.producer["linger_ms"] / 1000
+    limit = timeout + timeout / 10 + 2 * history.settings.producer["linger_ms"] / 1000
     for record in history.records:
         elapsed = record.finished_at - record.produced_at
         yield APPLIED

@@ -1,0 +1,87 @@
+"""Records that wait for a slow broker share its next request."""
+
+import pytest
+from tornado import gen
+
+from kiel import clock, futures
+from tests.producing.test_batching import accumulator, answered, leader_is, only_batch, put
+from tests.support.loop import on_loop
+from tests.support.scripted import Late, Never
+from tests.support.transaction_helpers import connected_producer, scripted_cluster
+
+REQUEST_SECONDS = 3
+
+
+def patient_producer(cluster, **options):
+    return connected_producer(
+        cluster, transactional_id=None, delivery_timeout_ms=120000, request_timeout_ms=30000, **options
+    )
+
+
+@gen.coroutine
+def timed_produce(producer, delay, partition):
+    """Return (the seconds that the record took, whether it failed)."""
+    yield gen.sleep(delay)
+    began = clock.now()
+    result = producer.produce("t", b"x", partition=partition)
+    yield futures.ended([result])
+    raise gen.Return((clock.now() - began, result.exception() is not None))
+
+
+@pytest.mark.parametrize("partitions, options", [(1, {}), (6, {}), (6, {"required_acks": 1})])
+@on_loop(timeout=300)
+def test_wait_settles_at_two_requests(partitions, options):
+    with scripted_cluster(brokers=1, partitions=partitions) as cluster:
+        producer = yield patient_producer(cluster, **options)
+        cluster.brokers[0].on("produce", Late(REQUEST_SECONDS))
+        results = yield [timed_produce(producer, number / 4.0, number % partitions) for number in range(200)]
+        waits, failures = zip(*results)
+        assert not any(failures)
+        assert max(waits[100:]) < 2.1 * REQUEST_SECONDS
+        yield producer.close()
+
+
+@on_loop(timeout=300)
+def test_record_fails_at_most_a_tenth_late_and_never_early(logbook):
+    with scripted_cluster(brokers=1, partitions=1) as cluster:
+        producer = yield patient_producer(cluster)
+        cluster.brokers[0].on("produce", Never())
+        waits, failures = zip(*(yield [timed_produce(producer, delay, 0) for delay in range(30)]))
+        assert all(failures)
+        assert 120 <= min(waits) <= max(waits) < 132.1
+        yield producer.close()
+    logbook.expect("delivery_timeout_ms expired")
+    logbook.allow(cluster.addresses[0])
+
+
+def with_request_in_flight(*round_trips):
+    """Return (an accumulator, its batch in flight). Its broker has taken these times, and a partial batch waits."""
+    box = accumulator(batch_size=2)
+    for seconds in round_trips:
+        box.windows[1].update(seconds)
+    put(box, b"sent")
+    sent = only_batch(box)
+    put(box, b"partial", partition=1)
+    return box, sent
+
+
+def ready_partitions(box):
+    return [batch.partition for batch in box.ready(0, leader_is(1)).get(1, [])]
+
+
+def test_partial_batch_waits_for_the_response_of_a_slow_broker():
+    box, sent = with_request_in_flight(0.3)
+    assert ready_partitions(box) == []
+    answered(box, sent, "NONE", offset=0)
+    assert ready_partitions(box) == [1]
+
+
+def test_full_batches_do_not_starve_a_partial_one():
+    box, _ = with_request_in_flight(0.3)
+    put(box, b"a", b"b", partition=2)
+    assert ready_partitions(box) == [1, 2]
+
+
+def test_one_fast_response_ends_the_holding():
+    box, _ = with_request_in_flight(3, 0.01)
+    assert ready_partitions(box) == [1]
