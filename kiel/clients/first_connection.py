@@ -7,6 +7,7 @@ from tornado.concurrent import Future
 
 from kiel import backoff, clock, escaping, futures
 from kiel.exc import ClosedError, DeadlineError, NoBrokersError, text_of
+from kiel.stored_errors import reset_traceback
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Optional  # noqa: F401
@@ -128,7 +129,7 @@ class FirstConnection(object):
             if self._client.closing:
                 futures.reject(waiter, ClosedError("this %s is closed" % type(self._client).__name__))
             elif self.permanent_error is not None:
-                futures.reject(waiter, self.permanent_error)
+                futures.reject(waiter, reset_traceback(self.permanent_error))
             else:
                 futures.resolve(waiter, not self.is_pending)
 

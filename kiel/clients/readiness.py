@@ -12,6 +12,7 @@ from kiel.coordination.error_pacing import AGAIN_SECONDS
 from kiel.coordination.subscription import Subscription
 from kiel.exc import NoOffsetsError, UnknownTopicError, UsageError
 from kiel.protocol.consumer_group_describe import ConsumerGroupDescribeRequest
+from kiel.stored_errors import reset_traceback
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Collection, Optional, Set  # noqa: F401
@@ -97,7 +98,7 @@ class Readiness(object):
         errors = self._consumer.cluster.topic_errors
         for topic in sorted(set(errors).intersection(topics)):
             if not (errors[topic].retriable or isinstance(errors[topic], UnknownTopicError)):
-                raise errors[topic]
+                raise reset_traceback(errors[topic])
 
     def _topics(self):
         # type: () -> Set[str]
@@ -164,7 +165,7 @@ class Readiness(object):
         while not ready.done():
             failure = self._process_failure()
             if failure is not None and failure is not earlier_failure:
-                raise failure[0]
+                raise reset_traceback(failure[0])
             connection = internal_api.first_connection(consumer)
             if connection.is_pending:
                 # The limit lets this loop notice a cancellation.
@@ -228,11 +229,11 @@ class PositionReadiness(Readiness):
         fetcher = assignment.fetcher
         topic, error = fetcher.last_error
         if fetcher.last_error is not history and topic in topics and self._unpositioned(topic) is not None:
-            raise error
+            raise reset_traceback(error)
         for topic in fetcher.topics_with_news.intersection(topics):
             # A call that waits for the topic takes its error, which then appears in ``last_error``.
             if fetcher.has_failed(topic) and not assignment.is_awaited(topic) and self._unpositioned(topic) is not None:
-                raise fetcher.take_error(topic)
+                raise reset_traceback(fetcher.take_error(topic))
 
 
 class SingleReadiness(PositionReadiness):
@@ -263,7 +264,7 @@ class SingleReadiness(PositionReadiness):
         # type: (Any, Collection[str]) -> None
         failure, last_error = history
         if self._source.last_failure is not failure:
-            raise self._source.last_failure[0]
+            raise reset_traceback(self._source.last_failure[0])
         super(SingleReadiness, self)._raise_errors(last_error, topics)
 
 
@@ -330,7 +331,7 @@ class GroupReadiness(PositionReadiness):
         for topic in sorted(topics.intersection(readers)):
             for reader in readers[topic].values():
                 if isinstance(reader.error, NoOffsetsError) and not reader.is_in_use:
-                    raise reader.error
+                    raise reset_traceback(reader.error)
 
     def _has_assignment(self, topics):
         # type: (Set[str]) -> bool
@@ -362,11 +363,11 @@ class GroupReadiness(PositionReadiness):
         if not (group.is_processing or group.assignment.has_calls()):
             group.raise_queued_error()
         if group.last_report is not report:
-            raise group.last_report[0]
+            raise reset_traceback(group.last_report[0])
         for tp in group.starts.uncommitted():
             refusal = group.offsets.commits.refusal(tp)
             if refusal is not None and tp[0] in topics:
-                raise refusal
+                raise reset_traceback(refusal)
         work = group.overdue_work()
         if work is not None:
             text = "group %s cannot rebalance while the application has %s; finish it before wait_until_ready()"

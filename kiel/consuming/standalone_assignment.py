@@ -9,6 +9,7 @@ from kiel.consuming.consume_call import PartitionSource
 from kiel.consuming.offsets import RESETS
 from kiel.exc import DeadlineError, NoBrokersError, NoOffsetsError, UnknownTopicError, UsageError
 from kiel.protocol.list_offsets import EARLIEST, LATEST
+from kiel.stored_errors import reset_traceback
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Collection, Dict, List, Optional, Set  # noqa: F401
@@ -309,7 +310,7 @@ class StandaloneAssignment(PartitionSource):
             yield starting.attempt(topic, start, started)
             error = self._consumer.cluster.topic_errors.get(topic)
             if isinstance(error, UnknownTopicError) and not self._fetcher.readers.get(topic):
-                raise error
+                raise reset_traceback(error)
         except Exception as failure:  # the override may raise anything, even UnknownTopicError for another topic
             if isinstance(failure, UnknownTopicError) and not self._fetcher.readers.get(topic):
                 # Later calls wait for the topic.

@@ -1,5 +1,7 @@
 """What a group has to tell the application, at a pace that an application which goes on whatever it hears can bear."""
 
+from kiel.stored_errors import reset_traceback
+
 # The same error is told again no sooner than this.
 AGAIN_SECONDS = 1.0
 
@@ -32,7 +34,7 @@ class ErrorPacing(object):
             return None
         error, self.error = self.error, None
         self._told, self._told_at = _kind(error), now
-        return error
+        return reset_traceback(error)
 
 
 def _kind(error):

@@ -9,6 +9,7 @@ from kiel.consuming.standalone_assignment import LOOKUP_SECONDS
 from kiel.coordination.subscribed_assignment import SubscribedAssignment
 from kiel.exc import UnknownTopicError
 from kiel.protocol.list_offsets import LATEST
+from kiel.stored_errors import reset_traceback
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Collection, Dict, Optional, Tuple  # noqa: F401
@@ -123,5 +124,5 @@ class ManualAssignment(SubscribedAssignment):
             if failed in self.assignment.topics:
                 del self._errors[failed]
             elif topic in (None, failed):
-                raise self._errors.pop(failed)
+                raise reset_traceback(self._errors.pop(failed))
         super(ManualAssignment, self).poll(topic, has_records)

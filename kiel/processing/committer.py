@@ -12,6 +12,7 @@ from kiel.processing.commit_metadata import CommitMetadata
 from kiel.processing.context import GroupProcessingContext
 from kiel.processing.partition_state import Commit
 from kiel.processing.transactional_output import Outbox
+from kiel.stored_errors import reset_traceback
 from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)
@@ -128,7 +129,7 @@ class Committer:
             # A failed partition does not block the others.
             self._confirm({tp: pending[tp] for tp in done}, texts)
         for error in filter(None, errors.values()):
-            raise error
+            raise reset_traceback(error)
 
     def _confirm(self, pending: Dict[TP, Commit], texts: Dict[TP, str]) -> None:
         refused = self._group.offsets.shortest_refused_text

@@ -18,6 +18,7 @@ from kiel.exc import (
 )
 from kiel.processing.failure_topic_names import RENAME, REPLAY_DELAY, collision_key
 from kiel.protocol.produce import ProduceRequest
+from kiel.stored_errors import reset_traceback
 
 if TYPE_CHECKING:
     from kiel.processing.client_interfaces import Admin, Config, PartitionDescription
@@ -156,7 +157,7 @@ class FailureTopicAdmin:
                     if isinstance(cluster.topic_errors.get(name), AuthorizationError):
                         # Create is the one permission on a topic that does not imply Describe.
                         with needs_permission("Write", name):
-                            raise cluster.topic_errors[name]
+                            raise reset_traceback(cluster.topic_errors[name])
                 raise DeadlineError("timed out waiting for metadata for all partitions of topic %s" % missing[0])
             await asyncio.sleep(RETRY_SECONDS)
 

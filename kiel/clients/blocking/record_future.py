@@ -13,6 +13,7 @@ from kiel.clients.blocking.threads import Latch
 from kiel.clients.record import RecordMetadata
 from kiel.exc import UsageError
 from kiel.producing.spans import Traced
+from kiel.stored_errors import reset_traceback
 
 if TYPE_CHECKING:
     from kiel.clients.blocking.producer_thread import ProducerThread
@@ -54,7 +55,7 @@ class RecordFuture(concurrent.futures.Future):  # type: ignore[type-arg]  # gene
     def result(self, timeout: Optional[float] = None) -> RecordMetadata:
         outcome = self._wait(timeout)
         if isinstance(outcome, BaseException):
-            raise outcome
+            raise reset_traceback(outcome)
         return outcome
 
     def exception(self, timeout: Optional[float] = None) -> Optional[BaseException]:

@@ -10,6 +10,7 @@ from kiel.coordination.assigned_topics import AssignedTopics
 from kiel.protocol.share_group_describe import ShareGroupDescribeRequest
 from kiel.share.fetcher import ShareFetcher
 from kiel.share.member import ShareContext
+from kiel.stored_errors import reset_traceback
 
 if TYPE_CHECKING:
     from kiel.clients.share import ShareConsumer
@@ -70,6 +71,6 @@ class ShareReadiness(Readiness):
     def _raise_errors(self, history: Any, topics: Collection[str]) -> None:
         error = self._fetcher.take_error() if self._is_idle else None
         if error is not None:
-            raise error
+            raise reset_traceback(error)
         if self._fetcher.last_report is not history:
-            raise self._fetcher.last_report[0]
+            raise reset_traceback(self._fetcher.last_report[0])
