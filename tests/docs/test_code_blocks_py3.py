@@ -54,7 +54,7 @@ COVERED.add(("docs/migration.rst", "def make_consumer"))  # by tests/kafka/test_
 
 # Run by tests/kafka/test_hosted_clusters_py3.py
 COVERED.update(("docs/hosted.rst", text) for text in ("properties.load", "api_key", "MskIam", "$ConnectionString"))
-COVERED.update(("docs/hosted.rst", text) for text in ("service.cert", "tunnels"))
+COVERED.update(("docs/hosted.rst", text) for text in ("service.cert", "tunnels", "proxy="))
 
 # The longest line that the manual shows without horizontal scrolling
 MAX_LINE_LENGTH = 88
