@@ -1,4 +1,4 @@
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import Any, Literal
 
 from typing_extensions import TypeVar, Unpack
@@ -50,6 +50,7 @@ class ManagedConsumer(GroupConsumer[_V, _K]):
         server_assignor: str | None = None,
         preferred_assignors: Sequence[str] = (),
         allocator_fn: _Allocator | None = None,
+        partitions: Mapping[str, Collection[int]] | None = None,
         **options: Unpack[MemberSettings[_K]],
     ) -> None: ...
     def handle_join_group_response(self, response: Any) -> Any: ...

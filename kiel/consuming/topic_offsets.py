@@ -9,7 +9,7 @@ from kiel.exc import DeadlineError
 from kiel.protocol.list_offsets import LATEST
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Iterable  # noqa: F401
+    from typing import Any, Callable, Iterable, Optional  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401
 
@@ -20,18 +20,21 @@ class TopicOffsets(object):
     """A timestamp is in milliseconds, EARLIEST or LATEST.
 
     :param find_offsets: the consumer's ListOffsets lookup, with retries
+    :param listed: the partitions of a manual assignment, to which ``find_all`` is limited
     """
 
-    def __init__(self, consumer, topic, find_offsets):
-        # type: (Consumer, str, Callable[..., Future[Any]]) -> None
+    def __init__(self, consumer, topic, find_offsets, listed=None):
+        # type: (Consumer, str, Callable[..., Future[Any]], Optional[Iterable[int]]) -> None
         self.topic = topic
         self._consumer = consumer
         self._find_offsets = find_offsets
+        self._listed = listed
 
     def uncommitted(self):
         # type: () -> TopicOffsets
         """Return a copy whose lookups see beyond open transactions, whatever the consumer's isolation level."""
-        return TopicOffsets(self._consumer, self.topic, functools.partial(self._find_offsets, uncommitted=True))
+        find_offsets = functools.partial(self._find_offsets, uncommitted=True)
+        return TopicOffsets(self._consumer, self.topic, find_offsets, self._listed)
 
     @gen.coroutine
     def partitions(self):
@@ -52,7 +55,10 @@ class TopicOffsets(object):
     def find_all(self, timestamp):
         # type: (int) -> Any
         """Like ``find``, for every partition that the topic has now."""
-        raise gen.Return((yield self.find((yield self.partitions()), timestamp)))
+        partitions = yield self.partitions()
+        if self._listed is not None:
+            partitions = set(partitions).intersection(self._listed)
+        raise gen.Return((yield self.find(partitions, timestamp)))
 
     @gen.coroutine
     def find(self, partitions, timestamp, in_part=False):

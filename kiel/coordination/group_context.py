@@ -65,6 +65,7 @@ class GroupContext(PartitionSource):
         self.subscription = subscription
         self.find_offsets = find_offsets
         self.name = client.group_name
+        self.manual_partitions = None  # type: Optional[Dict[str, List[int]]]  # a ManagedConsumer's `partitions`
         self.member = _NOT_SET_UP  # type: Member
         self.offsets = _NOT_SET_UP  # type: GroupOffsets
         self.ownership = _NOT_SET_UP  # type: Ownership
@@ -308,6 +309,8 @@ class GroupContext(PartitionSource):
 
     def possible_partitions(self, topic):
         # type: (str) -> Collection[int]
+        if self.manual_partitions is not None:
+            return self.manual_partitions.get(topic, ())
         return self.client.cluster.topics.get(topic, ())
 
     def check_call(self, topic, start):

@@ -88,6 +88,10 @@ class GroupStopAt(StopAt):
         yield self._commit_own(readers)
         if not self._is_own_finished(readers):
             return
+        if self._group.manual_partitions is not None:
+            # This consumer never takes over another one's partitions.
+            self._finish()
+            return
         others = set(self._targets).difference(self._assigned())
         try:
             starts = yield self._unfinished_starts([each for each in others if self._target(each) > 0])

@@ -5,6 +5,7 @@ if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Dict, FrozenSet, Optional, Sequence, Set, Tuple  # noqa: F401
 
     from kiel.coordination.group_offsets import CommitGeneration  # noqa: F401
+    from kiel.exc import BrokerError  # noqa: F401
 
     TPs = FrozenSet[Tuple[str, int]]
 
@@ -82,6 +83,11 @@ class Member(object):
         # type: (CommitGeneration, Exception) -> None
         """Handle the failure of an offset commit or fetch that was sent with this generation."""
         raise NotImplementedError
+
+    def commit_rejected(self, error):
+        # type: (BrokerError) -> BrokerError
+        """Return the result of a partition's commit that the coordinator has answered with this error."""
+        return error
 
     def health(self):
         # type: () -> Dict[str, Any]

@@ -193,8 +193,9 @@ class OffsetRecommitter(object):
         """
         if self._group_offsets.are_in_zookeeper or not self._group_offsets.are_forgotten():
             return
-        if not (self._group.member.fences_commits or self._assignment.fetcher.bounds):
-            # close() must wait for an unfenced commit, which only a job needs.
+        delays_handover = not self._group.member.fences_commits and self._group.manual_partitions is None
+        if delays_handover and not self._assignment.fetcher.bounds:
+            # The next owner must wait for an unfenced commit, which only a job needs.
             return
         idle = yield futures.in_slices(self._idle_partitions(tps))
         try:

@@ -19,6 +19,8 @@ def word(error):
     """ "retry", "rebalance", "member id given", "lost", "fenced", or "refused" for all that no trying mends."""
     if not isinstance(error, BrokerError):
         return "retry" if isinstance(error, _PASSING) and not error.permanent else "refused"
+    if error.permanent:
+        return "refused"
     row = errors.lookup(error.code)
     return _NAMED.get(row.name) or _BY_REACTION.get(row.reaction) or ("retry" if row.retriable else "refused")
 

@@ -51,10 +51,11 @@ _AS_ILLEGAL_GENERATION = {
 _COMPLETING = "PrepareCommit", "PrepareAbort"
 
 
-class GroupMetadata(collections.namedtuple("GroupMetadata", ("generation", "member_id", "instance_id", "topic_ids"))):
+class GroupMetadata(collections.namedtuple("GroupMetadata", "generation member_id instance_id topic_ids is_manual")):
     """The group member that commits offsets. The generation is -1 if the coordinator does not know it.
 
-    ``topic_ids`` is {topic: the id under which the member has read it}.
+    ``topic_ids`` is {topic: the id under which the member has read it}. If its assignment ``is_manual``, its
+    partitions never move to a process with another transactional id, so that id fences their previous owner.
     """
 
     __slots__ = ()
@@ -154,7 +155,7 @@ class TransactionRequests(object):
             request.generation_id_or_member_epoch = member.generation
             request.member_id = member.member_id
             request.group_instance_id = member.instance_id
-        else:
+        elif not member.is_manual:
             self._check_one_partition(group, offsets, can_fence_members)
         return request
 

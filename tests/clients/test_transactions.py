@@ -386,7 +386,7 @@ def test_offset_commit_waits_while_consumer_assignment_is_in_doubt(protocol):
         attempts.append(1)
         if len(attempts) < 3:
             raise exc.DeadlineError("it isn't certain")
-        return GroupMetadata(-1, "", None, {})
+        return GroupMetadata(-1, "", None, {}, False)
 
     with scripted_cluster(protocol) as cluster:
         cluster.topics["in"] = {0: 1}

@@ -116,6 +116,23 @@ def test_consumer_group_example_handles_each_record_once(application, code):
     assert application.has_handled_each_once()
 
 
+@with_blocks("docs/manual_assignment.rst", "while serving:", "set_offsets")
+def test_manual_assignment_examples_handle_the_listed_partitions_and_copy_their_offsets(kiel_cluster, code):
+    application = Application(kiel_cluster.brokers)
+    kiel_cluster.create_topic("orders", 4)
+    for number, partition in enumerate([0, 3, 3, 1]):
+        kiel_cluster.produce("orders", {"number": number}, partition=partition)
+
+    async def scenario():
+        for block in code:
+            await application.run_block(block)
+        async with kiel.Admin(kiel_cluster.brokers) as admin:
+            return await admin.committed("billing-shards")
+
+    assert asyncio.run(scenario()) == {"orders": {0: 1, 3: 2}}
+    assert sorted(application.handled) == [0, 1, 2]
+
+
 @with_blocks("docs/subscriptions.rst", "while serving:")
 def test_subscribe_example_handles_each_record_of_the_added_topic_once(application, kiel_cluster, code):
     kiel_cluster.create_topic("refunds")

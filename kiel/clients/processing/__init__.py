@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any, Callable, Collection, Dict, Optional, Set, Tuple
 
-from kiel import escaping
+from kiel import escaping, futures
 from kiel.clients import internal_api
-from kiel.clients.processing.lifecycle import BaseProcessing, Preparation, failure_topics, with_retries
+from kiel.clients.processing.lifecycle import BaseProcessing, Preparation, failure_topics, unless_closed, with_retries
 from kiel.clients.processing.retry_topic_reader import RetryTopicReader
 from kiel.clients.record_serialization import serialized, to_json
 from kiel.consuming.assignment import Processor
@@ -164,7 +164,21 @@ class Processing(BaseProcessing[GroupProcessingContext], Processor):
         else:
             # An unacknowledged batch from consume() must be redelivered.
             self._consumer.give_back()
+            if self._transactional_id is not None and self._group.manual_partitions is not None:
+                await unless_closed(self._consumer, with_retries(self._consumer, topics, self._skip_committed))
             await self._runner.rebalancer.own(self._group.ownership.tps)
+
+    async def _skip_committed(self) -> None:
+        """Skip what a manual assignment's previous reader committed after this one connected, until it was fenced."""
+        assignment = self._group.assignment
+        fetching = self._group.offsets.fetch(self._group.ownership.tps, self._consumer.api_timeout_ms / 1000.0)
+        for tp, committed in (await futures.shielded(fetching)).items():
+            reader = assignment.reader(tp)
+            is_moved_by_application = tp[1] in assignment.acknowledged.get(tp[0], ())
+            if committed is None or reader is None or reader.progress.is_starting or is_moved_by_application:
+                continue
+            if reader.position is None or reader.position < committed.offset:
+                assignment.start_at(tp, committed.offset, committed.leader_epoch)
 
     def partitions_resumed(self) -> None:
         if self._runner is not None:

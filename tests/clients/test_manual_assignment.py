@@ -1,0 +1,307 @@
+"""A ManagedConsumer with `partitions` reads exactly those, and commits without joining its group."""
+
+import time
+
+import pytest
+from tornado import gen
+
+import kiel
+from kiel import clock
+from tests.support.clients import connected, member_of
+from tests.support.consuming import gathered
+from tests.support.embedded import embedded_cluster
+from tests.support.loop import on_loop
+from tests.support.waiting import failure, until
+
+pytestmark = pytest.mark.embedded
+
+HAS_MEMBERS = "the group has active members"
+
+
+@pytest.fixture
+def cluster():
+    """Each partition of "t" has one record, whose value is its number."""
+    with embedded_cluster(brokers=2) as cluster:
+        cluster.create_topic("t", 3)
+        cluster.set_coordinator("group", "g", 1)
+        for partition in range(3):
+            cluster.set_leader("t", partition, 1)
+            cluster.produce("t", partition, partition=partition)
+        cluster.track_requests()
+        yield cluster
+
+
+def worker_of(cluster, partitions=(0, 2), **options):
+    options.setdefault("auto_offset_reset", "earliest")
+    return connected(kiel.ManagedConsumer(cluster.brokers, "g", partitions={"t": partitions}, **options))
+
+
+@gen.coroutine
+def read(worker, count, topic="t"):
+    """Return the next `count` values, sorted. The last batch is not acknowledged."""
+    raise gen.Return(sorted((yield gathered(worker, topic, count, start=None))))
+
+
+def until_committed(worker, offsets):
+    return until(lambda: worker.committed("t", list(offsets)), accept=lambda found: found == offsets)
+
+
+@pytest.mark.parametrize(
+    "options", [{}, {"group_protocol": "consumer"}, {"connect_in_background": True}], ids=lambda each: "".join(each)
+)
+@on_loop()
+def test_reads_and_commits_only_the_listed_partitions_without_joining(cluster, options):
+    worker = yield worker_of(cluster, **options)
+    assert (yield read(worker, 2)) == [0, 2]
+    assert worker.allocation == {"t": [0, 2]}
+    assert worker.lag("t") == {0: 0, 2: 0}
+    assert (yield worker.end_offsets("t")) == {0: 1, 1: 1, 2: 1}
+    worker.acknowledge()
+    yield until_committed(worker, {0: 1, 1: None, 2: 1})
+    yield worker.close()
+    for api in "join_group", "heartbeat", "consumer_group_heartbeat", "leave_group":
+        assert not cluster.requests(api)
+
+
+@pytest.mark.parametrize("acknowledge, expected", [(True, [7]), (False, [0, 7])])
+@on_loop()
+def test_successor_resumes_after_the_acknowledged_records(cluster, acknowledge, expected):
+    worker = yield worker_of(cluster, [0])
+    yield read(worker, 1)
+    yield worker.close(acknowledge=acknowledge)
+    cluster.produce("t", 7, partition=0)
+    worker = yield worker_of(cluster, [0])
+    assert (yield read(worker, len(expected))) == expected
+    yield worker.close()
+
+
+@on_loop()
+def test_manual_commits_and_pauses_apply_only_to_the_listed_partitions(cluster):
+    worker = yield worker_of(cluster, autocommit=False)
+    yield read(worker, 2)
+    worker.acknowledge()
+    assert (yield worker.committed("t")) == {0: None, 1: None, 2: None}
+    yield worker.commit_offsets()
+    assert isinstance((yield failure(worker.commit_offsets({"t": {1: 1}}))), kiel.UsageError)
+    assert (yield worker.committed("t")) == {0: 1, 1: None, 2: 1}
+    with pytest.raises(kiel.UsageError, match=r"choose from \[0, 2\]"):
+        worker.pause("t", [1])
+    yield worker.close()
+
+
+@on_loop()
+def test_latest_stores_the_start_so_that_a_restart_skips_nothing(cluster):
+    worker = yield worker_of(cluster, auto_offset_reset="latest")
+    yield worker.wait_until_ready()
+    yield worker.close()
+    cluster.produce("t", 7, partition=2)
+    worker = yield worker_of(cluster, auto_offset_reset="latest")
+    assert (yield read(worker, 1)) == [7]
+    yield worker.close()
+
+
+@on_loop()
+def test_seeks_move_the_listed_partitions(cluster):
+    worker = yield worker_of(cluster, auto_offset_reset="latest")
+    worker.seek("t", 2, 0)
+    assert (yield read(worker, 1)) == [2]
+    yield worker.seek_to_beginning("t")
+    assert (yield read(worker, 2)) == [0, 2]
+    yield worker.close()
+
+
+@pytest.mark.parametrize("in_background", [False, True])
+@on_loop()
+def test_rebalance_callbacks_run_at_the_start_and_on_close(cluster, in_background):
+    calls = []
+
+    def assigned(consumer, old, new):
+        calls.append((old, new))
+        return {("t", 0): 1}
+
+    worker = yield worker_of(
+        cluster,
+        connect_in_background=in_background,
+        post_rebalance_callback=assigned,
+        pre_rebalance_callback=lambda consumer, revoked: calls.append(revoked),
+    )
+    assert (yield read(worker, 1)) == [2]
+    yield worker.close()
+    listed = {("t", 0), ("t", 2)}
+    assert calls == [(set(), listed), listed]
+
+
+@pytest.mark.parametrize("end", [None, {0: 1, 1: 1, 2: 1}])
+@on_loop()
+def test_stop_at_ignores_an_unlisted_partition_that_is_unread_and_offline(cluster, end):
+    cluster.set_leader("t", 1, 2)
+    cluster.broker_down(2)
+    worker = yield worker_of(cluster)
+    done = worker.stop_at("t", end)
+    values = []
+    while not done.done():
+        values += yield worker.consume("t")
+    yield done
+    assert sorted(values) == [0, 2]
+    assert (yield worker.committed("t")) == {0: 1, 1: None, 2: 1}
+    yield worker.close()
+
+
+@on_loop()
+def test_idle_offsets_are_recommitted_periodically_and_by_a_short_job(cluster):
+    worker = yield worker_of(cluster, auto_offset_reset="latest", offset_refresh_ms=1000)
+    yield worker.wait_until_ready()
+    cluster.clear_requests()
+    yield until(lambda: len(cluster.requests("offset_commit")) >= 3)
+    yield worker.close()
+    job = yield worker_of(cluster)
+    yield job.wait_until_ready()
+    cluster.clear_requests()
+    yield job.close()
+    assert len(cluster.requests("offset_commit")) == 1
+
+
+@on_loop()
+def test_final_commit_finds_a_moved_coordinator(cluster):
+    worker = yield worker_of(cluster, [0])
+    yield read(worker, 1)
+    cluster.set_coordinator("group", "g", 2)
+    yield worker.close(acknowledge=True)
+    assert worker.coordinator_id == 2
+    worker = yield worker_of(cluster)
+    assert (yield worker.committed("t", [0])) == {0: 1}
+    yield worker.close()
+
+
+@on_loop()
+def test_transaction_commits_several_partitions_and_an_abort_redelivers(cluster):
+    producer = yield connected(kiel.Producer(cluster.brokers, transactional_id="shard"))
+    worker = yield worker_of(cluster, autocommit=False)
+    for end in "abort", "commit":
+        transaction = producer.transaction(worker)
+        yield transaction.begin()
+        assert (yield read(worker, 2)) == [0, 2]
+        yield getattr(transaction, end)()
+    assert (yield worker.committed("t")) == {0: 1, 1: None, 2: 1}
+    yield [worker.close(), producer.close()]
+
+
+@on_loop()
+def test_missing_topic_is_named_and_read_once_it_exists(cluster, logbook):
+    worker = yield connected(kiel.ManagedConsumer(cluster.brokers, "g", partitions={"later": [1]}))
+    yield until(logbook.lines)
+    logbook.expect("topic later does not exist")
+    cluster.create_topic("later", 2)
+    cluster.produce("later", 7, partition=1)
+    assert (yield read(worker, 1, "later")) == [7]
+    yield worker.close()
+
+
+@on_loop()
+def test_recreated_topic_is_read_from_its_beginning(cluster, logbook):
+    worker = yield worker_of(cluster)
+    yield read(worker, 2)
+    cluster.delete_topic("t")
+    error = yield failure(read(worker, 1))
+    assert isinstance(error, kiel.UnknownTopicError)
+    cluster.create_topic("t", 3)
+    cluster.produce("t", 7, partition=2)
+    assert (yield read(worker, 1)) == [7]
+    yield worker.close()
+    logbook.expect("topic t")
+
+
+class OwnCommits(kiel.ManagedConsumer):
+    def commit_offsets(self):
+        return super(OwnCommits, self).commit_offsets()
+
+
+@pytest.mark.parametrize("kind", [kiel.ManagedConsumer, OwnCommits])
+@on_loop()
+def test_group_with_members_fails_the_next_call_and_close_does_not_retry(cluster, both_group_protocols, kind, logbook):
+    member = yield member_of(cluster)
+    yield member.wait_until_ready()
+    worker = yield connected(kind(cluster.brokers, "g", partitions={"t": [0]}, auto_offset_reset="earliest"))
+    error = yield failure(read(worker, 2))
+    assert isinstance(error, kiel.BrokerError) and HAS_MEMBERS in str(error)
+    cluster.clear_requests()
+    yield worker.close()
+    assert len(cluster.requests("offset_commit")) == 1
+    logbook.expect(HAS_MEMBERS)
+    yield member.close()
+
+
+@on_loop()
+def test_manual_commit_fails_at_once_until_the_members_have_left(cluster):
+    member = yield member_of(cluster)
+    yield member.wait_until_ready()
+    worker = yield worker_of(cluster, [0], autocommit=False)
+    yield read(worker, 1)
+    worker.acknowledge()
+    started_at = clock.now()
+    assert HAS_MEMBERS in str((yield failure(worker.commit_offsets())))
+    assert clock.now() - started_at < 1
+    yield member.close()
+    yield worker.commit_offsets()
+    assert (yield worker.consume("t")) == []
+    assert (yield worker.committed("t", [0])) == {0: 1}
+    yield worker.close()
+
+
+@pytest.mark.real_time
+@on_loop()
+def test_blocked_event_loop_causes_no_warning_and_no_redelivery(cluster, logbook):
+    logbook.keeps_stall_warnings = True
+    worker = yield worker_of(cluster, [0], heartbeat_interval_ms=50, session_timeout_ms=200, max_poll_interval_ms=200)
+    yield read(worker, 1)
+    time.sleep(0.5)
+    cluster.produce("t", 7, partition=0)
+    assert (yield read(worker, 1)) == [7]
+    yield until_committed(worker, {0: 1})
+    yield worker.close()
+    assert not logbook.lines()
+
+
+@on_loop()
+def test_subscription_cannot_change(cluster):
+    worker = yield worker_of(cluster)
+    for change in worker.subscribe(["other"]), worker.unsubscribe():
+        error = yield failure(change)
+        assert isinstance(error, kiel.UsageError) and "its assignment is fixed" in str(error)
+    assert (yield read(worker, 2)) == [0, 2]
+    yield worker.close()
+
+
+@pytest.mark.parametrize(
+    "name, value",
+    [
+        ("topics", ["t"]),
+        ("group_instance_id", "a"),
+        ("membership_protocol", kiel.RangeProtocol),
+        ("preferred_assignors", ["range"]),
+        ("server_assignor", "range"),
+        ("allocator_fn", lambda members, partitions: {}),
+    ],
+)
+def test_membership_settings_are_refused(name, value):
+    with pytest.raises(kiel.ConfigurationError, match="partitions cannot be combined with %s.*, because" % name):
+        kiel.ManagedConsumer(["unused"], "g", partitions={"t": [0]}, **{name: value})
+
+
+@pytest.mark.parametrize(
+    "partitions", [{}, [0], [("t", 0)], {"t": []}, {"t": 0}, {"t": ["0"]}, {"t": [-1]}, {"t": [True]}, {"a,b": [0]}]
+)
+def test_malformed_partitions_are_refused(partitions):
+    with pytest.raises(kiel.ConfigurationError, match="partitions must|not a valid topic name"):
+        kiel.ManagedConsumer(["unused"], "g", partitions=partitions)
+
+
+@on_loop()
+def test_partitions_attribute_of_a_subclass_is_no_assignment(cluster):
+    class Tracking(kiel.ManagedConsumer):
+        partitions = {"t": [0]}
+
+    member = yield connected(Tracking(cluster.brokers, "g", ["t"], auto_offset_reset="earliest"))
+    assert (yield read(member, 3)) == [0, 1, 2]
+    assert member.partitions == {"t": [0]}
+    yield member.close()
