@@ -43,8 +43,9 @@ class Member(object):
         if protocol is not None:
             options = dict(options, membership_protocol=getattr(kiel, protocol))
         consumer = kiel.GroupedConsumer if "zk_hosts" in options else kiel.ManagedConsumer
+        topics = None if "partitions" in options else [topic]
         self.consumer = consumer(
-            brokers, group, topics=[topic], pre_rebalance_callback=self.before, post_rebalance_callback=self.after,
+            brokers, group, topics=topics, pre_rebalance_callback=self.before, post_rebalance_callback=self.after,
             **options
         )
 
