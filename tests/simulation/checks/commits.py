@@ -220,7 +220,7 @@ def rebalance_waits_for_the_batch(history):
 
 def graceful_handover_repeats_nothing(history):
     """A record that was acknowledged is not delivered again after a graceful rebalance or shutdown."""
-    for partition in partitions(history) if history.settings.workload in ("group", "grouped") else ():
+    for partition in partitions(history) if history.settings.workload in ("group", "grouped", "manual") else ():
         # {process: {record id: its delivery}}, since the partition last started there
         delivered = collections.defaultdict(dict)
         # {record id: (delivery, acknowledgement)}

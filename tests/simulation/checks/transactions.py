@@ -49,7 +49,7 @@ def transactions_are_atomic(history):
 
 
 def input_is_transformed_once(history):
-    if history.settings.workload != "transform":
+    if history.settings.workload not in ("transform", "manual-transform"):
         return
     entries = [entry for log in history.logs for entry in log.entries if entry.state == COMMITTED]
     records = [history.records[entry.record_id] for entry in entries]
@@ -63,7 +63,7 @@ def input_is_transformed_once(history):
 
 def offsets_commit_with_their_output(history):
     """When the group's offset passes an input record, its output is in a transaction that commits."""
-    if history.settings.workload != "transform":
+    if history.settings.workload not in ("transform", "manual-transform"):
         return
     committed = [entry for log in history.logs for entry in log.entries if entry.state == COMMITTED]
     outputs = [history.records[entry.record_id] for entry in committed]

@@ -9,6 +9,7 @@ from tests.simulation.workloads import (
     group_members,
     grouped_members,
     groups,
+    manual_workers,
     operation,
     processing,
     processing_operations,
@@ -168,3 +169,13 @@ WORKLOADS = {
         sinks.run, 3, sinks.TOPICS, excluded_faults=tuple(FAULTS), fault_seconds=(1,), spares=("tour", "process")
     ),
 }
+# These would take seeds in ONCE_FAILED from the workloads that they spare.
+WORKLOADS["manual"] = dataclasses.replace(
+    WORKLOADS["group"], run=manual_workers.run, weight=3, spares=("tour", "process", "grouped")
+)
+WORKLOADS["manual-transform"] = dataclasses.replace(
+    WORKLOADS["transform"],
+    run=manual_workers.run_transform,
+    weight=4,
+    spares=("tour", "process", "share", "transactions", "group", "grouped"),
+)

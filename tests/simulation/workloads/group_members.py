@@ -82,7 +82,7 @@ async def run(world):
             await run_group(world, member_class, events.observe_coordinator, _remove_members)
 
 
-async def run_group(world, member_class, observe_response, disturb_members):
+async def run_group(world, member_class, observe_response, disturb_members, counts=(2, 2, 3, 3)):
     """The arguments depend on who coordinates the group. ``disturb_members(world)`` returns when the faults end."""
     random = world.random("group")
     ways = [AUTOMATIC] * 5 + [ALSO_EXPLICIT, MANUAL] * 2 + [MANUAL, INHERITED_STEPS]
@@ -116,7 +116,7 @@ async def run_group(world, member_class, observe_response, disturb_members):
         await asyncio.gather(feeding, _deploy(world, random), disturb_members(world), *rejections)
 
     with registered(world.cluster.on_response, observe_response), OffsetResets(world).observing():
-        await groups.run_members(world, write(), main, has_settled, counts=[2, 2, 3, 3])
+        await groups.run_members(world, write(), main, has_settled, counts)
         await asyncio.gather(*(process.task for process in world.processes))
 
 

@@ -44,6 +44,11 @@ REMOVED_INSIDE = situations.declare("a topic was removed inside a transaction")
 
 
 async def run(world):
+    await run_transformers(world, Transformer)
+
+
+async def run_transformers(world, transformer_class, **options):
+    """The `options` are those of ``run_members``."""
     RequestTrace(world, GROUP).start()
     way = world.random("transform").choice(WAYS)
     topics = INPUTS if way in (TASK_PER_TOPIC, NAMED_TOPICS) else INPUTS[:1]
@@ -60,9 +65,9 @@ async def run(world):
         return backlog() * world.settings.consumer["max_wait_time"] / 1000 if way == TASK_PER_TOPIC else 0
 
     async def main(name, finished, process):
-        await Transformer(process, way).main(name, topics, finished)
+        await transformer_class(process, way).main(name, topics, finished)
 
-    await run_members(world, feed(world, topics), main, lambda: not backlog(), idle_seconds=idle_seconds)
+    await run_members(world, feed(world, topics), main, lambda: not backlog(), idle_seconds=idle_seconds, **options)
 
 
 class Transformer:
@@ -82,14 +87,16 @@ class Transformer:
         self._outlasts_producer = way != EXPLICIT and self._world.random("fencing").random() < 0.6
 
     async def main(self, name, topics, finished):
-        process = self._process
         self._name = name
         await self._connect_producer()
         refresh_ms = self._world.random("offset refresh").choice([1000, 3600000])
-        self._consumer = await connect_consumer(process, topics, autocommit=False, offset_refresh_ms=refresh_ms)
+        self._consumer = await self._connect_consumer(topics, autocommit=False, offset_refresh_ms=refresh_ms)
         loops = [asyncio.ensure_future(self._loop(topic, finished)) for topic in topics]
         await asyncio.wait(loops)
         await asyncio.gather(*loops)
+
+    def _connect_consumer(self, topics, **settings):
+        return connect_consumer(self._process, topics, **settings)
 
     async def _connect_producer(self):
         self._producer = await producers.connect_producer(self._process, transactional_id=self._name)
