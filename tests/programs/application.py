@@ -115,14 +115,22 @@ class Program:
     async def any_topic(self):
         await self.one_topic(None)
 
-    async def occasional(self):
-        async def read_occasionally(topic):
+    async def occasional(self, acknowledges=False):
+        async def read(topic):
             await self.consume_batch(topic)
+            if acknowledges:
+                self.consumer.acknowledge(topic)
+
+        async def read_occasionally(topic):
+            await read(topic)
             while not self.stopping.is_set():
                 await self.sleep_unless_stopping(OCCASIONAL_SECONDS)
-                await self.consume_batch(topic)
+                await read(topic)
 
         await asyncio.gather(self.one_topic(TOPICS[0]), read_occasionally(TOPICS[1]))
+
+    async def occasional_ack(self):
+        await self.occasional(acknowledges=True)
 
     async def sleeping(self):
         while not self.stopping.is_set():

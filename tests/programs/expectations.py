@@ -63,7 +63,7 @@ def transactions_write_each_record_once(row, seen):
 
 def no_record_is_late(row, seen):
     handled = [record for record in seen.records if record.handled_at]
-    late = [record for record in handled if _delay(row, seen, record) > _longest_delay(row)]
+    late = [record for record in handled if _delay(row, seen, record) > _longest_delay(row, record.topic)]
     if late:
         yield f"delayed {_describe(late)} by up to {max(_delay(row, seen, record) for record in late):.0f} s"
 
@@ -76,13 +76,15 @@ def _delay(row, seen, record):
     return record.handled_at[0] - record.produced_at
 
 
-def _longest_delay(row):
-    """This is less than rebalance_drain_ms, so a rebalance that waits for that limit makes records late."""
+def _longest_delay(row, topic=None):
+    """Except for an occasional topic, this is less than rebalance_drain_ms, so waiting that long makes records late."""
     if row.loop == "sleeping":
         # A moving partition waits for both of its owners.
         return REBALANCE_SECONDS + 2 * SLEEP_SECONDS
-    # The other topic waits for the occasional one.
-    if row.loop == "occasional":
+    is_occasional_topic = row.loop in ("occasional", "occasional_ack") and topic == servers.TOPICS[1]
+    # Without acknowledge(topic), the other topic waits for the occasional one.
+    is_held = row.loop == "occasional" and row.commits != "manual"
+    if is_occasional_topic or is_held:
         return REBALANCE_SECONDS + 2 * OCCASIONAL_SECONDS
     return REBALANCE_SECONDS
 

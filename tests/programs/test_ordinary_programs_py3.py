@@ -64,6 +64,8 @@ SEVERAL_TOPICS_TABLE = """
     grouped              topics_in_turn  callback      rolling_deploy  even
     grouped              occasional      automatic     rolling_deploy  even
     grouped              occasional      callback      rolling_deploy  even
+    grouped              occasional_ack  automatic     rolling_deploy  even
+    grouped              occasional_ack  callback      rolling_deploy  even
     grouped_with_topics  any_topic       automatic     rolling_deploy  six_topics
     eager                any_topic       callback      rolling_deploy  one_busy
     eager                occasional      manual        rolling_deploy  even
