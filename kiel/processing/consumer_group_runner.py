@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 from typing import TYPE_CHECKING, Any, Awaitable, Callable, Iterable, List, Optional, Tuple
 
-from kiel import escaping
+from kiel import clock, escaping
 from kiel.background_tasks import BackgroundTasks
 from kiel.processing.base_runner import BaseRunner
 from kiel.processing.committer import Committer, TransactionalCommitter
@@ -81,19 +81,23 @@ class ConsumerGroupRunner(BaseRunner):
             self._committer = committer
         self._retry_consumer = RetryConsumer(context, reader, lambda tps: self.rebalancer.abandon(tps, TOPIC_CHANGED))
         self._failure_policy.on_retry_stored = self._retry_consumer.note_written
-        self.feeder = RecordFeeder(
-            context, take, self._retry_consumer.forwarded, self._abandon_rewound, self._has_output
-        )
+        self.feeder = RecordFeeder(context, take, self._retry_consumer.forwarded, self._rewind)
         self.rebalancer: RebalanceListener = RebalanceListener(
             context, self.feeder, self._retry_consumer, self._handlers, self._failure_policy, self._committer
         )
         self.rewinds = PendingRewinds(context.group, self._committer)
 
-    def _has_output(self, partition: PartitionState, end: int) -> bool:
-        return self._outbox is not None and self._outbox.has_output_before(partition, end)
+    def _rewind(self, tp: TP, offset: int) -> None:
+        """Cancel the partition's handlers, and track it again so that the records from `offset` on are repeated.
 
-    def _abandon_rewound(self, tp: TP) -> None:
+        Finished records keep their output, so it does not matter whether a transaction in flight commits or aborts.
+        Nothing here may await: a commit in between would carry that output without its offsets.
+        """
+        previous = self._tracker.partition(tp)
         self.rebalancer.abandon([tp], REWOUND if tp in self._context.group.assignment.sought else TOPIC_CHANGED)
+        self._tracker.begin_rewound(previous, offset, self._context.capacity, clock.now())
+        if self._outbox is not None:
+            self._tracker.keep_finished(previous, self._outbox.tasks())
 
     async def run(self, connect: Callable[[], Awaitable[None]]) -> None:
         """Call `connect`, then process records until the consumer closes or a fatal error is raised."""
@@ -214,4 +218,4 @@ class ConsumerGroupRunner(BaseRunner):
         if not self._tracker.has(tp):
             return None, 0
         partition = self._tracker.partition(tp)
-        return None if partition.committed is None else partition.committed.offset, partition.unfinished
+        return None if partition.committed is None else partition.confirmed_offset, partition.unfinished

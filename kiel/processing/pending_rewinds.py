@@ -1,7 +1,8 @@
 """Commits the rewinds that ``process()`` has not applied when it stops reading their partitions.
 
 It applies a rewind when the first earlier record arrives, which a pause or a full buffer delays. Until then, the seek
-stays in ``Assignment.sought``. These commits only ever move progress back, so they cannot skip a record.
+stays in ``Assignment.sought``. These commits only move progress back, but retention can still overtake one before the
+next owner fetches. That owner then applies `auto_offset_reset`, and "latest" skips the whole backlog.
 """
 
 from __future__ import annotations

@@ -45,7 +45,7 @@ class RecurringErrors:
     `is_outage` returns whether Kafka or ZooKeeper is unreachable, which the consumer logs itself.
     """
 
-    def __init__(self, group: str, is_outage: Callable[[], bool] = lambda: False) -> None:
+    def __init__(self, group: str, is_outage: Callable[[], bool]) -> None:
         self._is_outage = is_outage
         self._group = group
         self._steps: Dict[Tuple[str, Hashable], _Recurrence] = {}

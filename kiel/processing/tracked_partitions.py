@@ -10,7 +10,7 @@ from kiel.processing import commit_metadata
 from kiel.processing.backoff_scheduler import BackoffScheduler
 from kiel.processing.buffer_usage import BufferUsage
 from kiel.processing.key_queues import KeyQueues
-from kiel.processing.partition_state import NONE, RUNNING, WAITING, Commit, Entry, PartitionState, Task
+from kiel.processing.partition_state import DONE, NONE, RUNNING, WAITING, Commit, Entry, PartitionState, Task
 from kiel.type_aliases import TP
 
 if TYPE_CHECKING:
@@ -88,6 +88,39 @@ class TrackedPartitions:
         queues.partitions[delay] = partition
         self._partitions[tp] = partition
         self._dirty[partition] = None
+
+    def begin_rewound(self, previous: PartitionState, target: int, max_records: int, now: float) -> None:
+        """Track a dropped source partition again, with only its progress before the offset `target`.
+
+        Unfinished records stay buffered, because another seek could skip them during a reread. Deferred records, and
+        those beyond `max_records`, must be read again from ``position``. The start count begins anew.
+        """
+        tp = previous.tp
+        progress = commit_metadata.truncated(previous.metadata(), target)
+        self.begin(tp, progress.offset, "", target)
+        partition = self._partitions[tp]
+        # If no further commit succeeds, the consumer must return to this one.
+        partition.committed = previous.committed
+        tasks = list(previous.tasks.values())
+        end = target
+        if len(tasks) > max_records:
+            end = min(end, tasks[max_records].offset)
+        if previous.overflow:
+            end = min(end, next(previous.overflow.ranges())[0])
+        after_finished = {stop for _, stop in progress.done}
+        for task in tasks:
+            if task.offset >= end:
+                break
+            self.passed(tp, task.offset, is_done=task.offset in after_finished)
+            self.add(tp, task.offset, task.key, task.record, task.weight, now)
+        self.passed(tp, end, is_done=end in after_finished)
+        partition.skip((first, stop) for first, stop in progress.done if stop > end)
+
+    def keep_finished(self, previous: PartitionState, tasks: Iterable[Task]) -> None:
+        """Move the finished Tasks of a rewound partition to its new state, so that their output is still committed."""
+        for task in tasks:
+            if task.partition is previous and task.state == DONE:
+                task.partition = self._partitions[previous.tp]
 
     def close(self, tps: Iterable[TP]) -> List[Task]:
         """Start no more records of these partitions, which are being revoked. Return their running Tasks."""

@@ -556,7 +556,7 @@ def test_rewind_with_a_full_buffer_survives_a_restart_if_it_is_valid(cluster, co
         logbook.expect("it is out of range")
 
 
-def test_rewind_redoes_the_output_that_it_aborts(cluster, connect, logbook):
+def test_rewind_keeps_the_uncommitted_output_of_earlier_records(cluster, connect):
     async def main():
         async def copy(record):
             if record.value == 0 and 0 not in copied:
@@ -575,11 +575,10 @@ def test_rewind_redoes_the_output_that_it_aborts(cluster, connect, logbook):
         assert cluster.values("events") == [1, 2, 0, 2]
 
     run(main())
-    logbook.expect("the transaction was aborted")
 
 
 @pytest.mark.parametrize("rejects", [False, True])
-def test_rewind_that_aborts_no_earlier_output_replays_no_skipped_record(cluster, connect, logbook, rejects):
+def test_rewind_after_a_forward_seek_replays_no_skipped_record(cluster, connect, logbook, rejects):
     def handler(record):
         started.append(record.value)
         if rejects:
@@ -603,7 +602,6 @@ def test_rewind_that_aborts_no_earlier_output_replays_no_skipped_record(cluster,
 
     started = []
     run(main())
-    logbook.expect("the transaction was aborted")
     logbook.allow("dead-letter")
 
 
@@ -652,5 +650,87 @@ def test_commit_of_a_rewind_outwaits_a_long_fetch(cluster, connect):
             consumer.seek("parts", 0, 0)
         await processing
         assert await handled_by_successor(connect) == [0, 1]
+
+    run(main())
+
+
+def test_seek_in_the_assignment_callback_is_no_rewind(cluster, connect, logbook):
+    def restore(consumer, old, new):
+        consumer.pause("parts")
+        consumer.seek("parts", 0, 1)
+
+    async def main():
+        cluster.produce_many("parts", range(3))
+        await leave_first_record_unfinished(connect)
+        consumer = kiel.ManagedConsumer(cluster.brokers, "g", ["parts"], post_rebalance_callback=restore)
+        processing = consumer.process(Handler())
+        await asyncio.sleep(5)
+        assert consumer.position("parts", 0) == 1
+        await consumer.close()
+        await processing
+        assert await handled_by_successor(connect) == [0]
+
+    run(main())
+    logbook.allow("retrying")
+
+
+def test_seek_to_the_current_position_keeps_prefetched_records(cluster, connect):
+    async def main():
+        handler = Handler()
+        async with await connect() as consumer:
+            await consumer.wait_until_ready()
+            processing = consumer.process(handler)
+            await asyncio.sleep(2)
+            cluster.produce_many("parts", range(400))
+            while consumer.position("parts", 0) == 0:
+                await asyncio.sleep(0)
+            position = consumer.position("parts", 0)
+            assert position < 400
+            # Only the consumer has the records now.
+            cluster.delete_records("parts", 0, 400)
+            consumer.seek("parts", 0, position)
+            await until(lambda: 399 in handler.started)
+        await processing
+        assert handler.started == list(range(400))
+
+    run(main())
+
+
+def test_pending_rewind_is_committed_at_the_offset_of_its_reset(cluster, connect, logbook):
+    async def main():
+        cluster.produce_many("parts", range(5))
+        async with await connect() as consumer:
+            processing = consumer.process(Handler())
+            await cluster.caught_up("g", ["parts"])
+            cluster.delete_records("parts", 0, 2)
+            consumer.seek("parts", 0, 0)
+            while consumer.position("parts", 0) in (0, None):
+                await asyncio.sleep(0)
+            consumer.pause("parts")
+        await processing
+        assert await handled_by_successor(connect, auto_offset_reset="none") == [2, 3, 4]
+
+    run(main())
+    logbook.expect("is out of range")
+
+
+@either_committer
+@pytest.mark.parametrize("autocommit", [True, False])
+def test_forward_seek_between_two_calls_survives_a_restart(cluster, connect, transactional_id, autocommit):
+    async def main():
+        cluster.produce_many("parts", range(6))
+        handler = Handler([1])
+        options = dict(transactional_id=transactional_id, ordering="partition")
+        async with await connect(autocommit=autocommit) as consumer:
+            processing = consumer.process(handler, **options)
+            await until(lambda: 1 in handler.started)
+            processing.cancel()
+            await asyncio.wait([processing])
+            consumer.seek("parts", 0, 5)
+            processing = consumer.process(handler, **options)
+            await until(lambda: 5 in handler.started)
+        await processing
+        assert handler.started == [0, 1, 5]
+        assert await handled_by_successor(connect) == []
 
     run(main())

@@ -388,9 +388,9 @@ def test_process_redelivers_unacknowledged_batch_from_consume(brokers):
             await until(lambda: len(seen) == 6)
             is_down = False
             consumer.seek("orders", partition, 3)
-            await until(lambda: len(seen) == 11)
+            await until(lambda: len(seen) == 10)
             processing.cancel()
-        assert seen == [0, 1, 2, 3, 4, 5, 1, 2, 3, 4, 5] and await total_committed(brokers) == 6
+        assert seen == [0, 1, 2, 3, 4, 5, 1, 3, 4, 5] and await total_committed(brokers) == 6
 
     asyncio.run(scenario())
 
