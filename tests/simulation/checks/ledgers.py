@@ -29,7 +29,10 @@ def records_take_effect_once_and_in_order(history):
 
 
 def resolved_seeks_are_not_undone(history):
-    """No backlog, pause, aborted transaction, rebalance or graceful restart is exempt."""
+    """Judges only the seeks that a workload posts, because a restart may undo others under process().
+
+    Those are a forward seek, a pending rewind to the committed offset, and one that retention overtakes.
+    """
     for ledger in history.subjects(LEDGER, 0, history.now()):
         sought = {}
         for time, kind, item, _ in ledger.postings:

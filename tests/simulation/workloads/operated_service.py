@@ -36,7 +36,7 @@ class OperatedService(Operation):
     def __init__(self, world):
         super().__init__(world)
         pick = self.random.choice
-        self.choose_steps(excluded=["seek"])
+        self.choose_steps(excluded=["seek", "rewind_in_transactions"])
         needs_retry_topic = self._has_any(self.RETRY_TOPIC_STEPS)
         self.is_transactional = pick([False, False, False, False, True]) or self._has_any(self.TRANSACTION_STEPS)
         self.is_traced = pick([False, False, False, True])

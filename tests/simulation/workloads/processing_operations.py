@@ -81,6 +81,8 @@ class ProcessingOperation(OperatedService):
         self._prepare_cluster()
         if self._metadata_bytes == DEFAULT_METADATA_BYTES:
             self.steps.append("seek")
+        if self.is_transactional:
+            self.steps.append("rewind_in_transactions")
 
     # The cluster
 
@@ -166,6 +168,43 @@ class ProcessingOperation(OperatedService):
                 pass
         if is_paused or self.random.random() < 0.7:
             await self.hand_over()
+
+    @step("an application rewound process() repeatedly while its transactions were open, stalled or aborted")
+    async def rewind_in_transactions(self):
+        """Each record before a rewind's target must have its output exactly once."""
+        await self.restart_alone()
+        targets = {partition: self._write_rewind_target(partition) for partition in self.partitions()}
+        for _ in range(4):
+            # The producer retries the first error, so that its commit stays in flight.
+            error = self.random.choice(["COORDINATOR_LOAD_IN_PROGRESS", "TRANSACTION_ABORTABLE"])
+            apis = ["txn_offset_commit"] if self.random.random() < 0.8 else []
+            with self.failing(apis, error):
+                await asyncio.sleep(self.random.choice([0.05, 0.3]))
+                partition = self._some_partition()
+                if (self.process.run(self.consumer.position, INPUT, partition) or 0) > targets[partition]:
+                    self.history.log("operator", f"rewinds {INPUT}[{partition}] to {targets[partition]}")
+                    self.process.run(self.consumer.seek, INPUT, partition, targets[partition])
+                await asyncio.sleep(self.random.uniform(0, 0.8))
+        if self.random.random() < 0.3:
+            with self._aborting():
+                async with self.interrupted():
+                    pass
+
+    def _write_rewind_target(self, partition):
+        """Write records with output, and then one that may be repeated. Return that one's offset."""
+
+        async def allow(record):
+            self.ledger.allow(record.value)
+
+        key = self.new_key()
+        self.write(partition, [key])
+        behaviours = [lambda _: asyncio.sleep(0), lambda _: asyncio.sleep(1)]
+        if self.options.get("retry_later_ms"):
+            behaviours.append(self.fail_until_retry_topic)
+        self._write_with(self.random.choice(behaviours), partition, key)
+        self.write(partition, [key, self.new_key()])
+        self.outputs[self._write_with(allow, partition)] = []
+        return self.state.log(INPUT, partition).end - 1
 
     @step("process() held a partition during a deserializer outage")
     async def hold_partitions(self):
