@@ -3,17 +3,22 @@
 from tornado import ioloop
 
 from kiel import clock, escaping
+from kiel.connection.pending_requests import NEVER
 from kiel.log_once import WARN_AFTER_SECONDS
 
 if False:  # Python 2.7 has no typing module.
     from typing import Callable, Dict, List, Tuple  # noqa: F401
 
     from kiel.connection import Connection  # noqa: F401
+    from kiel.protocol.schema import Request  # noqa: F401
 
 log = escaping.logger(__name__)
 
 # A broker is silent once a response is overdue by this long.
 SILENT_SECONDS = 1.0
+
+# An idle consumer polls once a second. Checking just after a poll has begun, not just before, halves the checks.
+SLACK_SECONDS = 0.05
 
 # Silence is reported at this interval while it lasts.
 REPORT_SECONDS = 0.5
@@ -44,7 +49,7 @@ class SilenceMonitor(object):
 
     def start(self):
         # type: () -> None
-        """Start the timer, because there is a new connection or request."""
+        """Start the timer, because there is a new connection."""
         self._check_alarm.set_by(clock.now() + SILENT_SECONDS)
 
     def stop(self):
@@ -52,23 +57,30 @@ class SilenceMonitor(object):
         self._check_alarm.stop()
         self._report_alarm.stop()
 
+    def _request_sent(self, connection, request):
+        # type: (Connection, Request) -> None
+        wait = getattr(request, "max_wait_ms", 0) / 1000.0
+        self._check_alarm.set_by(clock.now() + wait + SILENT_SECONDS + SLACK_SECONDS)
+        if not wait:
+            # No later request can need an earlier check.
+            connection.on_request = None
+
     def _check(self):
         # type: () -> None
         now = clock.now()
-        connections = self._connections()
-        due_times = [each.response_due_at for _, each in connections if each.pending or each.is_opening]
-        if not due_times:
-            for _, each in connections:
-                each.on_next_request = self.start
-            return
-        # A request that is sent from now on does not start the timer.
-        silent_at = min(now, *due_times) + SILENT_SECONDS
-        if now < silent_at:
-            self._check_alarm.set(silent_at)
-            return
-        self._checked_at = now
-        self._report_alarm.set(now + READ_SECONDS)
-        self._check_alarm.set(now + REPORT_SECONDS)
+        due_at = NEVER
+        for _, each in self._connections():
+            each.on_request = self._request_sent
+            due_at = min(due_at, each.response_due_at)
+            if each.pending > 1 or each.state != "ready":
+                # Another response may become due at any moment, without a call of `on_request`.
+                due_at = min(due_at, now)
+        if due_at + SILENT_SECONDS <= now:
+            self._checked_at = now
+            self._report_alarm.set(now + READ_SECONDS)
+            self._check_alarm.set(now + REPORT_SECONDS)
+        elif due_at < NEVER:
+            self._check_alarm.set(due_at + SILENT_SECONDS + SLACK_SECONDS)
 
     def _silent_for(self, seconds):
         # type: (float) -> Dict[int, Connection]

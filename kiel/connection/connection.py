@@ -90,7 +90,7 @@ class Connection(object):
     ``cause`` is the error that broke it, ``versions`` {api key: (low, high)}, ``features`` {name: level} of what the
     cluster has switched on, and ``renewal`` a Future of the end of its session's last renewal, or None. Of the name's
     addresses ``peer`` is the one that it has, and ``others`` are those that weren't tried.
-    ``on_next_request`` is None, or a function that is called once, when the next request is written.
+    ``on_request`` is None, or a function that is called with the connection and each request that it writes.
     """
 
     def __init__(self, host, port, settings):
@@ -100,7 +100,7 @@ class Connection(object):
         self.cause = None
         self.versions, self.features = {}, {}
         self.on_fail = []
-        self.on_next_request = None
+        self.on_request = None
         self.renewal = None
         self.is_getting_token = False  # from the client's own SASL mechanism
         self.peer, self.others = None, []
@@ -460,9 +460,8 @@ class Connection(object):
             futures.reject(waiting.future, reset_traceback(self.cause))
             return waiting.future
         self._requests.add(correlation_id, waiting)
-        if self.on_next_request is not None:
-            self.on_next_request()
-            self.on_next_request = None
+        if self.on_request is not None:
+            self.on_request(self, waiting.request)
         try:
             if is_answered:
                 self._stream.send(data)
