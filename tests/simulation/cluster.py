@@ -100,8 +100,10 @@ class Cluster:
             self.history.mark(STATE_LOST, topic)
 
     def shut_down(self):
-        for broker in self.state.live_brokers():
-            self.stop_broker(broker)
+        for broker in self.state.brokers:
+            # A fenced broker still has connections.
+            if broker.is_up or broker.channels:
+                self.stop_broker(broker)
         self.state.timers.cancel_all()
 
     # Brokers

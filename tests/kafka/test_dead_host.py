@@ -1,0 +1,60 @@
+"""Clients get past a frozen broker without the help of any timeout."""
+
+import pytest
+from tornado import gen
+
+import kiel
+from tests.support import admin
+from tests.support.loop import on_loop
+from tests.support.waiting import until
+
+pytestmark = [
+    pytest.mark.kafka,
+    pytest.mark.release,
+    pytest.mark.timeout(400),
+    pytest.mark.usefixtures("broker_outage"),
+]
+
+TOPIC = GROUP = "dead-host"
+# These exceed the test's own timeout.
+PATIENT = {"request_timeout_ms": 600000, "connect_timeout_ms": 600000}
+
+
+@on_loop(240)
+def test_producers_and_a_member_leave_their_frozen_leader_and_coordinator(kafka_cluster, logbook):
+    servers = kafka_cluster
+    yield until(lambda: admin.coordinator_of(servers.port(1), GROUP) > 0, 120, interval=0.5)
+    victim = admin.coordinator_of(servers.port(1), GROUP)
+    servers.place_topic(TOPIC, [[victim] + sorted({1, 2, 3} - {victim})])
+    idempotent = kiel.Producer(servers.bootstrap, **PATIENT)
+    plain = kiel.Producer(servers.bootstrap, enable_idempotence=False, **PATIENT)
+    transactional = kiel.Producer(servers.bootstrap, transactional_id=GROUP, **PATIENT)
+    consumer = kiel.ManagedConsumer(servers.bootstrap, GROUP, [TOPIC], auto_offset_reset="earliest", **PATIENT)
+    clients = [idempotent, plain, transactional, consumer]
+
+    @gen.coroutine
+    def transact(value):
+        transaction = transactional.transaction()
+        yield transaction.begin()
+        yield transaction.produce(TOPIC, value)
+        yield transaction.commit()
+
+    @gen.coroutine
+    def round_trip(values):
+        yield [idempotent.produce(TOPIC, values[0]), plain.produce(TOPIC, values[1]), transact(values[2])]
+        received = set()
+        while not received.issuperset(values):
+            received.update((yield consumer.consume(TOPIC)))
+        consumer.acknowledge()
+        yield consumer.commit_offsets()
+        assert sorted(received) == values
+
+    try:
+        yield [each.connect() for each in clients]
+        yield round_trip([1, 2, 3])
+        servers.pause(victim)
+        yield round_trip([4, 5, 6])
+    finally:
+        servers.resume(victim)
+        yield [each.close() for each in clients]
+    assert any("broker %d at" % victim in each for each in logbook.expect("requests have waited 5 s"))
