@@ -166,8 +166,9 @@ def test_expected_wait_is_not_silence(cause):
         elif cause == "throttling":
             broker.throttle_ms = 7000
             broker.on("heartbeat", [Late(0), Late(7), Late(0.9)])
-            yield [connection.send(HeartbeatRequest()), connection.send(HeartbeatRequest())]
-            yield connection.send(HeartbeatRequest())
+            # The first pair is in flight when throttling begins, and the second is held until it ends.
+            for _ in range(2):
+                yield [connection.send(HeartbeatRequest()), connection.send(HeartbeatRequest())]
         else:
             waiting = connection.send(HeartbeatRequest()) if cause == "blocked loop" else cluster.connection(1, "new")
             yield gen.moment
