@@ -6,6 +6,7 @@ import pytest
 
 from tests.simulation.command import run_simulation
 from tests.simulation.seeds import SOAK_SEED_COUNT, current_commit, quick_seeds, sample_seeds, soak_seeds
+from tests.simulation.workloads import WORKLOADS
 
 SEEDS_PER_TEST = 1000
 
@@ -16,9 +17,12 @@ def check_seeds(*arguments):
         pytest.fail(finished.stdout, pytrace=False)
 
 
+# In the file's own xdist group, these cases would delay the longest test of make test-slow.
+@pytest.mark.xdist_group("few-seeds")
 @pytest.mark.timeout(600)
-def test_delivery_guarantees_hold_for_a_few_seeds_of_each_workload():
-    check_seeds(",".join(map(str, sample_seeds(2))))
+@pytest.mark.parametrize("workload", WORKLOADS)
+def test_delivery_guarantees_hold_for_a_few_seeds_of_each_workload(workload):
+    check_seeds(",".join(map(str, sample_seeds(2))), "--workload", workload)
 
 
 @pytest.mark.slow
