@@ -14,7 +14,7 @@ from kazoo.handlers.threading import SequentialThreadingHandler
 
 from tests.support import kafka as kafka_servers
 from tests.support import kerberos, needs, relayed_servers, scheduling, secrets, virtual_time
-from tests.support.case_sampling import OneCasePerTest
+from tests.support.case_sampling import OneCasePerTest, mark_sample
 from tests.support.clients import GROUP_OPTIONS
 from tests.support.zookeeper import ZooKeeperServer
 
@@ -290,6 +290,7 @@ def pytest_collection_modifyitems(items):
             item.add_marker(pytest.mark.embedded)
         if uses_release_broker(item):
             item.add_marker(pytest.mark.release)
+    mark_sample(items)
 
 
 def pytest_collection():

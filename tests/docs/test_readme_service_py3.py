@@ -15,6 +15,7 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.sample
 def test_service_bills_orders_and_shuts_down_gracefully(kiel_cluster):
     for topic in "orders", "dlq.billing.orders":
         kiel_cluster.create_topic(topic)

@@ -67,6 +67,7 @@ def program(files):
         print(server.log())  # pytest shows it if the test failed
 
 
+@pytest.mark.sample
 @on_loop(90)
 def test_readme_application_bills_an_order_and_exits_on_ctrl_c(program):
     (port,) = free_ports(1)

@@ -1,8 +1,30 @@
-"""Implements ``--one-case``, which runs each parametrized test with only one of its cases."""
+"""Selects subsets of the tests: the sample of ``make test``, and ``--one-case``."""
 
 import collections
 
 import pytest
+
+TESTS_PER_FILE = 10
+
+
+def is_quick(item):
+    # type: (pytest.Function) -> bool
+    return not any(marker.name in ("slow", "release", "soak") for marker in item.iter_markers())
+
+
+def mark_sample(items):
+    # type: (list[pytest.Function]) -> None
+    """Mark the first case of each file's first quick tests, except property tests, as ``sample``."""
+    sampled = collections.defaultdict(set)
+    for item in filter(is_quick, items):
+        path, _, test = item.nodeid.split("[")[0].partition("::")
+        is_property_test = getattr(item.obj, "is_hypothesis_test", False)
+        if path.startswith("tests/kafka/"):
+            # These cost less than starting their broker again in make test-slow.
+            item.add_marker(pytest.mark.sample)
+        elif not is_property_test and test not in sampled[path] and len(sampled[path]) < TESTS_PER_FILE:
+            sampled[path].add(test)
+            item.add_marker(pytest.mark.sample)
 
 
 class OneCasePerTest(object):

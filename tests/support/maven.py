@@ -5,6 +5,8 @@ import time
 from tests.support import cache, process
 
 KAFKA = "4.4.0"
+# The last version that includes ZooKeeper's server
+KAFKA_WITH_ZOOKEEPER = "3.9.2"
 # For what Scala the Kafkas were built that have their tools in the server's jar
 SCALA = {"0.8.2.2": "2.11", "0.9.0.1": "2.11", "0.10.2.2": "2.11", "1.1.1": "2.11", "2.8.2": "2.13"}
 COPY = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies"

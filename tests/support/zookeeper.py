@@ -5,11 +5,10 @@ import socket
 import time
 from contextlib import closing
 
-from tests.support import java, needs, process
+from tests.support import java, maven, needs, process
 from tests.support.kafka import JVM, QUIET, START_SECONDS, free_ports
 
-# The last Kafka that brings ZooKeeper's server
-KAFKA = "3.9.2"
+KAFKA = maven.KAFKA_WITH_ZOOKEEPER
 # The server ends sessions at multiples of this, so that what a dead member had is free that much later at most.
 TICK_MS = 250
 # The longest session that the server grants. A member can consider ZooKeeper silent after 5/12 of its session timeout,
