@@ -22,7 +22,7 @@ ONCE_FAILED = """
     9130000547 9130000949 9430000537 9430001114 9500000943 9500001920
 """
 # Cheap workloads get more seeds, and expensive ones fewer: {workload: the end of its range of seeds}.
-_ENDS = {"table": 850, "transactions": 500, "share": 380, "process": 400}
+_ENDS = {"table": 850, "transactions": 500, "share": 380, "process": 400, "manual": 850, "manual-transform": 850}
 _DEFAULT_END = 421
 SOAK_SEED_COUNT = 10000
 
