@@ -256,3 +256,23 @@ WebSocket, 1,000 new pages: longest live delay [1]       510 ms    570 ms     0.
 [1] Measured on 2026-12-31 with kiel 0.11.0.
 
 .. end browser_streams
+
+.. begin broker_faults
+
+==============================================  =====  ========  =========
+\                                                kiel  baseline      ratio
+==============================================  =====  ========  =========
+Dead host, longest wait; leader election [1]    8.9 s     8.5 s  1.046 [2]
+Dead host, longest wait; aiokafka [1]           8.9 s      80 s   0.11 [2]
+Dead host, longest wait; confluent-kafka [1]    8.9 s      61 s   0.15 [2]
+Slow broker, longest wait; aiokafka [1]          12 s     6.1 s    1.9 [2]
+Slow broker, longest wait; confluent-kafka [1]   12 s      27 s   0.43 [2]
+Slow broker, median wait; aiokafka [1]          4.9 s     4.5 s    1.1 [2]
+Slow broker, median wait; confluent-kafka [1]   4.9 s      18 s   0.28 [2]
+==============================================  =====  ========  =========
+
+[1] Measured on 2027-01-01 with kiel 0.12.0 (compiled record codec); confluent-kafka 2.16.2, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.2, orjson 3.13.0, fastavro 1.15.0, pydantic 2.14.4; Python 3.11.7 (GCC 12.2.0, no PGO); Kafka 4.4.0; 2 cores.
+
+[2] Fewer than 5 runs were recorded, so this is an estimate.
+
+.. end broker_faults

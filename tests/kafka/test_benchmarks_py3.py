@@ -69,6 +69,16 @@ def test_live_traffic_rows_are_published(kafka, tmpdir):
     assert tables.count("500 records/s (p99 ms)") == 3 and "Offset records" in tables
 
 
+@pytest.mark.release
+@pytest.mark.timeout(600)
+def test_broker_fault_rows_are_published(kafka, tmpdir):
+    path = str(tmpdir.join("results.json"))
+    assert main(["--smoke", "--only", "broker_faults", "--save", path, "--port", str(kafka.port(1))]) == 0
+    tables = "".join(report.rst(report.load(path)))
+    assert tables.count("Dead host") == 3 and tables.count("Slow broker") == 4
+    assert "kiel failed" not in tables
+
+
 def test_avro_and_share_group_rows_are_published(kafka, tmpdir):
     path = str(tmpdir.join("results.json"))
     assert main(["--smoke", "--only", "avro,share_group", "--save", path, "--port", str(kafka.port(1))]) == 0
