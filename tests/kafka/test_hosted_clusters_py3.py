@@ -178,6 +178,7 @@ def test_documented_provider_examples_connect_and_produce(secured_kafka, tmp_pat
     run(produce_one(run_example("$ConnectionString", brokers, connection_string=secured.CONNECTION_STRING)))
     run(produce_one(run_example("service.cert", security.brokers("MUTUAL"))))
     assert run_example("tunnels", brokers).address_map("kafka-1.internal:9092") == "localhost:19093"
+    assert run_example("proxy=", brokers)._broker_proxy.port == 1080
 
 
 @pytest.mark.filterwarnings("ignore:.*utcnow:DeprecationWarning")
