@@ -710,7 +710,7 @@ class BaseConsumer(OffsetLookup):
 
     def metrics(self):
         """Return the client's metrics, with per-partition counts under ``consumed`` and per-topic ``skipped``."""
-        fetcher, lag = self._fetcher, self._fetcher.lag if self._is_on_loop() else None
+        fetcher, lag = self._fetcher, self._fetcher.lag_metric if self._is_on_loop() else None
         consumed = fetcher.read_counts.snapshot(fetcher.readers_in_use(), lag)
         skipped = fetcher.holds.skip_counts(consumed)
         return dict(super(BaseConsumer, self).metrics(), consumed=consumed, skipped=skipped)

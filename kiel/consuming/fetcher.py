@@ -394,6 +394,17 @@ class Fetcher(object):
         is_known = reader.leader.loop is not None and reader.leader.loop.knows_end(reader)
         return reader.lag if is_known or self.end_offsets.is_fresh(reader) else None
 
+    def lag_metric(self, reader):
+        # type: (PartitionReader) -> Optional[int]
+        """Like ``lag``, but use the last known end offset while a quota delays the lookups.
+
+        A gap would restart an alert's timer. ``lag`` stays None, because its callers take 0 for having caught up.
+        """
+        lag = self.lag(reader)
+        if lag is None and self._client._throttle_health():
+            return reader.lag
+        return lag
+
     # -- following the metadata
 
     def heal(self):

@@ -118,3 +118,35 @@ def test_end_offsets_are_polled_only_after_a_recent_lag_call(monkeypatch, make):
         yield gen.sleep(0.2)
         assert len(cluster.seen("offset")) == after
         yield consumer.close()
+
+
+@pytest.mark.parametrize("make", [consumer_of, member_of])
+@on_loop(timeout=120)
+def test_metrics_keep_the_lag_only_while_throttling_delays_its_lookup(make, logbook):
+    def throttle(call):
+        response = throttling.usual(call)
+        response.throttle_time_ms = 9000
+        return response
+
+    def lag_metrics():
+        return [counts["lag"] for counts in consumer.metrics()["consumed"]["t"].values()]
+
+    with ScriptedCluster(brokers=2) as cluster:
+        cluster.topics = {"t": {0: 1, 1: 2}}
+        throttling = cluster.brokers[0]
+        consumer = yield make(cluster, request_timeout_ms=30000)
+        yield consumer.consume("t")
+        yield until(lambda: lag_metrics() == [0, 0])
+        consumer.pause("t")
+        append(cluster, 5, partition=0)
+        append(cluster, 5, partition=1)
+        throttling.on("offset", throttle)
+        yield until(lambda: "throttled_ms" in consumer.health())
+        yield until(lambda: consumer.lag("t") == {0: None, 1: None})
+        for _ in range(20):
+            assert lag_metrics() == [5, 5]
+            yield gen.sleep(1)
+        throttling.on("offset", Late(3))
+        yield until(lambda: lag_metrics() == [None, None], 40)
+        yield consumer.close()
+    logbook.expect("is throttling client")
