@@ -29,6 +29,7 @@ from kiel.coordination.transaction_input import TransactionInput
 from kiel.exc import ConfigurationError, NoOffsetsError, UsageError
 from kiel.metrics.latency_histograms import COMMIT
 from kiel.settings import FLAG, FUNCTION, Kind, Number, Setting
+from kiel.stored_errors import reset_traceback
 
 # So much of the time that close() has is left, where that is possible, for what comes after the last commit.
 PARTING_SECONDS = 3.0
@@ -213,7 +214,7 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
             held = list(self._fetcher.readers.get(topic, {}).values()) if step is None else starting.live(step)
             for reader in held:
                 if isinstance(reader.error, NoOffsetsError):
-                    raise reader.error
+                    raise reset_traceback(reader.error)
             return (held or step is not None) and all(reader.position is not None for reader in held)
 
         yield self._group.until(is_known, "the starting offsets for topic %s" % topic)

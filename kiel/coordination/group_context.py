@@ -17,6 +17,7 @@ from kiel.coordination.stranded_retry_warning import StrandedRetryWarning
 from kiel.coordination.used_topics import UsedTopics
 from kiel.exc import CommitFailedError, DeadlineError, UsageError
 from kiel.log_once import LogOnce
+from kiel.stored_errors import reset_traceback
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Collection, Dict, List, Optional, Set, Union  # noqa: F401
@@ -340,7 +341,7 @@ class GroupContext(PartitionSource):
     def _raise_later(self, error, deadline):
         # type: (Exception, float) -> Any
         yield self.tasks.sleep_unless_closing(min(AGAIN_SECONDS, max(0, deadline - clock.now())))
-        raise error
+        raise reset_traceback(error)
 
     def poll(self, topic, has_records):
         # type: (Optional[str], bool) -> None

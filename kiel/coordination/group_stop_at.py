@@ -11,6 +11,7 @@ from kiel.consuming.stop_at import StopAt
 from kiel.coordination.commits import is_passing
 from kiel.exc import KielError, UnknownTopicError
 from kiel.protocol.list_offsets import EARLIEST, LATEST
+from kiel.stored_errors import reset_traceback
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Dict, List, Optional, Tuple, Union  # noqa: F401
@@ -129,7 +130,7 @@ class GroupStopAt(StopAt):
             if any(group.offsets.commits.is_left(tp) for tp in tps):
                 yield group.offsets.flush(tps, 0)
             for refusal in filter(None, map(group.offsets.commits.refusal, tps)):
-                raise refusal
+                raise reset_traceback(refusal)
         else:
             # Other members wait for a commit even where there was nothing to read, so the next one includes the start.
             for tp in tps:
