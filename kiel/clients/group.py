@@ -549,7 +549,7 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
           ``BaseConsumer.health``
         - ``partitions``: {topic: {partition: {"position", "lag", "moved_ms"}}}. ``moved_ms`` is the time since the
           position last changed, or None if it has not changed since the partition was assigned
-        - ``group_protocol`` (ManagedConsumer): the protocol in use, "classic" or "consumer"
+        - ``group_protocol`` (ManagedConsumer): the protocol in use, "classic" or "consumer"; None with `partitions`
         - ``generation`` (ManagedConsumer): the generation or member epoch; -1 while it is not a member
         - ``unread`` (GroupedConsumer): {topic: {partition: likely cause}} of partitions that nobody seems to be reading
         - ``heartbeat_age_ms`` (ManagedConsumer): the time since the coordinator's last response; None before the first
