@@ -12,10 +12,10 @@ import weakref
 from tornado import gen, ioloop, netutil
 from tornado.concurrent import Future
 
-from kiel import futures
+from kiel import clock, futures
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Deque, Dict, List, MutableMapping, Tuple  # noqa: F401
+    from typing import Any, Deque, List, MutableMapping, Tuple  # noqa: F401
 
     Address = Tuple[str, int]
 
@@ -25,6 +25,11 @@ _EXECUTOR_THREADS = min(32, (_CORES or 1) + 4)
 
 # With fewer than four, the unresolvable names of a three-broker cluster would delay every other lookup.
 MAX_RUNNING = max(4, _EXECUTOR_THREADS // 2)
+
+# A lookup that has been pending for this long may be repeated.
+REPEAT_SECONDS = 1.0
+
+_Lookup = collections.namedtuple("_Lookup", ("address", "asked_at", "result"))
 
 # Only the callbacks of running lookups keep an entry, and thus its event loop, alive.
 _by_loop = weakref.WeakValueDictionary()  # type: MutableMapping[ioloop.IOLoop, _PendingLookups]
@@ -42,38 +47,46 @@ class _PendingLookups(object):
 
     def __init__(self):
         # type: () -> None
-        self._results = {}  # type: Dict[Address, Future[Any]]
-        self._queued = collections.deque()  # type: Deque[Address]
+        self._running = []  # type: List[_Lookup]
+        self._queued = collections.deque()  # type: Deque[_Lookup]
 
     def result_of(self, address):
         # type: (Address) -> Future[Any]
-        result = self._results.get(address)
-        if result is None:
-            result = Future()
-            self._results[address] = result
-            if len(self._results) > MAX_RUNNING:
-                self._queued.append(address)
+        pending = [each for each in self._running + list(self._queued) if each.address == address]
+        if pending and not self._may_repeat(pending[-1]):
+            lookup = pending[-1]
+        else:
+            lookup = _Lookup(address, clock.now(), Future())
+            if len(self._running) < MAX_RUNNING:
+                self._start(lookup)
             else:
-                self._start(address)
+                self._queued.append(lookup)
+        result = lookup.result  # type: Future[Any]
         return result
 
-    def _start(self, address):
-        # type: (Address) -> None
-        host, port = address
-        try:
-            lookup = gen.convert_yielded(netutil.Resolver().resolve(host, port, socket.AF_UNSPEC))
-        except Exception as error:  # The callers raise it.
-            lookup = Future()
-            lookup.set_exception(error)
-        lookup.add_done_callback(lambda _: self._finish(address, lookup))
+    def _may_repeat(self, lookup):
+        # type: (_Lookup) -> bool
+        """A new lookup may succeed while an old one hangs, but it must leave a thread for other names."""
+        return bool(clock.now() > lookup.asked_at + REPEAT_SECONDS and len(self._running) < MAX_RUNNING - 1)
 
-    def _finish(self, address, lookup):
-        # type: (Address, Future[Any]) -> None
-        result = self._results.pop(address)
-        if lookup.cancelled():
+    def _start(self, lookup):
+        # type: (_Lookup) -> None
+        self._running.append(lookup)
+        host, port = lookup.address
+        try:
+            resolving = gen.convert_yielded(netutil.Resolver().resolve(host, port, socket.AF_UNSPEC))
+        except Exception as error:  # The callers raise it.
+            resolving = Future()
+            resolving.set_exception(error)
+        resolving.add_done_callback(lambda _: self._finish(lookup, resolving))
+
+    def _finish(self, lookup, resolving):
+        # type: (_Lookup, Future[Any]) -> None
+        self._running.remove(lookup)
+        if resolving.cancelled():
             # Shutdown code is cancelling every task, and would miss one that starts now.
             while self._queued:
-                self._results.pop(self._queued.popleft()).cancel()
+                self._queued.popleft().result.cancel()
         elif self._queued:
             self._start(self._queued.popleft())
-        futures.pass_on(lookup, result)
+        futures.pass_on(resolving, lookup.result)

@@ -61,6 +61,15 @@ def test_error_reaches_every_caller_and_is_not_cached(started):
 
 
 @on_loop()
+def test_hung_lookup_is_repeated_but_leaves_a_thread_for_other_names(started, monkeypatch):
+    monkeypatch.setattr(dns_lookups, "REPEAT_SECONDS", -1)
+    calls = [dns_lookups.resolve("kafka.test", 9092) for _ in range(2 * MAX_RUNNING)]
+    assert len(started) == MAX_RUNNING - 1
+    started[-1].set_result(FOUND)
+    assert (yield calls[-1]) == FOUND
+
+
+@on_loop()
 def test_many_names_take_turns(started):
     calls = resolve_names(3 * MAX_RUNNING)
     for number, call in enumerate(calls):
