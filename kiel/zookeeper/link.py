@@ -97,7 +97,8 @@ class Link(object):
     def answered(self, session_id, sent, received):
         """Record a confirmation; see ``Session.heard``."""
         before = self.session.state
-        self._count_lapse(sent)
+        if self.session.lapses_between(sent, clock.now()):
+            self._loop.add_callback(self._count_lapse, clock.now())
         self.session.heard(session_id, sent, received)
         # An answer that was long on its way may say nothing of now.
         self.session.tick(clock.now())
@@ -107,11 +108,12 @@ class Link(object):
         if self.session.state != before:
             self._tell()
 
-    def _count_lapse(self, sent):
+    def _count_lapse(self, scheduled_at):
         # type: (float) -> None
         """Such lapses are too short for the StallTimer, but on a busy event loop every consume() call can meet one."""
         now = clock.now()
-        if not self.session.lapses_between(sent, now):
+        if now < scheduled_at + DOUBT_SECONDS:
+            # Only one callback was slow, such as a blocking handler, so delivery resumes at once.
             return
         if now > self._lapsed_at + self.session.timeout:
             self._lapses = 0

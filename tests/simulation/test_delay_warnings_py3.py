@@ -136,22 +136,26 @@ def test_overloaded_event_loop_is_named_once(monkeypatch, logbook, iteration_sec
     assert len(logbook.expect("The event loop is busy")) == 1
 
 
-def test_brief_lapses_in_every_confirmation_name_the_busy_event_loop(logbook):
+@pytest.mark.parametrize("next_iteration_seconds, warnings", [(1.5, 1), (0, 0)])
+def test_brief_lapses_name_a_busy_event_loop_but_not_a_blocking_handler(logbook, next_iteration_seconds, warnings):
     async def main(world):
         allocator = kiel.PartitionAllocator(ZK_HOSTS, GROUP, "member")
         await allocator.start({TOPIC: [0]})
         link = allocator.link
-        for _ in range(20):
-            # With iterations of 1.5 s, the session's timer and the response share an iteration.
-            sent = clock.now() + 1.5
-            world.network.loop.selector.now += 4.5
-            link.doubts()
+        selector = world.network.loop.selector
+        link.heartbeat.stop()
+        for _ in range(8):
+            # The event loop handles each response just after the previous confirmation's validity has ended.
+            selector.now += link.session.deadline - clock.now() + 0.1
+            sent = clock.now() - 1
             link.answered(link.session_id, sent, sent)
-            assert link.session.state == "connected"
+            selector.now += next_iteration_seconds
+            await asyncio.sleep(0)
         await allocator.stop()
 
     simulate(main)
-    assert len(logbook.expect("The event loop is busy")) == 1
+    assert len(logbook.lines()) == warnings
+    logbook.allow("The event loop is busy")
 
 
 def test_confirmation_counts_from_when_it_was_sent_and_is_not_repeated_while_in_flight():
