@@ -43,6 +43,9 @@ FORGET_SECONDS = 60.0
 # Brokers learn of a new partition at different times, so it counts as missing only after this long.
 NEW_PARTITION_SECONDS = 1.0
 
+# The shortest interval between requests for the broker list, if each must also list every topic
+WITNESS_LISTING_SECONDS = 5.0
+
 REBOOTSTRAP = errors.named("REBOOTSTRAP_REQUIRED").code
 
 # ``broker_id`` is None where the connection was made to an address that the application gave.
@@ -98,6 +101,7 @@ class Cluster(ConnectionPool):
         self._failure = None  # the error of the latest Metadata request, if no broker responded
         self._first_lookups = LookupQueue(self._look_up, 0, self._sleep)
         self._repeated_lookups = LookupQueue(self._look_up, 1.0 / REFRESHES_PER_SECOND, self._sleep)
+        self._next_witness_listing = float("-inf")
         self._detector = FailureDetector(self, self._attempts, self._find_departed, self._sleep)
         self._silence.on_silence.append(self._detector.suspect)
 
@@ -323,20 +327,38 @@ class Cluster(ConnectionPool):
 
         The cluster may be overloaded, so this requests only the broker list, and then the topics of a missing broker.
         """
-        # Before Kafka 0.10, a request without topics lists them all.
-        fewest = [] if self.spoken_by_all(MetadataRequest.key) else sorted(self.topics)[:1]
+        fewest = []
+        if not self.spoken_by_all(MetadataRequest.key):
+            # Before Kafka 0.10, a request without topics lists them all.
+            fewest = sorted(self._tracked.intersection(self.topics))[:1]
+            if not fewest or self._never_creates:
+                if clock.now() < self._next_witness_listing:
+                    raise gen.Return(set())
+                self._next_witness_listing = clock.now() + WITNESS_LISTING_SECONDS
         answer = _checked(*(yield self._ask(witness, fewest, False, WITNESS_LANE)))
         listed = {(each.node_id, each.host, each.port) for each in answer.response.brokers}
         missing = {each for each in silent if (each, silent[each].host, silent[each].port) not in listed}
         if missing.intersection(self.brokers):
-            answer = _checked(*(yield self._ask(witness, self._topics.led_by(missing) or fewest, False, WITNESS_LANE)))
-            yield futures.in_slices(self._read(answer.response))
-            if answer.connection.cause is not None:
-                # The client may have closed, or moved to another cluster.
-                raise answer.connection.cause
-            self._take(answer, False)
-            self._tell_change({topic.name for topic in answer.response.topics})
+            names = self._topics.led_by(missing) or fewest
+            if answer.response.decoded_version < 4 and not self._tracked.issuperset(names):
+                # Naming another application's deleted topic would recreate it.
+                names = None
+            yield self._learn_from_witness(witness, names)
         raise gen.Return(missing.difference(self.brokers))
+
+    @gen.coroutine
+    def _learn_from_witness(self, witness, names):
+        """Request and apply the metadata of these topics (None: all)."""
+        wants = self.wants
+        answer = _checked(*(yield self._ask(witness, names, False, WITNESS_LANE)))
+        yield futures.in_slices(self._read(answer.response))
+        if answer.connection.cause is not None:
+            # The client may have closed, or moved to another cluster.
+            raise answer.connection.cause
+        # A listing may be older than the topics that are wanted now.
+        if self.wants is wants:
+            self._take(answer, False)
+            self._tell_change(None if names is None else {topic.name for topic in answer.response.topics})
 
     @gen.coroutine
     def _refresh(self, chosen=None):

@@ -184,7 +184,8 @@ class ConnectionPool(object):
                 raise opened.cause
         except KielError as error:
             address = broker.host, broker.port
-            raise self._reach.failed(broker.id, address, error, self._source, self._unreachable or self.stopped)
+            is_quiet = self._unreachable or self.stopped or lane == WITNESS_LANE
+            raise self._reach.failed(broker.id, address, error, self._source, is_quiet)
         finally:
             del self._connecting[broker_id, lane]
         self._check_running(opened)
@@ -302,7 +303,7 @@ class ReconnectBackoff(object):
         # type: (int, Tuple[str, int], KielError, Optional[str], bool) -> KielError
         """Record a connection failure and return the error to raise. `source` advertised the (host, port) `address`.
 
-        A broker that stays unreachable is logged once, unless `quiet` says that a cluster-wide outage was logged.
+        A broker that stays unreachable is logged once, unless `quiet`: an outage was logged, or no caller waits.
         """
         self._retry_at[broker_id] = clock.now() + self._delay(self._failures[broker_id])
         self._failures[broker_id] += 1

@@ -90,6 +90,9 @@ class SilenceMonitor(object):
     def _report(self):
         # type: () -> None
         silent = self._silent_for(SILENT_SECONDS)
+        if clock.now() > self._checked_at + SILENT_SECONDS:
+            # The event loop is busy, and opening a connection takes it several iterations.
+            silent = {broker_id: each for broker_id, each in silent.items() if not each.is_opening}
         if silent:
             self._warn(silent)
             for callback in self.on_silence:
@@ -104,11 +107,11 @@ class SilenceMonitor(object):
                 del self._warned[broker_id]
             elif broker_id in silent:
                 self._warned[broker_id] = now
-        if set(self._silent_for(WARN_AFTER_SECONDS)).issubset(self._warned):
+        if set(self._silent_for(WARN_AFTER_SECONDS)).intersection(silent).issubset(self._warned):
             return
         self._warned.update(dict.fromkeys(silent, now))
         log.warning(
-            "requests have waited %d s for a response from %s; check the cluster's load and the network",
+            "requests have waited %d s for a response from %s; check the cluster's load, quotas and network",
             WARN_AFTER_SECONDS,
             ", ".join("broker %d at %s" % (each, silent[each].address) for each in sorted(silent)),
         )

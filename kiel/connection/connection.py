@@ -225,7 +225,7 @@ class Connection(object):
 
     @property
     def _tunnel_hint(self):
-        """For a disconnect before the broker's first byte. ``ssh -D`` reports success before it has connected."""
+        """For a disconnect before the broker's first byte. A proxy may report success before it has connected."""
         proxy = self.settings.proxy
         if proxy is None or self._stream.active_at:
             return ""
@@ -530,6 +530,8 @@ class Connection(object):
             since = waiting.request.throttle_from
             if since is not None and waiting.version >= since:
                 self._requests.throttle(throttle / 1000.0)
+            else:
+                self._requests.note_delayed(waiting.request.api, throttle / 1000.0)
         try:
             futures.resolve(waiting.future, response)
         except (KeyboardInterrupt, SystemExit):

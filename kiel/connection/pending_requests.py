@@ -7,7 +7,7 @@ import six
 from kiel import clock, constants
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Callable, Deque, Dict, List, Optional  # noqa: F401
+    from typing import Callable, Deque, Dict, List, Optional, Tuple  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401
     from tornado.ioloop import IOLoop  # noqa: F401
@@ -60,6 +60,7 @@ class PendingRequests(object):
         self.held_until = 0.0
         self.unread_until = 0.0
         self.is_reading = False
+        self._delays = {}  # type: Dict[Optional[str], Tuple[float, float]]  # {API: (throttle time, when reported)}
         self._active_at = active_at
         self._on_request_timeout = on_request_timeout
         self._on_queue_timeout = on_queue_timeout
@@ -97,6 +98,11 @@ class PendingRequests(object):
         for each in self.sent.values():
             each.deadline += seconds
 
+    def note_delayed(self, api, seconds):
+        # type: (str, float) -> None
+        """Before Kafka 2.0, a quota delays the response itself. Expect the same for a request that follows soon."""
+        self._delays[api] = min(seconds, MAX_THROTTLE_SECONDS), clock.now()
+
     def silent_since(self, usual_timeout):
         # type: (float) -> Optional[float]
         """Return since when the broker has owed a response and been silent, or None if nothing is in flight.
@@ -114,6 +120,9 @@ class PendingRequests(object):
         if oldest is None or self.is_reading or oldest.request.api in _REBALANCE_APIS:
             return NEVER
         read_at = max(oldest.deadline - oldest.timeout, self._active_at(), self.held_until)
+        delay, reported_at = self._delays.get(oldest.request.api, (0.0, 0.0))
+        if read_at < reported_at + delay:
+            read_at += delay
         return read_at + getattr(oldest.request, "max_wait_ms", 0) / 1000.0
 
     def _extend_deadlines(self):
