@@ -193,7 +193,7 @@ class Attempts(object):
             if self._opening.get(address) is opening:
                 del self._opening[address]
         self._refusals.pop(address, None)
-        broker_version.warn_if_missing(opened)
+        broker_version.warn_of_mismatch(opened)
         opened.on_fail.append(lambda broken: self._broke(address, broken))
         raise gen.Return(opened)
 

@@ -60,11 +60,16 @@ def is_missing(connection):
     return connection.versions == releases.KAFKA_0_9 and settings.broker_version is None and settings.sasl is None
 
 
-def warn_if_missing(connection):
+def warn_of_mismatch(connection):
     # type: (Connection) -> None
     if is_missing(connection):
         _log_once.warning(
             "broker at %s runs Kafka 0.9, where kiel's version request can stall other clients; "
             'set broker_version="0.9" on every client',
+            connection.address,
+        )
+    elif connection.settings.broker_version is not None and not connection.is_old:
+        _log_once.warning(
+            "broker at %s runs Kafka 0.10 or later; remove broker_version once all brokers are upgraded",
             connection.address,
         )

@@ -8,6 +8,7 @@ import struct
 
 import six
 from tornado import gen
+from tornado.iostream import StreamClosedError
 
 from kiel.http_proxy import CHECK_CREDENTIALS, ProxyError
 
@@ -57,7 +58,11 @@ def open_tunnel(stream, proxy, host, port):
     """Ask `proxy`, at the other end of `stream`, to connect to the ASCII `host`. A refusal raises ProxyError."""
     yield _authenticate(stream, proxy)
     yield stream.write(_VERSION + _CONNECT + _RESERVED + _address(host) + _PORT.pack(port))
-    status = yield _read_status(stream)
+    try:
+        status = yield _read_status(stream)
+    except StreamClosedError:
+        # That is how ``ssh -D`` reports a failure.
+        raise ProxyError("it closed the connection with no complete response", is_about_target=True)
     if status != _SUCCEEDED:
         reason = _FAILURES.get(ord(status), "error %d" % ord(status))
         raise ProxyError('the proxy answered "%s"' % reason, status == _NOT_ALLOWED, is_about_target=True)

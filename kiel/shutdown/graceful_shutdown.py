@@ -79,9 +79,10 @@ class GracefulShutdown(object):
         settings.number("timeout_ms", timeout_ms, 1)
         if settings.number("delay_ms", delay_ms) >= timeout_ms:
             raise ConfigurationError("delay_ms must be less than timeout_ms (%d), which includes it" % timeout_ms)
-        if drain_ms is not None and delay_ms + settings.number("drain_ms", drain_ms) >= timeout_ms:
-            text = "delay_ms plus drain_ms must be less than timeout_ms (%d), which includes both; raise timeout_ms"
-            raise ConfigurationError(text % timeout_ms)
+        max_drain_ms = ACKNOWLEDGE_FRACTION * (timeout_ms - delay_ms)
+        if drain_ms is not None and settings.number("drain_ms", drain_ms) > max_drain_ms:
+            text = "drain_ms must be at most %d, which leaves time to commit and close; raise timeout_ms"
+            raise ConfigurationError(text % max_drain_ms)
         clients = [each for each in parts if isinstance(each, (Client, Table))]  # type: List[Union[Client, Table[Any, Any]]]
         self._streams = [each for each in parts if isinstance(each, stream_types)]
         self.tasks = [gen.convert_yielded(each) for each in parts if _is_task(each)]
@@ -95,6 +96,8 @@ class GracefulShutdown(object):
         self._producers = [each for each in clients if isinstance(each, Producer)]
         self._delay = delay_ms / 1000.0
         self._drain_ms = drain_ms
+        if drain_ms and not self.tasks:
+            log.warning("drain_ms has no effect unless you pass each consume loop's Future to run_until_stopped()")
         self._timeout = timeout_ms / 1000.0
         self._closing = {}  # type: Dict[Future[None], str]  # {task: the class name of what it closes}
         self._errors = []  # type: List[BaseException]

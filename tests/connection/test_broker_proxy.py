@@ -115,6 +115,12 @@ def test_invalid_advertised_host_is_not_sent(host):
 
 
 @on_loop()
+def test_disconnect_after_the_socks5_greeting_means_an_unreachable_broker():
+    with pytest.raises(ProxyError, match="cannot reach the broker"):
+        handshake("socks5://proxy:1", b"\x05\x00")
+
+
+@on_loop()
 def test_socks5_reply_is_read_exactly():
     addresses = st.one_of(
         st.binary(min_size=4, max_size=4).map(lambda data: b"\x01" + data),

@@ -80,9 +80,10 @@ def test_missing_setting_logs_one_warning(logbook):
 
 
 @on_loop()
-def test_upgraded_broker_negotiates():
+def test_upgraded_broker_negotiates(logbook):
     with ScriptedBroker() as broker:
         assert (yield release_of(broker, "0.9")) == (yield release_of(broker, None))
+    assert len(logbook.expect("remove broker_version")) == 1
 
 
 @on_loop()

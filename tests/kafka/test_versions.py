@@ -119,7 +119,7 @@ def everything(kafka, topic, count, **options):
 
 @pytest.mark.parametrize("version", ["0.8.2", "0.9"])
 @on_loop(timeout=60)
-def test_broker_version_works_before_and_after_an_upgrade(kafka, version):
+def test_broker_version_works_before_and_after_an_upgrade(kafka, version, logbook):
     topic = "broker-version-" + version
     values = [b"before", b"x" * 300000, b"after"]
     producer = yield producer_of(kafka, serializer=bytes, broker_version=version)
@@ -128,6 +128,7 @@ def test_broker_version_works_before_and_after_an_upgrade(kafka, version):
     yield producer.close()
     found = yield everything(kafka, topic, 3, broker_version=version, max_bytes=200000)
     assert [record.value for record in found] == values
+    logbook.allow("remove broker_version")
 
 
 @on_loop(timeout=60)

@@ -41,7 +41,9 @@ def add_to(commands: command_runner.Subparsers) -> None:
     )
     parser.add_argument("--json", action="store_true", help="print the summary as JSON")
     other = parser.add_argument_group("target cluster")
-    other.add_argument("--to-brokers", metavar="HOST:PORT,...", help="bootstrap brokers, if they need no TLS or SASL")
+    other.add_argument(
+        "--to-brokers", metavar="HOST:PORT,...", help="bootstrap brokers, if they need no TLS, SASL or proxy"
+    )
     other.add_argument("--to-cluster", metavar="NAME", help="config file section with brokers, TLS and SASL options")
     other.add_argument("--to-command-config", metavar="FILE", help="client.properties file")
     options.add_to(parser)
