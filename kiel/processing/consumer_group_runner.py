@@ -90,14 +90,14 @@ class ConsumerGroupRunner(BaseRunner):
     def _rewind(self, tp: TP, offset: int) -> None:
         """Cancel the partition's handlers, and track it again so that the records from `offset` on are repeated.
 
-        Finished records keep their output, so it does not matter whether a transaction in flight commits or aborts.
+        Earlier finished records keep their output, whether a transaction in flight commits or aborts.
         Nothing here may await: a commit in between would carry that output without its offsets.
         """
         previous = self._tracker.partition(tp)
         self.rebalancer.abandon([tp], REWOUND if tp in self._context.group.assignment.sought else TOPIC_CHANGED)
         self._tracker.begin_rewound(previous, offset, self._context.capacity, clock.now())
         if self._outbox is not None:
-            self._tracker.keep_finished(previous, self._outbox.tasks())
+            self._tracker.keep_finished(previous, self._outbox.tasks_outside_replay(tp, offset))
 
     async def run(self, connect: Callable[[], Awaitable[None]]) -> None:
         """Call `connect`, then process records until the consumer closes or a fatal error is raised."""
