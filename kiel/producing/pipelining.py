@@ -19,8 +19,9 @@ CONFIRMED_SECONDS = 10.0
 # Each additional request for partial batches must hide at least this much network latency.
 _MIN_SERVICE_SECONDS = 0.004
 
-# A broker is slow if its last response took this much longer than two network round trips.
-_SLOW_SECONDS = 0.2
+# A broker is slow if its last response took this much longer than two network round trips. A smaller delay may
+# be the network's, and holding batches would then double each wait.
+_SLOW_SECONDS = 1.0
 
 # Partial batches are paced once this many are in flight, so that sparse traffic never waits.
 _PACED_FROM = 2

@@ -70,18 +70,23 @@ def ready_partitions(box):
 
 
 def test_partial_batch_waits_for_the_response_of_a_slow_broker():
-    box, sent = with_request_in_flight(0.3)
+    box, sent = with_request_in_flight(3)
     assert ready_partitions(box) == []
     answered(box, sent, "NONE", offset=0)
     assert ready_partitions(box) == [1]
 
 
 def test_full_batches_do_not_starve_a_partial_one():
-    box, _ = with_request_in_flight(0.3)
+    box, _ = with_request_in_flight(3)
     put(box, b"a", b"b", partition=2)
     assert ready_partitions(box) == [1, 2]
 
 
 def test_one_fast_response_ends_the_holding():
     box, _ = with_request_in_flight(3, 0.01)
+    assert ready_partitions(box) == [1]
+
+
+def test_latency_that_rises_after_connecting_holds_no_batch():
+    box, _ = with_request_in_flight(0.6, 0.6)
     assert ready_partitions(box) == [1]
