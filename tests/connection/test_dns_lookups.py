@@ -2,6 +2,7 @@
 
 import gc
 import socket
+import threading
 import weakref
 
 import pytest
@@ -10,7 +11,6 @@ from tornado import gen, ioloop, netutil
 from tornado.concurrent import Future
 
 from kiel import NoBrokersError, Producer, dns_lookups
-from kiel.dns_lookups import MAX_RUNNING
 from tests.support.loop import on_loop
 from tests.support.waiting import failure, until
 
@@ -61,31 +61,38 @@ def test_error_reaches_every_caller_and_is_not_cached(started):
 
 
 @on_loop()
-def test_hung_lookup_is_repeated_but_leaves_a_thread_for_other_names(started, monkeypatch):
+def test_hung_lookup_is_repeated_a_few_times(started, monkeypatch):
     monkeypatch.setattr(dns_lookups, "REPEAT_SECONDS", -1)
-    calls = [dns_lookups.resolve("kafka.test", 9092) for _ in range(2 * MAX_RUNNING)]
-    assert len(started) == MAX_RUNNING - 1
+    calls = [dns_lookups.resolve("kafka.test", 9092) for _ in range(10)]
+    assert len(started) == dns_lookups.MAX_PER_ADDRESS
     started[-1].set_result(FOUND)
     assert (yield calls[-1]) == FOUND
 
 
+@pytest.mark.real_time
 @on_loop()
-def test_many_names_take_turns(started):
-    calls = resolve_names(3 * MAX_RUNNING)
-    for number, call in enumerate(calls):
-        assert len(started) == min(len(calls), number + MAX_RUNNING)
-        started[number].set_result(FOUND)
-        assert (yield call) == FOUND
+def test_hung_names_block_neither_the_executor_nor_another_name(monkeypatch):
+    def getaddrinfo(host, *arguments):
+        if host != "healthy.test":
+            recovered.wait()
+        return [(socket.AF_INET, 0, 0, "", FOUND[0][1])]
+
+    recovered = threading.Event()
+    monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+    try:
+        calls = resolve_names(40)
+        assert (yield dns_lookups.resolve("healthy.test", 9092)) == FOUND
+        assert (yield ioloop.IOLoop.current().run_in_executor(None, int, "1")) == 1
+    finally:
+        recovered.set()
+    assert (yield calls) == [FOUND] * 40
 
 
 @on_loop()
-def test_resolver_that_raises_does_not_block_the_queue(started):
-    resolve_names(MAX_RUNNING)
-    invalid = dns_lookups.resolve("invalid", 9092)
-    dns_lookups.resolve("last.test", 9092)
-    started[0].set_result(FOUND)
-    assert isinstance((yield failure(invalid)), UnicodeError)
-    yield until(lambda: len(started) == MAX_RUNNING + 1)
+def test_configured_resolver_gets_every_name(started):
+    resolve_names(10)
+    assert len(started) == 10
+    assert isinstance((yield failure(dns_lookups.resolve("invalid", 9092))), UnicodeError)
 
 
 @needs_cancellation
@@ -100,12 +107,10 @@ def test_cancelled_caller_does_not_affect_another(started):
 
 @needs_cancellation
 @on_loop()
-def test_shutdown_starts_no_queued_lookup(started):
-    calls = resolve_names(MAX_RUNNING + 2)
-    for lookup in started:
-        lookup.cancel()
-    yield until(lambda: all(call.cancelled() for call in calls))
-    assert len(started) == MAX_RUNNING
+def test_cancelled_lookup_cancels_its_callers(started):
+    (call,) = resolve_names(1)
+    started[0].cancel()
+    yield until(call.cancelled)
 
 
 def test_closed_event_loop_with_a_pending_lookup_is_freed(started):
