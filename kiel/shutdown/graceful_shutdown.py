@@ -79,10 +79,8 @@ class GracefulShutdown(object):
         settings.number("timeout_ms", timeout_ms, 1)
         if settings.number("delay_ms", delay_ms) >= timeout_ms:
             raise ConfigurationError("delay_ms must be less than timeout_ms (%d), which includes it" % timeout_ms)
-        max_drain_ms = ACKNOWLEDGE_FRACTION * (timeout_ms - delay_ms)
-        if drain_ms is not None and settings.number("drain_ms", drain_ms) > max_drain_ms:
-            text = "drain_ms must be at most %d, which leaves time to commit and close; raise timeout_ms"
-            raise ConfigurationError(text % max_drain_ms)
+        if drain_ms is not None:
+            _check_drain_ms(drain_ms, timeout_ms - delay_ms, parts)
         clients = [each for each in parts if isinstance(each, (Client, Table))]  # type: List[Union[Client, Table[Any, Any]]]
         self._streams = [each for each in parts if isinstance(each, stream_types)]
         self.tasks = [gen.convert_yielded(each) for each in parts if _is_task(each)]
@@ -96,8 +94,6 @@ class GracefulShutdown(object):
         self._producers = [each for each in clients if isinstance(each, Producer)]
         self._delay = delay_ms / 1000.0
         self._drain_ms = drain_ms
-        if drain_ms and not self.tasks:
-            log.warning("drain_ms has no effect unless you pass each consume loop's Future to run_until_stopped()")
         self._timeout = timeout_ms / 1000.0
         self._closing = {}  # type: Dict[Future[None], str]  # {task: the class name of what it closes}
         self._errors = []  # type: List[BaseException]
@@ -217,6 +213,18 @@ class GracefulShutdown(object):
         # After a consumer's failed commit, records are only redelivered. A subclass's wind_down() may raise anything.
         if isinstance(client, Producer) or not isinstance(error, KielError):
             self._errors.append(error)
+
+
+def _check_drain_ms(drain_ms, available_ms, parts):
+    # type: (float, float, Tuple[Any, ...]) -> None
+    if any(isinstance(each, Producer) for each in parts):
+        available_ms *= 1 - PRODUCERS_FRACTION
+    max_drain_ms = ACKNOWLEDGE_FRACTION * available_ms
+    if settings.number("drain_ms", drain_ms) > max_drain_ms:
+        text = "drain_ms must be at most %d, which leaves time to commit and close; raise timeout_ms"
+        raise ConfigurationError(text % max_drain_ms)
+    if drain_ms and not any(_is_task(each) for each in parts):
+        log.warning("drain_ms has no effect unless you pass each consume loop's Future to run_until_stopped()")
 
 
 def _is_task(part):

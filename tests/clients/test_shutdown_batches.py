@@ -8,6 +8,7 @@ import six
 from tornado import gen
 
 import kiel
+from kiel.shutdown.graceful_shutdown import GracefulShutdown
 from tests.support.clients import GROUP, connected, member_of
 from tests.support.loop import on_loop
 
@@ -74,7 +75,7 @@ def test_loop_over_idle_topics_does_not_commit_a_queued_batch_early(cluster, log
         (3.5, {}, False),
         (9, {"drain_ms": 10000}, True),
         (0.5, {"drain_ms": 0}, False),
-        (9, {"drain_ms": 10000, "timeout_ms": 10500}, False),
+        (19, {"drain_ms": 20000}, True),
     ],
 )
 @on_loop(60)
@@ -104,7 +105,7 @@ def test_drain_ms_applies_after_another_task_has_finished(cluster):
 
 
 @pytest.mark.parametrize(
-    "name, value", [("drain_ms", -1), ("drain_ms", "3"), ("drain_ms", 25000), ("reset_child_signals", "no")]
+    "name, value", [("drain_ms", -1), ("drain_ms", "3"), ("drain_ms", 20001), ("reset_child_signals", "no")]
 )
 @on_loop()
 def test_invalid_option_is_rejected(name, value):
@@ -184,3 +185,9 @@ def test_rejected_batch_of_a_share_group_is_not_reported(cluster, logbook):
     consumer.reject(record)
     yield kiel.run_until_stopped(consumer, gen.sleep(0.1), gen.sleep(5))
     assert logbook.lines() == []
+
+
+@on_loop()
+def test_drain_ms_without_a_loop_is_reported(logbook):
+    GracefulShutdown(None, (), (), drain_ms=5000)
+    logbook.expect("drain_ms has no effect")
