@@ -54,15 +54,17 @@ def _accept_original_arguments(initialize):
 
 def _check_partitions(_, given):
     """{topic: [numbers]} in order."""
-    if not isinstance(given, dict) or not given:
+    if isinstance(given, dict) and not given:
+        raise ConfigurationError("partitions must be {topic: [numbers]} with at least one topic")
+    if not isinstance(given, dict):
         raise ConfigurationError("partitions must be {topic: [numbers]}, not %s" % settings.describe(given))
     chosen = {}
     for topic, numbers in given.items():
         topic = settings.check_topic(topic)
-        if not isinstance(numbers, (list, tuple, set, frozenset)) or not numbers:
+        if not isinstance(numbers, (list, tuple, set, frozenset, six.moves.range)) or not numbers:
             raise ConfigurationError(
-                "partitions must map each topic to a list of numbers, not %s to %s"
-                % (settings.describe(topic), settings.describe(numbers))
+                "partitions must map each topic to a list of numbers that is not empty, but %s has %s"
+                % (topic, settings.describe(numbers))
             )
         chosen[topic] = sorted({settings.whole("each number in partitions", number) for number in numbers})
     return chosen

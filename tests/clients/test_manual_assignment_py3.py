@@ -106,3 +106,13 @@ async def test_process_reports_the_members_of_its_group_and_commits_once_they_ha
         await until_committed(worker, {0: 1, 2: 1})
     await running
     logbook.expect(HAS_MEMBERS)
+
+
+@async_test
+async def test_process_raises_if_the_group_denies_its_commits(cluster, logbook):
+    cluster.push_errors("offset_commit", ["GROUP_AUTHORIZATION_FAILED"] * 1000)
+    async with kiel.ManagedConsumer(cluster.brokers, "g", partitions={"t": range(2)}) as worker:
+        with pytest.raises(kiel.AuthorizationError):
+            await worker.process(lambda record: None)
+        cluster.clear_errors("offset_commit")
+    logbook.allow("GROUP_AUTHORIZATION_FAILED")
