@@ -130,10 +130,19 @@ def manual_commits_are_stored(history):
                 each for each in partition.events[:index] if each.process == event.process and each.time >= event.since
             ]
             lowest = min([event.offset, *partition.truncation_offsets(event.time)])
+            if lowest < event.offset:
+                # An explicit commit does not acknowledge its batch, so a truncation returns to the batch's start.
+                lowest = min([lowest, *_last_batch(partition.events[:index], event.process)])
             if not any(each.kind == events.SOUGHT for each in during):
                 yield APPLIED
                 if not any(each.kind == events.STORED and each.offset >= lowest for each in during):
                     yield Violation("commit not stored", _describe(partition, event))
+
+
+def _last_batch(earlier_events, process):
+    """Return the offsets of the last batch that `process` received."""
+    delivered = [each for each in earlier_events if each.kind == events.DELIVERED and each.process == process]
+    return [each.offset for each in delivered if each.since == delivered[-1].since]
 
 
 def latest_start_is_committed(history):
