@@ -160,7 +160,7 @@ def test_ten_deploys_on_kafka_0_9_beside_a_lag_monitor(zookeeper, record_propert
     def monitor():
         command = [sys.executable, "-m", "kiel", "groups", "lag", "orders", "--topic", "orders"]
         command += ["-b", old.bootstrap[0], "--zookeeper", zookeeper.address, "--broker-version", "0.9"]
-        yield until(deploy.handled, 120, interval=1)
+        yield until(lambda: len(deploy.members) > 3, 120, interval=1)
         while deploy.is_producing:
             yield [ioloop.IOLoop.current().run_in_executor(None, process.run, command), gen.sleep(2)]
 
