@@ -34,6 +34,9 @@ _Lookup = collections.namedtuple("_Lookup", ("address", "started_at", "result"))
 # Only the callbacks of running lookups keep an entry, and thus its event loop, alive.
 _by_loop = weakref.WeakValueDictionary()  # type: MutableMapping[ioloop.IOLoop, _PendingLookups]
 
+# BlockingProducer's event loops. Their executors have no thread limit, and also work at exit.
+unlimited_loops = weakref.WeakSet()  # type: weakref.WeakSet[ioloop.IOLoop]
+
 
 def resolve(host, port):
     # type: (str, int) -> Future[List[Tuple[int, Any]]]
@@ -68,7 +71,8 @@ class _PendingLookups(object):
     def _start(self, host, port):
         # type: (str, int) -> Future[Any]
         resolver = netutil.Resolver()
-        if len(self._running) < MAX_IN_EXECUTOR or type(resolver).__name__ not in _EXECUTOR_RESOLVERS:
+        has_capacity = len(self._running) < MAX_IN_EXECUTOR or ioloop.IOLoop.current() in unlimited_loops
+        if has_capacity or type(resolver).__name__ not in _EXECUTOR_RESOLVERS:
             return gen.convert_yielded(resolver.resolve(host, port, socket.AF_UNSPEC))
         executor = ThreadPoolExecutor(1)
         try:
