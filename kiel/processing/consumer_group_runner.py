@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 from typing import TYPE_CHECKING, Any, Awaitable, Callable, Iterable, List, Optional, Tuple
 
 from kiel import clock, escaping
@@ -97,7 +98,10 @@ class ConsumerGroupRunner(BaseRunner):
         self.rebalancer.abandon([tp], REWOUND if tp in self._context.group.assignment.sought else TOPIC_CHANGED)
         self._tracker.begin_rewound(previous, offset, self._context.capacity, clock.now())
         if self._outbox is not None:
-            self._tracker.keep_finished(previous, self._outbox.tasks_outside_replay(tp, offset))
+            # Restoring the committed offset is a rollback, which must not write the uncommitted output twice. Any other
+            # rewind keeps all output, because a second seek may cut its replay short.
+            aborted_from = offset if offset == previous.confirmed_offset else math.inf
+            self._tracker.keep_finished(previous, self._outbox.tasks_outside_replay(tp, aborted_from))
 
     async def run(self, connect: Callable[[], Awaitable[None]]) -> None:
         """Call `connect`, then process records until the consumer closes or a fatal error is raised."""

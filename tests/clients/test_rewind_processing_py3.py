@@ -60,8 +60,8 @@ async def rewind(consumer, offset, partition=0):
     await until(lambda: consumer.position("parts", partition) != offset)
 
 
-@pytest.mark.parametrize("batch_size, repeats", [(None, []), (10, [4, 9])])
-def test_rewinds_of_two_partitions_lose_no_output(cluster, connect, logbook, batch_size, repeats):
+@pytest.mark.parametrize("batch_size", [None, 10])
+def test_rewinds_of_two_partitions_lose_no_output(cluster, connect, batch_size):
     async def main():
         cluster.produce_many("parts", range(5), partition=0)
         cluster.produce_many("parts", range(5, 10), partition=1)
@@ -75,26 +75,9 @@ def test_rewinds_of_two_partitions_lose_no_output(cluster, connect, logbook, bat
             await rewind(consumer, 4, partition=1)
             await until(lambda: copier.started.count(9) == 2, 30)
         await processing
-        assert sorted(cluster.values("events")) == sorted([*range(10), *repeats])
+        assert sorted(cluster.values("events")) == sorted([*range(10), 4, 9])
 
     run(main())
-    logbook.allow("the transaction was aborted")
-
-
-def test_rewind_to_the_committed_offset_writes_no_output_twice(cluster, connect, logbook):
-    async def main():
-        cluster.produce_many("parts", range(5))
-        copier = Copier()
-        async with await connect(auto_commit_interval_ms=4000, max_wait_time=200) as consumer:
-            processing = consumer.process(copier, transactional_id="id")
-            await until(lambda: len(copier.started) == 5, 30)
-            await rewind(consumer, 0)
-            await consumer.stop_at("parts")
-        await processing
-        assert sorted(cluster.values("events")) == list(range(5))
-
-    run(main())
-    logbook.expect("the transaction was aborted")
 
 
 @pytest.mark.parametrize(
@@ -248,3 +231,19 @@ def test_stop_at_awaits_the_replay(cluster, connect):
         await processing
 
     run(main())
+
+
+def test_rewind_to_the_committed_offset_writes_no_output_twice(cluster, connect, logbook):
+    async def main():
+        cluster.produce_many("parts", range(5))
+        copier = Copier()
+        async with await connect(auto_commit_interval_ms=4000, max_wait_time=200) as consumer:
+            processing = consumer.process(copier, transactional_id="id")
+            await until(lambda: len(copier.started) == 5, 30)
+            await rewind(consumer, 0)
+            await consumer.stop_at("parts")
+        await processing
+        assert sorted(cluster.values("events")) == list(range(5))
+
+    run(main())
+    logbook.expect("the transaction was aborted")
