@@ -63,8 +63,8 @@ def _check_partitions(_, given):
         topic = settings.check_topic(topic)
         if not isinstance(numbers, (list, tuple, set, frozenset, six.moves.range)) or not numbers:
             raise ConfigurationError(
-                "partitions must map each topic to a list of numbers that is not empty, but %s has %s"
-                % (topic, settings.describe(numbers))
+                "partitions must map each topic to a list of numbers, not %s to %s"
+                % (settings.describe(topic), settings.describe(numbers))
             )
         chosen[topic] = sorted({settings.whole("each number in partitions", number) for number in numbers})
     return chosen
