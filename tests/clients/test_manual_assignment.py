@@ -305,3 +305,14 @@ def test_partitions_attribute_of_a_subclass_is_no_assignment(cluster):
     assert (yield read(member, 3)) == [0, 1, 2]
     assert member.partitions == {"t": [0]}
     yield member.close()
+
+
+@on_loop()
+def test_transient_topic_error_delays_readiness(cluster):
+    cluster.push_errors("metadata", ["LEADER_NOT_AVAILABLE"] * 2)
+    worker = yield worker_of(cluster, auto_offset_reset="latest")
+    yield worker.wait_until_ready()
+    assert worker.allocation == {"t": [0, 2]}
+    cluster.produce("t", 7, partition=0)
+    assert (yield read(worker, 1)) == [7]
+    yield worker.close()
