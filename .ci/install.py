@@ -72,7 +72,9 @@ def install_with_uv(arguments: list[str]) -> str | None:
         return "pip's configuration sets " + ", ".join(unsupported)
     if not UV.exists():
         versions = Path(__file__).with_name("tools.txt")
-        if subprocess.call([*PIP_INSTALL, "--only-binary", "uv", "--constraint", str(versions), "uv"]):
+        # A uv package elsewhere on Python's path does not provide this environment's program.
+        options = ["--ignore-installed", "--only-binary", "uv", "--constraint", str(versions)]
+        if subprocess.call([*PIP_INSTALL, *options, "uv"]):
             return "uv could not be installed"
     # Without --reinstall-package, uv would not compile a changed extension.
     command = [str(UV), "pip", "install", "--quiet", "--python", sys.executable, "--reinstall-package", "kiel"]
