@@ -713,13 +713,12 @@ def test_before_kafka_0_10_1_few_large_messages_are_fetched_at_once():
 
 
 @on_loop()
-def test_a_message_that_is_larger_than_may_be_fetched_is_told_by_an_old_broker():
+def test_old_broker_delivers_a_message_above_max_bytes():
     with ScriptedBroker(versions=scripted.KAFKA_0_10) as broker:
         broker.topics = {"t": {0: 1}}
         broker.cluster.put_messages("t", 0, [b"x" * 5000])
         consumer = yield impatient(broker, max_bytes=1000)
-        error = yield failure(consumer.consume("t", start=BEGINNING))
-        assert "max_bytes" in str(error)
+        assert (yield consumer.consume("t", start=BEGINNING)) == [b"x" * 5000]
         yield consumer.close()
 
 

@@ -219,6 +219,7 @@ def test_a_new_coordinator_hears_of_its_member_before_its_session_is_over(logboo
     monkeypatch.setattr("kiel.cluster.coordinator.PATIENCE", 0.3)
     waited = yield [heard_after(3 + number / 2.0, 3) for number in range(12)]
     logbook.expect("no response from the coordinator for 3 s")
+    logbook.expect("requests have waited 5 s")
     assert max(waited) < 1.5
 
 

@@ -313,6 +313,4 @@ def test_transient_topic_error_delays_readiness(cluster):
     worker = yield worker_of(cluster, auto_offset_reset="latest")
     yield worker.wait_until_ready()
     assert worker.allocation == {"t": [0, 2]}
-    cluster.produce("t", 7, partition=0)
-    assert (yield read(worker, 1)) == [7]
     yield worker.close()

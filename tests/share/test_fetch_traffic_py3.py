@@ -82,7 +82,7 @@ async def test_overfetching_of_large_record_batches_is_logged_once(queue, batch_
 
 @pytest.mark.parametrize("concurrency", [1, 2])
 @scenario(brokers=3, partitions=3)
-async def test_unresponsive_leader_does_not_increase_fetch_rate_of_other_brokers(queue, concurrency):
+async def test_unresponsive_leader_does_not_increase_fetch_rate_of_other_brokers(queue, concurrency, logbook):
     await queue.put(range(1000))
     leader = queue.producer.cluster.leader(queue.topic, 0)
     proxy = await queue.proxy(leader - 1)
@@ -105,6 +105,7 @@ async def test_unresponsive_leader_does_not_increase_fetch_rate_of_other_brokers
     end = clock.now() + 8
     await until(lambda: clock.now() > end or fetches() > before + 8 * 45)
     assert before < fetches() <= before + 8 * 45
+    logbook.expect("requests have waited 5 s")
     resume.set()
     await asyncio.gather(consumer.close(), processing)
 
