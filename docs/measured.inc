@@ -262,10 +262,10 @@ WebSocket, 1,000 new pages: longest live delay [1]       510 ms    570 ms     0.
 ==============================================  =====  ========  =========
 \                                                kiel  baseline      ratio
 ==============================================  =====  ========  =========
-Dead host, longest wait; leader election [1]    8.9 s     8.5 s  1.046 [2]
-Dead host, longest wait; aiokafka [1]           8.9 s      80 s   0.11 [2]
-Dead host, longest wait; confluent-kafka [1]    8.9 s      61 s   0.15 [2]
-Slow broker, longest wait; aiokafka [1]          12 s     6.1 s    1.9 [2]
+Dead host, longest wait; leader election [1]    8.7 s     8.6 s  1.011 [2]
+Dead host, longest wait; aiokafka [1]           8.7 s      40 s   0.22 [2]
+Dead host, longest wait; confluent-kafka [1]    8.7 s      62 s   0.14 [2]
+Slow broker, longest wait; aiokafka [1]          12 s     6.0 s    2.0 [2]
 Slow broker, longest wait; confluent-kafka [1]   12 s      27 s   0.43 [2]
 Slow broker, median wait; aiokafka [1]          4.9 s     4.5 s    1.1 [2]
 Slow broker, median wait; confluent-kafka [1]   4.9 s      18 s   0.28 [2]
