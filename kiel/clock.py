@@ -35,6 +35,10 @@ class Alarm(object):
     def is_set(self):
         return self._due is not None
 
+    def is_due_by(self, when):
+        # type: (float) -> bool
+        return self._due is not None and self._due <= when
+
     def set(self, when):
         """Call back at `when`, and at no other time; None: not at all."""
         self._due = when

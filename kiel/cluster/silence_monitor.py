@@ -17,7 +17,7 @@ log = escaping.logger(__name__)
 # A broker is silent once a response is overdue by this long.
 SILENT_SECONDS = 1.0
 
-# An idle consumer polls once a second. Checking just after a poll has begun, not just before, halves the checks.
+# The timer is this much late, so that an idle consumer's next poll comes first and replaces it.
 SLACK_SECONDS = 0.05
 
 # Silence is reported at this interval while it lasts.
@@ -60,7 +60,13 @@ class SilenceMonitor(object):
     def _request_sent(self, connection, request):
         # type: (Connection, Request) -> None
         wait = getattr(request, "max_wait_ms", 0) / 1000.0
-        self._check_alarm.set_by(clock.now() + wait + SILENT_SECONDS + SLACK_SECONDS)
+        now = clock.now()
+        may_check = now >= self._checked_at + SILENT_SECONDS and not self._report_alarm.is_set
+        if may_check and self._check_alarm.is_due_by(now + wait):
+            # The timer would wake an idle process during this poll, which costs more than checking now.
+            self._check_alarm.stop()
+            self._check()
+        self._check_alarm.set_by(now + wait + SILENT_SECONDS + SLACK_SECONDS)
         if not wait:
             # No later request can need an earlier check.
             connection.on_request = None
@@ -68,6 +74,7 @@ class SilenceMonitor(object):
     def _check(self):
         # type: () -> None
         now = clock.now()
+        self._checked_at = now
         due_at = NEVER
         for _, each in self._connections():
             each.on_request = self._request_sent
@@ -76,7 +83,6 @@ class SilenceMonitor(object):
                 # Another response may become due at any moment, without a call of `on_request`.
                 due_at = min(due_at, now)
         if due_at + SILENT_SECONDS <= now:
-            self._checked_at = now
             self._report_alarm.set(now + READ_SECONDS)
             self._check_alarm.set(now + REPORT_SECONDS)
         elif due_at < NEVER:

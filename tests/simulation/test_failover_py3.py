@@ -9,6 +9,8 @@ import types
 import pytest
 
 import kiel
+from kiel import clock
+from kiel.cluster.silence_monitor import SilenceMonitor
 from kiel.protocol.coordinator import GROUP as GROUP_KEY
 from kiel.protocol.coordinator import TRANSACTION
 from tests.programs.servers import BROKERS, GROUP, ZK_HOSTS
@@ -178,6 +180,29 @@ def test_idle_producer_has_no_frequent_timer():
             await asyncio.sleep(30)
             assert len(timers) < 5
 
+    simulate(main, brokers=3)
+
+
+@pytest.mark.parametrize("name", ["single", "grouped"])
+def test_silence_monitor_does_not_wake_an_idle_consumer(name, monkeypatch):
+    wakeups = []
+    fire = clock.Alarm._look
+
+    def count(alarm):
+        wakeups.append(getattr(alarm._callback, "__qualname__", ""))
+        fire(alarm)
+
+    async def main(world):
+        async with CLIENTS[name](world) as call:
+            await call()
+            await asyncio.sleep(5)
+            wakeups.clear()
+            apis = count_requests(world)
+            await asyncio.sleep(10)
+            assert apis.count("fetch") > 10
+            assert SilenceMonitor._check.__qualname__ not in wakeups
+
+    monkeypatch.setattr(clock.Alarm, "_look", count)
     simulate(main, brokers=3)
 
 
