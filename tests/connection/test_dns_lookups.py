@@ -4,6 +4,7 @@ import gc
 import socket
 import threading
 import weakref
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import six
@@ -64,14 +65,15 @@ def test_error_reaches_every_caller_and_is_not_cached(started):
 def test_hung_lookup_is_repeated_a_few_times(started, monkeypatch):
     monkeypatch.setattr(dns_lookups, "REPEAT_SECONDS", -1)
     calls = [dns_lookups.resolve("kafka.test", 9092) for _ in range(10)]
-    assert len(started) == dns_lookups.MAX_PER_ADDRESS
+    assert len(started) == 1 + dns_lookups.MAX_REPEATS
     started[-1].set_result(FOUND)
     assert (yield calls[-1]) == FOUND
 
 
 @pytest.mark.real_time
+@pytest.mark.parametrize("resolver, names", [(None, 3), ("tornado.netutil.ThreadedResolver", 7)])
 @on_loop()
-def test_hung_names_block_neither_the_executor_nor_another_name(monkeypatch):
+def test_hung_names_block_neither_the_executor_nor_another_name(monkeypatch, resolver, names):
     def getaddrinfo(host, *arguments):
         if host != "healthy.test":
             recovered.wait()
@@ -79,13 +81,17 @@ def test_hung_names_block_neither_the_executor_nor_another_name(monkeypatch):
 
     recovered = threading.Event()
     monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+    monkeypatch.setattr(dns_lookups, "REPEAT_SECONDS", -1)
+    ioloop.IOLoop.current().set_default_executor(ThreadPoolExecutor(6))
+    netutil.Resolver.configure(resolver)
     try:
-        calls = resolve_names(40)
+        calls = [call for _ in range(10) for call in resolve_names(names)]
         assert (yield dns_lookups.resolve("healthy.test", 9092)) == FOUND
         assert (yield ioloop.IOLoop.current().run_in_executor(None, int, "1")) == 1
     finally:
         recovered.set()
-    assert (yield calls) == [FOUND] * 40
+        netutil.Resolver.configure(None)
+    assert (yield calls) == [FOUND] * len(calls)
 
 
 @on_loop()
