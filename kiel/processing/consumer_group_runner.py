@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import math
 from typing import TYPE_CHECKING, Any, Awaitable, Callable, Iterable, List, Optional, Tuple
 
 from kiel import clock, escaping
@@ -91,17 +90,23 @@ class ConsumerGroupRunner(BaseRunner):
     def _rewind(self, tp: TP, offset: int) -> None:
         """Cancel the partition's handlers, and track it again so that the records from `offset` on are repeated.
 
-        Earlier finished records keep their output, whether a transaction in flight commits or aborts.
-        Nothing here may await: a commit in between would carry that output without its offsets.
+        Nothing here may await: a commit in between would carry the output that is kept without its offsets.
         """
         previous = self._tracker.partition(tp)
         self.rebalancer.abandon([tp], REWOUND if tp in self._context.group.assignment.sought else TOPIC_CHANGED)
-        self._tracker.begin_rewound(previous, offset, self._context.capacity, clock.now())
-        if self._outbox is not None:
-            # Restoring the committed offset is a rollback, which must not write the uncommitted output twice. Any other
-            # rewind keeps all output, because a second seek may cut its replay short.
-            aborted_from = offset if offset == previous.confirmed_offset else math.inf
-            self._tracker.keep_finished(previous, self._outbox.tasks_outside_replay(tp, aborted_from))
+        kept, aborted = ([], []) if self._outbox is None else self._outbox.split_at_rewind(previous, offset)
+        if any(task.offset < offset for task in aborted):
+            self._tracker.begin_at_last_commit(previous, offset)
+        else:
+            self._tracker.begin_rewound(previous, offset, self._context.capacity, clock.now())
+        self._tracker.partition(tp).inherit_output(previous, offset, kept, aborted)
+
+    def limit_seek(self, tp: TP, position: int, target: int) -> int:
+        aborted = self._tracker.partition(tp).aborted if self._tracker.has(tp) else None
+        if aborted is None:
+            return target
+        # The consumer is behind the tracker while another rewind is pending.
+        return aborted.limit_seek(max(position, self._tracker.partition(tp).position), target)
 
     async def run(self, connect: Callable[[], Awaitable[None]]) -> None:
         """Call `connect`, then process records until the consumer closes or a fatal error is raised."""

@@ -10,7 +10,7 @@ from kiel.processing import commit_metadata
 from kiel.processing.backoff_scheduler import BackoffScheduler
 from kiel.processing.buffer_usage import BufferUsage
 from kiel.processing.key_queues import KeyQueues
-from kiel.processing.partition_state import DONE, NONE, RUNNING, WAITING, Commit, Entry, PartitionState, Task
+from kiel.processing.partition_state import NO_LIMIT, NONE, RUNNING, WAITING, Commit, Entry, PartitionState, Task
 from kiel.type_aliases import TP
 
 if TYPE_CHECKING:
@@ -116,11 +116,15 @@ class TrackedPartitions:
         self.passed(tp, end, is_done=end in after_finished)
         partition.skip((first, stop) for first, stop in progress.done if stop > end)
 
-    def keep_finished(self, previous: PartitionState, tasks: Iterable[Task]) -> None:
-        """Move the finished Tasks of a rewound partition to its new state, so that their output is still committed."""
-        for task in tasks:
-            if task.partition is previous and task.state == DONE:
-                task.partition = self._partitions[previous.tp]
+    def begin_at_last_commit(self, previous: PartitionState, target: int) -> None:
+        """Like ``begin_rewound``, but with only the committed progress. All other records must be read again."""
+        commit = previous.committed
+        assert commit is not None  # No record starts before the first commit.
+        progress = commit_metadata.truncated(commit_metadata.read(commit.text, commit.offset, NO_LIMIT), target)
+        self.begin(previous.tp, progress.offset, "", target)
+        partition = self._partitions[previous.tp]
+        partition.committed = commit
+        partition.skip(progress.done)
 
     def close(self, tps: Iterable[TP]) -> List[Task]:
         """Start no more records of these partitions, which are being revoked. Return their running Tasks."""

@@ -54,30 +54,40 @@ async def intercepted(cluster, connect):
             yield consumer, commits
 
 
+@contextlib.asynccontextmanager
+async def copied_without_commit(connect, count, batch_size, **options):
+    """Yield a consumer whose open transaction has the output of `count` records. Then finish the topic."""
+    copier = Copier()
+    async with await connect(auto_commit_interval_ms=4000, max_wait_time=200) as consumer:
+        handler = copier.batch if batch_size else copier
+        processing = consumer.process(handler, transactional_id="id", batch_size=batch_size, **options)
+        await until(lambda: len(copier.started) == count, 30)
+        await asyncio.sleep(0.1)
+        yield consumer
+        await consumer.stop_at("parts")
+    await processing
+
+
 async def rewind(consumer, offset, partition=0):
     """Return once process() has received the record at `offset` again."""
     consumer.seek("parts", partition, offset)
     await until(lambda: consumer.position("parts", partition) != offset)
 
 
-@pytest.mark.parametrize("batch_size", [None, 10])
-def test_rewinds_of_two_partitions_lose_no_output(cluster, connect, batch_size):
+# The output of a batch from both partitions cannot be aborted.
+@pytest.mark.parametrize("batch_size, repeats", [(None, []), (10, [4, 9])])
+def test_rewinds_of_two_partitions_lose_no_output(cluster, connect, logbook, batch_size, repeats):
     async def main():
         cluster.produce_many("parts", range(5), partition=0)
         cluster.produce_many("parts", range(5, 10), partition=1)
-        copier = Copier()
-        async with await connect(auto_commit_interval_ms=4000, max_wait_time=200) as consumer:
-            handler = copier.batch if batch_size else copier
-            processing = consumer.process(handler, transactional_id="id", batch_size=batch_size)
-            await until(lambda: len(copier.started) == 10, 30)
+        async with copied_without_commit(connect, 10, batch_size) as consumer:
             await rewind(consumer, 4)
             await asyncio.sleep(4.5)
             await rewind(consumer, 4, partition=1)
-            await until(lambda: copier.started.count(9) == 2, 30)
-        await processing
-        assert sorted(cluster.values("events")) == sorted([*range(10), 4, 9])
+        assert sorted(cluster.values("events")) == sorted([*range(10), *repeats])
 
     run(main())
+    logbook.allow("the transaction was aborted")
 
 
 @pytest.mark.parametrize(
@@ -233,17 +243,49 @@ def test_stop_at_awaits_the_replay(cluster, connect):
     run(main())
 
 
-def test_rewind_to_the_committed_offset_writes_no_output_twice(cluster, connect, logbook):
+@pytest.mark.parametrize("batch_size", [None, 3])
+@pytest.mark.parametrize("target", [0, 3, 4])
+def test_rewind_within_a_transaction_writes_no_output_twice(cluster, connect, logbook, batch_size, target):
     async def main():
-        cluster.produce_many("parts", range(5))
-        copier = Copier()
-        async with await connect(auto_commit_interval_ms=4000, max_wait_time=200) as consumer:
-            processing = consumer.process(copier, transactional_id="id")
-            await until(lambda: len(copier.started) == 5, 30)
-            await rewind(consumer, 0)
-            await consumer.stop_at("parts")
-        await processing
-        assert sorted(cluster.values("events")) == list(range(5))
+        cluster.produce_many("parts", range(6))
+        async with copied_without_commit(connect, 6, batch_size) as consumer:
+            await rewind(consumer, target)
+        assert sorted(cluster.values("events")) == list(range(6))
 
+    run(main())
+    logbook.expect("the transaction was aborted")
+
+
+@pytest.mark.parametrize("batch_size", [None, 2])
+@pytest.mark.parametrize("second_target", [3, 25, 30, "end"])
+def test_second_seek_skips_no_aborted_output(cluster, connect, logbook, monkeypatch, batch_size, second_target):
+    async def main():
+        cluster.produce_many("parts", range(30), partition=0)
+        async with copied_without_commit(connect, 30, batch_size, concurrency=1) as consumer:
+            await rewind(consumer, 11)
+            # The buffer is full, and no record starts before the next commit.
+            assert consumer.position("parts", 0) < 25
+            if second_target == "end":
+                await consumer.seek_to_end("parts")
+            else:
+                consumer.seek("parts", 0, second_target)
+        assert set(cluster.values("events")) == set(range(30))
+
+    monkeypatch.setattr(context, "MIN_BUFFERED_RECORDS", 8)
+    run(main())
+    logbook.expect("the transaction was aborted")
+    logbook.allow("a seek has rewound their partitions")
+
+
+def test_seek_beyond_the_rewound_position_skips_records(cluster, connect, logbook, monkeypatch):
+    async def main():
+        cluster.produce_many("parts", range(30), partition=0)
+        async with copied_without_commit(connect, 30, None, concurrency=1) as consumer:
+            await rewind(consumer, 10)
+            cluster.produce_many("parts", range(30, 40), partition=0)
+            consumer.seek("parts", 0, 38)
+        assert [each for each in cluster.values("events") if each >= 30] == [38, 39]
+
+    monkeypatch.setattr(context, "MIN_BUFFERED_RECORDS", 8)
     run(main())
     logbook.expect("the transaction was aborted")

@@ -602,6 +602,7 @@ def test_rewind_after_a_forward_seek_replays_no_skipped_record(cluster, connect,
 
     started = []
     run(main())
+    logbook.expect("the transaction was aborted")
     logbook.allow("dead-letter")
 
 

@@ -184,6 +184,9 @@ class Processing(BaseProcessing[GroupProcessingContext], Processor):
         if self._runner is not None:
             self._runner.partitions_resumed()
 
+    def limit_seek(self, tp: TP, position: int, target: int) -> int:
+        return target if self._runner is None else self._runner.limit_seek(tp, position, target)
+
     def bound_reached(self) -> None:
         if self._runner is not None:
             self._runner.bound_reached()
