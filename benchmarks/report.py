@@ -105,6 +105,11 @@ HEADLINE_CLIENTS = {
     AIOKAFKA: "aiokafka", YIELDING: "aiokafka with `sleep(0)` per batch",
     CONFLUENT_AIO: "confluent-kafka (asyncio)", CONFLUENT: "confluent-kafka (blocking)",
 }  # fmt: skip
+# These follow the row of live-500: (label, figure)
+TUNED_HEADLINES = [
+    ("The same with `fetch_interval_ms=20` (µs)", "cpu_us"),
+    ("Median latency with `fetch_interval_ms=20` (ms)", "latency_ms"),
+]
 
 
 def machine():
@@ -300,9 +305,39 @@ def write(saved, folder=DOCS):
         target.write("\n".join(rst(saved)))
 
 
+def _headline_rows(label: str, ratios: dict, footnotes: Footnotes) -> list:
+    """Return a row for each of {name: Ratio}. Only the first has the label."""
+    rows = []
+    for name, ratio in ratios.items():
+        ratio_cell = ratio.without_range() + _few_runs_marker(ratio, footnotes)
+        rows.append([label, figures.two_digits(ratio.ours), figures.two_digits(ratio.theirs), name, ratio_cell])
+        label = ""
+    return rows
+
+
+def _tuned_headlines(saved: dict, footnotes: Footnotes) -> list:
+    rows = []
+    for label, figure in TUNED_HEADLINES:
+        default, others = _measured(saved, "live-500", figure, {FETCH_INTERVAL: "tuned"})
+        if default and others:
+            ratios = _conclusive_ratios(others["tuned"], {"kiel's default": default})
+            rows += _headline_rows(label + _markers(saved, "live-500", footnotes), ratios, footnotes)
+    return rows
+
+
+def _dead_host_headlines(saved: dict, footnotes: Footnotes) -> list:
+    ratios = {}
+    for row in (saved["suites"].get("broker_faults") or {}).get("rows", ()):
+        subject, _, baseline = row["label"].partition("; ")
+        if subject == "Dead host, longest wait":
+            ratios[baseline] = _suite_ratio(row)
+    label = "Longest `produce()` when a broker's host dies (s)" + _markers(saved, "broker_faults", footnotes)
+    return _headline_rows(label, ratios, footnotes)
+
+
 def _headlines(saved):
     """Return the README's table of figures, and its footnotes."""
-    rows = [["", "kiel", "other", "other client", "ratio"], ["---", "---:", "---:", "---", "---:"]]
+    rows = [["", "kiel", "other", "compared with", "ratio"], ["---", "---:", "---:", "---", "---:"]]
     footnotes = Footnotes()
     for subject, scenario, figure, unit in HEADLINES:
         kiels, others = _measured(saved, scenario, figure, HEADLINE_CLIENTS)
@@ -312,10 +347,9 @@ def _headlines(saved):
         ratios = _conclusive_ratios(kiels, others)
         if not ratios:
             rows.append([label, figures.two_digits(kiels.median), "", "", ""])
-        for name, ratio in ratios.items():
-            ratio_cell = ratio.without_range() + _few_runs_marker(ratio, footnotes)
-            rows.append([label, figures.two_digits(ratio.ours), figures.two_digits(ratio.theirs), name, ratio_cell])
-            label = ""
+        rows += _headline_rows(label, ratios, footnotes)
+    rows += _tuned_headlines(saved, footnotes)
+    rows += _dead_host_headlines(saved, footnotes)
     table = "\n".join("| %s |" % " | ".join(row) for row in rows)
     return "\n\n%s\n\n" % "\n\n".join([table, *footnotes.notes()])
 

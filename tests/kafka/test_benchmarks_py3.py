@@ -95,12 +95,12 @@ def test_rerun_replaces_whole_scenarios_so_that_rounds_stay_paired(tmpdir):
     assert report.load(path)["results"] == dict(RESULTS, quiet=quiet)
 
 
-def publish(tmpdir, *runs):
+def publish(tmpdir, *runs, suites=None):
     """Save each (machine, results) and return the published README and tables."""
     path, readme = str(tmpdir.join("results.json")), tmpdir.join("README.md")
     readme.write("Before <!-- benchmark figures -->stale<!-- end of benchmark figures --> After")
     for machine, results in runs:
-        report.save(path, machine, results, {})
+        report.save(path, machine, results, suites or {})
     report.publish(path, str(tmpdir), str(readme))
     return readme.read_text("utf-8"), " ".join(tmpdir.join("measured.inc").read_text("utf-8").split())
 
@@ -125,6 +125,18 @@ def test_tie_is_published_only_if_the_rounds_disagree(tmpdir):
 
 def rounds(metric, *values):
     return [{metric: value} for value in values]
+
+
+def test_readme_has_the_dead_host_and_both_sides_of_the_fetch_interval(tmpdir):
+    clients = {"kiel": [dict(cpu_us=80, latency_ms=2)] * 5, "kiel-fetch-interval": [dict(cpu_us=20, latency_ms=12)] * 5}
+    rows = [
+        dict(label=fault + ", longest wait; aiokafka", unit="s", value=[seconds], baseline=[40])
+        for fault, seconds in (("Dead host", 8), ("Slow broker", 12))
+    ]
+    readme, _ = publish(tmpdir, (MACHINE, {"live-500": clients}), suites={"broker_faults": {"rows": rows}})
+    assert "`fetch_interval_ms=20` (µs) | 20 | 80 | kiel's default | 0.25 |" in readme
+    assert "`fetch_interval_ms=20` (ms) | 12 | 2.0 | kiel's default | 6.0 |" in readme
+    assert "host dies (s) | 8.0 | 40 | aiokafka | 0.20 [1] |\n\n[1] " + report.FEW_RUNS in readme
 
 
 def test_each_row_has_the_figures_of_its_median_round(tmpdir):
