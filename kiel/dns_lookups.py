@@ -1,13 +1,14 @@
-"""Resolves host names without accumulating lookups in the event loop's default executor.
+"""Resolves host names without filling the event loop's default executor.
 
 A lookup cannot be interrupted, so during a DNS outage it keeps its thread after its caller has timed out. All clients
-on an event loop therefore share the pending lookup of an address. The number of addresses is not limited, because a
-queue would let one cluster's names block another's.
+on an event loop therefore share the pending lookup of an address, and only a few lookups use the executor at once.
+Further ones get their own threads, because a queue would let one cluster's names block another's.
 """
 
 import collections
 import socket
 import weakref
+from concurrent.futures import ThreadPoolExecutor
 
 from tornado import gen, ioloop, netutil
 from tornado.concurrent import Future
@@ -19,14 +20,22 @@ if False:  # Python 2.7 has no typing module.
 
     Address = Tuple[str, int]
 
-# A new lookup may succeed while an old one hangs, so an event loop repeats a few that are at least this old.
-MAX_REPEATS = 2
+# A default executor has at least five threads.
+MAX_IN_EXECUTOR = 3
+
+# A new lookup may succeed while an old one hangs, so an address gets a few, at least this far apart.
+MAX_PER_ADDRESS = 3
 REPEAT_SECONDS = 1.0
+
+_EXECUTOR_RESOLVERS = ("DefaultExecutorResolver", "DefaultLoopResolver")
 
 _Lookup = collections.namedtuple("_Lookup", ("address", "started_at", "result"))
 
 # Only the callbacks of running lookups keep an entry, and thus its event loop, alive.
 _by_loop = weakref.WeakValueDictionary()  # type: MutableMapping[ioloop.IOLoop, _PendingLookups]
+
+# BlockingProducer's event loops. Their executors have no thread limit, and also work at exit.
+unlimited_loops = weakref.WeakSet()  # type: weakref.WeakSet[ioloop.IOLoop]
 
 
 def resolve(host, port):
@@ -46,10 +55,11 @@ class _PendingLookups(object):
     def lookup_of(self, address):
         # type: (Address) -> _Lookup
         pending = [each for each in self._running if each.address == address and not each.result.done()]
-        if pending and not self._may_repeat(pending[-1]):
+        is_recent = bool(pending) and clock.now() < pending[-1].started_at + REPEAT_SECONDS
+        if is_recent or len(pending) >= MAX_PER_ADDRESS:
             return pending[-1]
         try:
-            result = gen.convert_yielded(netutil.Resolver().resolve(address[0], address[1], socket.AF_UNSPEC))
+            result = self._start(*address)
         except Exception as error:  # The callers raise it.
             result = Future()
             result.set_exception(error)
@@ -58,7 +68,15 @@ class _PendingLookups(object):
         result.add_done_callback(lambda _: self._running.remove(lookup))
         return lookup
 
-    def _may_repeat(self, lookup):
-        # type: (_Lookup) -> bool
-        repeats = len(self._running) - len({each.address for each in self._running})
-        return repeats < MAX_REPEATS and clock.now() >= lookup.started_at + REPEAT_SECONDS
+    def _start(self, host, port):
+        # type: (str, int) -> Future[Any]
+        resolver = netutil.Resolver()
+        has_capacity = len(self._running) < MAX_IN_EXECUTOR or ioloop.IOLoop.current() in unlimited_loops
+        if has_capacity or type(resolver).__name__ not in _EXECUTOR_RESOLVERS:
+            return gen.convert_yielded(resolver.resolve(host, port, socket.AF_UNSPEC))
+        executor = ThreadPoolExecutor(1)
+        try:
+            return gen.convert_yielded(netutil.ExecutorResolver(executor).resolve(host, port, socket.AF_UNSPEC))
+        finally:
+            # Its thread ends with the lookup.
+            executor.shutdown(wait=False)

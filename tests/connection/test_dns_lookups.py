@@ -4,7 +4,6 @@ import gc
 import socket
 import threading
 import weakref
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import six
@@ -65,15 +64,25 @@ def test_error_reaches_every_caller_and_is_not_cached(started):
 def test_hung_lookup_is_repeated_a_few_times(started, monkeypatch):
     monkeypatch.setattr(dns_lookups, "REPEAT_SECONDS", -1)
     calls = [dns_lookups.resolve("kafka.test", 9092) for _ in range(10)]
-    assert len(started) == 1 + dns_lookups.MAX_REPEATS
+    assert len(started) == dns_lookups.MAX_PER_ADDRESS
     started[-1].set_result(FOUND)
     assert (yield calls[-1]) == FOUND
 
 
-@pytest.mark.real_time
-@pytest.mark.parametrize("resolver, names", [(None, 3), ("tornado.netutil.ThreadedResolver", 7)])
 @on_loop()
-def test_hung_names_block_neither_the_executor_nor_another_name(monkeypatch, resolver, names):
+def test_hung_name_does_not_prevent_the_repeat_of_another(started, monkeypatch):
+    monkeypatch.setattr(dns_lookups, "REPEAT_SECONDS", -1)
+    for _ in range(10):
+        dns_lookups.resolve("hung.test", 9092)
+    first, repeat = resolve_names(1) + resolve_names(1)
+    started[-1].set_result(FOUND)
+    assert (yield repeat) == FOUND
+    assert not first.done()
+
+
+@pytest.mark.real_time
+@on_loop()
+def test_hung_names_block_neither_the_executor_nor_another_name(monkeypatch):
     def getaddrinfo(host, *arguments):
         if host != "healthy.test":
             recovered.wait()
@@ -81,17 +90,13 @@ def test_hung_names_block_neither_the_executor_nor_another_name(monkeypatch, res
 
     recovered = threading.Event()
     monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
-    monkeypatch.setattr(dns_lookups, "REPEAT_SECONDS", -1)
-    ioloop.IOLoop.current().set_default_executor(ThreadPoolExecutor(6))
-    netutil.Resolver.configure(resolver)
     try:
-        calls = [call for _ in range(10) for call in resolve_names(names)]
+        calls = resolve_names(40)
         assert (yield dns_lookups.resolve("healthy.test", 9092)) == FOUND
         assert (yield ioloop.IOLoop.current().run_in_executor(None, int, "1")) == 1
     finally:
         recovered.set()
-        netutil.Resolver.configure(None)
-    assert (yield calls) == [FOUND] * len(calls)
+    assert (yield calls) == [FOUND] * 40
 
 
 @on_loop()
