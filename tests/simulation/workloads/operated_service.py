@@ -36,7 +36,7 @@ class OperatedService(Operation):
     def __init__(self, world):
         super().__init__(world)
         pick = self.random.choice
-        self.choose_steps(excluded=["seek", "rewind_in_transactions"])
+        self.choose_steps(excluded=["seek", "rewind_in_transactions", "cut_replay_short"])
         needs_retry_topic = self._has_any(self.RETRY_TOPIC_STEPS)
         self.is_transactional = pick([False, False, False, False, True]) or self._has_any(self.TRANSACTION_STEPS)
         self.is_traced = pick([False, False, False, True])
@@ -63,9 +63,11 @@ class OperatedService(Operation):
         self._event_seconds = pick([None, None, 0.02, 0.1])
         self.behaviours = {}
         self.outputs = {}
+        self.replayed = set()  # ids of the records whose output a rewind may repeat
         self.calls = collections.defaultdict(list)
         self.errors = []
         self.expects_errors = False
+        self.may_split_batch = False
         self._running = {}
         self._may_process = asyncio.Lock()
         self._handler_style = pick(["coroutine", "coroutine", "list"])
@@ -92,7 +94,8 @@ class OperatedService(Operation):
 
     def observe(self):
         for each in self.newly_committed(OUTPUT):
-            self.ledger.done(each)
+            if each in self.ledger.due or each not in self.replayed:
+                self.ledger.done(each)
         for each in self.newly_committed(self.dead_letter_topic()):
             self.ledger.done(f"dead letter {each}")
 
@@ -137,7 +140,7 @@ class OperatedService(Operation):
             self._running[process] = running
             await asyncio.wait([running])
             error = None if running.cancelled() else running.exception()
-            if error is not None and not self.expects_errors:
+            if error is not None and not self._is_expected(error):
                 if self.has_started:
                     self.history.violate("process() ended", f"{process.name}: {error!r}")
                 raise error
@@ -147,6 +150,10 @@ class OperatedService(Operation):
                 await asyncio.sleep(0.2)
             async with self._may_process:
                 pass
+
+    def _is_expected(self, error):
+        """Manual: "If an aborted batch includes a partition that you did not rewind, process() raises"."""
+        return self.expects_errors or (self.may_split_batch and "some partitions of a batch" in str(error))
 
     @contextlib.asynccontextmanager
     async def interrupted(self):

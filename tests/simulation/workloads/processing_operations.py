@@ -82,7 +82,7 @@ class ProcessingOperation(OperatedService):
         if self._metadata_bytes == DEFAULT_METADATA_BYTES:
             self.steps.append("seek")
         if self.is_transactional:
-            self.steps.append("rewind_in_transactions")
+            self.steps += ["rewind_in_transactions", "cut_replay_short"]
 
     # The cluster
 
@@ -173,6 +173,7 @@ class ProcessingOperation(OperatedService):
     async def rewind_in_transactions(self):
         """Each record before a rewind's target must have its output exactly once."""
         await self.restart_alone()
+        self.may_split_batch = self.options["batch_size"] is not None
         targets = {partition: self._write_rewind_target(partition) for partition in self.partitions()}
         for _ in range(4):
             # The producer retries the first error, so that its commit stays in flight.
@@ -189,6 +190,27 @@ class ProcessingOperation(OperatedService):
             with self._aborting():
                 async with self.interrupted():
                     pass
+
+    @step("an application rewound process() into an open transaction, and sought back during the replay")
+    async def cut_replay_short(self):
+        """No finished record may lose its output."""
+        await self.restart_alone()
+        partition = self._some_partition()
+        for _ in range(3):
+            # Separate batches take several fetches to reread.
+            ids = [self.write(partition, [self.new_key()])[0] for _ in range(12)]
+            end = self.state.log(INPUT, partition).end
+            count = self.random.randrange(1, len(ids))
+            self.replayed.update(ids[-count:])
+            await self.until(functools.partial(self._has_finished, partition, ids), "the records to finish")
+            self.history.log("operator", f"rewinds {INPUT}[{partition}] to {end - count}, and returns to {end}")
+            self.process.run(self.consumer.seek, INPUT, partition, end - count)
+            while self.process.run(self.consumer.position, INPUT, partition) == end - count:
+                await asyncio.sleep(0.001)
+            self.process.run(self.consumer.seek, INPUT, partition, end)
+
+    def _has_finished(self, partition, ids):
+        return all(self.calls[each] for each in ids) and not self._statuses()[partition]["unfinished"]
 
     def _write_rewind_target(self, partition):
         """Write records with output, and then one that may be repeated. Return that one's offset."""
