@@ -90,16 +90,25 @@ class ConsumerGroupRunner(BaseRunner):
     def _rewind(self, tp: TP, offset: int) -> None:
         """Cancel the partition's handlers, and track it again so that the records from `offset` on are repeated.
 
-        Nothing here may await: a commit in between would carry the output that is kept without its offsets.
+        That aborts the partition's uncommitted output, whose records are redone too. Output that is being committed is
+        kept instead, and resent if that commit fails. Nothing here may await, or a commit could begin or end.
         """
         previous = self._tracker.partition(tp)
         self.rebalancer.abandon([tp], REWOUND if tp in self._context.group.assignment.sought else TOPIC_CHANGED)
-        kept, aborted = ([], []) if self._outbox is None else self._outbox.split_at_rewind(previous, offset)
-        if any(task.offset < offset for task in aborted):
-            self._tracker.begin_at_last_commit(previous, offset)
+        kept: List[Task] = []
+        aborted: List[int] = []
+        if self._outbox is not None and self._outbox.is_committing:
+            kept = self._outbox.finished_tasks(previous)
+        elif self._outbox is not None:
+            aborted = sorted(task.offset for task in self._outbox.finished_tasks(previous))
+        if aborted and aborted[0] < offset:
+            self._tracker.begin_rolled_back(previous, aborted[0], offset)
         else:
             self._tracker.begin_rewound(previous, offset, self._context.capacity, clock.now())
-        self._tracker.partition(tp).inherit_output(previous, offset, kept, aborted)
+        partition = self._tracker.partition(tp)
+        partition.note_aborted(previous, offset, aborted)
+        for task in kept:
+            task.partition = partition
 
     def limit_seek(self, tp: TP, position: int, target: int) -> int:
         aborted = self._tracker.partition(tp).aborted if self._tracker.has(tp) else None

@@ -116,15 +116,16 @@ class TrackedPartitions:
         self.passed(tp, end, is_done=end in after_finished)
         partition.skip((first, stop) for first, stop in progress.done if stop > end)
 
-    def begin_at_last_commit(self, previous: PartitionState, target: int) -> None:
-        """Like ``begin_rewound``, but with only the committed progress. All other records must be read again."""
+    def begin_rolled_back(self, previous: PartitionState, first_aborted: int, target: int) -> None:
+        """Like ``begin_rewound``, if output before `target` is aborted. Uncommitted records must be read again."""
         commit = previous.committed
         assert commit is not None  # No record starts before the first commit.
         progress = commit_metadata.truncated(commit_metadata.read(commit.text, commit.offset, NO_LIMIT), target)
-        self.begin(previous.tp, progress.offset, "", target)
+        start = min(previous.offset, first_aborted)
+        self.begin(previous.tp, start, "", target)
         partition = self._partitions[previous.tp]
         partition.committed = commit
-        partition.skip(progress.done)
+        partition.skip((first, stop) for first, stop in progress.done if stop > start)
 
     def close(self, tps: Iterable[TP]) -> List[Task]:
         """Start no more records of these partitions, which are being revoked. Return their running Tasks."""

@@ -45,12 +45,12 @@ class OffsetCommits:
 
 
 @contextlib.asynccontextmanager
-async def intercepted(cluster, connect):
+async def intercepted(cluster, connect, **settings):
     """Yield a consumer and its OffsetCommits."""
     commits = OffsetCommits()
     async with InterceptingProxy(cluster.brokers[0], ["txn_offset_commit"]) as proxy:
         proxy.hooks["txn_offset_commit"] = commits
-        async with await connect(address_map=proxy.address_map) as consumer:
+        async with await connect(address_map=proxy.address_map, **settings) as consumer:
             yield consumer, commits
 
 
@@ -74,20 +74,52 @@ async def rewind(consumer, offset, partition=0):
     await until(lambda: consumer.position("parts", partition) != offset)
 
 
-# The output of a batch from both partitions cannot be aborted.
-@pytest.mark.parametrize("batch_size, repeats", [(None, []), (10, [4, 9])])
-def test_rewinds_of_two_partitions_lose_no_output(cluster, connect, logbook, batch_size, repeats):
+def test_rewinds_of_two_partitions_lose_no_output(cluster, connect, logbook):
     async def main():
         cluster.produce_many("parts", range(5), partition=0)
         cluster.produce_many("parts", range(5, 10), partition=1)
-        async with copied_without_commit(connect, 10, batch_size) as consumer:
+        async with copied_without_commit(connect, 10, None) as consumer:
             await rewind(consumer, 4)
             await asyncio.sleep(4.5)
             await rewind(consumer, 4, partition=1)
-        assert sorted(cluster.values("events")) == sorted([*range(10), *repeats])
+        assert sorted(cluster.values("events")) == list(range(10))
 
     run(main())
-    logbook.allow("the transaction was aborted")
+    logbook.expect("the transaction was aborted")
+
+
+@pytest.mark.parametrize("target", [0, 3])
+def test_rewind_of_all_partitions_of_a_batch_writes_no_output_twice(cluster, connect, logbook, target):
+    async def main():
+        cluster.produce_many("parts", range(5), partition=0)
+        cluster.produce_many("parts", range(5, 10), partition=1)
+        async with copied_without_commit(connect, 10, 10) as consumer:
+            await asyncio.gather(rewind(consumer, target), rewind(consumer, target, partition=1))
+        assert sorted(cluster.values("events")) == list(range(10))
+
+    run(main())
+    logbook.expect("the transaction was aborted")
+
+
+def test_seek_ends_the_replay_of_output_that_was_being_committed(cluster, connect, monkeypatch):
+    async def main():
+        cluster.produce_many("parts", range(30), partition=0)
+        copier = Copier()
+        async with intercepted(cluster, connect, auto_commit_interval_ms=4000) as (consumer, commits):
+            processing = consumer.process(copier, transactional_id="id", concurrency=1)
+            await until(lambda: len(copier.started) == 30, 30)
+            commits.holds = True
+            await until(lambda: commits.held, 30)
+            await rewind(consumer, 0)
+            assert consumer.position("parts", 0) < 30
+            consumer.seek("parts", 0, 30)
+            assert consumer.position("parts", 0) == 30
+            commits.holds = False
+        await processing
+        assert cluster.values("events")[:30] == list(range(30))
+
+    monkeypatch.setattr(context, "MIN_BUFFERED_RECORDS", 8)
+    run(main())
 
 
 @pytest.mark.parametrize(
@@ -269,7 +301,7 @@ def test_second_seek_skips_no_aborted_output(cluster, connect, logbook, monkeypa
                 await consumer.seek_to_end("parts")
             else:
                 consumer.seek("parts", 0, second_target)
-        assert set(cluster.values("events")) == set(range(30))
+        assert sorted(cluster.values("events")) == list(range(30))
 
     monkeypatch.setattr(context, "MIN_BUFFERED_RECORDS", 8)
     run(main())

@@ -556,7 +556,7 @@ def test_rewind_with_a_full_buffer_survives_a_restart_if_it_is_valid(cluster, co
         logbook.expect("it is out of range")
 
 
-def test_rewind_keeps_the_uncommitted_output_of_earlier_records(cluster, connect):
+def test_rewind_redoes_the_output_that_it_aborts(cluster, connect, logbook):
     async def main():
         async def copy(record):
             if record.value == 0 and 0 not in copied:
@@ -575,10 +575,11 @@ def test_rewind_keeps_the_uncommitted_output_of_earlier_records(cluster, connect
         assert cluster.values("events") == [1, 2, 0, 2]
 
     run(main())
+    logbook.expect("the transaction was aborted")
 
 
 @pytest.mark.parametrize("rejects", [False, True])
-def test_rewind_after_a_forward_seek_replays_no_skipped_record(cluster, connect, logbook, rejects):
+def test_rewind_that_aborts_no_earlier_output_replays_no_skipped_record(cluster, connect, logbook, rejects):
     def handler(record):
         started.append(record.value)
         if rejects:
