@@ -218,11 +218,16 @@ class ProcessingOperation(OperatedService):
         async def allow(record):
             self.ledger.allow(record.value)
 
+        async def fail_first_calls(record):
+            # After an abort, the record may follow its key to the retry topic, and have its first attempt there.
+            if len(self.calls[record.value]) <= self.options["max_attempts"]:
+                raise ValueError("not yet")
+
         key = self.new_key()
         self.write(partition, [key])
         behaviours = [lambda _: asyncio.sleep(0), lambda _: asyncio.sleep(1)]
         if self.options.get("retry_later_ms"):
-            behaviours.append(self.fail_until_retry_topic)
+            behaviours.append(fail_first_calls)
         self._write_with(self.random.choice(behaviours), partition, key)
         self.write(partition, [key, self.new_key()])
         self.outputs[self._write_with(allow, partition)] = []
