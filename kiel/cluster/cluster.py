@@ -102,6 +102,8 @@ class Cluster(ConnectionPool):
         self._first_lookups = LookupQueue(self._look_up, 0, self._sleep)
         self._repeated_lookups = LookupQueue(self._look_up, 1.0 / REFRESHES_PER_SECOND, self._sleep)
         self._next_witness_listing = float("-inf")
+        # Returns the topics that need a new leader before a broker's requests may end early. A producer sets it.
+        self._leaderless_in_flight = lambda broker_id: set()
         self._detector = FailureDetector(self, self._attempts, self._find_departed, self._sleep)
         self._silence.on_silence.append(self._detector.suspect)
 
@@ -338,13 +340,14 @@ class Cluster(ConnectionPool):
         answer = _checked(*(yield self._ask(witness, fewest, False, WITNESS_LANE)))
         listed = {(each.node_id, each.host, each.port) for each in answer.response.brokers}
         missing = {each for each in silent if (each, silent[each].host, silent[each].port) not in listed}
-        if missing.intersection(self.brokers):
-            names = self._topics.led_by(missing) or fewest
+        leaderless = {topic for each in missing for topic in self._leaderless_in_flight(each)}
+        if leaderless or missing.intersection(self.brokers):
+            names = sorted(leaderless.union(self._topics.led_by(missing))) or fewest
             if answer.response.decoded_version < 4 and not self._tracked.issuperset(names):
                 # Naming another application's deleted topic would recreate it.
                 names = None
             yield self._learn_from_witness(witness, names)
-        raise gen.Return(missing.difference(self.brokers))
+        raise gen.Return({each for each in missing.difference(self.brokers) if not self._leaderless_in_flight(each)})
 
     @gen.coroutine
     def _learn_from_witness(self, witness, names):

@@ -4,7 +4,7 @@ Silence alone proves nothing, and a retry without idempotence would duplicate a 
 is dead only if all of this holds:
 
 1. Another broker, the witness, no longer lists it.
-2. It leads no partition in the refreshed metadata.
+2. It leads no partition in the refreshed metadata, and each in-flight batch without idempotence has a new leader.
 3. It answers on no connection, not even a new one. A stale witness or a gateway may omit a live broker.
 """
 

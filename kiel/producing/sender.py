@@ -13,7 +13,7 @@ from kiel import clock, constants, escaping, loop_affinity
 from kiel.compression import SMALL_BYTES
 from kiel.exc import MOST_NAMED, BrokerConnectionError, KielError, ProtocolError, UnsupportedVersionError
 from kiel.producing import batch_completion, batching, written_batch_search
-from kiel.producing.batch import Identity, UnsupportedRecords, split_indexes
+from kiel.producing.batch import NO_SEQUENCE, Identity, UnsupportedRecords, split_indexes
 from kiel.producing.leader_connections import AcksZeroLeaderChecks, StalledConnections, VerifiedConnections
 from kiel.producing.pipelining import PipelineWindow
 from kiel.protocol import errors
@@ -97,6 +97,16 @@ class Sender(object):
         self._checks.forget(topics - busy)
         self._counts.rest(topics - busy)
         return busy
+
+    def leaderless_in_flight(self, broker_id):
+        """Return the topics of the broker's in-flight batches that have neither sequence numbers nor a leader.
+
+        Their retry could only go to the same broker, which would store both copies after a pause.
+        """
+        batches = [batch for target, sent, _, _ in self._requests.values() if target == broker_id for batch in sent]
+        unnumbered = [batch for batch in batches if batch.sequence == NO_SEQUENCE]
+        leader = self._client.cluster.leader
+        return {batch.topic for batch in unnumbered if leader(batch.topic, batch.partition) is None}
 
     def stop(self):
         """Send nothing any more."""

@@ -157,6 +157,31 @@ def test_idle_producer_that_missed_the_election_recovers_within_two_seconds(is_c
     simulate(main, brokers=3)
 
 
+@pytest.mark.parametrize("next_leader", [LEADER, 3])
+def test_producer_without_idempotence_keeps_its_request_while_there_is_no_leader(next_leader, logbook):
+    async def main(world):
+        assign_roles(world)
+        cluster = world.cluster
+        broker = cluster.state.brokers[LEADER - 1]
+        async with producing(world, enable_idempotence=False) as produce:
+            await produce()
+            apis = count_requests(world)
+            cluster.silence_broker(broker, world.now() + (10.1 if next_leader == LEADER else 1000))
+            cluster.fence_broker(broker)
+            cluster.set_leader(TOPIC, 0, None)
+            calling = asyncio.ensure_future(produce())
+            await asyncio.sleep(10)
+            if next_leader == LEADER:
+                cluster.start_broker(broker)
+            cluster.set_leader(TOPIC, 0, next_leader)
+            await asyncio.wait_for(calling, 2)
+            assert apis.count("produce") == (1 if next_leader == LEADER else 2)
+
+    simulate(main, brokers=3)
+    logbook.expect(WARNING)
+    logbook.expect("LEADER_NOT_AVAILABLE")
+
+
 @pytest.mark.parametrize("name", CLIENTS)
 def test_healthy_client_requests_no_metadata(name):
     async def main(world):
