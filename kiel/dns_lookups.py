@@ -1,7 +1,7 @@
 """Resolves host names without filling the event loop's default executor.
 
 A lookup cannot be interrupted, so during a DNS outage it keeps its thread after its caller has timed out. All clients
-on an event loop therefore share the pending lookup of an address, and only a few lookups use the executor at once.
+on an event loop therefore share a recent lookup of an address, and only a few lookups use the executor at once.
 Further ones get their own threads, because a queue would let one cluster's names block another's.
 """
 
@@ -23,11 +23,10 @@ if False:  # Python 2.7 has no typing module.
 # A default executor has at least five threads.
 MAX_IN_EXECUTOR = 3
 
-# A new lookup may succeed while an old one hangs, so an address gets a few, at least this far apart.
-MAX_PER_ADDRESS = 3
+# A new lookup may succeed while old ones hang, so an address gets as many as the largest default executor could run.
+MAX_PER_ADDRESS = 32
+# A lookup is shared until it is this old.
 REPEAT_SECONDS = 1.0
-
-_EXECUTOR_RESOLVERS = ("DefaultExecutorResolver", "DefaultLoopResolver")
 
 _Lookup = collections.namedtuple("_Lookup", ("address", "started_at", "result"))
 
@@ -72,7 +71,7 @@ class _PendingLookups(object):
         # type: (str, int) -> Future[Any]
         resolver = netutil.Resolver()
         has_capacity = len(self._running) < MAX_IN_EXECUTOR or ioloop.IOLoop.current() in unlimited_loops
-        if has_capacity or type(resolver).__name__ not in _EXECUTOR_RESOLVERS:
+        if has_capacity or not _is_default(resolver):
             return gen.convert_yielded(resolver.resolve(host, port, socket.AF_UNSPEC))
         executor = ThreadPoolExecutor(1)
         try:
@@ -80,3 +79,13 @@ class _PendingLookups(object):
         finally:
             # Its thread ends with the lookup.
             executor.shutdown(wait=False)
+
+
+def _is_default(resolver):
+    # type: (netutil.Resolver) -> bool
+    """Whether it only calls socket.getaddrinfo in the default executor, so that any thread gets the same result."""
+    if type(resolver).__name__ == "DefaultLoopResolver":
+        # uvloop and some applications replace this method.
+        getaddrinfo = ioloop.IOLoop.current().asyncio_loop.getaddrinfo  # type: ignore[attr-defined]
+        return getattr(getaddrinfo, "__globals__", {}).get("__name__") == "asyncio.base_events"
+    return type(resolver).__name__ == "DefaultExecutorResolver"

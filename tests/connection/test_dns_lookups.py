@@ -7,10 +7,11 @@ import weakref
 
 import pytest
 import six
+import tornado
 from tornado import gen, ioloop, netutil
 from tornado.concurrent import Future
 
-from kiel import NoBrokersError, Producer, dns_lookups
+from kiel import NoBrokersError, Producer, dns_lookups, futures
 from tests.support.loop import on_loop
 from tests.support.waiting import failure, until
 
@@ -61,10 +62,10 @@ def test_error_reaches_every_caller_and_is_not_cached(started):
 
 
 @on_loop()
-def test_hung_lookup_is_repeated_a_few_times(started, monkeypatch):
+def test_hung_lookup_is_repeated_up_to_a_limit(started, monkeypatch):
     monkeypatch.setattr(dns_lookups, "REPEAT_SECONDS", -1)
-    calls = [dns_lookups.resolve("kafka.test", 9092) for _ in range(10)]
-    assert len(started) == dns_lookups.MAX_PER_ADDRESS
+    calls = [dns_lookups.resolve("kafka.test", 9092) for _ in range(40)]
+    assert len(started) == 32
     started[-1].set_result(FOUND)
     assert (yield calls[-1]) == FOUND
 
@@ -72,7 +73,7 @@ def test_hung_lookup_is_repeated_a_few_times(started, monkeypatch):
 @on_loop()
 def test_hung_name_does_not_prevent_the_repeat_of_another(started, monkeypatch):
     monkeypatch.setattr(dns_lookups, "REPEAT_SECONDS", -1)
-    for _ in range(10):
+    for _ in range(40):
         dns_lookups.resolve("hung.test", 9092)
     first, repeat = resolve_names(1) + resolve_names(1)
     started[-1].set_result(FOUND)
@@ -104,6 +105,17 @@ def test_configured_resolver_gets_every_name(started):
     resolve_names(10)
     assert len(started) == 10
     assert isinstance((yield failure(dns_lookups.resolve("invalid", 9092))), UnicodeError)
+
+
+@pytest.mark.skipif(tornado.version_info < (6, 2), reason="Tornado does not use the event loop's getaddrinfo")
+@on_loop()
+def test_replaced_getaddrinfo_of_the_event_loop_gets_every_name(monkeypatch):
+    def getaddrinfo(host, port, **options):
+        return futures.resolved([(socket.AF_INET, 0, 0, "", FOUND[0][1])])
+
+    monkeypatch.setattr(socket, "getaddrinfo", lambda *arguments: [])
+    monkeypatch.setattr(ioloop.IOLoop.current().asyncio_loop, "getaddrinfo", getaddrinfo)
+    assert (yield resolve_names(10)) == [FOUND] * 10
 
 
 @needs_cancellation
