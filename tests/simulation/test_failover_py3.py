@@ -182,6 +182,27 @@ def test_producer_without_idempotence_keeps_its_request_while_there_is_no_leader
     logbook.expect("LEADER_NOT_AVAILABLE")
 
 
+def test_expired_request_for_a_leaderless_partition_delays_no_other(logbook):
+    async def main(world):
+        assign_roles(world)
+        world.cluster.set_leader("orders", 0, LEADER)
+        async with kiel.Producer(BROKERS, bytes, enable_idempotence=False, delivery_timeout_ms=4000) as producer:
+
+            def produce_to_both():
+                calls = [producer.produce(topic, b"0:", partition=0) for topic in (TOPIC, "orders")]
+                return asyncio.gather(*calls, return_exceptions=True)
+
+            await produce_to_both()
+            expiring = produce_to_both()
+            await die(world, LEADER, 1)
+            world.cluster.set_leader("orders", 0, None)
+            assert isinstance((await expiring)[1], kiel.ProduceError)
+            await asyncio.wait_for(producer.produce(TOPIC, b"1:"), 2)
+
+    simulate(main, brokers=3)
+    logbook.expect("delivery_timeout_ms expired")
+
+
 @pytest.mark.parametrize("name", CLIENTS)
 def test_healthy_client_requests_no_metadata(name):
     async def main(world):
