@@ -22,7 +22,7 @@ from kiel.exc import (
     partition_name,
 )
 from kiel.protocol import errors
-from kiel.protocol.metadata import MetadataRequest, MetadataRequestTopic
+from kiel.protocol.metadata import OFFSETS_TOPIC, MetadataRequest, MetadataRequestTopic
 from kiel.stored_errors import reset_traceback
 
 log = escaping.logger(__name__)
@@ -102,6 +102,7 @@ class Cluster(ConnectionPool):
         self._first_lookups = LookupQueue(self._look_up, 0, self._sleep)
         self._repeated_lookups = LookupQueue(self._look_up, 1.0 / REFRESHES_PER_SECOND, self._sleep)
         self._next_witness_listing = float("-inf")
+        self._has_offsets_topic = False  # as of the last listing of all topics
         # Returns the topics that need a new leader before a broker's requests may end early. A producer sets it.
         self._leaderless_in_flight = lambda broker_id: set()
         self._detector = FailureDetector(self, self._attempts, self._find_departed, self._sleep)
@@ -333,6 +334,9 @@ class Cluster(ConnectionPool):
         if not self.spoken_by_all(MetadataRequest.key):
             # Before Kafka 0.10, a request without topics lists them all.
             fewest = sorted(self._tracked.intersection(self.topics))[:1]
+            if not fewest and self._has_offsets_topic:
+                # Any other topic may have been deleted, and naming it would recreate it.
+                fewest = [OFFSETS_TOPIC]
             if not fewest or self._never_creates:
                 if clock.now() < self._next_witness_listing:
                     raise gen.Return(set())
@@ -520,8 +524,10 @@ class Cluster(ConnectionPool):
             if self._is_followed(topic):
                 self._topics.take(topic, version, self._source, len(response.brokers) <= 1)
         if lists_all:
+            listed = {topic.name for topic in response.topics}
+            self._has_offsets_topic = OFFSETS_TOPIC in listed
             # An answer about all topics says nothing of those that don't exist.
-            for name in (set(self.topics) | self._tracked) - {topic.name for topic in response.topics}:
+            for name in (set(self.topics) | self._tracked) - listed:
                 self._topics.miss(name)
                 self._missed_since[name] = clock.now()
             self._forget_missed()

@@ -7,6 +7,7 @@ from tornado import gen
 
 import kiel
 from kiel.protocol.heartbeat import HeartbeatRequest
+from kiel.protocol.metadata import OFFSETS_TOPIC
 from tests.cluster.test_cluster import started
 from tests.support.loop import on_loop
 from tests.support.scripted import KAFKA_0_10, KAFKA_0_11, Late, Never, ScriptedCluster
@@ -50,6 +51,23 @@ def test_listings_of_all_topics_are_rare():
         kafka.brokers[0].on("heartbeat", Late(4))
         yield connection.send(HeartbeatRequest(), 30000)
         assert len(kafka.seen("metadata")) == before + 1
+        yield cluster.stop()
+
+
+@on_loop()
+def test_client_of_all_topics_asks_an_old_witness_for_the_offsets_topic():
+    with ScriptedCluster(3, METADATA_V0) as kafka:
+        kafka.topics = {"orders": {0: 1}, OFFSETS_TOPIC: {0: 2}}
+        cluster = yield started(kafka.brokers[0].address)
+        cluster.wants = lambda name: name == "orders"
+        yield cluster.refresh()
+        connection = yield cluster.connection(1)
+        before = len(kafka.seen("metadata"))
+        kafka.brokers[0].on("heartbeat", Late(4))
+        yield connection.send(HeartbeatRequest(), 30000)
+        names = [topic.name for call in kafka.seen("metadata") for topic in call.body.topics or ()]
+        assert names == [OFFSETS_TOPIC] * (len(kafka.seen("metadata")) - before)
+        assert len(names) >= 5
         yield cluster.stop()
 
 
