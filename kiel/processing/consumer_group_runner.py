@@ -111,17 +111,11 @@ class ConsumerGroupRunner(BaseRunner):
             task.partition = partition
 
     def limit_seek(self, tp: TP, position: int, target: int) -> int:
-        if not self._tracker.has(tp):
+        aborted = self._tracker.partition(tp).aborted if self._tracker.has(tp) else None
+        if aborted is None:
             return target
-        partition = self._tracker.partition(tp)
         # The consumer is behind the tracker while another rewind is pending.
-        unread = max(position, partition.position, partition.aborted.start)
-        if unread not in partition.aborted or target <= unread:
-            return target
-        text = "group %s: the seek of %s[%d] to offset %d stops at %d, because a rewind has aborted the output of "
-        text += "those records; to skip later ones, seek again once position() has reached %d"
-        log.warning(text, self._context.group.name, *tp, target, unread, partition.aborted.stop)
-        return unread
+        return aborted.limit_seek(max(position, self._tracker.partition(tp).position), target)
 
     async def run(self, connect: Callable[[], Awaitable[None]]) -> None:
         """Call `connect`, then process records until the consumer closes or a fatal error is raised."""

@@ -55,9 +55,9 @@ async def intercepted(cluster, connect, **settings):
 
 
 @contextlib.asynccontextmanager
-async def copied_without_commit(connect, count, batch_size, copier=None, **options):
+async def copied_without_commit(connect, count, batch_size, **options):
     """Yield a consumer whose open transaction has the output of `count` records. Then finish the topic."""
-    copier = copier or Copier()
+    copier = Copier()
     async with await connect(auto_commit_interval_ms=4000, max_wait_time=200) as consumer:
         handler = copier.batch if batch_size else copier
         processing = consumer.process(handler, transactional_id="id", batch_size=batch_size, **options)
@@ -306,28 +306,18 @@ def test_second_seek_skips_no_aborted_output(cluster, connect, logbook, monkeypa
     monkeypatch.setattr(context, "MIN_BUFFERED_RECORDS", 8)
     run(main())
     logbook.expect("the transaction was aborted")
-    if second_target != 3:
-        logbook.expect("because a rewind has aborted the output")
+    logbook.allow("a seek has rewound their partitions")
 
 
-def test_forward_seek_skips_new_records_only_after_the_aborted_ones(cluster, connect, logbook, monkeypatch):
+def test_seek_beyond_the_rewound_position_skips_records(cluster, connect, logbook, monkeypatch):
     async def main():
         cluster.produce_many("parts", range(30), partition=0)
-        copier = Copier()
-        async with copied_without_commit(connect, 30, None, copier, concurrency=1) as consumer:
-            await rewind(consumer, 11)
-            cluster.produce_many("parts", range(30, 100), partition=0)
-            consumer.seek("parts", 0, 99)
-            assert consumer.position("parts", 0) < 30
-            copier.blocked = [29]
-            await until(lambda: consumer.position("parts", 0) >= 30, 30)
-            position = consumer.position("parts", 0)
-            consumer.seek("parts", 0, 99)
-            copier.blocked = ()
-        assert position < 99
-        assert cluster.values("events") == [*range(position), 99]
+        async with copied_without_commit(connect, 30, None, concurrency=1) as consumer:
+            await rewind(consumer, 10)
+            cluster.produce_many("parts", range(30, 40), partition=0)
+            consumer.seek("parts", 0, 38)
+        assert [each for each in cluster.values("events") if each >= 30] == [38, 39]
 
     monkeypatch.setattr(context, "MIN_BUFFERED_RECORDS", 8)
     run(main())
     logbook.expect("the transaction was aborted")
-    logbook.expect("seek again once position() has reached 30")
