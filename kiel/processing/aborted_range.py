@@ -17,13 +17,6 @@ class AbortedRange(NamedTuple):
             min(self.first, other.first), max(self.stop, other.stop), max(self.rewound_from, other.rewound_from)
         )
 
-    def limit_seek(self, position: int, target: int) -> int:
-        """Return where a seek from `position` to `target` ends.
-
-        Up to ``rewound_from``, the application expects the skipped records to have their output. Only a seek beyond it
-        is meant to skip work.
-        """
-        unread = max(position, self.first)
-        if unread >= self.stop or target > self.rewound_from:
-            return target
-        return min(unread, target)
+    def skipped(self, position: int, target: int) -> range:
+        """Return those of its offsets that a seek from `position` to `target` would skip."""
+        return range(max(position, self.first), min(target, self.stop))

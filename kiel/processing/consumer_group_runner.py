@@ -115,7 +115,16 @@ class ConsumerGroupRunner(BaseRunner):
         if aborted is None:
             return target
         # The consumer is behind the tracker while another rewind is pending.
-        return aborted.limit_seek(max(position, self._tracker.partition(tp).position), target)
+        skipped = aborted.skipped(max(position, self._tracker.partition(tp).position), target)
+        if not skipped:
+            return target
+        if target <= aborted.rewound_from:
+            # The application expects these records to have their output. Only a longer seek is meant to skip work.
+            return skipped.start
+        text = "group %s: a seek skips offsets %d to %d of %s[%d], whose uncommitted output a rewind has aborted; "
+        text += "seek back to them if you need that output"
+        log.warning(text, self._context.group.name, skipped[0], skipped[-1], *tp)
+        return target
 
     async def run(self, connect: Callable[[], Awaitable[None]]) -> None:
         """Call `connect`, then process records until the consumer closes or a fatal error is raised."""

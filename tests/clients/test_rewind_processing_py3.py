@@ -306,18 +306,18 @@ def test_second_seek_skips_no_aborted_output(cluster, connect, logbook, monkeypa
     monkeypatch.setattr(context, "MIN_BUFFERED_RECORDS", 8)
     run(main())
     logbook.expect("the transaction was aborted")
-    logbook.allow("a seek has rewound their partitions")
 
 
-def test_seek_beyond_the_rewound_position_skips_records(cluster, connect, logbook, monkeypatch):
+def test_seek_beyond_the_rewound_position_warns_of_the_output_that_it_skips(cluster, connect, logbook, monkeypatch):
     async def main():
         cluster.produce_many("parts", range(30), partition=0)
         async with copied_without_commit(connect, 30, None, concurrency=1) as consumer:
-            await rewind(consumer, 10)
+            await rewind(consumer, 11)
             cluster.produce_many("parts", range(30, 40), partition=0)
             consumer.seek("parts", 0, 38)
-        assert [each for each in cluster.values("events") if each >= 30] == [38, 39]
+        assert cluster.values("events") == [*range(10), 38, 39]
 
     monkeypatch.setattr(context, "MIN_BUFFERED_RECORDS", 8)
     run(main())
     logbook.expect("the transaction was aborted")
+    logbook.expect("a seek skips offsets 10 to 29 of parts[0]")
