@@ -37,7 +37,7 @@ CLIENTS = collections.OrderedDict(
         Client(KIEL, {"module": "with_kiel"}, {}),
         Client(PURE, {"module": "with_kiel"}, {"KIEL_PURE": "1"}),
         Client(FETCH_INTERVAL, {"module": "with_kiel", "settings": {"fetch_interval_ms": 20}}, {}),
-        Client(MIN_BYTES, {"module": "with_kiel", "settings": {"min_bytes": 65536, "max_wait_time": 40}}, {}),
+        Client(MIN_BYTES, {"module": "with_kiel", "settings": {"min_bytes": 65536, "max_wait_time": 100}}, {}),
         Client(DISPATCH, {"module": "with_dispatch"}, {}),
         Client(CONFLUENT, {"module": "with_confluent", "tuned": True}, {}),
         Client(INSTALLED, {"module": "with_confluent"}, {}),

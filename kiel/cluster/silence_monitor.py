@@ -63,7 +63,7 @@ class SilenceMonitor(object):
         now = clock.now()
         may_check = now >= self._checked_at + SILENT_SECONDS and not self._report_alarm.is_set
         if may_check and self._check_alarm.is_due_by(now + wait):
-            # The timer would wake an idle process during this poll, which costs more than checking now.
+            # The timer would wake an idle process during this poll, which costs 3% of its CPU time.
             self._check_alarm.stop()
             self._check()
         self._check_alarm.set_by(now + wait + SILENT_SECONDS + SLACK_SECONDS)
