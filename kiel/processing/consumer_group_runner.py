@@ -105,10 +105,8 @@ class ConsumerGroupRunner(BaseRunner):
             self._tracker.begin_rolled_back(previous, aborted[0], offset)
         else:
             self._tracker.begin_rewound(previous, offset, self._context.capacity, clock.now())
-        partition = self._tracker.partition(tp)
-        partition.note_aborted(previous, offset, aborted)
-        for task in kept:
-            task.partition = partition
+        self._tracker.partition(tp).note_aborted(previous, offset, aborted)
+        self._tracker.keep_finished(kept)
 
     def limit_seek(self, tp: TP, position: int, target: int) -> int:
         aborted = self._tracker.partition(tp).aborted if self._tracker.has(tp) else None

@@ -127,6 +127,11 @@ class TrackedPartitions:
         partition.committed = commit
         partition.skip((first, stop) for first, stop in progress.done if stop > start)
 
+    def keep_finished(self, tasks: Iterable[Task]) -> None:
+        """Move finished Tasks of a rewound partition to its new state, so that their output is still committed."""
+        for task in tasks:
+            task.partition = self._partitions[task.tp]
+
     def close(self, tps: Iterable[TP]) -> List[Task]:
         """Start no more records of these partitions, which are being revoked. Return their running Tasks."""
         closing = [self._partitions[tp] for tp in tps]

@@ -99,6 +99,7 @@ class Sender(object):
         return busy
 
     def leaderless_in_flight(self, broker_id):
+        # type: (int) -> set
         """Return the topics of the broker's in-flight batches that have neither sequence numbers nor a leader.
 
         Their retry could only go to the same broker, which would store both copies after a pause.
