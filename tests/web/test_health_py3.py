@@ -384,12 +384,14 @@ def test_consumer_stays_ready_while_rebalance_waits_for_dead_member(on_scripted_
 def test_zookeeper_rebalance_keeps_readiness(on_scripted_cluster, zookeeper):
     async def scenario(cluster):
         cluster.topics["orders"][1] = 1
+        cluster.append("orders", 1, batches.batch([b"1"] * 3))
         options = dict(topics=["orders"], rebalance_drain_ms=100000)
         busy, waiting = [grouped_consumer_of(cluster, zookeeper, "readiness", **options) for _ in range(2)]
         async with busy:
-            while not await busy.consume("orders"):
-                pass
             await busy.wait_until_ready()
+            # Either partition may move, and the rebalance waits only if the batch includes it.
+            while len(await busy.consume("orders")) < 6:
+                busy.give_back("orders")
             async with waiting:
                 await until(lambda: not waiting.health()["is_member"])
                 assert health.problems(busy) == []
