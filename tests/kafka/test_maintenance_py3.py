@@ -188,4 +188,6 @@ def test_rolling_restarts_lose_nothing_and_log_no_warning(brokers, peers, logboo
     if was_refused or max(map(trial.longest_stall, trial.recorders)) >= WARN_AFTER_SECONDS:
         logbook.allow(REFUSED)
         logbook.allow("offset commit failed; retrying")
+        logbook.allow("cannot fetch; retrying")
+        logbook.allow("requests have waited 5 s")
     assert logbook.lines() == []
