@@ -119,8 +119,8 @@ class ConsumerGroupRunner(BaseRunner):
         if target <= aborted.rewound_from:
             # The application expects these records to have their output. Only a longer seek is meant to skip work.
             return skipped.start
-        text = "group %s: a seek skips offsets %d to %d of %s[%d], whose uncommitted output a rewind has aborted; "
-        text += "seek back to them if you need that output"
+        text = "group %s: a seek skips offsets %d to %d of %s[%d] after a rewind aborted a transaction; "
+        text += "if they had uncommitted output that you need, seek back to them"
         log.warning(text, self._context.group.name, skipped[0], skipped[-1], *tp)
         return target
 

@@ -321,3 +321,31 @@ def test_seek_beyond_the_rewound_position_warns_of_the_output_that_it_skips(clus
     run(main())
     logbook.expect("the transaction was aborted")
     logbook.expect("a seek skips offsets 10 to 29 of parts[0]")
+
+
+def test_seek_warning_does_not_claim_that_filtered_records_had_output(cluster, connect, logbook, monkeypatch):
+    copier = Copier()
+
+    async def copy_first_five(record):
+        output = await copier(record)
+        return output if record.value < 5 else None
+
+    async def main():
+        cluster.produce_many("parts", range(30), partition=0)
+        async with await connect(auto_commit_interval_ms=4000, max_wait_time=200) as consumer:
+            processing = consumer.process(copy_first_five, transactional_id="id", concurrency=1)
+            await until(lambda: len(copier.started) == 30, 30)
+            copier.blocked = [0]
+            await rewind(consumer, 29)
+            await until(lambda: len(copier.started) > 30, 30)
+            cluster.produce_many("parts", range(30, 40), partition=0)
+            consumer.seek("parts", 0, 38)
+            copier.blocked = []
+            await consumer.stop_at("parts")
+        await processing
+        assert cluster.values("events") == list(range(5))
+
+    monkeypatch.setattr(context, "MIN_BUFFERED_RECORDS", 8)
+    run(main())
+    logbook.expect("the transaction was aborted")
+    logbook.expect("to 28 of parts[0] after a rewind aborted a transaction; if they had uncommitted output")
