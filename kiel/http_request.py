@@ -15,7 +15,7 @@ from tornado.http1connection import HTTP1Connection, HTTP1ConnectionParameters
 from tornado.httpclient import HTTPRequest, HTTPResponse
 from tornado.iostream import IOStream, StreamClosedError
 
-from kiel import clock, dns_lookups, futures, http_proxy, settings
+from kiel import clock, futures, http_proxy, settings
 from kiel.exc import text_of
 from kiel.http_proxy import ProxyError, ProxySelector
 from kiel.tls_handshake import TLSStream
@@ -267,7 +267,7 @@ class _Attempt(object):
             raise StreamClosedError()
         if netutil.is_valid_ip(host):
             raise gen.Return([(socket.AF_INET6 if ":" in host else socket.AF_INET, (host, port))])
-        self._resolving = dns_lookups.resolve(host, port)
+        self._resolving = gen.convert_yielded(netutil.Resolver().resolve(host, port, socket.AF_UNSPEC))
         yield futures.ended([self._resolving])
         if self._resolving.cancelled():
             raise StreamClosedError()

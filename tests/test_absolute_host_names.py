@@ -3,7 +3,7 @@
 import socket
 
 import pytest
-from tornado import gen, netutil
+from tornado import gen, netutil, tcpclient
 
 from kiel import connection, futures
 from kiel.connection import attempts, tls
@@ -35,7 +35,8 @@ class Site(object):
 @pytest.fixture
 def site(tmpdir, monkeypatch, logbook):
     site = Site(str(tmpdir))
-    monkeypatch.setattr(netutil, "Resolver", lambda: site)
+    for module in netutil, tcpclient:
+        monkeypatch.setattr(module, "Resolver", lambda: site)
     yield site
     logbook.allow_tls_failures()
 

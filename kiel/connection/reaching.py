@@ -2,9 +2,9 @@
 import socket
 import sys
 
-from tornado import gen
+from tornado import gen, tcpclient
 
-from kiel import clock, dns_lookups, escaping, futures
+from kiel import clock, escaping, futures
 from kiel.connection.stream import BrokerStream
 
 log = escaping.logger(__name__)
@@ -40,7 +40,7 @@ def resolve(host, port):
     known = _as_it_is(host, port)
     if known is not None:
         return futures.resolved([known])
-    return dns_lookups.resolve(host, port)
+    return gen.convert_yielded(tcpclient.Resolver().resolve(host, port, socket.AF_UNSPEC))
 
 
 @gen.coroutine

@@ -5,7 +5,7 @@ import socket
 
 import pytest
 import tornado
-from tornado import netutil
+from tornado import tcpclient
 
 from kiel import Producer, clock
 from kiel.protocol.sasl_authenticate import SaslAuthenticateResponse
@@ -38,7 +38,7 @@ def dns_lookup(step, monkeypatch):
         def resolve(self, host, port, family):
             return step.run([(socket.AF_INET, ("127.0.0.1", port))])
 
-    monkeypatch.setattr(netutil, "Resolver", Resolver)
+    monkeypatch.setattr(tcpclient, "Resolver", Resolver)
     return {"address_map": lambda address: address.replace("127.0.0.1", "broker.test")}
 
 
