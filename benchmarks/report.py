@@ -325,14 +325,13 @@ def _tuned_headlines(saved: dict, footnotes: Footnotes) -> list:
     return rows
 
 
-def _dead_host_headlines(saved: dict, footnotes: Footnotes) -> list:
+def _fault_headlines(saved: dict, fault: str, label: str, footnotes: Footnotes) -> list:
     ratios = {}
     for row in (saved["suites"].get("broker_faults") or {}).get("rows", ()):
         subject, _, baseline = row["label"].partition("; ")
-        if subject == "Dead host, longest wait":
+        if subject == fault + ", longest wait":
             ratios[baseline] = _suite_ratio(row)
-    label = "Longest `produce()` when a broker's host dies (s)" + _markers(saved, "broker_faults", footnotes)
-    return _headline_rows(label, ratios, footnotes)
+    return _headline_rows(label + _markers(saved, "broker_faults", footnotes), ratios, footnotes)
 
 
 def _headlines(saved):
@@ -349,7 +348,8 @@ def _headlines(saved):
             rows.append([label, figures.two_digits(kiels.median), "", "", ""])
         rows += _headline_rows(label, ratios, footnotes)
     rows += _tuned_headlines(saved, footnotes)
-    rows += _dead_host_headlines(saved, footnotes)
+    rows += _fault_headlines(saved, "Dead host", "Longest `produce()` when a broker's host dies (s)", footnotes)
+    rows += _fault_headlines(saved, "Dead host with fast_failover", "The same with `fast_failover=True` (s)", footnotes)
     table = "\n".join("| %s |" % " | ".join(row) for row in rows)
     return "\n\n%s\n\n" % "\n\n".join([table, *footnotes.notes()])
 

@@ -63,10 +63,12 @@ async def confluent_sender(brokers: List[str], topic: str) -> AsyncIterator[Send
 async def connected_senders(brokers: List[str], topic: str) -> AsyncIterator[Dict[str, Send]]:
     """Yield {client: Send}, once each client has written to every partition."""
     ours = kiel.Producer(brokers, serializer=bytes, enable_idempotence=True)
+    fast = kiel.Producer(brokers, serializer=bytes, enable_idempotence=True, fast_failover=True)
     theirs = aiokafka.AIOKafkaProducer(bootstrap_servers=brokers, enable_idempotence=True)
-    async with ours, theirs, confluent_sender(brokers, topic) as confluent_send:
+    async with ours, fast, theirs, confluent_sender(brokers, topic) as confluent_send:
         senders: Dict[str, Send] = {
             "kiel": functools.partial(ours.produce, topic, VALUE),
+            "fast_failover": functools.partial(fast.produce, topic, VALUE),
             "aiokafka": functools.partial(theirs.send_and_wait, topic, VALUE),
             "confluent-kafka": confluent_send,
         }
@@ -125,8 +127,10 @@ async def dead_host(servers: KafkaServers, topic: str, seconds: int) -> List[Any
         runs = await run_clients(senders, seconds)
         limit = {"seconds": seconds, "longest": await election}
         servers.resume(victim)
-    row = published_row("Dead host, longest wait; leader election", "s", "longest", [runs["kiel"]], [limit])
-    return [dict(row, at_most=limit["longest"] + 2), *comparison_rows("Dead host", "longest", runs)]
+    assert not runs["fast_failover"]["failed"]
+    label = "Dead host with fast_failover, longest wait; leader election"
+    row = published_row(label, "s", "longest", [runs["fast_failover"]], [limit])
+    return [*comparison_rows("Dead host", "longest", runs), dict(row, at_most=limit["longest"] + 2)]
 
 
 async def read_frame(reader: asyncio.StreamReader) -> bytes:

@@ -47,6 +47,7 @@ class ClientSettings(TypedDict, total=False):
     proxy: str | None
     address_map: Mapping[str, str] | Callable[[str], str | None] | None
     connect_in_background: bool
+    fast_failover: bool
 
 class DeliverySettings(ClientSettings, Generic[_K], total=False):
     key_deserializer: Callable[[bytes], Awaitable[_K]] | Callable[[bytes], _K] | ByTopic | None

@@ -66,6 +66,7 @@ SETTINGS = (
         "broker_version", Kind(parse_broker_version), "For :ref:`Kafka 0.8.2 and 0.9 <old-brokers>`",
         also=["broker.version.fallback"], attribute="_broker_version",
     ),
+    Setting("fast_failover", FLAG, ":ref:`Leave a dead host early <dead-hosts>`", attribute="_fast_failover"),
 )
 
 
@@ -94,6 +95,8 @@ class Client(object):
         ApiVersions request. A full version such as "0.9.0.1" also works. With a later version or with `sasl`, kiel
         negotiates as usual
     :param proxy: "socks5://HOST:PORT" or "http://HOST:PORT", a :ref:`proxy <broker-proxy>` for all broker connections
+    :param fast_failover: end the requests to a :ref:`dead host <dead-hosts>` once the cluster has replaced it, instead
+        of after `request_timeout_ms`
     """
 
     def __init__(
@@ -115,6 +118,7 @@ class Client(object):
         connect_in_background=False,
         broker_version=None,
         proxy=None,
+        fast_failover=False,
         **unknown
     ):
         if unknown:
@@ -272,6 +276,7 @@ class Client(object):
             reconnect_delay=self._reconnect_delay,
             retry_delay=self._tasks.backoff,
             max_age=self.metadata_max_age_ms / 1000.0,
+            fast_failover=self._fast_failover,
         )
         self.cluster = cluster
         cluster.on_change.append(self._note_brokers)

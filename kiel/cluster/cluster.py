@@ -70,9 +70,10 @@ class Cluster(ConnectionPool):
     :param reconnect_delay: attempt -> seconds to wait before connecting again to a broker that couldn't be reached
     :param retry_delay: attempt -> seconds to wait before asking again for a topic that isn't ready
     :param max_age: seconds after which metadata is asked for anew
+    :param fast_failover: whether the FailureDetector checks silent brokers
     """
 
-    def __init__(self, addresses, settings, reconnect_delay, retry_delay, max_age):
+    def __init__(self, addresses, settings, reconnect_delay, retry_delay, max_age, fast_failover=False):
         super(Cluster, self).__init__(settings, reconnect_delay)
         self._topics = TopicMetadataCache()
         self.topics, self.topic_errors = self._topics.known, self._topics.errors
@@ -106,7 +107,8 @@ class Cluster(ConnectionPool):
         # Returns the topics that need a new leader before a broker's requests may end early. A producer sets it.
         self._leaderless_in_flight = lambda broker_id: set()
         self._detector = FailureDetector(self, self._attempts, self._find_departed, self._sleep)
-        self._silence.on_silence.append(self._detector.suspect)
+        if fast_failover:
+            self._silence.on_silence.append(self._detector.suspect)
 
     def start(self):
         """Reach one of the brokers and learn of the others; errors as of refresh."""

@@ -33,13 +33,16 @@ TOPIC_AUTHORIZATION_FAILED = 29
 REBOOTSTRAP_REQUIRED = 129
 
 
-def cluster_of(addresses, max_age=300, request_timeout=1.0, connect_timeout=1.0, reconnect=lambda attempt: 0.05):
+def cluster_of(
+    addresses, max_age=300, request_timeout=1.0, connect_timeout=1.0, reconnect=lambda attempt: 0.05, **options
+):
     return Cluster(
         settings.addresses("brokers", addresses),
         Settings(request_timeout=request_timeout, connect_timeout=connect_timeout),
         reconnect_delay=reconnect,
         retry_delay=lambda attempt: 0.02,
         max_age=max_age,
+        **options
     )
 
 

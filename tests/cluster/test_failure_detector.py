@@ -22,7 +22,7 @@ def test_old_witness_is_not_asked_for_another_applications_topic(versions):
     with ScriptedCluster(2, versions) as kafka:
         dead, witness = kafka.brokers
         kafka.topics = {"audit": {0: 1}, "orders": {0: 1}}
-        cluster = yield started(dead.address)
+        cluster = yield started(dead.address, fast_failover=True)
         cluster.wants = lambda name: True
         cluster.track("orders")
         yield cluster.refresh()
@@ -45,7 +45,7 @@ def test_old_witness_is_not_asked_for_another_applications_topic(versions):
 @on_loop()
 def test_listings_of_all_topics_are_rare():
     with ScriptedCluster(3, METADATA_V0) as kafka:
-        cluster = yield started(kafka.brokers[0].address)
+        cluster = yield started(kafka.brokers[0].address, fast_failover=True)
         connection = yield cluster.connection(1)
         before = len(kafka.seen("metadata"))
         kafka.brokers[0].on("heartbeat", Late(4))
@@ -58,7 +58,7 @@ def test_listings_of_all_topics_are_rare():
 def test_client_of_all_topics_asks_an_old_witness_for_the_offsets_topic():
     with ScriptedCluster(3, METADATA_V0) as kafka:
         kafka.topics = {"orders": {0: 1}, OFFSETS_TOPIC: {0: 2}}
-        cluster = yield started(kafka.brokers[0].address)
+        cluster = yield started(kafka.brokers[0].address, fast_failover=True)
         cluster.wants = lambda name: name == "orders"
         yield cluster.refresh()
         connection = yield cluster.connection(1)
@@ -74,7 +74,7 @@ def test_client_of_all_topics_asks_an_old_witness_for_the_offsets_topic():
 @gen.coroutine
 def producer_of(kafka, **options):
     kafka.topics = {"orders": {0: 1}}
-    producer = kiel.Producer(kafka.brokers[0].address, **options)
+    producer = kiel.Producer(kafka.brokers[0].address, fast_failover=True, **options)
     yield producer.connect()
     yield producer.produce("orders", 0)
     raise gen.Return(producer)

@@ -131,12 +131,13 @@ def test_readme_has_the_dead_host_and_both_sides_of_the_fetch_interval(tmpdir):
     clients = {"kiel": [dict(cpu_us=80, latency_ms=2)] * 5, "kiel-fetch-interval": [dict(cpu_us=20, latency_ms=12)] * 5}
     rows = [
         dict(label=fault + ", longest wait; aiokafka", unit="s", value=[seconds], baseline=[40])
-        for fault, seconds in (("Dead host", 8), ("Slow broker", 12))
+        for fault, seconds in (("Dead host", 30), ("Dead host with fast_failover", 8), ("Slow broker", 12))
     ]
     readme, _ = publish(tmpdir, (MACHINE, {"live-500": clients}), suites={"broker_faults": {"rows": rows}})
     assert "`fetch_interval_ms=20` (µs) | 20 | 80 | kiel's default | 0.25 |" in readme
     assert "`fetch_interval_ms=20` (ms) | 12 | 2.0 | kiel's default | 6.0 |" in readme
-    assert "host dies (s) | 8.0 | 40 | aiokafka | 0.20 [1] |\n\n[1] " + report.FEW_RUNS in readme
+    assert "host dies (s) | 30 | 40 | aiokafka | 0.75 [1] |" in readme
+    assert "`fast_failover=True` (s) | 8.0 | 40 | aiokafka | 0.20 [1] |\n\n[1] " + report.FEW_RUNS in readme
 
 
 def test_each_row_has_the_figures_of_its_median_round(tmpdir):

@@ -16,8 +16,8 @@ pytestmark = [
 ]
 
 TOPIC = GROUP = "dead-host"
-# These exceed the test's own timeout.
-PATIENT = {"request_timeout_ms": 600000, "connect_timeout_ms": 600000}
+# These timeouts exceed the test's own timeout.
+SETTINGS = {"request_timeout_ms": 600000, "connect_timeout_ms": 600000, "fast_failover": True}
 
 
 @on_loop(240)
@@ -26,10 +26,10 @@ def test_producers_and_a_member_leave_their_frozen_leader_and_coordinator(kafka_
     yield until(lambda: admin.coordinator_of(servers.port(1), GROUP) > 0, 120, interval=0.5)
     victim = admin.coordinator_of(servers.port(1), GROUP)
     servers.place_topic(TOPIC, [[victim] + sorted({1, 2, 3} - {victim})])
-    idempotent = kiel.Producer(servers.bootstrap, **PATIENT)
-    plain = kiel.Producer(servers.bootstrap, enable_idempotence=False, **PATIENT)
-    transactional = kiel.Producer(servers.bootstrap, transactional_id=GROUP, **PATIENT)
-    consumer = kiel.ManagedConsumer(servers.bootstrap, GROUP, [TOPIC], auto_offset_reset="earliest", **PATIENT)
+    idempotent = kiel.Producer(servers.bootstrap, **SETTINGS)
+    plain = kiel.Producer(servers.bootstrap, enable_idempotence=False, **SETTINGS)
+    transactional = kiel.Producer(servers.bootstrap, transactional_id=GROUP, **SETTINGS)
+    consumer = kiel.ManagedConsumer(servers.bootstrap, GROUP, [TOPIC], auto_offset_reset="earliest", **SETTINGS)
     clients = [idempotent, plain, transactional, consumer]
 
     @gen.coroutine

@@ -19,6 +19,7 @@ FAVOUR = 3
 FIRST_WORKLOADS = 10
 # Of the runs that have faults and several brokers
 DEAD_HOST_SHARE = 0.35
+FAST_FAILOVER_SHARE = 0.5
 
 
 @dataclasses.dataclass
@@ -128,6 +129,7 @@ def choose(seed):
     if workload.is_varied:
         _draw_from_ranges(settings, source, workload.fixed_settings)
     settings.consumer["fetch_interval_ms"] = setting_ranges.draw_fetch_interval(random.Random(f"{seed} fetch interval"))
+    settings.client["fast_failover"] = random.Random(f"{seed} fast failover").random() < FAST_FAILOVER_SHARE
     if faults and not is_mild and settings.brokers > 1 and "dead_host" not in workload.excluded_faults:
         _draw_dead_host(settings, workload, random.Random(f"{seed} dead host"))
     return settings

@@ -1,4 +1,4 @@
-"""Every client, with default settings, leaves a dead host soon after the election, and survives a dropped request."""
+"""Every client survives a dropped request and a dead host, which fast_failover leaves soon after the election."""
 
 import asyncio
 import contextlib
@@ -43,7 +43,7 @@ async def producing(world, **settings):
 
 
 @contextlib.asynccontextmanager
-async def consuming(create, world):
+async def consuming(create, world, **settings):
     async def consume():
         world.cluster.feed(TOPIC, 0, 1)
         values = []
@@ -54,7 +54,7 @@ async def consuming(create, world):
             consumer.acknowledge()
             await consumer.commit_offsets()
 
-    async with create() as consumer:
+    async with create(deserializer=bytes, **settings) as consumer:
         # Keep a long poll in flight at every broker.
         for topic in (TOPIC, "orders"):
             await consumer.consume(topic, timeout_ms=8000)
@@ -62,35 +62,35 @@ async def consuming(create, world):
 
 
 @contextlib.asynccontextmanager
-async def sharing(world):
+async def sharing(world, **settings):
     async def consume():
         world.cluster.feed(TOPIC, 0, 1)
         while not await consumer.consume():
             pass
 
-    async with kiel.ShareConsumer(BROKERS, GROUP, [TOPIC], deserializer=bytes) as consumer:
+    async with kiel.ShareConsumer(BROKERS, GROUP, [TOPIC], deserializer=bytes, **settings) as consumer:
         await consumer.consume(timeout_ms=8000)
         yield consume
 
 
 @contextlib.asynccontextmanager
-async def administering(world):
-    async with kiel.Admin(BROKERS) as admin:
+async def administering(world, **settings):
+    async with kiel.Admin(BROKERS, **settings) as admin:
         yield admin.list_groups
 
 
 def managed(**settings):
-    return kiel.ManagedConsumer(BROKERS, GROUP, [TOPIC, "orders"], deserializer=bytes, **settings)
+    return kiel.ManagedConsumer(BROKERS, GROUP, [TOPIC, "orders"], **settings)
 
 
 CLIENTS = {
     "producer": producing,
     "without idempotence": functools.partial(producing, enable_idempotence=False),
     "transactions": functools.partial(producing, transactional_id="billing"),
-    "single": functools.partial(consuming, lambda: kiel.SingleConsumer(BROKERS, deserializer=bytes)),
-    "grouped": functools.partial(consuming, lambda: kiel.GroupedConsumer(BROKERS, GROUP, ZK_HOSTS, deserializer=bytes)),
+    "single": functools.partial(consuming, functools.partial(kiel.SingleConsumer, BROKERS)),
+    "grouped": functools.partial(consuming, functools.partial(kiel.GroupedConsumer, BROKERS, GROUP, ZK_HOSTS)),
     "classic": functools.partial(consuming, managed),
-    "KIP-848": functools.partial(consuming, lambda: managed(group_protocol="consumer")),
+    "KIP-848": functools.partial(consuming, managed, group_protocol="consumer"),
     "share": sharing,
     "admin": administering,
 }
@@ -125,7 +125,7 @@ def count_requests(world):
 def test_client_recovers_within_two_seconds_of_the_election(name, victim, election_seconds, logbook):
     async def main(world):
         assign_roles(world)
-        async with CLIENTS[name](world) as call:
+        async with CLIENTS[name](world, fast_failover=True) as call:
             await call()
             await asyncio.sleep(2)
             calling = asyncio.ensure_future(call())
@@ -141,11 +141,35 @@ def test_client_recovers_within_two_seconds_of_the_election(name, victim, electi
         assert f"from broker {victim} at 192.0.2.{victim}:9092;" in warning
 
 
+@pytest.mark.parametrize("name", ["producer", "without idempotence", "single", "grouped", "classic"])
+def test_default_client_asks_no_witness_and_recovers_after_the_request_timeout(name, logbook):
+    async def main(world):
+        assign_roles(world)
+        async with CLIENTS[name](world) as call:
+            await call()
+            await asyncio.sleep(2)
+            apis = count_requests(world)
+            calling = asyncio.ensure_future(call())
+            await die(world, LEADER, 8.3)
+            await asyncio.sleep(20)
+            assert not calling.done()
+            assert "metadata" not in apis
+            await asyncio.wait_for(calling, 5)
+
+    simulate(main, brokers=3)
+    assert len(logbook.expect(WARNING)) == 1
+
+
+def test_fast_failover_must_be_a_flag():
+    with pytest.raises(kiel.ConfigurationError, match="fast_failover must be True or False"):
+        kiel.Producer(BROKERS, fast_failover="false")
+
+
 @pytest.mark.parametrize("is_connected", [True, False])
 def test_idle_producer_that_missed_the_election_recovers_within_two_seconds(is_connected):
     async def main(world):
         assign_roles(world)
-        async with producing(world) as produce:
+        async with producing(world, fast_failover=True) as produce:
             await produce()
             await asyncio.sleep(10)
             if not is_connected:
@@ -163,7 +187,7 @@ def test_producer_without_idempotence_keeps_its_request_while_there_is_no_leader
         assign_roles(world)
         cluster = world.cluster
         broker = cluster.state.brokers[LEADER - 1]
-        async with producing(world, enable_idempotence=False) as produce:
+        async with producing(world, enable_idempotence=False, fast_failover=True) as produce:
             await produce()
             apis = count_requests(world)
             cluster.silence_broker(broker, world.now() + (10.1 if next_leader == LEADER else 1000))
@@ -186,7 +210,8 @@ def test_expired_request_for_a_leaderless_partition_delays_no_other(logbook):
     async def main(world):
         assign_roles(world)
         world.cluster.set_leader("orders", 0, LEADER)
-        async with kiel.Producer(BROKERS, bytes, enable_idempotence=False, delivery_timeout_ms=4000) as producer:
+        producer = kiel.Producer(BROKERS, bytes, enable_idempotence=False, delivery_timeout_ms=4000, fast_failover=True)
+        async with producer:
 
             def produce_to_both():
                 calls = [producer.produce(topic, b"0:", partition=0) for topic in (TOPIC, "orders")]
@@ -206,7 +231,7 @@ def test_expired_request_for_a_leaderless_partition_delays_no_other(logbook):
 @pytest.mark.parametrize("name", CLIENTS)
 def test_healthy_client_requests_no_metadata(name):
     async def main(world):
-        async with CLIENTS[name](world) as call:
+        async with CLIENTS[name](world, fast_failover=True) as call:
             await call()
             await asyncio.sleep(2)
             apis = count_requests(world)
@@ -300,6 +325,7 @@ def test_client_retries_after_a_correlation_id_mismatch(name, api, logbook):
 )
 def test_check_rejects_a_long_wait_for_a_dead_host(api, closed_at, fault, is_valid):
     history = History(types.SimpleNamespace(brokers=3, producer={}, consumer={"max_wait_time": 5000}))
+    history.settings.client = {"fast_failover": True}
     history.conditions = [
         Condition(FAULT, fault, 1),
         Condition(failover.AWAITS_DEAD_HOST, ("a", api, 9), 10, closed_at),

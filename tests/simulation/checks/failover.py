@@ -1,4 +1,4 @@
-"""Clients stop waiting for a dead host soon after the cluster has replaced it."""
+"""Clients with fast_failover stop waiting for a dead host soon after the cluster has replaced it."""
 
 from tests.simulation import situations
 from tests.simulation.history import APPLIED, FAULT, Violation
@@ -35,6 +35,8 @@ def _due_at(history, api, sent_at):
 
 def _has_evidence(history, wait):
     """Whether a client can learn of the election. Manual: "kiel asks the other brokers that it knows"."""
+    if not history.settings.client["fast_failover"]:
+        return False
     earlier = history.subjects(FAULT, 0, wait.end)
     if earlier.count("dead_host") >= history.settings.brokers or not _CONCEALING_FAULTS.isdisjoint(earlier):
         return False
