@@ -47,6 +47,7 @@ NEW_PARTITION_SECONDS = 1.0
 WITNESS_LISTING_SECONDS = 5.0
 
 REBOOTSTRAP = errors.named("REBOOTSTRAP_REQUIRED").code
+_TOPIC_DENIED = errors.named("TOPIC_AUTHORIZATION_FAILED").code
 
 # ``broker_id`` is None where the connection was made to an address that the application gave.
 _Answer = collections.namedtuple("_Answer", ("broker_id", "connection", "response"))
@@ -360,6 +361,8 @@ class Cluster(ConnectionPool):
         """Request and apply the metadata of these topics (None: all)."""
         wants = self.wants
         answer = _checked(*(yield self._ask(witness, names, False, WITNESS_LANE)))
+        # A denial would silently remove the topic from a pattern subscription. The topic's own requests report it.
+        answer.response.topics = [topic for topic in answer.response.topics if topic.error_code != _TOPIC_DENIED]
         yield futures.in_slices(self._read(answer.response))
         if answer.connection.cause is not None:
             # The client may have closed, or moved to another cluster.

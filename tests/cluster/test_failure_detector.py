@@ -6,6 +6,7 @@ import pytest
 from tornado import gen
 
 import kiel
+from kiel.protocol import errors
 from kiel.protocol.heartbeat import HeartbeatRequest
 from kiel.protocol.metadata import OFFSETS_TOPIC
 from tests.cluster.test_cluster import started
@@ -39,6 +40,35 @@ def test_old_witness_is_not_asked_for_another_applications_topic(versions):
             dead.on(api, Never())
         assert "has left the cluster" in str((yield failure(connection.send(HeartbeatRequest(), 30000))))
         assert "audit" not in [topic.name for call in kafka.seen("metadata") for topic in call.body.topics or ()]
+        yield cluster.stop()
+
+
+@on_loop()
+def test_topic_that_the_witness_denies_stays_in_the_metadata():
+    with ScriptedCluster(2) as kafka:
+        silent, witness = kafka.brokers
+        kafka.topics = {"audit": {0: 1}, "orders": {0: 1}}
+        cluster = yield started(silent.address, fast_failover=True)
+        cluster.wants = lambda name: True
+        yield cluster.refresh()
+        connection = yield cluster.connection(1)
+
+        def deny_audit(call):
+            response = witness.usual(call)
+            response.brokers = [each for each in response.brokers if each.node_id == 2]
+            for topic in response.topics:
+                if topic.name == "audit":
+                    topic.error_code = errors.named("TOPIC_AUTHORIZATION_FAILED").code
+                    topic.partitions = []
+            return response
+
+        kafka.topics = {"audit": {0: 2}, "orders": {0: 2}}
+        witness.on("metadata", deny_audit)
+        silent.on("heartbeat", Late(4))
+        yield connection.send(HeartbeatRequest(), 30000)
+        assert cluster.topics["orders"][0].leader == 2
+        assert "audit" in cluster.topics
+        assert cluster.topic_errors == {}
         yield cluster.stop()
 
 
