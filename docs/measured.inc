@@ -6,24 +6,24 @@ Measured on 2027-01-01 with kiel 0.13.0 (compiled record codec); confluent-kafka
 
 .. begin tuning
 
-===============================  =====================  =====  =======  ======================
-\                                              setting  tuned  default                   ratio
-===============================  =====================  =====  =======  ======================
-500 records/s (CPU µs/record)    ``fetch_interval_ms``    140      470        0.30 (0.29–0.46)
-500 records/s (CPU µs/record)            ``min_bytes``     83      470        0.18 (0.16–0.21)
-5,000 records/s (CPU µs/record)  ``fetch_interval_ms``     24      110        0.21 (0.17–0.27)
-5,000 records/s (CPU µs/record)          ``min_bytes``     20      110        0.18 (0.14–0.24)
-500 records/s (p50 ms)           ``fetch_interval_ms``     13      1.0              13 (12–19)
-500 records/s (p50 ms)                   ``min_bytes``     29      1.0              28 (25–40)
-5,000 records/s (p50 ms)         ``fetch_interval_ms``     14      1.8           8.2 (3.2–8.6)
-5,000 records/s (p50 ms)                 ``min_bytes``     17      1.8           9.5 (3.7–9.5)
-500 records/s (p99 ms)           ``fetch_interval_ms``     24      2.5            9.6 (5.0–18)
-500 records/s (p99 ms)                   ``min_bytes``     55      2.5              22 (11–42)
-5,000 records/s (p99 ms)         ``fetch_interval_ms``     25      4.4            5.6 (2.7–12)
-5,000 records/s (p99 ms)                 ``min_bytes``     29      4.4           6.5 (2.5–6.9)
-Idle group member (CPU ms/s)     ``fetch_interval_ms``    4.0      4.1  0.97 (0.93–1.022), tie
-Idle group member (CPU ms/s)             ``min_bytes``     20      4.1           4.8 (4.5–5.2)
-===============================  =====================  =====  =======  ======================
+===============================  =====================  =====  =======  =====================
+\                                              setting  tuned  default                  ratio
+===============================  =====================  =====  =======  =====================
+500 records/s (CPU µs/record)    ``fetch_interval_ms``    150      440       0.33 (0.27–0.39)
+500 records/s (CPU µs/record)            ``min_bytes``     86      440       0.19 (0.14–0.21)
+5,000 records/s (CPU µs/record)  ``fetch_interval_ms``     30      110       0.27 (0.25–0.28)
+5,000 records/s (CPU µs/record)          ``min_bytes``     25      110       0.23 (0.19–0.27)
+500 records/s (p50 ms)           ``fetch_interval_ms``     13      1.0            13 (9.1–15)
+500 records/s (p50 ms)                   ``min_bytes``     28      1.0             28 (19–34)
+5,000 records/s (p50 ms)         ``fetch_interval_ms``     16      3.2          5.0 (3.2–8.4)
+5,000 records/s (p50 ms)                 ``min_bytes``     19      3.2          5.9 (3.9–9.1)
+500 records/s (p99 ms)           ``fetch_interval_ms``     24      2.2            11 (4.5–13)
+500 records/s (p99 ms)                   ``min_bytes``     55      2.2            25 (9.8–26)
+5,000 records/s (p99 ms)         ``fetch_interval_ms``     28       11          2.6 (1.7–6.5)
+5,000 records/s (p99 ms)                 ``min_bytes``     31       11          2.8 (2.0–6.7)
+Idle group member (CPU ms/s)     ``fetch_interval_ms``    4.1      4.1  0.997 (0.96–1.1), tie
+Idle group member (CPU ms/s)             ``min_bytes``     21      3.5          6.0 (5.1–6.9)
+===============================  =====================  =====  =======  =====================
 
 .. end tuning
 
@@ -32,104 +32,105 @@ Idle group member (CPU ms/s)             ``min_bytes``     20      4.1          
 ===============================  =======  =======  ============  ================
 \                                   kiel    other  other client             ratio
 ===============================  =======  =======  ============  ================
-GroupedConsumer (records/s)      210,000  140,000      aiokafka     1.6 (1.4–1.9)
-ManagedConsumer (records/s)      180,000  120,000      aiokafka     1.5 (1.4–1.6)
-GroupedConsumer (CPU µs/record)      4.7      7.3      aiokafka  0.64 (0.53–0.71)
-ManagedConsumer (CPU µs/record)      5.6      8.2      aiokafka  0.68 (0.61–0.72)
+GroupedConsumer (records/s)      190,000  110,000      aiokafka     1.7 (1.5–2.0)
+ManagedConsumer (records/s)      140,000   90,000      aiokafka   1.5 (1.020–2.1)
+GroupedConsumer (CPU µs/record)      5.3      9.1      aiokafka  0.58 (0.50–0.66)
+ManagedConsumer (CPU µs/record)      7.2       11      aiokafka  0.65 (0.48–0.98)
 ===============================  =======  =======  ============  ================
 
 .. end consume-loop
 
 .. begin live
 
-===============================  ====  =====  ==========================  =======================
-\                                kiel  other                other client                    ratio
-===============================  ====  =====  ==========================  =======================
-500 records/s (CPU µs/record)     520    590                    aiokafka         0.88 (0.78–0.90)
-\                                 520    140  confluent-kafka (blocking)            3.8 (3.0–4.5)
-\                                 650    320                       floor            2.0 (1.4–2.7)
-5,000 records/s (CPU µs/record)   110    110                    aiokafka  1.026 (0.81–1.041), tie
-\                                 110     51  confluent-kafka (blocking)            2.3 (1.7–2.4)
-\                                 110     74                       floor            1.5 (1.1–1.6)
-500 records/s (p50 ms)           0.73   0.81                    aiokafka     0.89 (0.82–1.1), tie
-\                                 1.0   0.76  confluent-kafka (blocking)          1.3 (1.044–1.5)
-\                                 1.0   0.74                       floor      1.4 (0.82–1.6), tie
-5,000 records/s (p50 ms)          1.8    1.8                    aiokafka     0.96 (0.82–1.6), tie
-\                                 1.8    1.2  confluent-kafka (blocking)      1.5 (0.85–3.9), tie
-\                                 1.8    1.4                       floor      1.3 (0.98–2.7), tie
-500 records/s (p99 ms)            1.9    2.4                    aiokafka     0.78 (0.71–1.2), tie
-\                                 1.3    1.3  confluent-kafka (blocking)     0.95 (0.90–1.5), tie
-\                                 2.5    1.8                       floor      1.4 (0.74–1.5), tie
-===============================  ====  =====  ==========================  =======================
+===============================  ====  =====  ==========================  ======================
+\                                kiel  other                other client                   ratio
+===============================  ====  =====  ==========================  ======================
+500 records/s (CPU µs/record)     550    570                    aiokafka    0.97 (0.82–1.1), tie
+\                                 560    160  confluent-kafka (blocking)           3.4 (2.9–5.3)
+\                                 560    320                       floor           1.7 (1.6–2.1)
+5,000 records/s (CPU µs/record)   110    120                    aiokafka  0.95 (0.91–1.035), tie
+\                                 110     52  confluent-kafka (blocking)           2.1 (2.0–2.5)
+\                                 110     75                       floor           1.5 (1.2–1.6)
+500 records/s (p50 ms)           0.85   0.90                    aiokafka    0.95 (0.85–1.1), tie
+\                                0.89   0.75  confluent-kafka (blocking)     1.2 (0.95–1.6), tie
+\                                0.85   0.83                       floor   1.031 (0.91–1.5), tie
+5,000 records/s (p50 ms)          3.0    2.6                    aiokafka     1.2 (0.95–1.3), tie
+\                                 3.2    2.0  confluent-kafka (blocking)     1.6 (0.89–2.3), tie
+\                                 1.8    1.7                       floor     1.1 (0.98–2.6), tie
+500 records/s (p99 ms)            5.5    4.2  confluent-kafka (blocking)           1.3 (1.1–1.7)
+\                                 5.5    5.0                       floor     1.1 (0.36–1.6), tie
+5,000 records/s (p99 ms)           15    8.2  confluent-kafka (blocking)           1.9 (1.5–2.5)
+===============================  ====  =====  ==========================  ======================
 
 .. end live
 
 .. begin service-cpu
 
-=====================================  ====  =====  ==========================  ===================
-\                                      kiel  other                other client                ratio
-=====================================  ====  =====  ==========================  ===================
-Consume batches                         5.2     25                   kiel-pure     0.21 (0.18–0.24)
-\                                       5.0    7.9                    aiokafka     0.63 (0.54–0.67)
-\                                       5.0    4.5   confluent-kafka (asyncio)  1.1 (0.74–1.5), tie
-\                                       5.2    3.5  confluent-kafka (blocking)      1.5 (1.004–1.7)
-Consume single records                  6.8    9.8                    aiokafka     0.70 (0.63–0.72)
-\                                       6.4    140   confluent-kafka (asyncio)  0.047 (0.035–0.053)
-\                                       6.4    4.1  confluent-kafka (blocking)        1.6 (1.5–1.7)
-Run a handler per record                 17     13                    aiokafka        1.3 (1.1–1.5)
-\                                        17     12   confluent-kafka (asyncio)        1.5 (1.4–1.7)
-\                                        17    5.0  confluent-kafka (blocking)        3.5 (3.1–4.2)
-Run 100 handlers that each await 1 ms    31     25                    aiokafka        1.2 (1.1–1.4)
-\                                        28     21   confluent-kafka (asyncio)        1.4 (1.1–1.8)
-Produce bursts of 1,000                 8.8     19                   kiel-pure     0.47 (0.31–0.50)
-\                                       9.3     23                    aiokafka     0.40 (0.36–0.42)
-\                                       9.3     14   confluent-kafka (asyncio)     0.66 (0.45–0.78)
-\                                       9.3     37    confluent-kafka (thread)     0.25 (0.20–0.28)
-\                                       9.3    5.8  confluent-kafka (blocking)        1.6 (1.2–1.6)
-Produce from 50 tasks that each await    14     27                    aiokafka     0.49 (0.44–0.85)
-\                                        13     31    confluent-kafka (thread)     0.44 (0.36–0.53)
-Produce and await one at a time         190    270                    aiokafka     0.73 (0.70–0.74)
-\                                       190    310   confluent-kafka (asyncio)     0.62 (0.56–0.63)
-\                                       190    130    confluent-kafka (thread)  1.5 (0.96–1.5), tie
-\                                       200     78  confluent-kafka (blocking)        2.6 (2.0–2.6)
-Produce transactions of ten             160    240                    aiokafka     0.67 (0.53–0.81)
-\                                       120    180   confluent-kafka (asyncio)     0.67 (0.57–0.97)
-\                                       160    110  confluent-kafka (blocking)        1.4 (1.3–2.0)
-=====================================  ====  =====  ==========================  ===================
+=====================================  ====  =====  ==========================  ====================
+\                                      kiel  other                other client                 ratio
+=====================================  ====  =====  ==========================  ====================
+Consume batches                         5.9     33                   kiel-pure      0.18 (0.15–0.23)
+\                                       7.0     12                    aiokafka      0.59 (0.50–0.65)
+\                                       8.0    8.2   confluent-kafka (asyncio)  0.98 (0.84–1.1), tie
+\                                       7.8    6.4  confluent-kafka (blocking)         1.2 (1.1–1.5)
+Consume single records                  7.1    9.9                    aiokafka      0.71 (0.49–0.86)
+\                                       7.1    160   confluent-kafka (asyncio)   0.043 (0.038–0.051)
+\                                       8.1    5.9  confluent-kafka (blocking)         1.4 (1.1–1.6)
+Run a handler per record                 23     18                    aiokafka         1.3 (1.2–1.4)
+\                                        21     14   confluent-kafka (asyncio)         1.5 (1.3–1.6)
+\                                        21    6.2  confluent-kafka (blocking)         3.5 (2.6–4.0)
+Run 100 handlers that each await 1 ms    41     34                    aiokafka         1.2 (1.1–1.4)
+\                                        41     31   confluent-kafka (asyncio)         1.3 (1.2–1.5)
+Produce bursts of 1,000                  12     24                   kiel-pure      0.48 (0.44–0.63)
+\                                       9.1     24                    aiokafka      0.38 (0.35–0.53)
+\                                        11     19   confluent-kafka (asyncio)      0.57 (0.52–0.72)
+\                                        11     41    confluent-kafka (thread)      0.28 (0.21–0.33)
+\                                        11    6.4  confluent-kafka (blocking)         1.8 (1.4–2.1)
+Produce from 50 tasks that each await    17     37                    aiokafka      0.45 (0.31–0.59)
+\                                        17     42    confluent-kafka (thread)      0.40 (0.32–0.42)
+Produce and await one at a time         210    300                    aiokafka      0.69 (0.64–0.70)
+\                                       220    440   confluent-kafka (asyncio)      0.50 (0.41–0.54)
+\                                       220    190    confluent-kafka (thread)   1.1 (0.78–1.5), tie
+\                                       210     90  confluent-kafka (blocking)         2.3 (1.9–2.8)
+Produce transactions of ten             190    240                    aiokafka  0.78 (0.54–1.1), tie
+\                                       190    250   confluent-kafka (asyncio)  0.77 (0.62–1.2), tie
+\                                       190    120  confluent-kafka (blocking)         1.6 (1.4–2.5)
+=====================================  ====  =====  ==========================  ====================
 
 .. end service-cpu
 
 .. begin bulk
 
-=====================================  =========  =========  ==========================  ===============
-\                                           kiel      other                other client            ratio
-=====================================  =========  =========  ==========================  ===============
-Consume                                8,400,000    870,000                   kiel-pure     9.7 (7.3–10)
-\                                      8,400,000    700,000                    aiokafka      12 (9.2–13)
-\                                      8,400,000  1,300,000   confluent-kafka (asyncio)    6.2 (5.3–7.0)
-\                                      8,400,000  1,600,000  confluent-kafka (blocking)    5.1 (4.0–8.5)
-\                                      9,000,000    190,000                kafka-python       48 (41–50)
-Consume batches of one                 4,400,000     68,000                   kiel-pure       65 (54–73)
-\                                      4,400,000    490,000                    aiokafka    8.9 (7.9–9.8)
-\                                      4,400,000  1,500,000  confluent-kafka (blocking)    3.0 (2.8–5.2)
-Consume transactions of one            2,800,000    810,000  confluent-kafka (blocking)    3.5 (3.2–5.8)
-Consume JSON                             980,000    240,000                    aiokafka    4.1 (3.2–5.6)
-\                                        980,000    370,000  confluent-kafka (blocking)    2.7 (2.2–2.8)
-Consume gzip                           3,400,000    620,000  confluent-kafka (blocking)    5.4 (5.2–5.7)
-Consume snappy                         5,500,000  1,600,000  confluent-kafka (blocking)    3.5 (3.2–5.7)
-Consume lz4                            6,700,000  1,700,000  confluent-kafka (blocking)    4.0 (3.6–5.7)
-Consume zstd                           5,300,000  1,600,000  confluent-kafka (blocking)    3.3 (2.7–5.5)
-Consume over TLS                       3,700,000  1,700,000  confluent-kafka (blocking)    2.2 (1.6–2.8)
-Consume over a 20 ms link              1,400,000  1,200,000  confluent-kafka (blocking)  1.1 (1.041–1.1)
-Produce                                2,100,000    760,000                   kiel-pure    2.8 (2.1–3.2)
-\                                      2,100,000    130,000                    aiokafka       16 (12–18)
-\                                      2,100,000  1,100,000  confluent-kafka (blocking)    1.9 (1.5–2.0)
-\                                      2,100,000     45,000                kafka-python       47 (42–56)
-Produce over TLS                       1,700,000    900,000  confluent-kafka (blocking)    1.9 (1.6–2.7)
-Produce 1 kB values over a 20 ms link    110,000     35,000                    aiokafka    3.0 (3.0–3.3)
-\                                        110,000     37,000  confluent-kafka (blocking)    2.9 (2.7–3.3)
-Produce transactions of 10,000           850,000    490,000  confluent-kafka (blocking)    1.7 (1.5–1.9)
-=====================================  =========  =========  ==========================  ===============
+=====================================  =========  =========  ==========================  =====================
+\                                           kiel      other                other client                  ratio
+=====================================  =========  =========  ==========================  =====================
+Consume                                3,500,000    520,000                   kiel-pure          6.9 (5.2–9.0)
+\                                      3,800,000    530,000                    aiokafka          7.1 (5.5–9.2)
+\                                      4,200,000  1,000,000   confluent-kafka (asyncio)          4.1 (3.8–7.3)
+\                                      4,200,000  1,200,000  confluent-kafka (blocking)          3.6 (2.5–5.3)
+\                                      3,100,000    100,000                kafka-python             30 (23–39)
+Consume 1 KiB values                     880,000    880,000  confluent-kafka (blocking)  0.997 (0.54–1.9), tie
+Consume batches of one                 2,600,000     47,000                   kiel-pure             57 (40–91)
+\                                      2,600,000    280,000                    aiokafka           9.4 (7.0–11)
+\                                      2,600,000    900,000  confluent-kafka (blocking)          2.9 (2.5–5.5)
+Consume transactions of one            1,900,000    530,000  confluent-kafka (blocking)          3.6 (3.3–4.7)
+Consume JSON                             980,000    220,000                    aiokafka          4.5 (4.2–4.8)
+\                                        800,000    290,000  confluent-kafka (blocking)          2.7 (2.5–3.6)
+Consume gzip                           2,100,000    460,000  confluent-kafka (blocking)          4.7 (4.4–6.0)
+Consume snappy                         3,400,000    950,000  confluent-kafka (blocking)          3.5 (2.4–4.4)
+Consume lz4                            3,800,000  1,000,000  confluent-kafka (blocking)          3.6 (3.3–6.2)
+Consume zstd                           3,100,000    990,000  confluent-kafka (blocking)          3.1 (3.0–4.5)
+Consume over TLS                       2,100,000  1,100,000  confluent-kafka (blocking)          1.9 (1.4–2.5)
+Consume over a 20 ms link              1,200,000  1,100,000  confluent-kafka (blocking)          1.1 (1.1–1.4)
+Produce                                1,400,000    580,000                   kiel-pure          2.5 (1.8–3.2)
+\                                      1,400,000    110,000                    aiokafka             13 (12–24)
+\                                      1,300,000    680,000  confluent-kafka (blocking)          1.9 (1.6–2.3)
+\                                      1,300,000     31,000                kafka-python             42 (37–90)
+Produce over TLS                       1,400,000    790,000  confluent-kafka (blocking)          1.8 (1.4–2.2)
+Produce 1 kB values over a 20 ms link     94,000     32,000                    aiokafka          2.9 (2.4–4.4)
+\                                         94,000     35,000  confluent-kafka (blocking)          2.7 (2.1–2.9)
+Produce transactions of 10,000           580,000    370,000  confluent-kafka (blocking)          1.6 (1.3–2.0)
+=====================================  =========  =========  ==========================  =====================
 
 .. end bulk
 
@@ -138,49 +139,47 @@ Produce transactions of 10,000           850,000    490,000  confluent-kafka (bl
 =============================================  ====  =====  ==========================  =====================
 \                                              kiel  other                other client                  ratio
 =============================================  ====  =====  ==========================  =====================
-Produce and await one at a time (p50)          0.29   0.38                    aiokafka       0.76 (0.68–0.79)
-\                                              0.29   0.31   confluent-kafka (asyncio)       0.91 (0.88–0.94)
-\                                              0.29   0.22    confluent-kafka (thread)    1.3 (0.90–1.3), tie
-\                                              0.29   0.15  confluent-kafka (blocking)          2.0 (1.6–2.0)
-Produce and consume 200 records/s (p50)         1.1    1.2                    aiokafka   0.93 (0.55–1.3), tie
-\                                               1.5    1.4   confluent-kafka (asyncio)  1.036 (0.77–1.7), tie
-Produce 500 records/s over a 20 ms link (p50)    25     32                    aiokafka       0.77 (0.75–0.81)
-\                                                25     32  confluent-kafka (blocking)       0.78 (0.77–0.82)
-Consume in a web server (event-loop lag, p99)   2.4    4.3                   kiel-pure       0.56 (0.32–0.68)
-\                                               2.3     76                    aiokafka    0.030 (0.024–0.047)
-\                                               1.6     10         aiokafka (yielding)       0.16 (0.16–0.25)
-\                                               2.3    8.1   confluent-kafka (asyncio)       0.29 (0.25–0.39)
-Consume in a web server (HTTP response, p99)    4.0    8.7                   kiel-pure       0.46 (0.34–0.67)
-\                                               4.1     85                    aiokafka    0.048 (0.037–0.085)
-\                                               4.4     23         aiokafka (yielding)       0.19 (0.17–0.27)
-\                                               4.1     13   confluent-kafka (asyncio)       0.31 (0.24–0.37)
+Produce and await one at a time (p50)          0.32   0.44                    aiokafka       0.74 (0.66–0.77)
+\                                              0.32   0.47   confluent-kafka (asyncio)       0.70 (0.58–0.86)
+\                                              0.32   0.32    confluent-kafka (thread)  1.012 (0.69–1.5), tie
+\                                              0.32   0.18  confluent-kafka (blocking)          1.8 (1.5–2.5)
+Produce and consume 200 records/s (p50)         1.3    1.4                    aiokafka   0.92 (0.77–1.1), tie
+\                                               1.3    1.2   confluent-kafka (asyncio)    1.1 (0.96–1.2), tie
+Produce 500 records/s over a 20 ms link (p50)    25     33                    aiokafka       0.76 (0.75–0.77)
+\                                                25     32  confluent-kafka (blocking)       0.78 (0.76–0.79)
+Consume in a web server (event-loop lag, p99)   2.8    5.3                   kiel-pure       0.52 (0.45–0.61)
+\                                               3.1    120                    aiokafka    0.025 (0.021–0.039)
+\                                               2.8     12         aiokafka (yielding)       0.23 (0.17–0.26)
+\                                               2.8     11   confluent-kafka (asyncio)       0.26 (0.21–0.37)
+Consume in a web server (HTTP response, p99)    5.4     12                   kiel-pure       0.46 (0.45–0.56)
+\                                               6.2    130                    aiokafka    0.046 (0.039–0.059)
+\                                               5.8     22         aiokafka (yielding)       0.26 (0.19–0.28)
+\                                               6.2     26   confluent-kafka (asyncio)       0.24 (0.12–0.27)
 =============================================  ====  =====  ==========================  =====================
 
 .. end latency
 
 .. begin resources
 
-===============================================  ===================================  =====  ==========================  ======================
-\                                                                               kiel  other                other client                   ratio
-===============================================  ===================================  =====  ==========================  ======================
-Import the client (ms)                                                           120     54                    aiokafka       2.2 (1.8–3.1) [1]
-\                                                                                170     11  confluent-kafka (blocking)          16 (16–16) [1]
-Consume (peak MiB)                                                                42     46                   kiel-pure        0.92 (0.91–0.95)
-\                                                                                 42     43                    aiokafka  0.97 (0.84–1.018), tie
-\                                                                                 42     92   confluent-kafka (asyncio)        0.46 (0.45–0.46)
-\                                                                                 42     89  confluent-kafka (blocking)        0.47 (0.46–0.48)
-\                                                                                 42     67                kafka-python        0.63 (0.62–0.64)
-Idle group member (CPU ms/s)                                                     2.9    3.4                    aiokafka        0.85 (0.80–0.86)
-\                                                                                3.3    1.5   confluent-kafka (asyncio)           2.2 (2.0–2.3)
-1,000 handlers of 100 ms (records/s)                         9,400 (9,300–9,700) [1]
-1,000 handlers of 100 ms, Zipf keys (records/s)                1,200 (940–1,300) [1]
-Consume 10 partitions (records/s)                6,600,000 (4,400,000–7,900,000) [1]
-Consume 1,000 partitions (records/s)             2,200,000 (1,600,000–2,300,000) [1]
-Produce bursts, unsampled trace (CPU µs/record)                       13 (13–18) [1]
-Produce bursts, sampled trace (CPU µs/record)                         79 (71–90) [1]
-===============================================  ===================================  =====  ==========================  ======================
-
-[1] Fewer than 5 runs were recorded, so this is an estimate.
+===============================================  ===============================  =====  ==========================  ================
+\                                                                           kiel  other                other client             ratio
+===============================================  ===============================  =====  ==========================  ================
+Import the client (ms)                                                       120     66                    aiokafka     1.8 (1.7–2.8)
+\                                                                            110     11  confluent-kafka (blocking)        11 (10–17)
+Consume (peak MiB)                                                            40     55                   kiel-pure  0.73 (0.69–0.92)
+\                                                                             40     43                    aiokafka  0.94 (0.85–0.95)
+\                                                                             40     92   confluent-kafka (asyncio)  0.44 (0.44–0.44)
+\                                                                             41     91  confluent-kafka (blocking)  0.45 (0.44–0.46)
+\                                                                             40     68                kafka-python  0.60 (0.60–0.60)
+Idle group member (CPU ms/s)                                                 3.6    4.3                    aiokafka  0.83 (0.77–0.89)
+\                                                                            4.1    2.0   confluent-kafka (asyncio)     2.1 (1.8–2.2)
+1,000 handlers of 100 ms (records/s)                         9,200 (8,600–9,400)
+1,000 handlers of 100 ms, Zipf keys (records/s)              1,300 (1,000–1,400)
+Consume 10 partitions (records/s)                5,600,000 (4,100,000–8,000,000)
+Consume 1,000 partitions (records/s)             1,300,000 (1,200,000–2,100,000)
+Produce bursts, unsampled trace (CPU µs/record)                       14 (14–25)
+Produce bursts, sampled trace (CPU µs/record)                        81 (72–120)
+===============================================  ===============================  =====  ==========================  ================
 
 .. end resources
 
@@ -196,70 +195,70 @@ Offset records, consuming 500 records/s from 6 partitions  60 records/s  1.2 rec
 
 .. begin avro
 
-=======================  ======  ========  =====================
-\                          kiel  baseline                  ratio
-=======================  ======  ========  =====================
-Produce dicts             25 µs     25 µs  1.014 (0.92–1.1), tie
-Consume dicts            9.5 µs     28 µs       0.34 (0.22–0.45)
-Produce pydantic models   30 µs     29 µs  1.026 (0.72–1.1), tie
-Consume pydantic models   18 µs     44 µs       0.41 (0.36–0.42)
-=======================  ======  ========  =====================
+=======================  =====  ========  =====================
+\                         kiel  baseline                  ratio
+=======================  =====  ========  =====================
+Produce dicts            27 µs     29 µs   0.93 (0.76–1.1), tie
+Consume dicts            11 µs     29 µs       0.37 (0.31–0.50)
+Produce pydantic models  31 µs     31 µs  1.003 (0.95–1.5), tie
+Consume pydantic models  18 µs     42 µs       0.42 (0.39–0.49)
+=======================  =====  ========  =====================
 
 .. end avro
 
 .. begin share_group
 
-================================  ===================  =================  ======================
-\                                                kiel           baseline                   ratio
-================================  ===================  =================  ======================
-limit 10: throughput                  5,600 records/s    2,500 records/s           2.2 (2.1–2.3)
-limit 10: CPU time per record                   35 µs              21 µs           1.6 (1.5–1.7)
-limit 10: CPU time floor                        21 µs              21 µs  0.97 (0.84–1.009), tie
-limit 100: throughput               130,000 records/s   20,000 records/s           6.5 (4.4–6.7)
-limit 100: CPU time per record                 2.8 µs             3.4 µs    0.82 (0.72–1.1), tie
-limit 100: CPU time floor                      1.7 µs             3.5 µs        0.49 (0.49–0.66)
-limit 500: throughput               620,000 records/s  200,000 records/s           3.2 (2.8–4.0)
-limit 500: CPU time per record                0.72 µs             1.3 µs        0.57 (0.54–0.63)
-limit 2,000: throughput           2,100,000 records/s  560,000 records/s           3.8 (3.7–5.1)
-limit 2,000: CPU time per record              0.27 µs             1.1 µs        0.25 (0.22–0.29)
-================================  ===================  =================  ======================
+================================  ===================  =================  ===================
+\                                                kiel           baseline                ratio
+================================  ===================  =================  ===================
+limit 10: throughput                  3,800 records/s    1,700 records/s        2.2 (1.8–2.4)
+limit 10: CPU time per record                   51 µs              29 µs        1.7 (1.4–2.1)
+limit 10: CPU time floor                        56 µs              47 µs  1.2 (0.68–1.3), tie
+limit 100: throughput               100,000 records/s   17,000 records/s        6.1 (5.9–6.6)
+limit 100: CPU time per record                 4.1 µs             5.4 µs     0.76 (0.72–0.88)
+limit 100: CPU time floor                      2.7 µs             5.4 µs     0.51 (0.37–0.51)
+limit 500: throughput               590,000 records/s  170,000 records/s        3.4 (2.8–4.1)
+limit 500: CPU time per record                0.77 µs             1.4 µs     0.55 (0.48–0.67)
+limit 2,000: throughput           1,300,000 records/s  420,000 records/s        3.2 (2.8–4.2)
+limit 2,000: CPU time per record              0.52 µs             1.6 µs     0.32 (0.25–0.36)
+================================  ===================  =================  ===================
 
 .. end share_group
 
 .. begin browser_streams
 
-===================================================  ======  ========  ====================
-\                                                      kiel  baseline                 ratio
-===================================================  ======  ========  ====================
-SSE, 1,000 pages: CPU time                            30 µs     37 µs  0.83 (0.72–1.1), tie
-SSE, 1,000 pages: p99 delay                           40 ms     45 ms      0.89 (0.31–0.93)
-SSE, 5,000 pages: CPU time                            25 µs     40 µs      0.64 (0.52–0.70)
-SSE, 5,000 pages: p99 delay                          150 ms    340 ms      0.45 (0.38–0.71)
-WebSocket, 1,000 pages: CPU time                      22 µs     38 µs      0.58 (0.53–0.74)
-WebSocket, 1,000 pages: p99 delay                     34 ms     74 ms      0.46 (0.24–0.77)
-WebSocket, 5,000 pages: CPU time                      23 µs     49 µs      0.46 (0.37–0.51)
-WebSocket, 5,000 pages: p99 delay                    120 ms    380 ms      0.31 (0.28–0.40)
-SSE, 1,000 resuming pages: longest live delay        290 ms    250 ms         1.2 (1.1–1.6)
-SSE, 1,000 new pages: longest live delay             360 ms    260 ms         1.4 (1.2–1.4)
-WebSocket, 1,000 resuming pages: longest live delay  350 ms    310 ms   1.1 (0.74–1.6), tie
-WebSocket, 1,000 new pages: longest live delay       410 ms    320 ms   1.3 (0.90–1.6), tie
-===================================================  ======  ========  ====================
+===================================================  ======  ========  =====================
+\                                                      kiel  baseline                  ratio
+===================================================  ======  ========  =====================
+SSE, 1,000 pages: CPU time                            35 µs     41 µs   0.86 (0.69–1.1), tie
+SSE, 1,000 pages: p99 delay                           44 ms     47 ms       0.94 (0.31–0.99)
+SSE, 5,000 pages: CPU time                            36 µs     50 µs       0.72 (0.61–0.87)
+SSE, 5,000 pages: p99 delay                          190 ms    380 ms       0.50 (0.40–0.85)
+WebSocket, 1,000 pages: CPU time                      33 µs     51 µs       0.66 (0.54–0.81)
+WebSocket, 1,000 pages: p99 delay                     39 ms    120 ms       0.34 (0.28–0.95)
+WebSocket, 5,000 pages: CPU time                      32 µs     79 µs       0.40 (0.29–0.45)
+WebSocket, 5,000 pages: p99 delay                    130 ms    460 ms       0.28 (0.22–0.34)
+SSE, 1,000 resuming pages: longest live delay        390 ms    330 ms        1.2 (1.024–1.5)
+SSE, 1,000 new pages: longest live delay             360 ms    220 ms        1.6 (1.013–1.7)
+WebSocket, 1,000 resuming pages: longest live delay  410 ms    410 ms  1.011 (0.77–1.3), tie
+WebSocket, 1,000 new pages: longest live delay       530 ms    550 ms   0.96 (0.70–1.2), tie
+===================================================  ======  ========  =====================
 
 .. end browser_streams
 
 .. begin broker_faults
 
-==========================================  =====  ========  ========
-\                                            kiel  baseline     ratio
-==========================================  =====  ========  ========
-Dead host, longest wait; leader election    9.7 s     8.9 s   1.1 [1]
-Dead host, longest wait; aiokafka           9.7 s      80 s  0.12 [1]
-Dead host, longest wait; confluent-kafka    9.7 s      62 s  0.16 [1]
-Slow broker, longest wait; aiokafka          12 s     5.9 s   2.0 [1]
-Slow broker, longest wait; confluent-kafka   12 s      27 s  0.43 [1]
-Slow broker, median wait; aiokafka          4.8 s     4.5 s   1.1 [1]
-Slow broker, median wait; confluent-kafka   4.8 s      18 s  0.27 [1]
-==========================================  =====  ========  ========
+===========================================================  =====  ========  ========
+\                                                             kiel  baseline     ratio
+===========================================================  =====  ========  ========
+Dead host, longest wait; aiokafka                             30 s      80 s  0.38 [1]
+Dead host, longest wait; confluent-kafka                      30 s      61 s  0.49 [1]
+Dead host with fast_failover, longest wait; leader election  9.2 s     8.6 s   1.1 [1]
+Slow broker, longest wait; aiokafka                           12 s     5.9 s   2.0 [1]
+Slow broker, longest wait; confluent-kafka                    12 s      27 s  0.44 [1]
+Slow broker, median wait; aiokafka                           4.8 s     4.5 s   1.1 [1]
+Slow broker, median wait; confluent-kafka                    4.8 s      18 s  0.27 [1]
+===========================================================  =====  ========  ========
 
 [1] Fewer than 5 runs were recorded, so this is an estimate.
 
