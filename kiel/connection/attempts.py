@@ -71,23 +71,30 @@ def connect(host, port, settings, alive, addresses=None):
     else:
         hint = "the listener may require " + ("TLS" if settings.ssl is None else "a client certificate")
     reason = "%s; %s, or this is not a Kafka port" % (failure.reason, hint)
+    if settings.sasl is None and settings.broker_version is not None:
+        reason += ". If the broker is up and runs Kafka 0.10 or later, remove broker_version"
     raise BrokerConnectionError(connection.address, "handshake", reason)
 
 
 def _probes(host, port, settings, alive, addresses):
-    """Return the probes to try, each on a new connection if the broker has closed the previous one."""
+    """Yield the probes to try, each on a new connection if the broker has closed the previous one."""
     old = [each.versions for each in alive if (each.host, each.port) == (host, port) and each.is_old]
     if old:
-        return [lambda connection: _old_probe(settings)(connection, old[0])]
-    probes = [handshake.ask_versions, handshake.ask_versions]
-    if addresses.tell_versions:
-        return probes
-    if settings.sasl is None and settings.broker_version is not None:
-        # One disconnect may be a network fault, which must not lead to an ApiVersions request.
-        probes = [broker_version.verify, broker_version.verify] + probes
-    if settings.sasl is None or settings.sasl.name == "GSSAPI":
-        probes += [_ask_only, handshake.ask_versions, _old_probe(settings)]
-    return probes
+        yield lambda connection: _old_probe(settings)(connection, old[0])
+        return
+    may_be_old = not addresses.tell_versions
+    if may_be_old and settings.sasl is None and settings.broker_version is not None:
+        yield broker_version.verify
+        recheck = broker_version.Recheck()
+        yield recheck.probe
+        if not recheck.is_broker_up:
+            return
+    yield handshake.ask_versions
+    yield handshake.ask_versions
+    if may_be_old and (settings.sasl is None or settings.sasl.name == "GSSAPI"):
+        yield _ask_only
+        yield handshake.ask_versions
+        yield _old_probe(settings)
 
 
 def _old_probe(settings):

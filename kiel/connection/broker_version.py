@@ -15,6 +15,7 @@ from kiel.exc import ConfigurationError
 from kiel.log_once import LogOnce
 from kiel.protocol import releases
 from kiel.protocol.describe_groups import DescribeGroupsRequest
+from kiel.protocol.metadata import MetadataRequest
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Optional  # noqa: F401
@@ -51,6 +52,25 @@ def verify(connection):
     # Kafka 0.8 lacks this API, and disconnects.
     yield connection.transmit(DescribeGroupsRequest(groups=[]), 0)
     raise gen.Return(releases.KAFKA_0_9)
+
+
+class Recheck(object):
+    """Repeats ``verify`` after a request that every Kafka answers. ``is_broker_up`` says whether one did.
+
+    A TCP forwarder closes each connection while its broker is down. A disconnect therefore indicates a newer broker
+    only if it follows a response on the same connection.
+    """
+
+    def __init__(self):
+        # type: () -> None
+        self.is_broker_up = False
+
+    @gen.coroutine
+    def probe(self, connection):
+        # type: (Connection) -> Any
+        yield connection.transmit(MetadataRequest(topics=[]), 0)
+        self.is_broker_up = True
+        raise gen.Return((yield verify(connection)))
 
 
 def is_missing(connection):

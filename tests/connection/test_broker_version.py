@@ -57,6 +57,18 @@ def test_old_broker_gets_no_api_versions_request_even_after_a_disconnect(version
         assert not broker.seen("api_versions")
 
 
+@pytest.mark.parametrize("disconnects", range(2, 8))
+@on_loop()
+def test_forwarder_that_closes_connections_is_not_taken_for_a_newer_broker(disconnects):
+    with kafka_0_9() as broker:
+        broker.on("metadata", [HangUp()] * disconnects)
+        for _ in range(disconnects // 2):
+            with pytest.raises(kiel.exc.BrokerConnectionError, match="If the broker is up .* remove broker_version"):
+                yield release_of(broker, "0.9")
+        assert (yield release_of(broker, "0.9")) == "0.9"
+        assert not broker.seen("api_versions")
+
+
 @on_loop()
 def test_derived_client_inherits_the_setting_and_a_subclass_keeps_its_attribute():
     class Own(kiel.SingleConsumer):
