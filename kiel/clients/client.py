@@ -277,6 +277,7 @@ class Client(object):
             retry_delay=self._tasks.backoff,
             max_age=self.metadata_max_age_ms / 1000.0,
             fast_failover=self._fast_failover,
+            leaderless_in_flight=self._leaderless_in_flight,
         )
         self.cluster = cluster
         cluster.on_change.append(self._note_brokers)
@@ -314,6 +315,10 @@ class Client(object):
 
     def _before_first_metadata(self):
         """There is a cluster that hasn't been asked for anything: say what of it is wanted from the start."""
+
+    def _leaderless_in_flight(self, broker_id):
+        """Return the topics that need a new leader before `fast_failover` may end this broker's requests."""
+        return set()
 
     def _after_first_metadata(self):
         """Raise a KielError if this client cannot use the cluster. connect() then closes its connections."""

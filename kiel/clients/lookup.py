@@ -37,6 +37,8 @@ class OffsetLookup(Client):
             for partition, time in partitions.items()
         }
         with self._interrupted_by_close():
+            for topic, _ in wanted:
+                self.cluster._note_named(topic)  # noqa: SLF001
             found = yield self._find_offsets(wanted)
         answer = {topic: {} for topic in times}
         for (topic, partition), result in found.items():
@@ -62,7 +64,7 @@ class OffsetLookup(Client):
         deadline = clock.now() + self.api_timeout_ms / 1000.0
         yield self._learn_of({topic for topic, _ in wanted})
         for topic in {topic for topic, _ in wanted}:
-            yield self.cluster.topic(topic, self.api_timeout_ms)
+            yield self.cluster._find_topic(topic, self.api_timeout_ms)  # noqa: SLF001
         found, attempt = {}, 0
         while True:
             missing = {tp: wanted[tp] for tp in wanted if tp not in found}

@@ -282,7 +282,9 @@ class Producer(Client):
         self.cluster.auto_create, self.cluster.needed = self.allow_auto_create_topics, self._accumulator.topics
         self.cluster.on_change.append(self._intake.metadata_changed)
         self.cluster.on_replaced.append(self._sender.replaced)
-        self.cluster._leaderless_in_flight = self._sender.leaderless_in_flight  # noqa: SLF001
+
+    def _leaderless_in_flight(self, broker_id):
+        return self._sender.leaderless_in_flight(broker_id)
 
     def _after_first_metadata(self):
         if self.allow_auto_create_topics:

@@ -22,7 +22,7 @@ from kiel.exc import (
     partition_name,
 )
 from kiel.protocol import errors
-from kiel.protocol.metadata import OFFSETS_TOPIC, MetadataRequest, MetadataRequestTopic
+from kiel.protocol.metadata import CAN_FORBID_CREATION, MetadataRequest, MetadataRequestTopic
 from kiel.stored_errors import reset_traceback
 
 log = escaping.logger(__name__)
@@ -43,10 +43,8 @@ FORGET_SECONDS = 60.0
 # Brokers learn of a new partition at different times, so it counts as missing only after this long.
 NEW_PARTITION_SECONDS = 1.0
 
-# The shortest interval between requests for the broker list, if each must also list every topic
-WITNESS_LISTING_SECONDS = 5.0
-
 REBOOTSTRAP = errors.named("REBOOTSTRAP_REQUIRED").code
+_UNKNOWN_TOPIC = errors.named("UNKNOWN_TOPIC_OR_PARTITION").code
 _TOPIC_DENIED = errors.named("TOPIC_AUTHORIZATION_FAILED").code
 
 # ``broker_id`` is None where the connection was made to an address that the application gave.
@@ -60,7 +58,7 @@ class Cluster(ConnectionPool):
     asked for by name; ``has_listed_all`` says that all of them were told since.
     If ``auto_create`` says so, brokers may create topics that don't exist: those that a ``topic()`` waits for, and
     those in the set that the function ``needed`` gives. Brokers before Kafka 0.11 may create any requested topic,
-    unless ``_never_creates`` is set, which costs a listing of all topics per request.
+    so a request to them names only the ``_nameable_topics``. Any other costs a listing of all topics.
     ``topics``, ``topic_errors``, ``topic_ids``, ``current_ids`` and ``topic_names`` come from the
     TopicMetadataCache. The callbacks in ``on_change`` run after each update; ``updated_topics`` then lists the topics
     that it covered, or is None after a full refresh. Those in ``on_replaced`` run first, with the set of recreated
@@ -72,9 +70,13 @@ class Cluster(ConnectionPool):
     :param retry_delay: attempt -> seconds to wait before asking again for a topic that isn't ready
     :param max_age: seconds after which metadata is asked for anew
     :param fast_failover: whether the FailureDetector checks silent brokers
+    :param leaderless_in_flight: see FailureDetector
     """
 
-    def __init__(self, addresses, settings, reconnect_delay, retry_delay, max_age, fast_failover=False):
+    def __init__(
+        self, addresses, settings, reconnect_delay, retry_delay, max_age, fast_failover=False,
+        leaderless_in_flight=lambda broker_id: set(),
+    ):  # fmt: skip
         super(Cluster, self).__init__(settings, reconnect_delay)
         self._topics = TopicMetadataCache()
         self.topics, self.topic_errors = self._topics.known, self._topics.errors
@@ -96,6 +98,7 @@ class Cluster(ConnectionPool):
         self._max_age = max_age
         self._loop = ioloop.IOLoop.current()
         self._tracked = set()
+        self._named = set()  # the topics that the application's calls have looked up
         self.metadata_source = None  # that broker's Connection, possibly closed, for its versions and features
         self._refreshing = None
         self._refreshes = collections.deque(maxlen=REFRESHES_PER_SECOND)
@@ -103,11 +106,16 @@ class Cluster(ConnectionPool):
         self._failure = None  # the error of the latest Metadata request, if no broker responded
         self._first_lookups = LookupQueue(self._look_up, 0, self._sleep)
         self._repeated_lookups = LookupQueue(self._look_up, 1.0 / REFRESHES_PER_SECOND, self._sleep)
-        self._next_witness_listing = float("-inf")
-        self._has_offsets_topic = False  # as of the last listing of all topics
-        # Returns the topics that need a new leader before a broker's requests may end early. A producer sets it.
-        self._leaderless_in_flight = lambda broker_id: set()
-        self._detector = FailureDetector(self, self._attempts, self._find_departed, self._sleep)
+        self._detector = FailureDetector(
+            self,
+            self._attempts,
+            self._topics,
+            list_brokers=self._list_brokers,
+            refresh_topics=self._learn_from_witness,
+            nameable_topics=self._nameable_topics,
+            leaderless_in_flight=leaderless_in_flight,
+            sleep=self._sleep,
+        )
         if fast_failover:
             self._silence.on_silence.append(self._detector.suspect)
 
@@ -153,6 +161,22 @@ class Cluster(ConnectionPool):
         A topic that the broker refuses raises its BrokerError at once (InvalidTopicError, AuthorizationError); one that
         doesn't exist, or isn't ready, after `timeout_ms` (UnknownTopicError, or DeadlineError with the last failure).
         """
+        _check_name(name)
+        self._note_named(name)
+        raise gen.Return((yield self._find_topic(name, timeout_ms)))
+
+    def _note_named(self, name):
+        """Record the application's lookup, unless a pattern found the topic first: an exporter looks up every match."""
+        if self.wants is None or name not in self.topics:
+            self._named.add(name)
+
+    def _nameable_topics(self):
+        """Return the topics that the application has named, which a request may create before Kafka 0.11."""
+        return set() if self._never_creates else self._named.union(self.needed())
+
+    @gen.coroutine
+    def _find_topic(self, name, timeout_ms):
+        """Like ``topic()``, for a name that may come from a listing or a consumer group instead of the application."""
         _check_name(name)
         is_first = name not in self._tracked or name in self._first_lookups
         self._tracked.add(name)
@@ -261,6 +285,7 @@ class Cluster(ConnectionPool):
     def forget(self, name):
         """Stop asking for the topic's metadata."""
         self._tracked.discard(name)
+        self._named.discard(name)
         self._topics.forget(name)
 
     def refresh(self):
@@ -328,37 +353,14 @@ class Cluster(ConnectionPool):
         raise gen.Return(answer.connection)
 
     @gen.coroutine
-    def _find_departed(self, witness, silent):
-        """Return the ids in {broker id: Connection} that the broker `witness` does not list, and that lead nothing.
-
-        The cluster may be overloaded, so this requests only the broker list, and then the topics of a missing broker.
-        """
-        fewest = []
-        if not self.spoken_by_all(MetadataRequest.key):
-            # Before Kafka 0.10, a request without topics lists them all.
-            fewest = sorted(self._tracked.intersection(self.topics))[:1]
-            if not fewest and self._has_offsets_topic:
-                # Any other topic may have been deleted, and naming it would recreate it.
-                fewest = [OFFSETS_TOPIC]
-            if not fewest or self._never_creates:
-                if clock.now() < self._next_witness_listing:
-                    raise gen.Return(set())
-                self._next_witness_listing = clock.now() + WITNESS_LISTING_SECONDS
-        answer = _checked(*(yield self._ask(witness, fewest, False, WITNESS_LANE)))
-        listed = {(each.node_id, each.host, each.port) for each in answer.response.brokers}
-        missing = {each for each in silent if (each, silent[each].host, silent[each].port) not in listed}
-        leaderless = {topic for each in missing for topic in self._leaderless_in_flight(each)}
-        if leaderless or missing.intersection(self.brokers):
-            names = sorted(leaderless.union(self._topics.led_by(missing))) or fewest
-            if answer.response.decoded_version < 4 and not self._tracked.issuperset(names):
-                # Naming another application's deleted topic would recreate it.
-                names = None
-            yield self._learn_from_witness(witness, names)
-        raise gen.Return({each for each in missing.difference(self.brokers) if not self._leaderless_in_flight(each)})
+    def _list_brokers(self, witness, names):
+        """Return the brokers that `witness` lists in a response about these topics. This caches nothing."""
+        answer = _checked(*(yield self._ask(witness, names, False, WITNESS_LANE)))
+        raise gen.Return(answer.response.brokers)
 
     @gen.coroutine
     def _learn_from_witness(self, witness, names):
-        """Request and apply the metadata of these topics (None: all)."""
+        """Request and apply the metadata of these topics."""
         wants = self.wants
         answer = _checked(*(yield self._ask(witness, names, False, WITNESS_LANE)))
         # A denial would silently remove the topic from a pattern subscription. The topic's own requests report it.
@@ -370,7 +372,7 @@ class Cluster(ConnectionPool):
         # A listing may be older than the topics that are wanted now.
         if self.wants is wants:
             self._take(answer, False)
-            self._tell_change(None if names is None else {topic.name for topic in answer.response.topics})
+            self._tell_change({topic.name for topic in answer.response.topics})
 
     @gen.coroutine
     def _refresh(self, chosen=None):
@@ -481,6 +483,8 @@ class Cluster(ConnectionPool):
         try:
             request = self._request(chosen, names, creates)
             response = yield chosen.send(request)
+            if request.may_list_all:
+                yield self._request_unlisted(chosen, response)
             if response.error_code and not (is_known and response.error_code == REBOOTSTRAP):
                 raise errors.exception(response.error_code, about="metadata", api=API)
             if is_known and self._is_foreign(response):
@@ -498,11 +502,20 @@ class Cluster(ConnectionPool):
         request = MetadataRequest(topics=[MetadataRequestTopic(name=name) for name in names or ()])
         if names is None and chosen.version_for(request) >= 1:
             request.topics = None
-        if chosen.version_for(request) >= 4:
+        if chosen.version_for(request) >= CAN_FORBID_CREATION:
             request.allow_auto_topic_creation = creates
         elif names:
-            request.may_list_all = self._never_creates
+            request.may_list_all = not self._nameable_topics().issuperset(names)
         return request
+
+    @gen.coroutine
+    def _request_unlisted(self, chosen, response):
+        """Complete a listing with the application's own missing topics, which the broker may create or refuse."""
+        unlisted = {topic.name for topic in response.topics if topic.error_code == _UNKNOWN_TOPIC}
+        own = unlisted & self._nameable_topics()
+        if own:
+            named = yield chosen.send(self._request(chosen, sorted(own), False))
+            response.topics = [topic for topic in response.topics if topic.name not in own] + list(named.topics)
 
     def _is_foreign(self, response):
         return None not in (response.cluster_id, self.cluster_id) and response.cluster_id != self.cluster_id
@@ -530,7 +543,6 @@ class Cluster(ConnectionPool):
                 self._topics.take(topic, version, self._source, len(response.brokers) <= 1)
         if lists_all:
             listed = {topic.name for topic in response.topics}
-            self._has_offsets_topic = OFFSETS_TOPIC in listed
             # An answer about all topics says nothing of those that don't exist.
             for name in (set(self.topics) | self._tracked) - listed:
                 self._topics.miss(name)

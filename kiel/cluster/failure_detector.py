@@ -6,6 +6,8 @@ is dead only if all of this holds:
 1. Another broker, the witness, no longer lists it.
 2. It leads no partition in the refreshed metadata, and each in-flight batch without idempotence has a new leader.
 3. It answers on no connection, not even a new one. A stale witness or a gateway may omit a live broker.
+
+Such a broker may only be paused. A connection therefore stays open while it has an unfenced request in flight.
 """
 
 import random
@@ -14,40 +16,63 @@ from tornado import gen, ioloop
 
 from kiel import clock, escaping
 from kiel.cluster.connection_pool import WITNESS_LANE, connections_to
+from kiel.cluster.request_fencing import has_unfenced_request
 from kiel.cluster.silence_monitor import READ_SECONDS, SILENT_SECONDS
 from kiel.exc import AuthenticationError, KielError
+from kiel.protocol.metadata import MetadataRequest
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, Optional, Set, Tuple  # noqa: F401
+    from typing import Any, Callable, Dict, List, Optional, Set, Tuple  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401
 
     from kiel.cluster.connection_pool import ConnectionPool  # noqa: F401
+    from kiel.cluster.topic_metadata import TopicMetadataCache  # noqa: F401
     from kiel.connection import Connection  # noqa: F401
     from kiel.connection.attempts import Attempts  # noqa: F401
-
-    FindDeparted = Callable[[int, Dict[int, Connection]], Future[Set[int]]]
+    from kiel.protocol.metadata import MetadataResponseBroker  # noqa: F401
 
 log = escaping.logger(__name__)
 
 # A broker that has left the cluster gets this long for each step of opening a new connection.
 ANSWER_SECONDS = 0.5
 
+# The shortest interval between requests for the broker list, if each must also list every topic
+LISTING_SECONDS = 5.0
+
 
 class FailureDetector(object):
     """``running`` is {witness: Future of its check}. A witness is not asked again until it has responded.
 
-    :param find_departed: given a witness and the silent brokers, returns the ids of those that meet conditions 1 and 2
+    :param list_brokers: requests some topics from a witness, and returns the brokers that it lists
+    :param refresh_topics: requests some topics from a witness, and applies the response
+    :param nameable_topics: returns the topics that can be requested from an old broker without listing all
+    :param leaderless_in_flight: returns the topics that need a new leader before a broker's requests may end early
     :param sleep: returns a Future that resolves after a number of seconds, or earlier if the client closes
     """
 
-    def __init__(self, pool, attempts, find_departed, sleep):
-        # type: (ConnectionPool, Attempts, FindDeparted, Callable[[float], Future[Any]]) -> None
+    def __init__(
+        self,
+        pool,  # type: ConnectionPool
+        attempts,  # type: Attempts
+        topics,  # type: TopicMetadataCache
+        list_brokers,  # type: Callable[[int, List[str]], Future[List[MetadataResponseBroker]]]
+        refresh_topics,  # type: Callable[[int, List[str]], Future[None]]
+        nameable_topics,  # type: Callable[[], Set[str]]
+        leaderless_in_flight,  # type: Callable[[int], Set[str]]
+        sleep,  # type: Callable[[float], Future[Any]]
+    ):
+        # type: (...) -> None
         self.running = {}  # type: Dict[int, Future[None]]
         self._pool = pool
         self._attempts = attempts
-        self._find_departed = find_departed
+        self._topics = topics
+        self._list_brokers = list_brokers
+        self._refresh_topics = refresh_topics
+        self._nameable_topics = nameable_topics
+        self._leaderless_in_flight = leaderless_in_flight
         self._sleep = sleep
+        self._next_listing_at = float("-inf")
         self._last_witness = None  # type: Optional[int]
 
     def suspect(self, silent):
@@ -55,7 +80,7 @@ class FailureDetector(object):
         """Ask at most one witness about the brokers of {broker id: silent Connection}."""
         self.running = {witness: check for witness, check in self.running.items() if not check.done()}
         candidates = [each for each in self._pool if each not in self.running and set(silent) != {each}]
-        if not candidates:
+        if not candidates or not any(self._has_overdue(each.host, each.port) for each in silent.values()):
             return
 
         def rank(broker_id):
@@ -81,6 +106,31 @@ class FailureDetector(object):
         yield [self._disconnect_if_dead(each, silent[each]) for each in sorted(departed)]
 
     @gen.coroutine
+    def _find_departed(self, witness, silent):
+        # type: (int, Dict[int, Connection]) -> Any
+        """Return the ids of the silent brokers that meet conditions 1 and 2.
+
+        The cluster may be overloaded, so this requests only the broker list, and then the topics of a missing broker.
+        """
+        fewest = []  # type: List[str]
+        if not self._pool.spoken_by_all(MetadataRequest.key):
+            # Before Kafka 0.10, a request without topics lists them all.
+            fewest = sorted(self._nameable_topics().intersection(self._topics.known))[:1]
+            if not fewest:
+                if clock.now() < self._next_listing_at:
+                    raise gen.Return(set())
+                self._next_listing_at = clock.now() + LISTING_SECONDS
+        brokers = yield self._list_brokers(witness, fewest)
+        listed = {(each.node_id, each.host, each.port) for each in brokers}
+        missing = {each for each in silent if (each, silent[each].host, silent[each].port) not in listed}
+        leaderless = {topic for each in missing for topic in self._leaderless_in_flight(each)}
+        if leaderless or missing.intersection(self._pool.brokers):
+            yield self._refresh_topics(witness, sorted(leaderless.union(self._topics.led_by(missing))) or fewest)
+        # The pool keeps an unlisted broker for as long as it leads a partition.
+        replaced = missing.difference(self._pool.brokers)
+        raise gen.Return({each for each in replaced if not self._leaderless_in_flight(each)})
+
+    @gen.coroutine
     def _disconnect_if_dead(self, broker_id, silent):
         # type: (int, Connection) -> Any
         if not self._is_host_silent(silent.host, silent.port):
@@ -88,16 +138,25 @@ class FailureDetector(object):
         is_alive = yield self._answers(silent.host, silent.port)
         if not is_alive and self._is_host_silent(silent.host, silent.port) and broker_id not in self._pool.brokers:
             log.info("broker %d at %s has left the cluster; closing its connections", broker_id, silent.address)
-            for each in connections_to(self._attempts, silent.host, silent.port):
+            for each in self._closable(silent.host, silent.port):
                 each.time_out("the broker does not respond, and has left the cluster")
+
+    def _closable(self, host, port):
+        # type: (str, int) -> List[Connection]
+        return [each for each in connections_to(self._attempts, host, port) if not has_unfenced_request(each)]
+
+    def _has_overdue(self, host, port):
+        # type: (str, int) -> bool
+        """Whether a connection to the address is silent, and may be closed early."""
+        limit = clock.now() - SILENT_SECONDS
+        return any(each.response_due_at <= limit for each in self._closable(host, port))
 
     def _is_host_silent(self, host, port):
         # type: (str, int) -> bool
         """Whether one connection to the address is silent, and no other shows activity."""
         limit = clock.now() - SILENT_SECONDS
         connections = connections_to(self._attempts, host, port)
-        is_overdue = any(each.response_due_at <= limit for each in connections)
-        return is_overdue and all(each.active_at <= limit for each in connections)
+        return self._has_overdue(host, port) and all(each.active_at <= limit for each in connections)
 
     @gen.coroutine
     def _answers(self, host, port):

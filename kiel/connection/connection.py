@@ -126,6 +126,11 @@ class Connection(object):
         return len(self._requests)
 
     @property
+    def in_flight(self):
+        """The PendingRequests that were written and await their response."""
+        return list(self._requests.sent.values())
+
+    @property
     def is_old(self):
         """Whether the broker has no ApiVersions request."""
         return self.state == "ready" and self.versions in (releases.KAFKA_0_8_2, releases.KAFKA_0_9)

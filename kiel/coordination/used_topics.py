@@ -30,6 +30,11 @@ class UsedTopics(object):
         self.read_by_others = set()  # type: Set[str]
         self.on_change = []  # type: List[Callable[[], None]]
         self._stored = set()  # type: Set[str]  # topics whose starts are committed even if they are not in use
+        self._subscription.consumed = self._consumed
+
+    def _consumed(self):
+        # type: () -> Set[str]
+        return {topic for topic, ended_at in self.read_at.items() if topic is not None and ended_at is not None}
 
     def includes(self, topic):
         # type: (str) -> bool

@@ -6,9 +6,13 @@ import pytest
 from tornado import gen
 
 import kiel
+from kiel import clock
 from kiel.protocol import errors
+from kiel.protocol.delete_topics import DeleteTopicsRequest
 from kiel.protocol.heartbeat import HeartbeatRequest
+from kiel.protocol.incremental_alter_configs import IncrementalAlterConfigsRequest
 from kiel.protocol.metadata import OFFSETS_TOPIC
+from kiel.protocol.offset_commit import OffsetCommitRequest, OffsetCommitV0Request
 from tests.cluster.test_cluster import started
 from tests.support.loop import on_loop
 from tests.support.scripted import KAFKA_0_10, KAFKA_0_11, Late, Never, ScriptedCluster
@@ -84,21 +88,50 @@ def test_listings_of_all_topics_are_rare():
         yield cluster.stop()
 
 
+@pytest.mark.parametrize("consumed", [set(), {"orders"}], ids=["no topic", "one topic"])
 @on_loop()
-def test_client_of_all_topics_asks_an_old_witness_for_the_offsets_topic():
+def test_client_of_all_topics_asks_an_old_witness_only_for_a_consumed_topic(consumed):
     with ScriptedCluster(3, METADATA_V0) as kafka:
         kafka.topics = {"orders": {0: 1}, OFFSETS_TOPIC: {0: 2}}
         cluster = yield started(kafka.brokers[0].address, fast_failover=True)
         cluster.wants = lambda name: name == "orders"
+        cluster.needed = lambda: consumed
         yield cluster.refresh()
         connection = yield cluster.connection(1)
         before = len(kafka.seen("metadata"))
         kafka.brokers[0].on("heartbeat", Late(4))
         yield connection.send(HeartbeatRequest(), 30000)
         names = [topic.name for call in kafka.seen("metadata") for topic in call.body.topics or ()]
-        assert names == [OFFSETS_TOPIC] * (len(kafka.seen("metadata")) - before)
-        assert len(names) >= 5
+        assert set(names) == consumed
+        assert (len(kafka.seen("metadata")) - before >= 5) == bool(consumed)
         yield cluster.stop()
+
+
+@pytest.mark.parametrize(
+    "change",
+    [DeleteTopicsRequest(), IncrementalAlterConfigsRequest(), OffsetCommitV0Request("billing", [])],
+    ids=lambda request: request.api,
+)
+@on_loop(timeout=60)
+def test_unfenced_request_waits_for_its_timeout_while_other_connections_close(change, logbook):
+    with ScriptedCluster(2) as kafka:
+        paused = kafka.brokers[0]
+        paused.versions[change.api] = change.versions
+        cluster = yield started(paused.address, fast_failover=True)
+        connection, other = yield [cluster.connection(1), cluster.connection(1, "other")]
+        for api in paused.versions:
+            paused.on(api, Never())
+        kafka.live_brokers = lambda: kafka.brokers[1:]
+        began = clock.now()
+        waits = [failure(connection.send(each, 20000)) for each in (HeartbeatRequest(), change)]
+        assert "has left the cluster" in str((yield failure(other.send(OffsetCommitRequest(), 20000))))
+        yield gen.sleep(1)
+        before = len(kafka.seen("metadata"))
+        assert "request timed out" in str((yield waits)[1])
+        assert clock.now() - began >= 20
+        assert len(kafka.seen("metadata")) == before
+        yield cluster.stop()
+    logbook.expect("requests have waited 5 s")
 
 
 @gen.coroutine

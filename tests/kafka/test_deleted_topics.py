@@ -1,0 +1,119 @@
+"""Before Kafka 0.11, a consumer recreates no deleted topic that its application has not named."""
+
+import re
+import uuid
+
+import pytest
+from kazoo.client import KazooClient
+from tornado import gen
+
+import kiel
+from tests.support import admin
+from tests.support.clients import REAL_SESSION_MS
+from tests.support.loop import on_loop
+from tests.support.old_kafka import PARTITIONS, OldKafka
+from tests.support.waiting import until
+from tests.support.zookeeper import LONG_SESSION_MS
+
+pytestmark = [pytest.mark.kafka, pytest.mark.slow]
+
+
+@pytest.fixture(scope="module", params=["0.8.2.2", "0.9.0.1", "0.10.2.2"])
+def kafka(request, running_zookeeper):
+    with OldKafka(request.param, running_zookeeper.address, {"delete.topic.enable": "true"}) as server:
+        yield server
+
+
+@pytest.fixture
+def topics(kafka, logbook):
+    logbook.allow("does not exist")
+    logbook.allow("was deleted")
+    zookeeper = KazooClient(kafka.zookeeper, LONG_SESSION_MS / 1000.0)
+    zookeeper.start()
+    yield Topics(kafka, zookeeper)
+    zookeeper.stop()
+    zookeeper.close()
+
+
+class Topics(object):
+    """Manages topics whose names start with ``prefix``."""
+
+    def __init__(self, kafka, zookeeper):
+        self.prefix = uuid.uuid4().hex
+        self._port = kafka.port
+        self._zookeeper = zookeeper
+
+    @gen.coroutine
+    def create(self, suffix):
+        name = self.prefix + suffix
+        yield until(lambda: len(admin.topics_of(self._port, name)[name]) == PARTITIONS, 60)
+        raise gen.Return(name)
+
+    def delete(self, name):
+        path = self._zookeeper.create("/admin/delete_topics/" + name, makepath=True)
+        return until(lambda: not self._zookeeper.exists(path), 60)
+
+    def exists(self, name):
+        return bool(self._zookeeper.exists("/brokers/topics/" + name))
+
+
+@gen.coroutine
+def grouped_consumer(kafka, group, zookeeper, **options):
+    options.update(broker_version=kafka.version, zk_session_timeout_ms=LONG_SESSION_MS)
+    consumer = kiel.GroupedConsumer(kafka.bootstrap, group, zookeeper.address, **options)
+    yield consumer.connect()
+    raise gen.Return(consumer)
+
+
+@pytest.mark.parametrize("has_pattern", [False, True])
+@on_loop(180)
+def test_running_or_starting_member_drops_a_deleted_topic(kafka, topics, running_zookeeper, has_pattern):
+    own, first, second = yield [topics.create(each) for each in ("orders", "audit", "refunds")]
+    pattern = re.compile(topics.prefix) if has_pattern else None
+    consumer = yield grouped_consumer(kafka, own, running_zookeeper, topics=pattern)
+    yield consumer.consume(own)
+    yield until(lambda: {first, second} <= set(consumer.allocation), 60)
+    yield consumer.end_offsets(first)
+    yield topics.delete(first)
+    yield consumer.cluster.heal()
+    yield until(lambda: topics.exists(first) or first not in consumer.allocator.shared, 60)
+    yield consumer.close()
+
+    yield topics.delete(second)
+    consumer = yield grouped_consumer(kafka, own, running_zookeeper, topics=pattern)
+    yield consumer.consume(own)
+    yield until(lambda: topics.exists(second) or second not in consumer.allocator.shared, 60)
+    yield consumer.close()
+    assert (topics.exists(first), topics.exists(second)) == (False, False)
+
+
+@pytest.mark.parametrize("is_listed", [False, True])
+@on_loop(180)
+def test_consumed_topic_is_still_recreated(kafka, topics, running_zookeeper, is_listed):
+    own = yield topics.create("orders")
+    consumer = yield grouped_consumer(kafka, own, running_zookeeper, topics=[own] if is_listed else None)
+    yield consumer.consume(own)
+    consumer.pause(own)
+    yield topics.delete(own)
+    yield consumer.cluster.heal()
+    yield until(lambda: topics.exists(own), 30)
+    yield consumer.close()
+
+
+@on_loop(180)
+def test_group_leader_does_not_recreate_another_members_match(kafka, topics):
+    if kafka.version == "0.8.2.2":
+        pytest.skip("ManagedConsumer requires Kafka 0.9")
+    own, match = yield [topics.create("orders"), topics.create("audit")]
+    options = {"broker_version": kafka.version, "session_timeout_ms": REAL_SESSION_MS}
+    leader = kiel.ManagedConsumer(kafka.bootstrap, own, [own], **options)
+    follower = kiel.ManagedConsumer(kafka.bootstrap, own, re.compile(topics.prefix), **options)
+    for member in leader, follower:
+        yield member.connect()
+        yield member.wait_until_ready()
+    follower.pause(match)
+    assert match in leader.cluster.topics
+    yield topics.delete(match)
+    yield leader.cluster.refresh()
+    yield [leader.close(), follower.close()]
+    assert not topics.exists(match)
