@@ -244,6 +244,8 @@ def test_groups(kafka, running_zookeeper, note):
     def managed(number):
         protocols = (None, CooperativeStickyProtocol)
         options = dict(QUICK, session_timeout_ms=REAL_SESSION_MS, auto_offset_reset="earliest")
+        # On Kafka 0.9, one member's ApiVersions request can drop the other's JoinGroup.
+        options["broker_version"] = kafka.version
         if protocols[number]:
             options["membership_protocol"] = protocols[number]
         return ManagedConsumer(kafka.bootstrap, "managed-%d" % number, ["groups"], **options)
