@@ -44,6 +44,7 @@ def extensions():
 PYTHON3 = ["kiel.clients.admin", "kiel.clients.processing", "kiel.cli.commands", "kiel.cli.commands.*"]
 PYTHON3 += ["kiel.clients.blocking", "kiel.clients.share", "kiel.clients.table", "kiel.share"]
 PYTHON3 += ["kiel.processing", "kiel.schemas", "kiel.schemas.*", "kiel.web", "kiel.web.*"]
+PYTHON3 += ["kiel.clients.consume_loop.native"]
 
 PROMETHEUS = ["prometheus-client>=0.17; python_version >= '3'"]
 

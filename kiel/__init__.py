@@ -4,6 +4,8 @@ __version__ = "0.13.0"
 
 import six  # noqa: E402
 
+# It is not in __all__, because a star import would replace an application's own function of that name.
+from kiel.clients.consume_loop import consume_until_closed  # noqa: E402, F401
 from kiel.clients.managed import ManagedConsumer  # noqa: E402
 from kiel.clients.producer import Producer  # noqa: E402
 from kiel.clients.record import Record, RecordMetadata  # noqa: E402

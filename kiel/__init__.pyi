@@ -2,6 +2,7 @@
 from kiel.clients.admin import Acl as Acl
 from kiel.clients.admin import Admin as Admin
 from kiel.clients.blocking import BlockingProducer as BlockingProducer
+from kiel.clients.consume_loop import consume_until_closed as consume_until_closed
 from kiel.clients.grouped import GroupedConsumer as GroupedConsumer
 from kiel.clients.managed import ManagedConsumer as ManagedConsumer
 from kiel.clients.producer import Producer as Producer

@@ -236,7 +236,7 @@ class Retry(KielError):
 
 
 class HandlerTimeoutError(KielError):
-    """A ``process()`` handler exceeded `timeout_ms` and was cancelled."""
+    """A handler exceeded `timeout_ms` of ``process()``, or `handler_timeout_ms` of ``consume_until_closed``."""
 
 
 class BrokerConnectionError(KielError):

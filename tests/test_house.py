@@ -35,6 +35,7 @@ GROUND |= {"background_tasks", "escaping", "log_once", "loop_affinity", "stored_
 PYTHON3 = (os.path.join("cli", "commands"), os.path.join("clients", "admin"), os.path.join("clients", "processing"))
 PYTHON3 += (os.path.join("clients", "share"), "share", "processing", "schemas", "web")
 PYTHON3 += (os.path.join("clients", "blocking"), os.path.join("clients", "table"))
+PYTHON3 += (os.path.join("clients", "consume_loop", "native"),)
 IMPURE = {"tornado", "asyncio", "socket", "select", "threading", "time", "random"}
 
 

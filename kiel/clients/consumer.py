@@ -260,11 +260,18 @@ class BaseConsumer(OffsetLookup):
     @gen.coroutine
     def _close(self, timeout_ms, acknowledge=False):
         settings.number("timeout_ms", timeout_ms)
+        loops = list(self._assignment.loops.values())
         if self._close_ended is None:
+            for loop in loops:
+                loop.release()
             if acknowledge:
                 self.acknowledge()
             self._mention_in_hand()
-        yield super(BaseConsumer, self)._close(timeout_ms)
+        try:
+            yield super(BaseConsumer, self)._close(timeout_ms)
+        finally:
+            for loop in loops:
+                loop.finish()
 
     def _mention_in_hand(self):
         for topic, handed_out in sorted(self._assignment.unacked.items()):
@@ -308,16 +315,25 @@ class BaseConsumer(OffsetLookup):
 
         ``throttled_ms`` is {broker id: throttle time so far} for the brokers that have throttled this consumer for
         five seconds in total, because of a quota. An entry ends after 15 s without throttling.
+
+        ``retrying`` is present while a :func:`~kiel.consume_until_closed` loop retries, as {topic: {"partition",
+        "offset", "retrying_ms", "attempts", "error"}} of its oldest failure. The partition and offset are None for an
+        error of the consumer itself.
         """
         found = {"assigned": self._assignment.partitions(), "held": self._fetcher.holds.health()}
         found.update(super(BaseConsumer, self).health())
         found.update(self._throttle_health())
         for topic, partition in sorted(self.starting_partitions):
             found.setdefault("starting", {}).setdefault(topic, []).append(partition)
+        for topic, loop in list(self._assignment.loops.items()):
+            failure = loop.failures.health()
+            if failure is not None:
+                found.setdefault("retrying", {})[topic] = failure
         return found
 
     # -- delivering
 
+    @subclass_overrides.default
     def consume(self, topic, start=None, max_records=None, timeout_ms=None):
         """Return a Future of the topic's next batch: a list of deserialized values, ordered within each partition.
 
@@ -346,6 +362,7 @@ class BaseConsumer(OffsetLookup):
         """
         return self._start_call(CallArguments(topic, start, max_records, timeout_ms, form=as_values))
 
+    @subclass_overrides.default
     def consume_records(self, topic, start=None, max_records=None, timeout_ms=None):
         """Like ``consume``, but return :class:`~kiel.Record` objects with keys, headers and offsets."""
         return self._start_call(CallArguments(topic, start, max_records, timeout_ms))
@@ -376,6 +393,8 @@ class BaseConsumer(OffsetLookup):
             given.max_records = self.max_poll_records
         if given.max_records is not None and given.iterator is None:
             settings.whole("max_records", given.max_records, 1)
+        if given.topic in self._assignment.loops:
+            return self._assignment.loops[given.topic].batch.take(given, self._take)
         return self._take(given, BatchFuture() if future is None else future)
 
     def _take(self, given, future):
@@ -421,12 +440,16 @@ class BaseConsumer(OffsetLookup):
         """Mark the topic's last batch as handled.
 
         Without a topic, it marks every topic's batch, so a batch that another loop is still handling can be lost.
+        The unfinished records of :func:`~kiel.consume_until_closed` are exempt.
 
         This advances ``acknowledged``, which is {topic: {partition: offset of the next record}}.
         """
         if not self._source.may_acknowledge(topic):
             return
         for name in self._source.batches_to_acknowledge(topic):
+            loop = self._assignment.loops.get(name)
+            if loop is not None and not loop.allows_acknowledgement(is_named=topic is not None):
+                continue
             self._source.batch_ended(name, is_handled=True)
             self._assignment.acknowledge(name, self._assignment.pop_unacked(name))
         self._source.acknowledged()

@@ -414,6 +414,7 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
 
     # -- delivering
 
+    @subclass_overrides.default
     def consume_records(self, topic=None, start=None, max_records=None, timeout_ms=None):
         """Like ``consume``, but return a list of :class:`~kiel.Record`.
 
@@ -554,6 +555,7 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
         - ``unread`` (GroupedConsumer): {topic: {partition: likely cause}} of partitions that nobody seems to be reading
         - ``heartbeat_age_ms`` (ManagedConsumer): the time since the coordinator's last response; None before the first
         - ``refused``, ``connection_error``: see :meth:`Client.health <kiel.clients.client.Client.health>`
+        - ``retrying``: present while a ``consume_until_closed`` loop retries; see ``BaseConsumer.health``
         - ``processing``: present while ``process()`` is running
 
         While ``state`` is "connecting", ``member_id``, ``coordinator_id`` and the class-specific keys may be absent.

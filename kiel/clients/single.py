@@ -139,6 +139,7 @@ class SingleConsumer(Subscriber, BaseConsumer):
             raise UsageError("a consumer with partitions= cannot subscribe; it already reads those partitions")
         self._source.subscribe(lambda: self._subscribe(topics), start)
 
+    @subclass_overrides.default
     def consume_records(self, topic=None, start=None, max_records=None, timeout_ms=None):
         """Like ``consume``, but return :class:`~kiel.Record` objects. Without a topic, read any of its topics."""
         return super(SingleConsumer, self).consume_records(topic, start, max_records, timeout_ms)

@@ -78,7 +78,7 @@ class Returnable(Future):  # type: ignore[type-arg]  # not generic on Python 2.7
     """
 
     give_back = None  # type: Optional[Callable[[], None]]
-    on_cancel = None  # type: Optional[Callable[[], None]]
+    on_cancel = None  # type: Optional[Callable[[], object]]
     _waiting_task = None
     is_returned = is_awaited = False
 

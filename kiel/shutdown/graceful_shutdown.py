@@ -27,6 +27,8 @@ else:
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Awaitable, Dict, Generator, List, Optional, Tuple, Type, Union  # noqa: F401
 
+    from kiel.type_aliases import TP  # noqa: F401
+
 # Applications configure this logger by the name of run_until_stopped()'s module.
 log = escaping.logger("kiel.web.shutdown")
 
@@ -175,16 +177,28 @@ class GracefulShutdown(object):
     @gen.coroutine
     def _close_consumer(self, consumer, end):
         # type: (Union[BaseConsumer, ShareConsumer], float) -> Generator[Any, Any, None]
-        # close() itself waits for process() handlers. Without a consumer group nothing is committed, and records may
-        # stay unacknowledged forever, for example after a one-off lookup.
-        if (
-            isinstance(consumer, (GroupConsumer, ShareConsumer))
-            and not internal_api.is_processing(consumer)
-            and internal_api.is_on_loop(consumer)
-        ):
-            ack_end = clock.now() + min(self._drain_seconds(), _seconds_until(end) * ACKNOWLEDGE_FRACTION)
-            yield _finish_records(consumer, self.tasks, ack_end)
-        yield consumer.close(timeout_ms=_seconds_until(end) * 1000)
+        unfinished = {}  # type: Dict[TP, int]
+        if internal_api.is_on_loop(consumer):
+            latest = clock.now() + _seconds_until(end) * ACKNOWLEDGE_FRACTION
+            drain_end = min(clock.now() + self._drain_seconds(), latest)
+            # Unlike an unacknowledged batch, a running handler is certainly unfinished work.
+            loops = _drain_loops(consumer, latest if self._drain_ms is None else drain_end)
+            if self._awaits_batches(consumer):
+                unfinished = yield _finish_records(consumer, self.tasks, drain_end)
+            yield loops
+        try:
+            yield consumer.close(timeout_ms=_seconds_until(end) * 1000)
+        finally:
+            if unfinished and isinstance(consumer, GroupConsumer):
+                _report_uncommitted(consumer, unfinished)
+
+    def _awaits_batches(self, consumer):
+        # type: (Union[BaseConsumer, ShareConsumer]) -> bool
+        if isinstance(consumer, (GroupConsumer, ShareConsumer)):
+            # close() itself waits for process() handlers.
+            return not internal_api.is_processing(consumer)
+        # Without a consumer group, records may stay unacknowledged forever, for example after a one-off lookup.
+        return self._drain_ms is not None
 
     def _drain_seconds(self):
         # type: () -> float
@@ -249,6 +263,21 @@ def _wait(tasks, end):
     yield waiting
 
 
+@gen.coroutine
+def _drain_loops(consumer, end):
+    # type: (Union[BaseConsumer, ShareConsumer], float) -> Generator[Any, Any, None]
+    """Stop the consumer's ``consume_until_closed`` loops, and wait for their running handler calls."""
+    loops = {} if isinstance(consumer, ShareConsumer) else dict(internal_api.assignment(consumer).loops)
+    if not loops:
+        return
+    draining = {topic: loop.drain() for topic, loop in loops.items()}
+    yield _wait(list(draining.values()), end)
+    for topic in sorted(topic for topic, each in draining.items() if not each.done()):
+        text = "shutdown stopped waiting for the handler of topic %s; raise timeout_ms or drain_ms to wait longer"
+        log.warning(text, topic)
+    yield _wait([each.release() for each in loops.values()], clock.now() + TASK_GRACE_SECONDS)
+
+
 def _pause_delivery(consumer):
     # type: (Union[BaseConsumer, ShareConsumer]) -> List[str]
     """Return the topics that have unacknowledged records."""
@@ -260,13 +289,16 @@ def _pause_delivery(consumer):
     for topic, partitions in assignment.partitions().items():
         if not set(partitions).issubset(consumer.paused(topic)):
             consumer.pause(topic)
-    return [each for each in assignment.unacked if assignment.has_unacked(each)]
+    return [each for each in assignment.unacked if assignment.has_unacked(each) and each not in assignment.loops]
 
 
 @gen.coroutine
 def _finish_records(consumer, parts, end):
-    # type: (Union[GroupConsumer, ShareConsumer], List[Future[Any]], float) -> Generator[Any, Any, None]
-    """Pause delivery and wait until delivered records are acknowledged, usually by the next consume()."""
+    # type: (Union[BaseConsumer, ShareConsumer], List[Future[Any]], float) -> Any
+    """Pause delivery and wait until delivered records are acknowledged, usually by the next consume().
+
+    Return the last offset of each partition whose records are still unfinished at `end`.
+    """
     polls = 0
     log_at = clock.now() + LOG_AFTER_SECONDS
     # Poll twice: a call that found records before the first poll has delivered them by the second.
@@ -274,9 +306,8 @@ def _finish_records(consumer, parts, end):
         if clock.now() >= end:
             if isinstance(consumer, ShareConsumer):
                 _warn_of_release(consumer)
-            else:
-                _report_unacknowledged(consumer)
-            return
+                break
+            raise gen.Return(_last_unfinished_offsets(consumer))
         topics = ", ".join(_pause_delivery(consumer))
         polls = 0 if topics else polls + 1
         if topics and clock.now() > log_at:
@@ -284,14 +315,28 @@ def _finish_records(consumer, parts, end):
             log.info(text, type(consumer).__name__, end - clock.now(), topics)
             log_at = float("inf")
         yield gen.sleep(POLL_SECONDS)
+    raise gen.Return({})
 
 
-def _report_unacknowledged(consumer):
-    # type: (GroupConsumer) -> None
-    topics = set(_pause_delivery(consumer))
-    if not consumer.autocommit:
-        # The application may have committed explicit offsets instead of acknowledging.
-        topics &= {topic for topic, _ in internal_api.assignment(consumer).uncommitted.first}
+def _last_unfinished_offsets(consumer):
+    # type: (BaseConsumer) -> Dict[TP, int]
+    assignment = internal_api.assignment(consumer)
+    found = {}
+    for topic in _pause_delivery(consumer):
+        for partition, offsets in assignment.runs.get(topic, ()):
+            if partition in assignment.unacked[topic]:
+                found[topic, partition] = offsets[-1]
+    if isinstance(consumer, GroupConsumer) and not consumer.autocommit:
+        # A transaction may have committed them.
+        return {tp: offset for tp, offset in found.items() if tp in assignment.uncommitted.first}
+    return found
+
+
+def _report_uncommitted(consumer, last_offsets):
+    # type: (GroupConsumer, Dict[TP, int]) -> None
+    """The application may have committed explicit offsets instead of acknowledging, or acknowledged during close()."""
+    committed = internal_api.group_context(consumer).ownership.committed_at_close
+    topics = {tp[0] for tp, offset in last_offsets.items() if committed.get(tp, 0) <= offset}
     if topics:
         text = (
             "group %s: shutdown stopped waiting for unacknowledged records of %s. Call acknowledge(topic) as soon as a "

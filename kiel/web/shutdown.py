@@ -40,8 +40,9 @@ async def run_until_stopped(
         starts the shutdown, and its error is raised afterwards
     :param timeout_ms: the time limit for the whole shutdown, including `delay_ms`
     :param delay_ms: how long to keep serving while readiness fails, so that load balancers can remove this process
-    :param drain_ms: how long to wait for the unacknowledged batches of ``consume()`` loops; by default 3 s, or 1 s if a
-        finished Future started the shutdown. The wait takes at most 80% of the time that `timeout_ms` leaves consumers
+    :param drain_ms: how long to wait for unfinished records, at most 80% of the time that `timeout_ms` leaves
+        consumers. That is the default for ``consume_until_closed()``. A group member's own ``consume()`` loop gets 3 s
+        by default, or 1 s if a finished Future started the shutdown
     :param reset_child_signals: give forked children the signal handlers that they would have without kiel, so that
         ``terminate()`` ends them. By default, they :doc:`ignore SIGTERM and SIGINT <process_effects>`
     :raises kiel.web.RecordsLostError: a producer's records failed during the shutdown. Uncaught, it ends the process

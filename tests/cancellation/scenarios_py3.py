@@ -258,6 +258,26 @@ async def stop_at(trial):
         assert await next_batch(consumer) == VALUES[1:]
 
 
+@scenario(CONSUMERS, ["consume"], stride=13)
+async def consume_until_closed(trial):
+    """The next call delivers exactly the records that the handler has not finished."""
+    consumer = await trial.connected()
+    handled = await next_batch(consumer, max_records=1)
+    consumer.acknowledge("in")
+    closing = []
+
+    async def handle(value):
+        await asyncio.sleep(0)
+        handled.append(value)
+        if handled == VALUES:
+            closing.append(consumer.close())
+
+    await trial.interrupt(consumer, lambda: kiel.consume_until_closed(consumer, "in", handle))
+    await asyncio.gather(*closing)
+    if not consumer.closing:
+        assert handled + await next_batch(consumer) == VALUES
+
+
 @scenario(["SingleConsumer"], ["records"])
 async def records_until(trial):
     """An interrupted step loses no record, and the same iterator still stops at the end."""

@@ -9,7 +9,7 @@ from tornado import gen
 
 import kiel
 from kiel.shutdown.graceful_shutdown import GracefulShutdown
-from tests.support.clients import GROUP, connected, member_of
+from tests.support.clients import GROUP, connected, consumer_of, member_of
 from tests.support.loop import on_loop
 
 TOPICS = list("abcdef")
@@ -120,6 +120,40 @@ def test_manual_commits_get_a_warning_only_for_uncommitted_topics(cluster, logbo
     yield consumer.commit_offsets({"b": {0: 1}})
     yield kiel.run_until_stopped(consumer, hold_batch(consumer))
     logbook.expect(GAVE_UP)
+
+
+@on_loop()
+def test_batch_that_was_committed_explicitly_gets_no_warning(cluster, logbook):
+    consumer = yield join(cluster)
+    assert (yield consumer.consume("a", timeout_ms=30000))
+    yield consumer.commit_offsets({"a": {0: 1}})
+    yield kiel.run_until_stopped(consumer, gen.sleep(0), gen.sleep(5))
+    assert logbook.lines() == []
+
+
+@pytest.mark.parametrize("step", ["close", "wind_down"])
+@on_loop()
+def test_subclass_that_acknowledges_while_closing_gets_no_warning(cluster, logbook, step):
+    def acknowledge_first(self, **options):
+        self.acknowledge("a")
+        return getattr(kiel.ManagedConsumer, step)(self, **options)
+
+    subclass = type("Subclass", (kiel.ManagedConsumer,), {step: acknowledge_first})
+    consumer = yield connected(subclass(cluster.brokers, GROUP, ["a"], auto_offset_reset="earliest"))
+    yield kiel.run_until_stopped(consumer, hold_batch(consumer))
+    assert (yield committed(cluster))["a"] == {0: 1}
+    assert logbook.lines() == []
+
+
+@pytest.mark.parametrize("options, is_awaited", [({"drain_ms": 10000}, True), ({}, False)])
+@on_loop(60)
+def test_only_explicit_drain_ms_waits_for_a_single_consumer(cluster, options, is_awaited):
+    consumer = yield consumer_of(cluster)
+    assert (yield consumer.consume("a", start=consumer.BEGINNING, timeout_ms=30000))
+    working = gen.sleep(5)
+    working.add_done_callback(lambda _: consumer.acknowledge("a"))
+    yield kiel.run_until_stopped(consumer, working, gen.sleep(0), **options)
+    assert working.done() == is_awaited
 
 
 @on_loop()

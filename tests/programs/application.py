@@ -150,6 +150,12 @@ class Program:
         graceful_shutdown.TASK_GRACE_SECONDS = graceful_shutdown.ACKNOWLEDGE_WAIT_SECONDS
         await kiel.web.run_until_stopped(self.consumer, read_in_turn(), self.stopping.wait())
 
+    async def handlers(self):
+        loops = [
+            kiel.consume_until_closed(self.consumer, topic, lambda value: self.handle([value])) for topic in self.topics
+        ]
+        await kiel.run_until_stopped(self.consumer, *loops, self.stopping.wait())
+
     async def process(self, **options):
         async def close_when_stopping():
             await self.stopping.wait()

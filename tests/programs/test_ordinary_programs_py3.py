@@ -82,6 +82,15 @@ FETCH_INTERVAL_TABLE = """
 """
 FETCH_INTERVAL_ROWS = [Row(*line.split()) for line in FETCH_INTERVAL_TABLE.strip().splitlines()]
 
+HANDLERS_TABLE = """
+    grouped              handlers        automatic     rolling_deploy    one_busy
+    grouped              handlers        automatic     backlog           even
+    eager                handlers        automatic     rolling_deploy    even
+    cooperative          handlers        callback      rolling_deploy    even
+    kip_848              handlers        automatic     long_stall        even
+"""
+HANDLERS_ROWS = [Row(*line.split()) for line in HANDLERS_TABLE.strip().splitlines()]
+
 
 def is_possible(row):
     """process() makes its own commits, and its transactions require a ManagedConsumer."""
@@ -113,7 +122,7 @@ def test_table_covers_every_possible_pair():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("row", ROWS + SEVERAL_TOPICS_ROWS + FETCH_INTERVAL_ROWS, ids="-".join)
+@pytest.mark.parametrize("row", ROWS + SEVERAL_TOPICS_ROWS + FETCH_INTERVAL_ROWS + HANDLERS_ROWS, ids="-".join)
 def test_program_runs_well(interpreter, row):
     seen = interpreter.apply(deployment.observe, [row])
     problems = expectations.problems(row, seen)

@@ -260,6 +260,10 @@ class Member(PollLoops):
         self._topics = []
         self._assigned_at = -math.inf
         self._has_one_loop = self.random.random() < 0.5
+        settings = self.world.settings.consumer
+        has_fatal_errors = settings["on_error"] == "raise" or settings["auto_offset_reset"] == "none"
+        allows_handlers = way == AUTOMATIC and not (has_fatal_errors or self._has_one_loop)
+        self._has_handlers = allows_handlers and self.world.random("handlers").random() < 0.5
         self._is_mixing_calls = False
         self._announcements = Announcements(process)
         self.may_seek_starting = way == INHERITED_STEPS
@@ -269,7 +273,8 @@ class Member(PollLoops):
         topics = self._topics = self.choose_topics()
         commit_interval_ms = random.choice([100, 100, 1000, 3000, 5000])
         refresh_ms = random.choice([1000, 3600000])
-        if self._way == AUTOMATIC:
+        # Manual: consume_until_closed() acknowledges "when the batch ends", which its handler cannot see.
+        if self._way == AUTOMATIC and not self._has_handlers:
             self.world.history.mark(AUTOCOMMITS, (self.process.name, commit_interval_ms / 1000))
         if self._way in (AUTOMATIC, MANUAL) and self.loses_idle_offsets():
             self.world.history.mark(RECOMMITS, (self.process.name, refresh_ms / 1000))
@@ -329,6 +334,8 @@ class Member(PollLoops):
 
     async def poll(self, topic):
         """A loop over all topics sometimes names one, and holds that batch through a call for any other."""
+        if topic is not None and self._has_handlers:
+            return await self.consume_until_closed(topic)
         if topic is not None or len(self._topics) < 2 or not self.is_unlucky(0.03):
             return await super().poll(topic)
         named = self.random.choice(self._topics)

@@ -26,6 +26,8 @@ FAILURE_RATE = 0.05
 TIMEOUTS_MS = (None, 0, 0, 1, 30, 400, 2500)
 # Enough for slow deserializers, and for confirming a ZooKeeper session
 TIMEOUT_SLACK_SECONDS = 1.25
+# A batch takes a few event-loop iterations to reach its handler.
+HANDLER_LOOP_SECONDS = 0.01
 _LOOKUP_APIS = ("offset", "offset_fetch", "offset_for_leader_epoch")
 
 # What the application can tell of a value from consume()
@@ -35,6 +37,7 @@ LATE_CANCELLATION = situations.declare("a consumer's caller was cancelled after 
 SEEK_CANCELLED = situations.declare("a call that had taken records was cancelled after a seek")
 SEEK_IN_LOOKUP = situations.declare("an application sought a partition whose position was being looked up")
 TIMED_OUT = situations.declare("a call reached its timeout_ms")
+HANDLER_LOOP = situations.declare("consume_until_closed() called a handler")
 RANGE_FINISHED = situations.declare("the Future of stop_at() resolved")
 CALLBACK_FAILED = situations.declare("an on_error callback failed")
 situations.logged("a consumer detected log truncation", "(log truncation)")
@@ -100,7 +103,7 @@ class Habits:
         )
 
 
-class HandlerError(Exception):
+class HandlerError(InjectedFailure):
     """The application failed to handle a record."""
 
 
@@ -302,6 +305,23 @@ class PollLoops:
         if len(batch) > (max_records or len(batch)):
             self.world.history.violate("batch too large", f"{self.process.name} has {len(batch)} of {max_records}")
         await self.handle(topic, [self._locate(each) for each in batch] if returns_values else batch, since)
+
+    async def consume_until_closed(self, topic):
+        """A record counts as acknowledged when its handler returns. kiel may not commit it sooner, or repeat it."""
+
+        async def handle(record):
+            self.world.history.reach(HANDLER_LOOP)
+            self.busy_since = self.world.now()
+            self.note_record(events.DELIVERED, record, since=self.busy_since - HANDLER_LOOP_SECONDS)
+            try:
+                await self._work(4)
+            except BaseException:
+                self.note_record(events.GIVEN_BACK, record)
+                raise
+            self.note_record(events.ACKNOWLEDGED, record, since=self.busy_since)
+            self._inspect()
+
+        await kiel.consume_until_closed(self.consumer, topic, handle, records=True)
 
     def _check_timeout(self, timeout_ms, since):
         """Manual: "The timeout limits the wait for records", but not deserialization or an on_error callback."""

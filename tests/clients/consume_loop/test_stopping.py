@@ -1,0 +1,108 @@
+"""Shutdown, rebalances and cancellation neither lose nor repeat the records of consume_until_closed()."""
+
+import time
+
+import pytest
+from tornado import gen
+
+import kiel
+from kiel import clock
+from tests.support.clients import consumer_of, member_of
+from tests.support.loop import on_loop
+from tests.support.loop_handlers import Handler, committed_offset, shut_down, slow_from
+
+
+@pytest.mark.parametrize("seconds", [0.01, 0.3, 8])
+@on_loop(60)
+def test_shutdown_waits_only_for_the_running_call(cluster, seconds):
+    consumer = yield member_of(cluster)
+    handler = slow_from(500, seconds)
+    loop = kiel.consume_until_closed(consumer, "t", handler)
+    yield handler.reaching(500)
+    began = clock.now()
+    yield shut_down(consumer, loop)
+    assert clock.now() - began < seconds + 1
+    assert handler.finished == handler.calls == list(range((yield committed_offset(cluster))))
+    assert loop.result() is None
+
+
+@on_loop(60)
+def test_shutdown_waits_for_the_handler_of_a_single_consumer(cluster):
+    consumer = yield consumer_of(cluster)
+    handler = slow_from(500, 5)
+    loop = kiel.consume_until_closed(consumer, "t", handler, start=consumer.BEGINNING)
+    yield handler.reaching(500)
+    yield shut_down(consumer, loop)
+    assert consumer.acknowledged == {"t": {0: 501}}
+
+
+@on_loop(60)
+def test_call_that_outlasts_drain_ms_is_reported_and_redelivered(cluster, logbook):
+    consumer = yield member_of(cluster)
+    handler = slow_from(500, 100)
+    loop = kiel.consume_until_closed(consumer, "t", handler)
+    yield handler.reaching(500)
+    yield shut_down(consumer, loop, drain_ms=1000)
+    assert (yield committed_offset(cluster)) == 500
+    logbook.expect("stopped waiting for the handler of topic t")
+
+
+@on_loop(60)
+def test_event_loop_runs_freely_between_blocking_calls(cluster):
+    consumer = yield consumer_of(cluster)
+    handler = Handler(lambda value: time.sleep(0.3) if value >= 500 else None)
+    loop = kiel.consume_until_closed(consumer, "t", handler, start=consumer.BEGINNING)
+    yield handler.reaching(500)
+    for _ in range(20):
+        yield gen.moment
+    assert handler.calls[-1] <= 502
+    yield [consumer.close(), loop]
+
+
+@on_loop(120)
+def test_rebalance_during_a_sudden_slowdown_repeats_nothing(cluster):
+    first = yield member_of(cluster)
+    handler = slow_from(500, 0.2)
+    loops = [kiel.consume_until_closed(first, "t", handler)]
+    yield handler.reaching(500)
+    second = yield member_of(cluster)
+    loops.append(kiel.consume_until_closed(second, "t", handler))
+    yield second.wait_until_ready()
+    assert handler.calls[-1] < 505
+    yield shut_down(first, loops[0])
+    yield handler.reaching(520)
+    yield shut_down(second, loops[1])
+    assert handler.calls == list(range(len(handler.calls)))
+
+
+@on_loop(120)
+def test_cancellation_at_any_moment_loses_and_repeats_nothing(cluster):
+    consumer = yield member_of(cluster, max_poll_records=3)
+    handled = []
+    for iterations in range(30):
+        count = len(handled)
+        loop = kiel.consume_until_closed(consumer, "t", handled.append)
+        while len(handled) == count:
+            yield gen.moment
+        for _ in range(iterations):
+            yield gen.moment
+        assert loop.cancel()
+    handled += yield consumer.consume("t", timeout_ms=30000)
+    yield consumer.close()
+    assert handled == list(range(len(handled)))
+
+
+@on_loop()
+def test_handler_may_close_the_consumer(cluster):
+    consumer = yield member_of(cluster)
+    yield kiel.consume_until_closed(consumer, "t", lambda value: value == 500 and consumer.close())
+    assert (yield committed_offset(cluster)) == 500
+
+
+@on_loop()
+def test_job_exits_at_its_bound(cluster):
+    consumer = yield member_of(cluster)
+    handler = Handler()
+    done = consumer.stop_at("t", {0: 700})
+    yield kiel.run_until_stopped(consumer, done, kiel.consume_until_closed(consumer, "t", handler))
+    assert handler.calls == list(range(700))
