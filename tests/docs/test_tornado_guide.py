@@ -1,11 +1,13 @@
 """Runs the files of docs/tornado.rst and the README's first program. Python 2.7 runs these tests too."""
 
+import collections
 import contextlib
 import json
 import os
 import re
 import signal
 import socket
+import sqlite3
 import sys
 
 import pytest
@@ -131,7 +133,7 @@ def test_example_test_passes(program, monkeypatch):
 
 
 @on_loop(90)
-def test_loop_survives_errors_of_the_handler_and_the_consumer(kiel_cluster, caplog):
+def test_loop_survives_errors_of_the_handler_and_the_consumer(kiel_cluster, logbook):
     kiel_cluster.create_topic("orders", partitions=1)
     kiel_cluster.produce_many("orders", [0, 1, 2])
     kiel_cluster.push_errors("fetch", ["TOPIC_AUTHORIZATION_FAILED"])
@@ -145,21 +147,22 @@ def test_loop_survives_errors_of_the_handler_and_the_consumer(kiel_cluster, capl
 
     consumer = kiel.SingleConsumer(kiel_cluster.brokers)
     yield consumer.connect()
-    loop = load("background.py")["consume_until_closed"](consumer, "orders", handle, start=consumer.BEGINNING)
+    loop = kiel.consume_until_closed(consumer, "orders", handle, start=consumer.BEGINNING)
     yield until(lambda: 2 in attempts)
     yield consumer.close()
     yield loop
     assert attempts == [0, 1, 1, 2]
-    assert caplog.text.count("consuming orders failed") == 2
+    assert len(logbook.expect("; retrying: ")) == 2
 
 
 @on_loop(90)
 def test_invoice_backlog_does_not_block_the_event_loop(kiel_cluster, kiel_zookeeper):
     for topic in "orders", "invoices":
         kiel_cluster.create_topic(topic, partitions=1)
-    kiel_cluster.produce_many("invoices", [{"id": number} for number in range(1000)])
-    names = dict(load("background.py"), **load("handlers.py"))
-    exec(re.sub("from (background|handlers) import .*", "", FILES["shop.py"]), names)
+    for number in range(1000):
+        kiel_cluster.produce("invoices", {"id": number}, key=str(number))
+    names = load("handlers.py")
+    exec(re.sub("from handlers import .*", "", FILES["shop.py"]), names)
     shop = names["Shop"](kiel_cluster.brokers, kiel_zookeeper.hosts)
     loops = yield shop.start()
     invoices = shop.application.settings["invoices"]
@@ -189,7 +192,7 @@ def test_client_that_disconnects_gets_its_invoice_from_the_next_poll():
             client.sendall(b"GET /7 HTTP/1.1\r\nHost: shop\r\n\r\n")
             yield until(lambda: polls)
         yield until(lambda: polls[0].disconnected)
-        yield invoices.add({"id": "7"})
+        invoices.add(collections.namedtuple("Record", "key value")("7", {"id": "7"}))
         assert json.loads((yield fetch(port, "/7")).body) == {"id": "7"}
         assert polls[0].get_status() == 204
     finally:
@@ -198,13 +201,29 @@ def test_client_that_disconnects_gets_its_invoice_from_the_next_poll():
 
 
 @on_loop(90)
-def test_timeout_reports_an_idle_topic_and_loses_nothing(kiel_cluster, caplog):
-    next_orders = load("idle.py")["next_orders"]
-    kiel_cluster.create_topic("orders")
+def test_loop_continues_after_the_first_batch(kiel_cluster):
+    names = load("orders.py")
+    kiel_cluster.produce("orders", 1)
     consumer = kiel.ManagedConsumer(kiel_cluster.brokers, "billing", ["orders"], auto_offset_reset="earliest")
     yield consumer.connect()
-    assert (yield next_orders(consumer, 10)) == []
-    kiel_cluster.produce("orders", 1)
-    assert (yield next_orders(consumer)) == [1]
-    yield consumer.close(acknowledge=True)
-    assert "no order for 10 ms" in caplog.text
+    shown = []
+    yield names["show_one_batch"](consumer, shown.append)
+    loop = names["show_all"](consumer, shown.append)
+    kiel_cluster.produce("orders", 2)
+    yield until(lambda: 2 in shown)
+    yield [consumer.close(), loop]
+    assert shown == [1, 2]
+
+
+@on_loop(90)
+def test_bulk_insert_stores_every_order(kiel_cluster, kiel_zookeeper, tmpdir):
+    names = load("archive.py")
+    kiel_cluster.produce_many("orders", [None] + [{"id": number, "item": "tea"} for number in range(1200)])
+    archiver = names["create_archiver"](kiel_cluster.brokers, kiel_zookeeper.hosts)
+    yield archiver.connect()
+    with tmpdir.as_cwd():
+        loop = names["start_archiving"](archiver)
+        yield kiel_cluster.caught_up("archive", "orders")
+        yield [archiver.close(), loop]
+        with contextlib.closing(sqlite3.connect("orders.db")) as db:
+            assert db.execute("SELECT COUNT(*) FROM orders").fetchone() == (1200,)

@@ -10,7 +10,6 @@ import six
 from tornado import gen, ioloop
 
 import kiel
-from tests.docs import blocks
 from tests.support import admin, cache, earlier_version, process
 from tests.support.loop import on_loop
 from tests.support.old_kafka import OldKafka
@@ -21,15 +20,13 @@ MAX_BURST = 400
 PARTITIONS = 6
 GUIDE_SETTINGS = {
     "auto_offset_reset": "earliest",
-    "max_poll_records": 50,
-    "max_poll_interval_ms": 60000,
     "fetch_interval_ms": 20,
     "connect_in_background": True,
 }
 
 MEMBER = """
-import json, sys, time
-from tornado import ioloop
+import json, logging, sys, time
+from tornado import gen, ioloop
 import kiel
 
 broker, zookeeper, topics, settings = json.loads(sys.argv[1])
@@ -39,6 +36,15 @@ logging.basicConfig()
 @gen.coroutine
 def handle(number):
     handled.write("%f %d\\n" % (time.time(), number))
+
+@gen.coroutine
+def hand_written_loop(consumer, topic, handle):
+    while not consumer.closing:
+        for value in (yield consumer.consume(topic)):
+            yield handle(value)
+        consumer.acknowledge(topic)
+
+consume_until_closed = getattr(kiel, "consume_until_closed", hand_written_loop)
 
 @gen.coroutine
 def main():
@@ -64,8 +70,7 @@ class Deploy(object):
     def start_member(self, root):
         member = process.Server("kiel-member-")
         self.members.append(member)
-        program = blocks.files("docs/tornado.rst")["background.py"] + MEMBER
-        member.start(["env", "PYTHONPATH=" + root, sys.executable, "-c", program, self._arguments])
+        member.start(["env", "PYTHONPATH=" + root, sys.executable, "-c", MEMBER, self._arguments])
         yield until(lambda: os.path.exists(os.path.join(member.directory, "ready")), 60, describe=member.log)
 
     @gen.coroutine
