@@ -202,7 +202,9 @@ def read_with_json(value):
             return found
     except (ValueError, StopIteration):
         pass
-    return json.loads(_decode_by_bom(value) if six.PY2 else value)
+    if six.PY2 and not isinstance(value, _TEXT):
+        value = _decode_by_bom(value)
+    return json.loads(value)
 
 
 def _decode_by_bom(value):
