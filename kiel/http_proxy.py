@@ -23,6 +23,7 @@ _URL = re.compile(r"(?i)(?:http://|(?!\w+://))(?:(.*)@)?([a-z0-9_.-]+|\[[0-9a-f:
 _URL_FORM = "http://[USER:PASSWORD@]HOST[:PORT]"
 
 _MAX_HEADER_BYTES = 64 * 1024
+_MAX_INTERIM_RESPONSES = 20
 _STATUS_LINE = re.compile(b"HTTP/1\\.[01] +([0-9]{3})")
 
 CHECK_CREDENTIALS = "check the user and password in its URL"
@@ -81,11 +82,17 @@ def open_tunnel(stream, proxy, host, port):
     # type: (IOStream, Proxy, str, int) -> Any
     """Ask `proxy`, at the other end of `stream`, to connect to `host`. A refusal raises ProxyError."""
     futures.keep_quiet(stream.write(_connect_request(settings.address_text(host, port), proxy)))
-    match = _STATUS_LINE.match((yield stream.read_until_regex(b"\r?\n\r?\n", max_bytes=_MAX_HEADER_BYTES)))
-    if match is None:
-        raise ProxyError("the proxy's response is not HTTP; check its port")
-    if not match.group(1).startswith(b"2"):
-        raise refusal(int(match.group(1)))
+    for _ in range(1 + _MAX_INTERIM_RESPONSES):
+        match = _STATUS_LINE.match((yield stream.read_until_regex(b"\r?\n\r?\n", max_bytes=_MAX_HEADER_BYTES)))
+        if match is None:
+            raise ProxyError("the proxy's response is not HTTP; check its port")
+        status = int(match.group(1))
+        # No HTTP response follows 101 Switching Protocols.
+        is_interim = 100 <= status < 200 and status != 101
+        if not is_interim:
+            break
+    if not 200 <= status < 300:
+        raise refusal(status)
 
 
 def _connect_request(target, proxy):

@@ -7,7 +7,7 @@ import six
 from kiel import __version__, escaping
 from kiel.cli import doctor, error_rewriting, help_examples, options
 from kiel.cli.command_parser import CommandParser
-from kiel.exc import AuthenticationError, KielError, NoBrokersError, text_of
+from kiel.exc import AuthenticationError, KielError, NoBrokersError
 from kiel.zookeeper.validation import MISPLACED_CHROOT, has_misplaced_chroot
 
 if six.PY3:
@@ -41,7 +41,7 @@ def main(arguments=None):
     except KeyboardInterrupt:
         return 130
     except KielError as error:
-        text = error_rewriting.with_flags(text_of(error)) + _hint(error, chosen)
+        text = options.error_text(error, chosen) + _hint(error, chosen)
         sys.stderr.write(six.ensure_str("kiel %s: %s\n" % (chosen.command, escaping.plain(text))))
         return 1
 

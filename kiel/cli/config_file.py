@@ -54,6 +54,11 @@ _STRUCTURED = (
 _COMMENT = re.compile(r"\s[#;].*")
 
 
+def location():
+    # type: () -> str
+    return os.path.expanduser(os.environ.get(VARIABLE) or DEFAULT_PATH)
+
+
 def read(cluster, options, flags, inherit=True):
     # type: (Optional[str], Iterable[str], Iterable[str], bool) -> Dict[str, Any]
     """Return {option: value} for a cluster's section. `options` lists the valid names, and `flags` the boolean ones.
@@ -63,7 +68,7 @@ def read(cluster, options, flags, inherit=True):
     Raise ConfigurationError if the file or section is unreadable or invalid. Errors never quote a value or an unknown
     option name: on a malformed line, either may contain a password.
     """
-    path = os.path.expanduser(os.environ.get(VARIABLE) or DEFAULT_PATH)
+    path = location()
     if cluster is None and not os.environ.get(VARIABLE) and not os.path.exists(path):
         return {}
     lines = _read_lines(path)

@@ -64,9 +64,11 @@ def examine_cluster(addresses, settings, show=_keep_quiet):
     """{"ok", "cluster_id", "bootstrap": [finding], "brokers": [finding with "broker" (its id) and "rack"]}
 
     ``bootstrap`` are the `addresses`, and ``brokers`` what the cluster tells its clients. `show` is called with text as
-    soon as there is some. The result also has "proxy" if an HTTP proxy applied to the token request, and
-    "coordinator" if a bootstrap address is usable.
+    soon as there is some. The result also has "proxy" if an HTTP proxy applied to the token request,
+    "broker_proxy" if the brokers have one, and "coordinator" if a bootstrap address is usable.
     """
+    if settings.proxy is not None:
+        show("Broker connections use %s.\n\n" % settings.proxy.name)
     seen = yield examine_all(addresses, settings)
     named = [seen[address] for address in addresses]
     metadata = next((response for _, response in named if response is not None and response.brokers), None)
@@ -88,6 +90,8 @@ def examine_cluster(addresses, settings, show=_keep_quiet):
         "bootstrap": bootstrap,
         "brokers": brokers,
     }
+    if settings.proxy is not None:
+        document["broker_proxy"] = settings.proxy.name
     usable = [address for address, finding in zip(addresses, bootstrap) if finding["ok"]]
     if usable:
         document["coordinator"] = yield coordinator_check.check(usable[0], settings, len(advertised))

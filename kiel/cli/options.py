@@ -9,9 +9,9 @@ import sys
 import six
 
 from kiel import sasl, settings
-from kiel.cli import config_file
+from kiel.cli import config_file, error_rewriting
 from kiel.connection import Settings, address_map, broker_proxy, broker_version, tls
-from kiel.exc import ConfigurationError
+from kiel.exc import ConfigurationError, text_of
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Dict  # noqa: F401
@@ -119,13 +119,16 @@ def add_zookeeper_to(parser):
 def complete(options, inherit=True):
     """Fill in the options that no flag sets, and ``properties``, the client settings from --command-config.
 
-    `inherit` is whether the config file's [DEFAULT] section applies.
+    `inherit` is whether the config file's [DEFAULT] section applies. ``origins`` is {flag: what has set it instead}.
     """
     inherit = inherit and options.command_config is None
     stored = config_file.read(options.cluster, NAMES + REGISTRY_NAMES + ZOOKEEPER_NAMES, ("tls",), inherit)
     options.stored_registry = {name: stored[name] for name in REGISTRY_NAMES if name in stored}
+    origins = {name: "%s in %s" % (name.replace("_", "-"), config_file.location()) for name in stored}
     if inherit and options.cluster is None and os.environ.get(BROKERS):
         stored["brokers"] = os.environ[BROKERS]
+        origins["brokers"] = BROKERS
+    options.origins = {_flag(name): origins[name] for name in origins if getattr(options, name, "") is None}
     for name, variable in (("password", PASSWORD), ("key_password", KEY_PASSWORD), ("zookeeper_auth", ZOOKEEPER_AUTH)):
         if variable in os.environ and (options.cluster is None or name not in stored):
             stored[name] = os.environ[variable]
@@ -139,10 +142,10 @@ def complete(options, inherit=True):
     if options.brokers is None:
         raise ConfigurationError("no brokers specified; use --brokers HOST:PORT, %s or --command-config" % BROKERS)
     addresses_of(options)
-    options.proxy = broker_proxy.parse("--proxy", options.proxy)
+    options.proxy = broker_proxy.parse("--proxy", options.proxy or None)
     options.broker_version = broker_version.parse("--broker-version", options.broker_version)
     if options.sasl_mechanism is not None:
-        options.sasl_mechanism = settings.one_of("sasl-mechanism", options.sasl_mechanism.upper(), MECHANISMS)
+        options.sasl_mechanism = settings.one_of("--sasl-mechanism", options.sasl_mechanism.upper(), MECHANISMS)
     if options.timeout_ms is None:
         options.timeout_ms = options.properties.get("connect_timeout_ms", TIMEOUT_MS)
     options.timeout_ms = _milliseconds("timeout-ms", options.timeout_ms)
@@ -151,8 +154,30 @@ def complete(options, inherit=True):
 def other_cluster(cluster, **given):
     """Return the client settings for a second cluster. Only a named section inherits from [DEFAULT]."""
     options = argparse.Namespace(cluster=cluster, **dict(dict.fromkeys(NAMES), **given))
-    complete(options, inherit=cluster is not None)
-    return client_settings(options)
+    if options.brokers is not None:
+        settings.addresses("--to-brokers", options.brokers)
+    try:
+        complete(options, inherit=cluster is not None)
+        return client_settings(options)
+    except ConfigurationError as error:
+        six.raise_from(ConfigurationError(error_text(error, options)), None)
+
+
+def _flag(name):
+    # type: (str) -> str
+    # Some commands use --key and --principal for something else.
+    return {"key": "--tls-key", "principal": "--kerberos-principal"}.get(name, "--" + name.replace("_", "-"))
+
+
+def error_text(error, options):
+    # type: (Exception, argparse.Namespace) -> str
+    """Return an error's message for the command line. It names an invalid option as the user has set it."""
+    text = error_rewriting.with_flags(text_of(error))
+    if not isinstance(error, ConfigurationError):
+        return text
+    origins = getattr(options, "origins", {})
+    # Only the first flag is the error's subject. Later ones are advice.
+    return re.sub(r"--[a-z-]+", lambda flag: origins.get(flag.group(), flag.group()), text, count=1)
 
 
 def _load_properties(options):
@@ -186,7 +211,7 @@ def _milliseconds(name, value):
     try:
         return settings.number("--" + name, float(value), 1)
     except ValueError:
-        raise ConfigurationError("--%s (%s in the config file) must be a number of at least 1" % (name, name))
+        raise ConfigurationError("--%s must be a number of at least 1" % name)
 
 
 def addresses_of(options):

@@ -61,11 +61,13 @@ def _check_partitions(_, given):
     chosen = {}
     for topic, numbers in given.items():
         topic = settings.check_topic(topic)
-        if not isinstance(numbers, (list, tuple, set, frozenset, six.moves.range)) or not numbers:
+        if not isinstance(numbers, (list, tuple, set, frozenset, six.moves.range)):
             raise ConfigurationError(
                 "partitions must map each topic to a list of numbers, not %s to %s"
                 % (settings.describe(topic), settings.describe(numbers))
             )
+        if not numbers:
+            raise ConfigurationError("partitions must map each topic to at least one number, but a list is empty")
         chosen[topic] = sorted({settings.whole("each number in partitions", number) for number in numbers})
     return chosen
 

@@ -11,7 +11,7 @@ from kiel.exc import ConfigurationError
 from kiel.http_proxy import Proxy, ProxyError
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Optional  # noqa: F401
+    from typing import Any, Dict, Mapping, Optional  # noqa: F401
 
     from tornado.iostream import IOStream  # noqa: F401
 
@@ -37,6 +37,12 @@ def parse(name, value):
     if proxy.scheme != "http" and any(len(each) > socks5.MAX_FIELD_BYTES for each in proxy.credentials):
         raise ConfigurationError("%s: SOCKS5 limits the user and password to 255 bytes each" % name)
     return proxy
+
+
+def without_url(options):
+    # type: (Mapping[str, Any]) -> Dict[str, Any]
+    """Return client settings that are safe to keep: unlike its URL, a Proxy's repr has no password."""
+    return {name: parse(name, value) if name == "proxy" else value for name, value in options.items()}
 
 
 @gen.coroutine

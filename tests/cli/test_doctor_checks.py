@@ -65,7 +65,7 @@ def test_doctor_checks_every_zookeeper_server(kiel_cluster, kiel_zookeeper, kiel
         ("zookeeper = {host}\nzookeeper-auth = {password}", "must be USER:PASSWORD"),
         ("zookeeper = {host}\n  zookeeper-auth: ann:{password}", "runs into another option"),
         ("zookeeper = {host} zookeeper-auth = ann:{password}", "runs into another option"),
-        ("zookeeper = ann:{password}", "--zookeeper must be"),
+        ("zookeeper = ann:{password}", "kiel.ini must be"),
     ],
 )
 def test_invalid_zookeeper_options_are_not_quoted(kiel_cluster, kiel_cli, ini, refusing_address, lines, message):

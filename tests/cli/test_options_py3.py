@@ -165,3 +165,24 @@ def test_huge_config_file_is_rejected_without_reading_it(ini, kiel_cli):
         huge.truncate(2**36)
     status, _, errors = kiel_cli(None, "topics", "list")
     assert status == 1 and "kiel.ini" in errors and "larger than 1 MiB" in errors
+
+
+def test_empty_proxy_overrides_the_config_file(resolve_options):
+    assert resolve_options("[DEFAULT]\nbrokers=a\nproxy=http://b:1\n", "--proxy=").proxy is None
+
+
+@pytest.mark.parametrize(
+    "name", ["brokers", "proxy", "broker-version", "address-map", "timeout-ms", "api-timeout-ms", "ca", "zookeeper"]
+)
+def test_invalid_value_is_blamed_on_its_origin(ini, kiel_cli, refusing_address, name):
+    ini.write(f"[DEFAULT]\nbrokers = {refusing_address}\n[bad]\n{name} = x:y\n")
+    status, _, err = kiel_cli(None, "groups", "list", "--cluster", "bad")
+    assert status == 1 and f"{name} in {ini}" in err and "--" + name not in err
+    status, _, err = kiel_cli(None, "groups", "list", "--cluster", "bad", f"--{name}=x:y")
+    assert status != 0 and "--" + name in err and str(ini) not in err
+
+
+def test_invalid_value_of_a_second_cluster_is_blamed_on_its_origin(ini, kiel_cli, refusing_address):
+    ini.write(f"[DEFAULT]\nbrokers = {refusing_address}\n[bad]\nproxy = x\n")
+    assert f"proxy in {ini}" in kiel_cli(None, "copy", "a", "b", "--to-cluster", "bad")[2]
+    assert "--to-brokers" in kiel_cli(None, "copy", "a", "b", "--to-brokers", "x:y")[2]

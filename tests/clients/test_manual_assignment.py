@@ -314,3 +314,8 @@ def test_transient_topic_error_delays_readiness(cluster):
     yield worker.wait_until_ready()
     assert worker.allocation == {"t": [0, 2]}
     yield worker.close()
+
+
+def test_empty_partition_list_is_refused_as_empty():
+    with pytest.raises(kiel.ConfigurationError, match="a list is empty"):
+        kiel.ManagedConsumer("localhost", "g", partitions={"orders": []})

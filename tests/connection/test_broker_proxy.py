@@ -16,6 +16,7 @@ from kiel.cli import options
 from kiel.connection import broker_proxy
 from kiel.http_proxy import ProxyError
 from tests.support import secrets
+from tests.support.consulting import doctor
 from tests.support.loop import on_loop
 from tests.support.scripted import ScriptedBroker
 from tests.support.secrets import PASSWORD
@@ -44,7 +45,7 @@ class RecordedStream(object):
         return futures.resolved(data)
 
     def read_until_regex(self, pattern, max_bytes):
-        match = re.search(pattern, self.replies.getvalue())
+        match = re.search(pattern, self.replies.getvalue()[self.replies.tell() :])
         return self.read_bytes(match.end() if match else max_bytes)
 
 
@@ -234,3 +235,35 @@ def test_config_file_sets_the_proxy(tmpdir, monkeypatch):
     arguments = cli.parser().parse_args(["doctor", "-b", "localhost"])
     options.complete(arguments)
     assert options.client_settings(arguments)["proxy"].credentials == [b"ann", b"p@"]
+
+
+@on_loop()
+def test_interim_responses_are_skipped():
+    interim = b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: x\r\n\r\n"
+    assert handshake("http://proxy:1", interim + SUCCESS["http"] + b"rest").replies.read() == b"rest"
+
+
+@pytest.mark.parametrize("statuses", [[100, 407], [101], [100] * 50])
+@on_loop()
+def test_interim_responses_hide_no_refusal_and_are_limited(statuses):
+    replies = b"".join(b"HTTP/1.1 %d X\r\n\r\n" % each for each in statuses)
+    with pytest.raises(ProxyError, match="HTTP %d" % statuses[-1]):
+        handshake("http://proxy:1", replies + SUCCESS["http"])
+
+
+@pytest.mark.skipif(six.PY2, reason="these classes require Python 3")
+def test_stored_settings_do_not_show_the_password(refusing_address):
+    from kiel.web import TopicStream
+
+    url = "socks5://ann:%s@%s" % (PASSWORD, refusing_address)
+    for client in kiel.BlockingProducer(refusing_address, proxy=url), TopicStream(refusing_address, "t", proxy=url):
+        assert not secrets.found_in(repr(vars(client)))
+
+
+@on_loop()
+def test_doctor_names_the_proxy_without_its_password(refusing_address):
+    with ScriptedProxy("http", SUCCESS["http"], "close") as proxy:
+        document, text = yield doctor([refusing_address], "--proxy", proxy.url)
+    name = "the proxy http://" + proxy.url.split("@")[1]
+    assert text.startswith("Broker connections use " + name) and name in document["broker_proxy"]
+    assert not secrets.found_in(text, repr(document))

@@ -13,6 +13,7 @@ from kiel.clients.blocking.producer_thread import ProducerThread
 from kiel.clients.blocking.record_future import RecordFuture, TracedRecordFuture
 from kiel.clients.producer import Producer
 from kiel.clients.record import RecordMetadata
+from kiel.connection import broker_proxy
 from kiel.exc import ConfigurationError
 from kiel.producing import spans
 
@@ -42,7 +43,7 @@ class BlockingProducer:
             raise ConfigurationError("BlockingProducer always connects in the background; remove connect_in_background")
         # This one only validates the settings.
         Producer(brokers, **options)
-        self._new_producer = functools.partial(Producer, brokers, **options)
+        self._new_producer = functools.partial(Producer, brokers, **broker_proxy.without_url(options))
         # {process id: its thread}. A lock would not survive a fork.
         self._threads: Dict[int, ProducerThread] = {}
         self._close_timeout_ms: Optional[float] = None  # set by close()

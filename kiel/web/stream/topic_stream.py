@@ -12,6 +12,7 @@ from kiel.clients import internal_api
 from kiel.clients.record_serialization import from_json, to_json
 from kiel.clients.serde_arguments import check_deserializer
 from kiel.clients.single import SingleConsumer
+from kiel.connection import broker_proxy
 from kiel.constants import SLICE_SECONDS
 from kiel.exc import ClosedError, KielError, UsageError
 from kiel.log_once import LogOnce
@@ -87,7 +88,7 @@ class TopicStream:
         options["key_deserializer"] = deserialize_key and _sizing(deserialize_key)
         encode = deserialize.to_json if isinstance(deserialize, Serde) else to_json
         self._render = settings.function("render", render) or partial(_as_json, encode)
-        self._new_consumer = partial(SingleConsumer, brokers, **options)
+        self._new_consumer = partial(SingleConsumer, brokers, **broker_proxy.without_url(options))
         self._consumer = self._new_consumer()
         # Called with the replacement for a `client` that failed to connect
         self.on_new_client: List[Callable[[SingleConsumer], None]] = []
