@@ -5,11 +5,10 @@ default metadata. In the metadata of ``process()``, it follows the deflated data
 builds of kiel 0.10 ignore it in both places.
 """
 
-import base64
 import collections
 import re
 
-from kiel.coordination.stranded_retry_warning import MARK
+from kiel.coordination import commit_tags
 
 if False:  # Python 2.7 has no typing module.
     from typing import Optional  # noqa: F401
@@ -24,23 +23,13 @@ GroupStart = collections.namedtuple("GroupStart", ("time", "partition_count", "i
 def write(metadata, start):
     # type: (str, GroupStart) -> str
     """Return kiel's own commit metadata with the tag for `start`."""
-    tag = " kiel-start=%d,%d,%d" % start
-    if not metadata.startswith(MARK):
-        return metadata + tag
-    packed = base64.b64decode(metadata[len(MARK) :])
-    return MARK + base64.b64encode(packed + tag.encode("ascii")).decode("ascii")
+    return commit_tags.append(metadata, " kiel-start=%d,%d,%d" % start)
 
 
 def read(metadata):
     # type: (Optional[str]) -> Optional[GroupStart]
     """Return the start in any client's commit metadata, or None if it has no valid tag."""
-    text = metadata or ""
-    if text.startswith(MARK):
-        try:
-            text = base64.b64decode(text[len(MARK) :]).decode("latin-1")
-        except (TypeError, ValueError):  # Python 2.7 raises TypeError for invalid base64.
-            return None
-    match = _TAG.search(text)
+    match = _TAG.search(commit_tags.decoded(metadata))
     if match is None:
         return None
     return GroupStart(int(match.group(1)), int(match.group(2)), match.group(3) == "1")

@@ -4,6 +4,7 @@ from kiel.cluster import coordinator
 if False:  # for type checkers alone: Python 2.7 has no such module
     from typing import Any, Dict, FrozenSet, Optional, Sequence, Set, Tuple  # noqa: F401
 
+    from kiel.coordination.commits import Committed  # noqa: F401
     from kiel.coordination.group_offsets import CommitGeneration  # noqa: F401
     from kiel.exc import BrokerError  # noqa: F401
 
@@ -29,6 +30,8 @@ class Member(object):
 
     ``has_epochs`` is true if the generation is a member epoch, which rises without a loss of partitions (KIP-848).
     ``fences_commits`` is true if Kafka rejects a commit that arrives after the member has left.
+    ``commits_delay_handover`` is true if a partition's next owner waits for this member's commits in flight.
+    ``commit_tag`` is added to kiel's own commit metadata.
     ``has_left_at_exit`` is true once kiel's exit function has left the group, after which no commit can succeed.
     """
 
@@ -42,6 +45,8 @@ class Member(object):
     is_current = True
     has_left_at_exit = False
     fences_commits = True
+    commits_delay_handover = False
+    commit_tag = ""
 
     # One attempt to find the coordinator. A GroupContext replaces it, to include an override of that step.
     look_up = staticmethod(coordinator.find)  # type: Any
@@ -88,6 +93,11 @@ class Member(object):
         # type: (BrokerError) -> BrokerError
         """Return the result of a partition's commit that the coordinator has answered with this error."""
         return error
+
+    def offset_to_restore(self, tp):
+        # type: (Tuple[str, int]) -> Optional[Committed]
+        """Return what to commit if the partition's committed offset has vanished, or None to accept that."""
+        return None
 
     def health(self):
         # type: () -> Dict[str, Any]

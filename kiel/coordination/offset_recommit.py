@@ -11,6 +11,7 @@ import itertools
 from tornado import gen
 
 from kiel import clock, escaping, futures
+from kiel.coordination.offset_restorer import OffsetRestorer
 from kiel.coordination.partition_lists import chunks
 from kiel.groups import verdict
 from kiel.log_once import LogOnce
@@ -36,6 +37,9 @@ AT_A_TIME = 100
 # successful run of a job per retention period is enough.
 CLOSE_AT_A_TIME = 500
 CLOSE_SECONDS = 0.25
+
+# close() waits longer for the requests that restore vanished offsets, because no later run can do that.
+RESTORE_SECONDS = 1.0
 
 # Stands for a committed offset that is missing, or has not been fetched yet
 NO_OFFSET = -1
@@ -130,6 +134,7 @@ class OffsetRecommitter(object):
         self._in_flight = set()  # type: Set[TP]
         self._in_transaction = set()  # type: Set[TP]
         self._log_once = LogOnce(log)
+        self._restorer = OffsetRestorer(group)
 
     def note(self, tp, offset, is_certain=True):
         # type: (TP, int, bool) -> None
@@ -173,7 +178,15 @@ class OffsetRecommitter(object):
             yield self._tasks.sleep_unless_closing(self._seconds / STEPS)
             if not self._client.closing and self._group_offsets.are_forgotten():
                 yield futures.in_slices(self._add_started_partitions())
-                yield self._recommit(self._due.next(clock.now()), self._select_unchanged)
+                due = self._due.next(clock.now())
+                yield self._recommit(due, self._select_unchanged)
+                if not self._client.closing:
+                    yield self._restore([tp for tp in due if self._due.is_same(tp, NO_OFFSET)])
+
+    def _restore(self, tps):
+        # type: (List[TP]) -> Any
+        restorable = [tp for tp in tps if self._group.member.offset_to_restore(tp) is not None]
+        return self._send(restorable, self._restorer.restore)
 
     def _add_started_partitions(self):
         # type: () -> Iterator[None]
@@ -186,19 +199,24 @@ class OffsetRecommitter(object):
 
     @gen.coroutine
     def before_close(self, tps, deadline):
-        # type: (Iterable[TP], float) -> Any
+        # type: (Collection[TP], float) -> Any
         """Recommit the idle ones of `tps` that no step has reached, as in a job that is shorter than a step.
 
         This follows the application's last commit. At the start of a job, it could undo a subclass's first one.
+        Vanished offsets are restored first.
         """
         if self._group_offsets.are_in_zookeeper or not self._group_offsets.are_forgotten():
             return
-        delays_handover = not self._group.member.fences_commits and self._group.manual_partitions is None
-        if delays_handover and not self._assignment.fetcher.bounds:
+        if self._group.member.commits_delay_handover and not self._assignment.fetcher.bounds:
             # The next owner must wait for an unfenced commit, which only a job needs.
             return
         idle = yield futures.in_slices(self._idle_partitions(tps))
         try:
+            for some in chunks(list(tps), CLOSE_AT_A_TIME):
+                restoring = self._restore(some)
+                if not restoring.done():
+                    self._tasks.spawn(restoring)
+                    yield futures.within(min(RESTORE_SECONDS, deadline - clock.now()), restoring)
             for some in chunks(idle, CLOSE_AT_A_TIME):
                 yield self._recommit_before(some, deadline)
         except gen.TimeoutError:
@@ -252,9 +270,14 @@ class OffsetRecommitter(object):
                 unchanged[tp] = committed
         return unchanged
 
-    @gen.coroutine
     def _recommit(self, tps, select):
         # type: (List[TP], Callable[[Fetched], Dict[TP, Committed]]) -> Any
+        return self._send(tps, lambda sent: self._group_offsets.commit_again(sent, select))
+
+    @gen.coroutine
+    def _send(self, tps, commit):
+        # type: (List[TP], Callable[[Set[TP]], Any]) -> Any
+        """Call `commit` with the owned partitions that are in no transaction. It returns {tp: KielError}."""
         sent = set()
         for tp in tps:
             if not self._group_offsets.commits.holds(tp):
@@ -267,7 +290,7 @@ class OffsetRecommitter(object):
             return
         self._in_flight |= sent
         try:
-            failures = yield self._group_offsets.commit_again(sent, select)
+            failures = yield commit(sent)
         finally:
             self._in_flight -= sent
         if failures and self._client.closing:
@@ -291,7 +314,9 @@ class OffsetRecommitter(object):
         for tp, committed in fetched.items():
             if committed is None:
                 self.note(tp, NO_OFFSET)
-            elif self._is_being_committed(tp):
+                continue
+            self._group_offsets.commits.note_stored(tp, committed)
+            if self._is_being_committed(tp):
                 self._due.requeue(tp)
             elif self._due.is_same(tp, committed.offset):
                 unchanged[tp] = committed

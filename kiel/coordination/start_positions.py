@@ -16,7 +16,7 @@ from tornado import gen
 from kiel import escaping, futures
 from kiel.consuming import new_partition_offsets, retriable_errors
 from kiel.consuming.offsets import RESETS
-from kiel.coordination import group_start, skipped_records
+from kiel.coordination import commit_tags, group_start, skipped_records
 from kiel.coordination.commits import Committed, is_passing
 from kiel.coordination.latest_policy import PARTITIONS_PER_REQUEST, LatestPolicy
 from kiel.coordination.partition_lists import chunks, describe, sort
@@ -164,6 +164,7 @@ class StartPositions(object):
                 self._choices.pop(tp, None)
                 self._unreported.pop(tp, None)
                 self._offsets.refresh.found(tp, result.offset)
+                self._commits.note_stored(tp, result)
                 self._group.stranded_retries.note_commit(result.metadata)
                 self._assignment.start_at(tp, result.offset, result.leader_epoch)
                 self._restore_reset(tp, result.offset)
@@ -500,7 +501,10 @@ class StartPositions(object):
 
     def tagged(self, topic, metadata, max_characters):
         # type: (str, str, float) -> str
-        """Return kiel's own commit metadata with the topic's GroupStart, if it has one and that fits."""
+        """Return kiel's own commit metadata with the topic's GroupStart and the member's tag, as far as they fit."""
         start = self.policy.group_starts.get(topic)
-        longer = metadata if start is None else group_start.write(metadata, start)
-        return longer if len(longer) <= max_characters else metadata
+        for text in commit_tags.append(metadata, self._group.member.commit_tag), metadata:
+            longer = text if start is None else group_start.write(text, start)
+            if len(longer) <= max_characters:
+                return longer
+        return metadata

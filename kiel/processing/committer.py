@@ -6,6 +6,8 @@ import asyncio
 from typing import Callable, Dict, Optional, Set
 
 from kiel import clock, escaping, futures
+from kiel.consuming.leader_epochs import UNKNOWN
+from kiel.coordination.commits import Committed
 from kiel.exc import ClosedError, CommitFailedError, FencedError, KielError, TransactionAbortedError
 from kiel.processing import commit_metadata
 from kiel.processing.commit_metadata import CommitMetadata
@@ -171,10 +173,11 @@ class TransactionalCommitter(Committer):
         commits = self._group.offsets.commits
         refresh = self._group.offsets.refresh
         pending: Dict[TP, Commit] = {}
+        sent: Dict[TP, Commit] = {}
         tenures: Dict[TP, int] = {}
 
         def make() -> Dict[TP, Commit]:
-            nonlocal pending, tenures
+            nonlocal pending, sent, tenures
             pending = self._pending()
             tenures = commits.tenures(pending)
             sent = {tp: Commit(offset, self._metadata(tp, text)) for tp, (offset, text) in pending.items()}
@@ -200,6 +203,8 @@ class TransactionalCommitter(Committer):
         commits.confirm({tp: pending[tp].offset for tp in pending if commits.stands(tp, tenures)}, commits.number())
         for tp, commit in pending.items():
             refresh.note(tp, commit.offset)
+            if commits.stands(tp, tenures):
+                commits.note_stored(tp, Committed(commit.offset, UNKNOWN, sent[tp].text))
             self._tracker.confirm(tp, commit)
 
     def _padded(self, tp: TP, commit: Commit) -> Commit:

@@ -1,0 +1,72 @@
+"""Commits vanished offsets again, as far as ``Member.offset_to_restore`` asks for that.
+
+Once a classic member has joined a group, Kafka counts the retention of all its offsets from when the group became
+empty. The commits of workers with `partitions` do not postpone that.
+"""
+
+from tornado import gen
+
+from kiel import escaping
+from kiel.coordination.partition_lists import describe
+from kiel.exc import KielError
+from kiel.groups import verdict
+from kiel.log_once import LogOnce
+from kiel.protocol import errors
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Dict, Optional, Set  # noqa: F401
+
+    from kiel.coordination.commits import Committed  # noqa: F401
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
+
+log = escaping.logger(__name__)
+
+VANISHED = (
+    "group %s: the committed offsets of %s have vanished; committing them again. Kafka expires even recent offsets "
+    "if a member has ever joined the group, so give workers with partitions= a group id of their own, and check the "
+    "offsets of stopped workers. To delete offsets, stop the workers first"
+)
+
+
+class OffsetRestorer(object):
+    def __init__(self, group):
+        # type: (GroupContext) -> None
+        self._group = group
+        self._log_once = LogOnce(log)
+
+    @gen.coroutine
+    def restore(self, tps):
+        # type: (Set[TP]) -> Any
+        """Restore the offsets of those of `tps` that have none. Return {tp: KielError} for the failures."""
+        offsets = self._group.offsets
+        fetched = yield offsets.fetch_once(tps, skips_overrides=True)
+        failures = {tp: each for tp, each in fetched.items() if isinstance(each, KielError)}
+        missing = {tp for tp in tps if fetched[tp] is None}
+        if missing:
+            # This follows the fetch, so that it sees a topic deletion that has removed the offsets.
+            yield offsets.check_topics({topic for topic, _ in missing})
+            failures.update((yield self._commit(missing)))
+        raise gen.Return(failures)
+
+    @gen.coroutine
+    def _commit(self, tps):
+        # type: (Set[TP]) -> Any
+        selected = {}  # type: Dict[TP, Committed]
+
+        def select(fetched):
+            # type: (Dict[TP, Optional[Committed]]) -> Dict[TP, Committed]
+            for tp, committed in fetched.items():
+                last = self._group.member.offset_to_restore(tp)
+                if committed is None and last is not None:
+                    selected[tp] = last
+            return selected
+
+        failures = yield self._group.offsets.commit_again(tps, select)
+        deleted = {tp for tp, error in failures.items() if verdict.reaction(error) == errors.REFRESH_METADATA}
+        vanished = set(selected) - deleted
+        if vanished:
+            self._log_once.warning(VANISHED, self._group.name, describe(vanished))
+        if not failures:
+            self._log_once.discard(VANISHED)
+        raise gen.Return(failures)
