@@ -34,6 +34,7 @@ _NEWER_OPTIONS = (
     "--to-command-config",
     "--unavailable-partitions",
     "--under-replicated-partitions",
+    "--workers-stopped",
 )
 
 

@@ -31,7 +31,7 @@ _PHRASES = (
     (r"^states must", "--state must"),
     (r"^by must", "--by must"),
     # Some messages give both names.
-    (r"(?:\w+_\w+|\w+=) \((--[a-z-]+)\)", r"\1"),
+    (r"(?:\w+_\w+|\w+=|\w+=True) \((--[a-z-]+)\)", r"\1"),
     # These settings have no flag.
     (r"\b(?:max_request|buffer)_bytes=(\d+)", r"the limit of \1 bytes"),
     (r"\bdelivery_timeout_ms\b", "the delivery timeout"),

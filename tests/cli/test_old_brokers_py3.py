@@ -198,3 +198,16 @@ def test_offsets_topic_is_not_read_otherwise(group, is_listed):
             return {record.topic for record in records}
 
     assert asyncio.run(asyncio.wait_for(read(), 60)) == {"orders"}
+
+
+def test_stopped_workers_can_be_reset_without_zookeeper(old, group, kiel_cli):
+    async def commit():
+        async with kiel.ManagedConsumer(old.bootstrap, group.name, partitions={"orders": [0]}) as worker:
+            await worker.wait_until_ready()
+
+    asyncio.run(commit())
+    reset = ["groups", "reset", group.name, "--topic", "orders", "-p", "0", "--by", "-3", "--yes", "--json"]
+    for command in reset, ["consume", "orders", "-e", "--group", group.name]:
+        status, _, err = kiel_cli(old, *command)
+        assert status == 1 and "--workers-stopped" in err
+    assert json.loads(kiel_cli(old, *reset, "--workers-stopped")[1]) == {"orders": {"0": 7}}

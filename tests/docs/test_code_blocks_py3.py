@@ -124,7 +124,8 @@ def test_manual_assignment_examples_handle_the_listed_partitions_and_copy_their_
         kiel_cluster.produce("orders", {"number": number}, partition=partition)
 
     async def scenario():
-        for block in code:
+        loop, migration = code
+        for block in loop, migration, migration:
             await application.run_block(block)
         async with kiel.Admin(kiel_cluster.brokers) as admin:
             return await admin.committed("billing-shards")

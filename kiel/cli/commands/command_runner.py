@@ -31,6 +31,7 @@ from typing import (
 from kiel import Admin
 from kiel.cli import error_rewriting, options
 from kiel.cli.commands import output
+from kiel.clients.admin import groups
 from kiel.clients.admin.per_resource_results import by_topic
 from kiel.connection import broker_version
 from kiel.exc import AdminError, ConfigurationError, KielError, UnsupportedVersionError, UsageError
@@ -58,6 +59,8 @@ def run(work: Callable[[], Coroutine[Any, Any, Optional[int]]], logs_warnings: b
     logging.basicConfig(handlers=[handler], level=logging.WARNING if logs_warnings else logging.CRITICAL)
     # This warning is logged only once, at the first connection.
     logging.getLogger(broker_version.__name__).setLevel(logging.WARNING)
+    # This one is about a call that succeeds.
+    logging.getLogger(groups.__name__).setLevel(logging.WARNING)
     try:
         status = asyncio.run(work())
         sys.stdout.flush()

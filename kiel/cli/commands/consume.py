@@ -15,7 +15,7 @@ from typing import Any, Callable, Dict, List, Optional, Tuple
 
 from kiel import Admin, Record, settings
 from kiel.cli import options
-from kiel.cli.commands import command_runner, output, signals, zookeeper_groups
+from kiel.cli.commands import command_runner, output, signals, worker_groups, zookeeper_groups
 from kiel.cli.commands.records import filters, offset_bounds, output_formats, schema_registry_options
 from kiel.cli.commands.records.range_reader import BOUNDED_WAIT_MS, RangeReader, RangeResolver
 from kiel.clients.consumer import BaseConsumer
@@ -64,6 +64,7 @@ def add_to(commands: command_runner.Subparsers) -> None:
         help="join this consumer group, resume from its committed offsets and commit printed records; --from "
         "(beginning or end) applies only if the group has no committed offsets. Do not use an application's group",
     )
+    worker_groups.add_to(parser)
     parser.add_argument(
         "--isolation",
         choices=("read_uncommitted", "read_committed"),
@@ -110,6 +111,7 @@ class ConsumeCommand:
         self._settings = client_settings
         self._timeout_ms = args.timeout_ms
         self._group = args.group
+        self._workers_stopped = args.workers_stopped
         self._isolation_level = args.isolation
         self._until = None if args.until is None else offset_bounds.parse_until(args.until)
         self._begin = offset_bounds.parse("--from", args.begin or _default_start(self._until, args.group))
@@ -168,6 +170,8 @@ class ConsumeCommand:
         if self._group is not None:
             async with Admin(**self._settings) as admin:
                 await offset_bounds.partitions_of(admin, self._topic)
+                if not self._workers_stopped:
+                    await worker_groups.refuse_to_join(admin, self._group, self._topic)
                 if await admin.committed(self._group, self._topic):
                     # A partition that was empty on earlier runs has no committed offset. Print all of its records.
                     self._consumer.auto_offset_reset = "earliest"

@@ -8,7 +8,7 @@ from typing import Dict, List, Tuple
 
 from kiel import Admin
 from kiel.cli import options
-from kiel.cli.commands import changes, command_runner, group_lag, offset_reset, output, zookeeper_groups
+from kiel.cli.commands import changes, command_runner, group_lag, offset_reset, output, worker_groups, zookeeper_groups
 from kiel.cli.commands.records import offset_bounds
 from kiel.clients.admin import OffsetAndMetadata
 from kiel.clients.admin.groups import SHARE, ZOOKEEPER, Group, GroupMember
@@ -48,7 +48,7 @@ def add_to(commands: command_runner.Subparsers) -> None:
             help="where the group commits (default: kafka); zookeeper requires --topic",
         )
     text = "delete a group's offsets for topics that it no longer consumes"
-    command_runner.add_yes(action("delete-offsets", _delete_offsets, text, ("group", ""), ("topics", "+")))
+    delete_offsets = action("delete-offsets", _delete_offsets, text, ("group", ""), ("topics", "+"))
     remove_parser = action(
         "remove-members",
         _remove_members,
@@ -56,8 +56,11 @@ def add_to(commands: command_runner.Subparsers) -> None:
         ("group", ""),
         ("members", "*"),
     )
-    command_runner.add_yes(remove_parser)
-    command_runner.add_yes(action("delete", _delete, "delete consumer groups and their offsets", ("groups", "+")))
+    delete = action("delete", _delete, "delete consumer groups and their offsets", ("groups", "+"))
+    for each in delete_offsets, remove_parser, delete:
+        command_runner.add_yes(each)
+    for each in reset, delete_offsets, delete:
+        worker_groups.add_to(each)
 
 
 async def _list(args: argparse.Namespace, admin: Admin) -> None:
@@ -112,7 +115,7 @@ async def _delete_offsets(args: argparse.Namespace, admin: Admin) -> None:
     _show_deleted_offsets(args.group, offsets)
     command_runner.confirm(args, "Delete the offsets of group %s for %s?" % (args.group, ", ".join(offsets)))
     with offset_reset.reported(args.group, offsets):
-        await admin.delete_offsets(args.group, offsets)
+        await admin.delete_offsets(args.group, offsets, workers_stopped=args.workers_stopped)
     command_runner.done(args, "deleted", list(offsets), "offsets deleted")
 
 
@@ -150,7 +153,8 @@ async def _delete(args: argparse.Namespace, admin: Admin) -> None:
             offset_reset.show_undo(name, restorable[name])
 
     with changes.reported_each(restorable, report):
-        await command_runner.do(args, "deleted", args.groups, admin.delete_groups(args.groups))
+        deleting = admin.delete_groups(args.groups, workers_stopped=args.workers_stopped)
+        await command_runner.do(args, "deleted", args.groups, deleting)
 
 
 async def _restorable_offsets(admin: Admin, group: str) -> Dict[str, Dict[int, OffsetAndMetadata]]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import re
+from functools import partial
 from typing import ContextManager, Dict, List, Mapping, Optional, Union
 from urllib.parse import quote, unquote
 
@@ -61,7 +62,7 @@ async def reset(args: argparse.Namespace, admin: Admin) -> None:
         question = "Reset the offsets of group %s for %d partition(s) of %s?"
         command_runner.confirm(args, question % (args.group, sum(map(len, planned.values())), ", ".join(planned)))
         with reported(args.group, restorable, is_retried=True, storage=args.offset_storage):
-            await admin.set_offsets(args.group, planned)
+            await admin.set_offsets(args.group, planned, workers_stopped=args.workers_stopped)
     old = _without_metadata(before)
     new = _without_metadata(planned)
     rows = [(topic, n, old[topic][n], offset) for topic, each in new.items() for n, offset in each.items()]
@@ -81,7 +82,7 @@ async def _committed(
             raise
     if args.offsets:
         # On these brokers, only reset_offsets() refuses a group that may have members in ZooKeeper.
-        await admin.reset_offsets(args.group, named, Admin.END, dry_run=True)
+        await admin.reset_offsets(args.group, named, Admin.END, dry_run=True, workers_stopped=args.workers_stopped)
     return await admin.committed(args.group, named, metadata=True)
 
 
@@ -143,8 +144,9 @@ async def _resolved_offsets(
     if not names:
         raise ConfigurationError("group %s has no committed offsets; pass --topic" % args.group)
     topics = {name: args.partition for name in names} if args.partition else names
+    plan = partial(admin.reset_offsets, args.group, topics, dry_run=True, workers_stopped=args.workers_stopped)
     if args.by is not None:
-        planned = await admin.reset_offsets(args.group, topics, by=args.by, dry_run=True)
+        planned = await plan(by=args.by)
         skipped = [name for name in names if name not in planned]
         if skipped:
             output.warn("skipping topics without committed offsets: %s; use --to" % offset_bounds.abridged(skipped))
@@ -153,10 +155,10 @@ async def _resolved_offsets(
         return planned
     time, offset = offset_bounds.parse("--to", args.to)
     if offset is None:
-        return await admin.reset_offsets(args.group, topics, time, dry_run=True)
+        return await plan(time)
     if not isinstance(offset, int) or offset < 0:
         raise ConfigurationError("--to must be %s; see also --by and --offsets" % offset_bounds.FORMS)
-    planned = await admin.reset_offsets(args.group, topics, offset, dry_run=True)
+    planned = await plan(offset)
     offset_bounds.refuse_timestamp("--to", offset, [max(each.values()) for each in planned.values()])
     for topic, each in planned.items():
         offset_bounds.warn_if_clamped(topic, dict.fromkeys(each, offset), each)

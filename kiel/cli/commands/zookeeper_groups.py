@@ -62,7 +62,7 @@ async def _member_names(args: argparse.Namespace) -> List[str]:
 
 def hint_if_empty(args: argparse.Namespace, groups: Iterable[Union[Group, GroupListing]]) -> None:
     if not args.zookeeper and any(each.state == "Empty" and each.kind != SHARE for each in groups):
-        output.note("hint: an Empty group may be running. " + HINT)
+        output.note("hint: an Empty group may be running. %s. Workers with partitions= are never shown" % HINT)
 
 
 def unlisted_warning(args: argparse.Namespace, admin: Admin) -> Optional[str]:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 from typing import Any, Awaitable, Dict, Iterable, List, NamedTuple, Optional, Union
 
-from kiel import settings
+from kiel import escaping, settings
 from kiel.clients.admin import version_errors
 from kiel.clients.admin.argument_validation import Selection, state_names, texts
 from kiel.clients.admin.per_resource_results import (
@@ -20,6 +21,7 @@ from kiel.clients.admin.per_resource_results import (
 )
 from kiel.clients.admin.request_router import preliminary
 from kiel.clients.admin.topics import TopicAdmin
+from kiel.coordination import commit_tags
 from kiel.coordination.stranded_retry_warning import MARK
 from kiel.exc import (
     BrokerError,
@@ -30,6 +32,7 @@ from kiel.exc import (
     UsageError,
     ZooKeeperError,
 )
+from kiel.log_once import INTERVAL_SECONDS, LogOnce
 from kiel.protocol import errors
 from kiel.protocol.consumer_group_describe import ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse
 from kiel.protocol.consumer_protocol import ConsumerProtocolAssignment
@@ -53,6 +56,8 @@ from kiel.protocol.schema import Response
 from kiel.protocol.structs import Struct
 from kiel.type_aliases import TP
 from kiel.zookeeper.group_inspector import AccessDenied, GroupInspector
+
+log = escaping.logger(__name__)
 
 # The ``kind`` of a GroupedConsumer group.
 ZOOKEEPER = "zookeeper"
@@ -78,6 +83,9 @@ MOST_NAMED = 5
 _NEEDS_ZOOKEEPER = (
     "cannot check whether group %s is active, because its members may register in ZooKeeper; set zk_hosts (--zookeeper)"
 )
+_STOP_WORKERS = "stop them and pass workers_stopped=True (--workers-stopped)"
+_IF_WORKERS = ". If its consumers are workers with partitions=, " + _STOP_WORKERS
+_HAS_WORKERS = "group %s has commits of workers with partitions=, and Kafka cannot tell whether they are running"
 
 
 class GroupListing(NamedTuple):
@@ -135,6 +143,10 @@ class GroupAdmin(TopicAdmin):
 
     _observer: Optional[GroupInspector]
     _offsets_in_zookeeper: bool
+
+    @functools.cached_property
+    def _worker_warnings(self) -> LogOnce:
+        return LogOnce(log, INTERVAL_SECONDS)
 
     async def list_groups(self, states: Union[str, Iterable[str], None] = None) -> Dict[str, GroupListing]:
         """Return {name: :class:`GroupListing`} for all groups, including ZooKeeper groups if `zk_hosts` is set.
@@ -217,14 +229,16 @@ class GroupAdmin(TopicAdmin):
         """Return {name: Group or BrokerError}."""
         return described_groups(response, CONSUMERS)
 
-    async def delete_groups(self, groups: Union[str, Iterable[str]]) -> None:
+    async def delete_groups(self, groups: Union[str, Iterable[str]], *, workers_stopped: bool = False) -> None:
         """Delete inactive consumer groups and their committed offsets. Requires Kafka 1.1.
 
         The znodes of a GroupedConsumer group are not deleted.
+
+        :param workers_stopped: state that the group's :doc:`workers with partitions= <manual_assignment>` have stopped
         """
         self._check_deletable()
         deadline = self._deadline()
-        checks = await self._check_inactive(texts("groups", groups), deadline)
+        checks = await self._check_inactive(texts("groups", groups), deadline, workers_stopped)
         deleted = await self._request_each(
             successes(checks),
             self._at_coordinators,
@@ -357,41 +371,67 @@ class GroupAdmin(TopicAdmin):
             return
         partitions = await self._select_partitions(sorted({topic for topic, _ in tps}), deadline)
         if _has_kiel_commit(await self._committed(group, preliminary(deadline), list(successes(partitions)))):
-            checked({group: UsageError(_NEEDS_ZOOKEEPER % group)})
+            checked({group: UsageError(_NEEDS_ZOOKEEPER % group + _IF_WORKERS)})
 
-    async def _check_inactive(self, names: List[str], deadline: float, only_zookeeper: bool = False) -> Results:
+    async def _check_inactive(
+        self, names: List[str], deadline: float, workers_stopped: bool, only_zookeeper: bool = False
+    ) -> Results:
         """Return {name: None or KielError}, with a UsageError for each group that has or may have active members.
 
+        :param workers_stopped: allow a group whose activity is unknown
         :param only_zookeeper: allow members that Kafka can see
         """
+        settings.flag("workers_stopped", workers_stopped)
 
         async def check(name: str, group: Union[Group, KielError]) -> Optional[KielError]:
-            # Kafka 0.8.2 has only ZooKeeper groups.
-            is_zookeeper_group = self._offsets_in_zookeeper or isinstance(group, UnsupportedVersionError)
-            if is_zookeeper_group and self._observer is None:
-                return UsageError(_NEEDS_ZOOKEEPER % name)
+            if self._observer is None:
+                if self._offsets_in_zookeeper:
+                    return UsageError(_NEEDS_ZOOKEEPER % name)
+                # Kafka 0.8.2 coordinates no groups.
+                if isinstance(group, UnsupportedVersionError) and not workers_stopped:
+                    return UsageError(_NEEDS_ZOOKEEPER % name + _IF_WORKERS)
             if isinstance(group, KielError):
                 return None if is_unknown_group(group) else group
             if group.members and (group.kind == ZOOKEEPER or not only_zookeeper):
                 hosts = sorted({each.host or each.id for each in group.members})
                 text = "group %s has %d active member(s) on %s; stop them first"
                 return UsageError(text % (name, len(group.members), ", ".join(hosts[:MOST_NAMED])))
-            if group.protocol_type or self._observer is not None or not self._can_list_offsets:
+            if workers_stopped or group.members or group.kind == SHARE or not self._can_list_offsets:
                 return None
-            try:
-                commits = await self._committed(name, preliminary(deadline))
-            except KielError as error:
-                return error
-            if _has_kiel_commit(commits):
-                return UsageError(
-                    "cannot check whether group %s is active: no member has joined it through Kafka. If it is a "
-                    "GroupedConsumer group, set zk_hosts (--zookeeper). If it was deleted and restored, start and "
-                    "stop one of its consumers first" % name
-                )
-            return None
+            if group.protocol_type or self._observer is not None:
+                await self._warn_about_workers(name, deadline)
+                return None
+            return await self._check_commits(name, deadline)
 
         described = await self._describe_groups([settings.text("group", name) for name in names], deadline)
         return dict(zip(described, await asyncio.gather(*[check(*item) for item in described.items()])))
+
+    async def _check_commits(self, group: str, deadline: float) -> Optional[KielError]:
+        """Return a UsageError if kiel's consumers commit to this group, which no member has joined through Kafka."""
+        try:
+            commits = await self._committed(group, preliminary(deadline))
+        except KielError as error:
+            return error
+        if not _has_kiel_commit(commits):
+            return None
+        if _has_worker_commit(commits):
+            return UsageError(_HAS_WORKERS % group + "; " + _STOP_WORKERS)
+        return UsageError(
+            "cannot check whether group %s is active: no member has joined it through Kafka. If it is a "
+            "GroupedConsumer group, set zk_hosts (--zookeeper). If it was deleted and restored, start and "
+            "stop one of its consumers first%s" % (group, _IF_WORKERS)
+        )
+
+    async def _warn_about_workers(self, group: str, deadline: float) -> None:
+        """The group has no members, so the call proceeds whatever this finds."""
+        try:
+            commits = await self._committed(group, preliminary(deadline))
+        except KielError as error:
+            log.info("cannot check group %s for workers with partitions=: %s", group, error)
+            return
+        if _has_worker_commit(commits):
+            text = _HAS_WORKERS + ". Running workers overwrite any change; " + _STOP_WORKERS
+            self._worker_warnings.warning(text, group, key=group)
 
 
 def is_unknown_group(described: object) -> bool:
@@ -401,6 +441,10 @@ def is_unknown_group(described: object) -> bool:
 
 def _has_kiel_commit(commits: Results) -> bool:
     return any(each.metadata.startswith(COMMIT_METADATA_PREFIXES) for each in successes(commits).values())
+
+
+def _has_worker_commit(commits: Results) -> bool:
+    return any(commit_tags.is_from_worker(each.metadata) for each in successes(commits).values())
 
 
 def with_metadata(commits: Results) -> Results:

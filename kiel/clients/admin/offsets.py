@@ -208,6 +208,8 @@ class OffsetAdmin(GroupAdmin):
         to: Optional[Start] = None,
         by: Optional[int] = None,
         dry_run: bool = False,
+        *,
+        workers_stopped: bool = False,
     ) -> Dict[str, Dict[int, int]]:
         """Reset an inactive consumer group's offsets, and return {topic: {partition: new offset}}.
 
@@ -216,6 +218,7 @@ class OffsetAdmin(GroupAdmin):
             outside the log is clamped to its start or end
         :param by: instead of `to`, shift the committed offsets by this amount; a negative value rewinds
         :param dry_run: return the new offsets without committing them
+        :param workers_stopped: state that the group's :doc:`workers with partitions= <manual_assignment>` have stopped
         :raises UsageError: the group has active members, whose commits would overwrite the new offsets
         """
         if (to is None) == (by is None):
@@ -226,10 +229,11 @@ class OffsetAdmin(GroupAdmin):
         elif not is_time and to not in (EARLIEST, LATEST):
             settings.offset("to", to)
         deadline = self._deadline()
-        checked(await self._check_inactive([group], deadline))
+        checked(await self._check_inactive([group], deadline, workers_stopped))
         selected = await self._select_partitions(topics, deadline)
         tps = list(successes(selected))
-        await self._check_unlisted_commits(group, tps, deadline)
+        if not workers_stopped:
+            await self._check_unlisted_commits(group, tps, deadline)
         results = failures(selected)
         if by is not None:
             results.update(await self._shifted(group, tps, by, isinstance(topics, Mapping), deadline))
@@ -256,7 +260,11 @@ class OffsetAdmin(GroupAdmin):
         return results
 
     async def set_offsets(
-        self, group: str, offsets: Mapping[str, Mapping[int, Union[int, OffsetAndMetadata, None]]]
+        self,
+        group: str,
+        offsets: Mapping[str, Mapping[int, Union[int, OffsetAndMetadata, None]]],
+        *,
+        workers_stopped: bool = False,
     ) -> Dict[str, Dict[int, Optional[OffsetAndMetadata]]]:
         """Commit {topic: {partition: offset}} for an inactive consumer group, and return the previous offsets.
 
@@ -266,12 +274,13 @@ class OffsetAdmin(GroupAdmin):
         On Kafka 0.9 to 0.10.1, this call cannot detect a running GroupedConsumer without `zk_hosts`. It succeeds, and
         the member's next commit overwrites the offsets.
 
+        :param workers_stopped: state that the group's :doc:`workers with partitions= <manual_assignment>` have stopped
         :raises UsageError: the group has active members, whose commits would overwrite the new offsets
         """
         wanted = partition_values("offsets", offsets)
         deadline = self._deadline()
         commits = {tp: self._as_commit(offset) for tp, offset in wanted.items() if offset is not None}
-        checked(await self._check_inactive([group], deadline))
+        checked(await self._check_inactive([group], deadline, workers_stopped))
         previous = with_metadata(await self._committed(group, deadline, list(wanted)))
         results = {tp: previous.get(tp) for tp in wanted}
         readable = {tp: commits[tp] for tp in successes(results) if tp in commits}
@@ -327,17 +336,20 @@ class OffsetAdmin(GroupAdmin):
             for each in topic.partitions
         }
 
-    async def delete_offsets(self, group: str, partitions: Mapping[str, Iterable[int]]) -> None:
+    async def delete_offsets(
+        self, group: str, partitions: Mapping[str, Iterable[int]], *, workers_stopped: bool = False
+    ) -> None:
         """Delete a consumer group's offsets for {topic: [partitions]}. Requires Kafka 2.4.
 
         Its consumers then start those partitions according to ``auto_offset_reset``.
 
+        :param workers_stopped: state that the group's :doc:`workers with partitions= <manual_assignment>` have stopped
         :raises UsageError: active members subscribe to the topic, or the group has running GroupedConsumers
         """
         self._check_deletable()
         tps = partition_list("partitions", partitions)
         deadline = self._deadline()
-        checked(await self._check_inactive([group], deadline, only_zookeeper=True))
+        checked(await self._check_inactive([group], deadline, workers_stopped, only_zookeeper=True))
         results = await self._delete_offsets(group, tps, deadline)
         for tp in tps:
             if is_error(results[tp], "GROUP_SUBSCRIBED_TO_TOPIC", "NON_EMPTY_GROUP"):
