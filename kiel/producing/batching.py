@@ -51,7 +51,8 @@ class Accumulator(object):
     whose batches wait for one, and ``unconnected`` has the ids of the leaders whose connection they wait for.
     ``generation`` counts flushes. No batch lingers while ``is_buffer_full``. ``windows`` is {broker id: its
     PipelineWindow}. ``stranded`` is {topic that has lost its metadata: bytes of its batches}, and ``stranded_bytes`` is
-    their sum. ``waiting_for_space`` returns the PendingRecords that do not fit into the buffer.
+    their sum. ``offline`` and ``offline_bytes`` are the same for the topics given to `set_offline`.
+    ``waiting_for_space`` returns the PendingRecords that do not fit into the buffer.
     """
 
     def __init__(
@@ -64,6 +65,8 @@ class Accumulator(object):
         self._completion = batch_completion.BatchCompletion(numbering, backoff, self._release)
         self.used_bytes = self.stranded_bytes = self._accepted_bytes = 0
         self.stranded = {}
+        self.offline = {}
+        self.offline_bytes = 0
         self.generation = 0
         self.waiting_for_space = list
         self.lacks_leader, self.unconnected, self.is_buffer_full = set(), set(), False
@@ -114,6 +117,9 @@ class Accumulator(object):
         batch.timestamps.append(timestamp)
         batch.cost += cost
         self.used_bytes += cost
+        if topic in self.offline:
+            self.offline[topic] += cost
+            self.offline_bytes += cost
         if batch is not last:
             self._enqueue(queue, batch, total)
         elif deadline > batch.deadline:
@@ -157,16 +163,24 @@ class Accumulator(object):
 
     def strand(self, topics):
         """Count the batches of a set of topics that have lost their metadata. Append nothing until `unstrand`."""
-        self.stranded.update(dict.fromkeys(topics, 0))
-        for queue in self._all_queues():
-            if queue.topic in topics:
-                cost = sum(batch.cost for batch in queue.batches())
-                self.stranded[queue.topic] += cost
-                self.stranded_bytes += cost
+        for topic in topics:
+            self.stranded[topic] = self._cost_of(topic)
+            self.stranded_bytes += self.stranded[topic]
 
     def unstrand(self, topic):
         """Count the topic's batches like all others again."""
         self.stranded_bytes -= self.stranded.pop(topic, 0)
+
+    def set_offline(self, topics):
+        """Count the batches of exactly this set of topics in ``offline``."""
+        for topic in set(self.offline) - topics:
+            del self.offline[topic]
+        for topic in topics.difference(self.offline):
+            self.offline[topic] = self._cost_of(topic)
+        self.offline_bytes = sum(self.offline.values())
+
+    def _cost_of(self, topic):
+        return sum(batch.cost for queue in self._queues.get(topic, {}).values() for batch in queue.batches())
 
     def _all_queues(self):
         return [queue for queues in six.itervalues(self._queues) for queue in six.itervalues(queues)]
@@ -367,6 +381,9 @@ class Accumulator(object):
         if topic in self.stranded:
             self.stranded[topic] -= cost
             self.stranded_bytes -= cost
+        elif topic in self.offline:
+            self.offline[topic] -= cost
+            self.offline_bytes -= cost
 
     def _update_size_limit(self, batch, kind, now):
         # In an uncompressed message set, the limit applies to each message.

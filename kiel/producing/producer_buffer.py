@@ -10,6 +10,11 @@ of ``buffer_bytes``:
 
 Records move to the blocked topics' share even if it is full. Two further limits bound that: new topics are refused
 once the topics' lines hold twice ``buffer_bytes``, and the accumulator discounts at most ``buffer_bytes``.
+
+A topic is *offline* while one of its batches waits for a partition without a leader. Its other partitions still send,
+so its records still enter the accumulator, where they share that discount with the batches of deleted topics. Offline
+topics are refused once they hold ``buffer_bytes`` together. Blocked topics' lines do not count towards that, or a
+missing topic would make every leader election refuse records.
 """
 
 import itertools
@@ -17,11 +22,12 @@ import itertools
 from kiel.exc import MOST_NAMED, partition_name, text_of
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Dict, List, Optional  # noqa: F401
+    from typing import Dict, Iterable, List, Optional  # noqa: F401
 
     from kiel.producing.batching import Accumulator  # noqa: F401
     from kiel.producing.intake import TopicState  # noqa: F401
     from kiel.producing.producer_interface import Producer  # noqa: F401
+    from kiel.producing.space_line import SpaceLine  # noqa: F401
 
 
 class ProducerBuffer(object):
@@ -29,14 +35,16 @@ class ProducerBuffer(object):
 
     :param client: the producer
     :param accumulator: its Accumulator
+    :param offline_line: the records of offline topics that wait for buffer space
 
     ``waiting_bytes`` is the size of all records that are not in the accumulator yet.
     """
 
-    def __init__(self, client, accumulator):
-        # type: (Producer, Accumulator) -> None
+    def __init__(self, client, accumulator, offline_line):
+        # type: (Producer, Accumulator, SpaceLine) -> None
         self._client = client
         self._accumulator = accumulator
+        self._offline_line = offline_line
         self.waiting_bytes = 0
         # The bytes in all topics' lines, and in those of blocked topics
         self._line_bytes = 0
@@ -72,20 +80,44 @@ class ProducerBuffer(object):
     @property
     def free_bytes(self):
         # type: () -> int
-        """The number of bytes that the accumulator can still accept."""
+        """The number of bytes that the accumulator can still accept for healthy topics."""
         limit = self._client.buffer_bytes
-        return limit - self._accumulator.used_bytes + min(self._accumulator.stranded_bytes, limit)
+        accumulator = self._accumulator
+        return limit - accumulator.used_bytes + min(accumulator.stranded_bytes + accumulator.offline_bytes, limit)
+
+    def free_bytes_for(self, name):
+        # type: (str) -> int
+        """Return the number of bytes that the accumulator can still accept for a topic."""
+        if name not in self._accumulator.offline:
+            return self.free_bytes
+        limit = self._client.buffer_bytes
+        return min(limit - self._accumulator.offline_bytes, 2 * limit - self._accumulator.used_bytes)
 
     @property
     def is_full(self):
         # type: () -> bool
         """Whether the records of healthy topics, in the accumulator or queued for it, leave no space."""
-        return self.waiting_bytes - self._line_bytes >= self.free_bytes
+        return self.waiting_bytes - self._line_bytes - self._offline_line.cost >= self.free_bytes
+
+    def is_full_for_all(self, topics):
+        # type: (Iterable[TopicState]) -> bool
+        """Whether the buffer is full, or those of `topics` that exist are all offline and have no space."""
+        if self.is_full:
+            return True
+        if not self._accumulator.offline:
+            return False
+        return all(self._is_offline_and_full(topic.name) for topic in topics if topic.partitions is not None)
+
+    def _is_offline_and_full(self, name):
+        # type: (str) -> bool
+        return name in self._accumulator.offline and self._offline_line.cost >= self.free_bytes_for(name)
 
     def refusal(self, topic):
         # type: (Optional[TopicState]) -> Optional[str]
         """Explain why no further record may wait for `topic`, or return None. An unused topic is None."""
         limit = self._client.buffer_bytes
+        if topic is not None and self._is_offline_and_full(topic.name):
+            return "records for topic %s are waiting for a partition that has no leader" % partition_name(topic.name)
         if topic is not None and self.is_blocked(topic):
             if self._blocked_bytes + self._accumulator.stranded_bytes >= limit:
                 return "records for topic %s cannot be sent yet: %s" % (partition_name(topic.name), self._causes[topic])
