@@ -61,7 +61,8 @@ class PipelineWindow(object):
 
     A broker handles a connection's requests one at a time. Further requests would only queue there, so a partial batch
     does better to keep collecting records. A nearby or busy broker gets a ``size`` of 1. While the broker ``is_slow``,
-    partial batches also wait for the requests of other partitions, and then share one request.
+    partial batches also wait for the requests of other partitions, and then share one request, unless that
+    would make them expire.
 
     :param round_trip: seconds that a request without replication took, such as the handshake
     :param max_in_flight: the maximum number of in-flight requests per broker
@@ -73,17 +74,34 @@ class PipelineWindow(object):
         self._smoothed = round_trip
         self.size = 1
         self.is_slow = False
+        # The accumulator sets this when it starts a request that no other precedes.
+        self.is_next_unqueued = False
+        # The latest round trip, and an estimate of one without the wait behind other requests
+        self._latest = round_trip
+        self._unqueued = round_trip
         self._max_batches = min(max_in_flight, MAX_IN_FLIGHT)
 
     def update(self, round_trip):
         # type: (float) -> None
         """Record the seconds that a produce request took."""
+        if self.is_next_unqueued or not self.is_slow or round_trip < self._unqueued:
+            self._unqueued = round_trip
+        self.is_next_unqueued = False
+        self._latest = round_trip
         self.is_slow = round_trip > 2 * self._network + _SLOW_SECONDS
         if self._network < _MIN_SERVICE_SECONDS:
             return
         self._network = min(self._network, round_trip)
         self._smoothed += (round_trip - self._smoothed) * _SMOOTHING
         self.size = 1 + int(self._network / max(self._smoothed - self._network, _MIN_SERVICE_SECONDS))
+
+    def is_urgent(self, deadline, last_sent_at, now):
+        # type: (float, float, float) -> bool
+        """Whether a batch can meet its `deadline` only if it does not wait for the request sent at `last_sent_at`.
+
+        A batch that would expire either way waits, so that the requests queued at an overloaded broker can drain.
+        """
+        return now + self._latest < deadline <= last_sent_at + 2 * self._unqueued
 
     def next_send_at(self, in_flight):
         # type: (List[Batch]) -> float

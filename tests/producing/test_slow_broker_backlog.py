@@ -90,3 +90,35 @@ def test_one_fast_response_ends_the_holding():
 def test_latency_that_rises_after_connecting_holds_no_batch():
     box, _ = with_request_in_flight(0.6, 0.6)
     assert ready_partitions(box) == [1]
+
+
+@pytest.mark.parametrize("deadline, expected", [(5, [1, 2]), (7, []), (2, [])])
+def test_batches_are_not_held_if_only_one_round_trip_fits(deadline, expected):
+    box, _ = with_request_in_flight(3)
+    put(box, b"urgent", partition=2, deadline=deadline)
+    assert ready_partitions(box) == expected
+
+
+def test_latency_that_rises_further_ends_the_holding():
+    box, sent = with_request_in_flight(1.5)
+    box.windows[1].update(3)
+    answered(box, sent, "NONE", offset=0)
+    assert ready_partitions(box) == [1]
+    put(box, b"urgent", partition=2, deadline=5)
+    assert ready_partitions(box) == [2]
+
+
+@pytest.mark.parametrize("timeout", [7, 10, 20])
+@on_loop(timeout=300)
+def test_queued_requests_drain_despite_a_short_delivery_timeout(timeout, logbook):
+    with scripted_cluster(brokers=1, partitions=12) as cluster:
+        producer = yield patient_producer(cluster)
+        yield producer.produce("t", b"x")
+        producer.delivery_timeout_ms = timeout * 1000
+        cluster.brokers[0].on("produce", Late(REQUEST_SECONDS))
+        results = yield [timed_produce(producer, number * 0.7, number % 12) for number in range(100)]
+        waits, failures = zip(*results[60:])
+        assert not any(failures)
+        assert max(waits) < 2.1 * REQUEST_SECONDS
+        yield producer.close()
+    logbook.allow("delivery_timeout_ms")
