@@ -146,6 +146,7 @@ class GroupedConsumer(GroupConsumer):
         member.publish_subscription()
         self._group.used.on_change.append(self._publish_reading)
         self._publish_reading()
+        self.allocator._publish_cluster_id(self.cluster.cluster_id)
         self._exit_hooks.leave_group_at_exit(self._home, self._leave_before_exit)
         yield self._join()
         member.start()
@@ -190,7 +191,8 @@ class GroupedConsumer(GroupConsumer):
     # -- allocate
 
     def _follow_metadata(self):
-        """Update the allocator's inputs: this member's topics, and the group's partitions."""
+        """Update the allocator's inputs: this member's cluster and topics, and the group's partitions."""
+        self.allocator._publish_cluster_id(self.cluster.cluster_id)
         self._subscription.update(self.cluster)
         if not self._subscription.awaits_listing:
             self._group.member.publish_subscription()

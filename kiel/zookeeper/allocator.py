@@ -19,6 +19,7 @@ from tornado import gen
 
 from kiel import awaitable_results, callback_errors, clock, escaping, futures, loop_affinity, settings
 from kiel.exc import AllocationError, ClosedError, KielError, UsageError, ZooKeeperError
+from kiel.log_once import LogOnce
 from kiel.zookeeper import shared_parents, shares
 from kiel.zookeeper.allocator_states import JOINING, READ_DUE, TRANSITIONS
 from kiel.zookeeper.group_assignment import GroupAssignment
@@ -109,6 +110,8 @@ class PartitionAllocator(object):
         self._callbacks = set()  # asyncio keeps only weak references to running tasks
         self._topics = topics
         self._reading = []
+        self._kafka_cluster_id = None
+        self._other_clusters = LogOnce(log)
         seconds = settings.number("session_timeout_ms", session_timeout_ms, 100) / 1000.0
         try:
             self.link = Link(self.hosts, seconds, dict(zk_options or {}), self._session_changed)
@@ -329,6 +332,28 @@ class PartitionAllocator(object):
             self._reading = topics
             self._look_again()
 
+    def _publish_cluster_id(self, cluster_id):
+        """Tell the group which Kafka cluster this member consumes from. During an upgrade, some brokers report None."""
+        if cluster_id not in (None, self._kafka_cluster_id):
+            self._kafka_cluster_id = cluster_id
+            self._look_again()
+
+    def _warn_of_other_clusters(self):
+        """Warn once per cluster, and again if its members have left and returned."""
+        ids = self._party.cluster_ids
+        own = ids.get(self.consumer_name)
+        if own is None:
+            return
+        others = {cluster_id: name for name, cluster_id in ids.items() if cluster_id not in (None, own)}
+        self._other_clusters.retain(others)
+        text = (
+            "group %s: this member consumes from Kafka cluster %s, but member %s consumes from cluster %s. They share "
+            "one assignment, so a partition that is assigned on one cluster stays unread on the other. Give each "
+            "cluster its own chroot in zk_hosts"
+        )
+        for cluster_id, name in others.items():
+            self._other_clusters.warning(text, self.group_name, own, name, cluster_id, key=cluster_id)
+
     def _read_by_others(self, topics):
         return self._party.read_by_others(topics)
 
@@ -444,7 +469,9 @@ class PartitionAllocator(object):
         try:
             if was_stale:
                 yield self.link.heartbeat.confirm()
-            is_member = yield self._party.join(self._topics, self._reading) if was_stale else self._party.is_member()
+                is_member = yield self._party.join(self._topics, self._reading, self._kafka_cluster_id)
+            else:
+                is_member = yield self._party.is_member()
             if was_stale and is_member:
                 yield self._read()
             elif was_stale:
@@ -505,6 +532,7 @@ class PartitionAllocator(object):
         session_id = self.link.session_id
         known = yield self._read_partitions()
         members = yield self._party.members()
+        self._warn_of_other_clusters()
         yield self._assignment.refresh()
         self.members, self.partitions = frozenset(members), known
         error = None

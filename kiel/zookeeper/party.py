@@ -22,7 +22,8 @@ class Party(object):
     :param create_parents: creates the znodes that all groups share, and returns a Future
 
     A member's node has JSON in it: its ``id``, which no other has, and the ``topics`` that it wants (null: all).
-    One that wants all also lists the topics that it is ``reading`` (true: all).
+    One that wants all also lists the topics that it is ``reading`` (true: all). ``cluster_id`` is the id of
+    the Kafka cluster that it consumes from; earlier versions, and members on brokers before Kafka 0.10.1, omit it.
     """
 
     def __init__(self, link, path, name, on_change, create_parents):
@@ -33,10 +34,11 @@ class Party(object):
         self._writer = SizeLimitedWriter(link, self.node, "this member's subscribed topics")
         self._wanted = {}  # as `members` gave it last
         self._reading = {}  # {name: the topics that it reads, or None for all}
+        self.cluster_ids = {}  # {name: its cluster id or None}
         self._current = set()  # those of whom it is still so
 
     @gen.coroutine
-    def join(self, topics, reading=()):
+    def join(self, topics, reading=(), cluster_id=None):
         """Be a member, who wants these topics: whether that has worked.
 
         It hasn't where another member has that name: until that one's session ends.
@@ -44,6 +46,8 @@ class Party(object):
         fields = {"id": self.id, "topics": topics}
         if topics is None and reading:
             fields["reading"] = reading
+        if cluster_id is not None:
+            fields["cluster_id"] = cluster_id
         data = _write(fields)
         while True:
             try:
@@ -118,9 +122,12 @@ class Party(object):
                 topics = _topics(fields)
                 wanted[name] = same.setdefault(topics, topics)
                 self._reading[name] = _reading(fields) if topics is None else wanted[name]
+                cluster_id = fields.get("cluster_id")
+                self.cluster_ids[name] = cluster_id if isinstance(cluster_id, six.text_type) else None
             yield
         self._wanted = wanted
         self._reading = {name: self._reading[name] for name in wanted}
+        self.cluster_ids = {name: self.cluster_ids[name] for name in wanted}
 
     def read_by_others(self, topics):
         """Return those of `topics` that another member reads."""
