@@ -124,6 +124,7 @@ class Batch(object):
     followed an in-flight batch. ``in_doubt`` means that some attempt may have been appended, or may still be.
     ``is_overtaken`` means that a later batch was acknowledged. A batch with a ``search_range`` of (first offset, end
     offset) is searched for there instead of sent. size_limits.py explains ``is_oversized`` and ``disconnects``.
+    ``omits_trace_headers`` means that the batch has only the headers that `needed` returns.
     """
 
     __slots__ = (
@@ -157,6 +158,7 @@ class Batch(object):
         "is_oversized",
         "disconnects",
         "max_deadline",
+        "omits_trace_headers",
     )
 
     def __init__(self, topic, partition, builder, generation, created, deadline, most_bytes=0):
@@ -189,6 +191,7 @@ class Batch(object):
         self.is_overtaken = False
         self.is_oversized = False
         self.disconnects = 0
+        self.omits_trace_headers = False
         self.result = None  # type: Union[Result, MaybeNone]
         self.search_range = None  # type: Union[Tuple[int, int], MaybeNone]
 
@@ -219,6 +222,15 @@ class Batch(object):
         for _ in self.builder.prepare():
             yield
 
+    def drop_trace_headers(self):
+        # type: () -> Iterator[None]
+        """Remove the headers that only tracing has added, in short steps."""
+        if not self.omits_trace_headers:
+            self.omits_trace_headers = True
+            if any(has_only_trace_headers(waiter) for waiter in self.waiters):
+                for _ in self._rewrite(self.builder.magic):
+                    yield
+
     def _rewrite(self, magic):
         # type: (int) -> Iterator[None]
         other = self.builder.like(magic)  # type: Builder
@@ -229,7 +241,7 @@ class Batch(object):
             if index % RECORDS_PER_STEP == 0:
                 yield
             try:
-                if headers and magic < 2 and waiters:
+                if headers and waiters and (magic < 2 or self.omits_trace_headers):
                     headers = needed(headers, waiters[index])
                 other.append(timestamp, key, value, headers)
             except UnsupportedVersionError as error:
@@ -266,6 +278,7 @@ class Batch(object):
         part.failure = self.failure
         part.in_doubt = self.in_doubt
         part.is_oversized = self.is_oversized
+        part.omits_trace_headers = self.omits_trace_headers
         return part
 
     def clear_sequence(self):
@@ -294,7 +307,8 @@ class Queue(object):
     ``sequence`` is the next sequence number for ``identity``. The last acknowledged batch ended before ``end_offset``.
     ``confirmed`` is its (identity, broker id), or None after a failure. A request that got no response may still
     reach the broker before ``delayed_until``. ``is_replaced`` means that the topic or cluster was replaced, and the
-    queue starts over once nothing is in flight.
+    queue starts over once nothing is in flight. ``supports_headers`` is None until a response suggests whether the
+    topic's message format has headers.
     """
 
     __slots__ = (
@@ -307,6 +321,7 @@ class Queue(object):
         "sequence",
         "was_sent_to",
         "supports_sequences",
+        "supports_headers",
         "confirmed",
         "confirmed_at",
         "end_offset",
@@ -325,6 +340,7 @@ class Queue(object):
         self.sequence = 0  # type: int
         self.was_sent_to = False
         self.supports_sequences = True
+        self.supports_headers = None  # type: Optional[bool]
         self.is_replaced = False
         self.confirmed = None  # type: Optional[Tuple[Identity, Optional[int]]]
         self.confirmed_at = 0.0
@@ -376,7 +392,12 @@ class Queue(object):
 def needed(headers, waiter):
     # type: (Headers, Waiter) -> Headers
     """Return the record's headers, or None if they may be dropped for a message format without headers."""
-    return None if getattr(waiter, "are_headers_optional", False) else headers
+    return None if has_only_trace_headers(waiter) else headers
+
+
+def has_only_trace_headers(waiter):
+    # type: (Waiter) -> bool
+    return getattr(waiter, "are_headers_optional", False)
 
 
 def split_indexes(count, number):

@@ -112,8 +112,10 @@ class Accumulator(object):
         ):  # fmt: skip
             builder = self._new_builder(topic, partition)
             batch = Batch(topic, partition, builder, generation, now, deadline, self._most_bytes(topic))
-        builder = batch.builder
-        total = builder.append(timestamp, key, value, headers if builder.magic == 2 else needed(headers, waiter))
+            batch.omits_trace_headers = builder.magic < 2 or queue.supports_headers is False
+        if batch.omits_trace_headers:
+            headers = needed(headers, waiter)
+        total = batch.builder.append(timestamp, key, value, headers)
         batch.free_bytes = free_bytes = batch.most_bytes - total
         batch.waiters.append(waiter)
         batch.timestamps.append(timestamp)
@@ -318,6 +320,10 @@ class Accumulator(object):
         queue.was_sent_to = True
         del self._sendable[queue]
         return batch
+
+    def rejects_headers(self, batch):
+        """Whether the batch's topic seems to have a message format without headers."""
+        return self._queues[batch.topic][batch.partition].supports_headers is False
 
     def sent(self, batches):
         """Record that batches from `ready` were passed to their connection, so that others can follow them."""

@@ -297,6 +297,9 @@ class Sender(object):
                 batches.remove(batch)
                 self._tasks.spawn(self._search_log(batch))
                 continue
+            if batch.sequence == NO_SEQUENCE and self._accumulator.rejects_headers(batch):
+                for _ in batch.drop_trace_headers():
+                    yield
             unsupported = None
             builder = batch.builder
             try:

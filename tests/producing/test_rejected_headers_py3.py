@@ -1,0 +1,44 @@
+"""The producer omits its trace headers only where the broker seems to reject them."""
+
+import pytest
+
+import kiel
+from kiel.protocol import errors
+from tests.support.clients import consumer_of
+from tests.support.loop import on_loop
+from tests.support.scripted import Error
+from tests.support.transaction_helpers import connected_producer, scripted_cluster
+
+UNKNOWN = "UNKNOWN_SERVER_ERROR"
+OLD_FORMAT = "UNSUPPORTED_FOR_MESSAGE_FORMAT"
+
+
+@pytest.mark.parametrize(
+    "acks, errors_per_record, expected",
+    [
+        pytest.param("all", [[OLD_FORMAT], []], {0: False, 1: False}, id="old format"),
+        pytest.param(1, [[UNKNOWN], []], {0: False, 1: False}, id="old format without idempotence"),
+        pytest.param("all", [[UNKNOWN], []], {1: True}, id="sequence numbers were not rejected"),
+        pytest.param(1, [[UNKNOWN, UNKNOWN], []], {1: True}, id="error recurs without headers"),
+        pytest.param(1, [[], [UNKNOWN], []], {0: True, 2: True}, id="headers were accepted before"),
+    ],
+)
+@on_loop()
+def test_trace_headers_after_errors(spans, logbook, acks, errors_per_record, expected):
+    """`expected` is {number of a stored record: whether it has headers}."""
+    with scripted_cluster(brokers=1, partitions=1) as cluster:
+        producer = yield connected_producer(cluster, transactional_id=None, required_acks=acks)
+        for number, names in enumerate(errors_per_record):
+            cluster.brokers[0].on("produce", [Error(errors.named(name).code) for name in names])
+            with spans.tracer.start_as_current_span("request"):
+                sent = producer.produce("t", b"%d" % number)
+            if number in expected:
+                yield sent
+            else:
+                with pytest.raises(kiel.ProduceError, match=UNKNOWN):
+                    yield sent
+        consumer = yield consumer_of(cluster)
+        records = yield consumer.consume_records("t", start=consumer.BEGINNING)
+        assert {record.value: bool(record.headers) for record in records} == expected
+        yield [producer.close(), consumer.close()]
+    logbook.allow(UNKNOWN)
