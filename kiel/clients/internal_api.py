@@ -141,7 +141,8 @@ def is_fenced(producer):
 
 def is_buffer_full(producer):
     # type: (Producer) -> bool
-    return producer._intake.buffer.is_full
+    intake = producer._intake
+    return intake.buffer.is_full_for_all(intake.topics.values())
 
 
 def failed_records(producer):

@@ -150,7 +150,7 @@ class Producer(Client):
     :param ack_timeout: milliseconds that the broker may wait for replicas, capped at ``request_timeout_ms``
     :param delivery_timeout_ms: how long each record may wait and be retried
     :param buffer_bytes: limit on unacknowledged bytes; further records wait for buffer space. Records that wait for a
-        missing topic or a schema id are counted separately
+        missing topic, an offline partition or a schema id are counted separately
     :param max_request_bytes: maximum size of a record, and of the batches in a request
     :param enable_idempotence: prevents duplicates from retries (KIP-98). True requires ``required_acks="all"`` and
         Kafka 0.11; None enables it when both hold
@@ -348,7 +348,7 @@ class Producer(Client):
     def try_produce(self, topic, message, key=None, partition=None, timestamp=None, headers=None):
         """Like ``produce``, but raise BufferFullError instead of waiting for buffer space.
 
-        Records for missing topics have their own buffer, so they do not cause this error for other topics.
+        Missing topics and offline partitions have their own buffer, so they do not cause this error for other topics.
         """
         self.check_usable()
         reason = self._intake.refusal(topic)

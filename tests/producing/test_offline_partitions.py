@@ -6,6 +6,7 @@ import pytest
 from tornado import gen
 
 from kiel import exc
+from kiel.clients import internal_api
 from tests.support.logs import values_in
 from tests.support.loop import on_loop
 from tests.support.scripted import ScriptedCluster
@@ -162,3 +163,15 @@ def test_close_fails_the_records_that_wait_for_space(cluster, logbook):
         yield failure(producer.close(timeout_ms=0))
         assert all(isinstance(each.exception(), exc.ProduceError) for each in sent)
     logbook.expect("were not acknowledged")
+
+
+@pytest.mark.parametrize("topics, is_full", [(["clicks"], True), (["clicks", "orders"], False)])
+@on_loop()
+def test_readiness_fails_only_without_a_healthy_topic(cluster, topics, is_full):
+    with cluster:
+        producer = yield producer_in_outage(cluster, topics)
+        fill(producer, "clicks")
+        yield next_lookups(cluster)
+        assert internal_api.is_buffer_full(producer) == is_full
+        cluster.move("clicks", 0, 1)
+        yield close_empty(producer)
