@@ -1,4 +1,9 @@
-"""Decides how a child that is forked under ``run_until_stopped`` reacts to the stop signals."""
+"""Decides how a child that is forked under ``run_until_stopped`` reacts to the stop signals.
+
+Two cases have no fork hook. With the "spawn" start method, a signal right after ``start()`` can reach the parent's
+event loop, unless Python uses ``vfork()``, as it does on Linux since 3.10. On Python 2.7, a child can miss a signal
+that arrives before it first runs, and a child of a plain ``os.fork()`` reacts only when it next runs Python code.
+"""
 
 import os
 import signal
