@@ -93,7 +93,7 @@ def decompress(number, data, limit):
 
 
 def decompressor(number, limit):
-    """Return a function of `data` that equals ``decompress``, but is faster for many small inputs (Python 3).
+    """Return a function of `data` that equals ``decompress``, but is faster for many small inputs.
 
     It may keep a decompression context, so it must not be shared between threads.
     """

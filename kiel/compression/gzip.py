@@ -82,7 +82,7 @@ def decompressor(limit):
             plain = stream.decompress(data, limit)
         except zlib.error as error:
             raise exc.ProtocolError("gzip: %s" % error)
-        return plain if stream.eof and not stream.unused_data else b"".join(pieces(data, 0, len(data), limit))
+        return plain if _ended(stream) and not stream.unused_data else b"".join(pieces(data, 0, len(data), limit))
 
     return decompress
 

@@ -1,21 +1,22 @@
-"""The compiled decoder reads runs of batches exactly as the Python decoder reads them one by one."""
+"""Both codecs read runs of batches exactly as the Python decoder reads them one by one."""
 
 import random
 import struct
 
 import pytest
+from _pytest.monkeypatch import MonkeyPatch
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kiel import compression
 from kiel.consuming.partition import WORKING, PartitionReader
 from kiel.protocol import records
-from kiel.protocol.records import chosen, crc32c, crc32c_pure, pure, varints
+from kiel.protocol.records import chosen, crc32c, crc32c_pure, pure, runs, varints
 from tests.consuming.test_partition import ABORT, COMMIT, batch, fed, in_transaction, marker, reader_at, taken
 from tests.protocol.records import craft
 from tests.support.batches import APPEND_TIME, CONTROL, TRANSACTIONAL, flipped, rechecked
 
-pytestmark = pytest.mark.skipif(records.implementation != "compiled", reason="only the compiled decoder reads runs")
+compiled_only = pytest.mark.skipif(records.implementation != "compiled", reason="a limit of the compiled decoder")
 
 COMPRESSED = [codec for codec in craft.codecs() if codec != compression.NONE]
 
@@ -35,10 +36,26 @@ def random_record(rng, delta, keys):
     return craft.record(rng.randint(-5, 99999), delta, key, value, varints.encode(len(headers)) + b"".join(headers))
 
 
-def random_batch(rng, offset, epoch):
+def random_messages(rng, offset, magic):
+    """Return plain or wrapped messages and the offset after them."""
+    deltas = sorted(rng.sample(range(5), rng.choice([1, 1, 3])))
+    last = offset + deltas[-1]
+    codec = rng.choice(craft.codecs(magic))
+    base = 0 if magic and codec else offset
+    contents = [None, b"", b"value", b"x" * 200]
+    data = b"".join(craft.message(rng.choice(contents), base + at, magic, rng.choice(contents), at) for at in deltas)
+    if codec:
+        nested = craft.wrapper(data, base + deltas[-1], magic, codec)
+        beyond_wrapper = craft.message(b"", last + 1, magic)
+        inside = rng.choice([data] * 40 + [nested, b"", data[:-1], data + data, flipped(data, -1), beyond_wrapper])
+        data = craft.wrapper(inside, last, magic, codec, rng.choice([0, 0, APPEND_TIME]))
+    return data, last + 1
+
+
+def random_batch(rng, offset, epoch, magic):
     """Return a batch of any kind and the offset after it."""
-    if rng.random() < 0.05:
-        return craft.message(b"old format", offset), offset + 1
+    if magic < 2:
+        return random_messages(rng, offset, magic)
     attributes = rng.choice([0, 0, APPEND_TIME, TRANSACTIONAL, TRANSACTIONAL, TRANSACTIONAL | CONTROL])
     keys = [struct.pack(">hh", 0, kind) for kind in (ABORT, ABORT, COMMIT, 9)] + [b""] if attributes & CONTROL else None
     deltas = sorted(rng.sample(range(5), rng.choice([0, 1, 1, 1, 3])))
@@ -61,9 +78,12 @@ def random_log(rng):
     batches = []
     offset = 0
     epoch = 0
+    magic = None
     for _ in range(rng.randint(1, 20)):
+        if magic is None or rng.random() < 0.15:
+            magic = rng.choice([0, 1, 2, 2, 2])
         epoch += rng.random() < 0.2
-        data, offset = random_batch(rng, max(0, offset + rng.choice([0, 0, 0, 7, -1])), epoch)
+        data, offset = random_batch(rng, max(0, offset + rng.choice([0, 0, 0, 7, -1])), epoch, magic)
         if rng.random() < 0.05:
             data = flipped(data, rng.randrange(len(data)))
             data = rng.choice([data, rechecked(data)])
@@ -94,21 +114,72 @@ def observe(data, start, aborted, limit):
 
 @settings(max_examples=6 * settings.default.max_examples, deadline=None)
 @given(st.integers(0, 2**32))
-def test_compiled_batch_runs_match_the_python_decoder(seed):
+def test_runs_match_batch_by_batch_decoding(seed):
     rng = random.Random(seed)
     data, end = random_log(rng)
     aborted = [(rng.randint(1, 2), rng.randint(0, end)) for _ in range(rng.randint(0, 4))]
     fetch = data, rng.choice([0, rng.randint(0, end)]), aborted, rng.choice([500, 10**6, 10**6])
-    compiled = observe(*fetch)
-    with pytest.MonkeyPatch.context() as patch:
+    default_runs = observe(*fetch)
+    with MonkeyPatch().context() as patch:
         patch.setattr(chosen, "decode_run", None)
         patch.setattr(chosen, "measure_run", None)
         patch.setattr(chosen, "decode", pure.decode)
-        assert compiled == observe(*fetch)
+        python_runs = observe(*fetch)
+        patch.setattr(runs, "SMALL_BATCH_BYTES", 0)
+        assert default_runs == python_runs == observe(*fetch)
 
 
+def log_of(magic, codec, values, count):
+    """Return `count` batches that each have these values."""
+    batches = []
+    for base in range(0, count * len(values), len(values)):
+        if magic == 2:
+            batches.append(batch(base, *values, codec=codec))
+        else:
+            data = b"".join(craft.message(value, base + at, magic) for at, value in enumerate(values))
+            batches.append(craft.wrapper(data, base + len(values) - 1, magic, codec) if codec else data)
+    return batches
+
+
+@pytest.mark.parametrize("magic, codec", craft.FORMATS)
+def test_small_batches_share_one_set_of_columns(magic, codec):
+    reader = reader_at(0)
+    fed(reader, b"".join(log_of(magic, codec, [b"value"], 20)))
+    assert reader.peek().columns.offsets == list(range(20))
+
+
+@pytest.mark.parametrize("magic", [0, 1, 2])
+def test_corrupt_batch_raises_after_the_run_before_it(magic):
+    batches = log_of(magic, compression.GZIP, [b"value"], 5)
+    batches[3] = flipped(batches[3], -2)
+    reader = reader_at(0)
+    fed(reader, b"".join(batches))
+    assert len(reader.peek()) == 3 and reader.error is None
+    assert taken(reader) == [(offset, b"value") for offset in range(3)]
+    assert reader.error.offset == 3 and "checksum" in str(reader.error)
+
+
+@pytest.mark.parametrize("magic", [0, 1, 2])
+@pytest.mark.parametrize(
+    "values, budget, batches",
+    [
+        pytest.param([b""], 10**6, runs.RUN_BATCHES, id="batches"),
+        pytest.param([b""] * (pure.STEP // 3 + 1), 10**6, 2, id="records"),
+        pytest.param([b"x" * (runs.RUN_BYTES // 4)], 10**6, 4, id="bytes"),
+        pytest.param([b"x" * 1000], 2500, 3, id="budget"),
+    ],
+)
+def test_python_run_ends_at_each_limit(monkeypatch, magic, values, budget, batches):
+    monkeypatch.setattr(chosen, "decode_run", None)
+    span = craft.span(b"".join(log_of(magic, compression.GZIP, values, batches + 2)))
+    run, _ = records.next_run(span, 0, 0, records.AbortedTransactions([]), 10**6, budget)
+    assert run.count == batches * len(values)
+    assert run.decompressed_size > batches * len(b"".join(values))
+
+
+@compiled_only
 @pytest.mark.parametrize("codec", craft.codecs())
-def test_small_batches_share_one_set_of_columns(codec):
+def test_compiled_run_holds_more_batches(codec):
     reader = reader_at(0)
     fed(reader, b"".join(batch(offset, b"value", codec=codec) for offset in range(50)))
     assert reader.peek().columns.offsets == list(range(50))
@@ -142,6 +213,7 @@ def random_bytes(size):
     return bytes(bytearray(rng.getrandbits(8) for _ in range(size)))
 
 
+@compiled_only
 @pytest.mark.parametrize("codec", COMPRESSED)
 def test_known_compression_ratio_admits_larger_batches_to_a_run(codec):
     reader = reader_at(0)

@@ -112,6 +112,21 @@ class Batch(object):
         except exc.ProtocolError as error:
             raise self._error(error.reason)
 
+    def decode_small(self, max_records, decompress):
+        """Return all records as one Columns, for a run. `decompress` is the codec's ``compression.decompressor``.
+
+        If this returns None or raises a KielError, the batch must be read with ``columns``.
+        """
+        data, start, end = self._data, self._start, self._start + self.size
+        if not 0 < self.count <= max_records or crc32c.crc32c(data[start + CRC_FROM : end]) != self.crc:
+            return None
+        data = data[start + HEADER.size : end]
+        if self.codec:
+            data = decompress(data)
+            self.decompressed_size = len(data)
+        columns = next(pure.decode(self, data, 0, len(data), max_records))
+        return columns if columns.count == self.count else None
+
     def control_type(self):
         """What a control batch marks, "abort" or "commit"; None if it is something else, or isn't one."""
         if not self.is_control:

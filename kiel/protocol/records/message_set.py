@@ -132,6 +132,26 @@ class MessageSet(object):
             self.decompressed_size = max_decompressed_bytes - reading.bytes_left
             yield columns
 
+    def decode_small(self, max_records, decompress):
+        """See ``Batch.decode_small``. It leaves a wrapper of nested or mixed messages to ``columns``."""
+        if self.count > max_records:
+            return None
+        outer, _ = _decode(self._data, self._start, self.magic, self.count, 0, False)
+        if not self.codec:
+            return outer
+        if outer.values[0] is None:
+            return None
+        plain = decompress(outer.values[0])
+        self.decompressed_size = len(plain)
+        inner = first(plain, 0, len(plain), max_records)
+        if inner is None or inner.codec or inner.size != len(plain) or inner.last_offset > self.last_offset:
+            return None
+        shift = self.last_offset - inner.last_offset if self.magic else 0
+        columns, _ = _decode(plain, 0, inner.magic, inner.count, shift, False)
+        if self.timestamp_type:
+            columns.timestamps = outer.timestamps * inner.count
+        return columns
+
     def _read(self, reading, shift, append_time, depth):
         """As ``columns``; ``shift`` is added to offsets, and ``append_time`` (unless None) is every record's time."""
         is_checked = self.size > _MOST_BYTES

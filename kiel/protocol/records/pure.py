@@ -82,6 +82,18 @@ class Columns(object):
         self.count = len(offsets)
         self.offsets, self.timestamps, self.keys, self.values, self.headers = offsets, timestamps, keys, values, headers
 
+    def extend(self, other):
+        """Append the records of other Columns."""
+        if other.headers and not self.headers:
+            self.headers = [()] * self.count + other.headers
+        elif self.headers:
+            self.headers += other.headers or [()] * other.count
+        self.count += other.count
+        self.offsets += other.offsets
+        self.timestamps += other.timestamps
+        self.keys += other.keys
+        self.values += other.values
+
     def headers_from(self, start, end):
         """Return ``headers[start:end]``, or None if it is known that these records have no headers."""
         return self.headers and self.headers[start:end]

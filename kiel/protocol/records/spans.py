@@ -6,7 +6,7 @@ A topic that has seen an upgrade has both, since brokers leave what is in the lo
 import struct
 
 from kiel import exc
-from kiel.protocol.records import batch, chosen, crc32c, message_set
+from kiel.protocol.records import batch, chosen, crc32c, message_set, runs
 
 # What every format begins with: offset, length, leader epoch (a checksum in a message), magic.
 _START = struct.Struct(">qiib")
@@ -39,7 +39,7 @@ def batches(span):
 def next_run(span, position, offset, aborted, limit, budget, ratio=CAUTIOUS_RATIO):
     """Return (batch, is_hidden) for the complete batch at byte `position` of the span's data.
 
-    The compiled decoder returns a run of small batches as one. The application must not see a hidden batch: it ends
+    Consecutive small batches are returned as one run. The application must not see a hidden batch: it ends
     before `offset`, is a control batch, or belongs to the AbortedTransactions `aborted`.
 
     No batch in a run exceeds `limit` decompressed bytes, and a run ends once it has decompressed `budget` bytes.
@@ -50,7 +50,25 @@ def next_run(span, position, offset, aborted, limit, budget, ratio=CAUTIOUS_RATI
         if run is not None:
             return run, not run.count
     found = _batch_at(span.data, position, span.end)
+    is_decoded_in_python = chosen.decode_run is None or found.magic < 2
+    if is_decoded_in_python and found.size <= runs.SMALL_BATCH_BYTES and position + found.size < span.end:
+        run = runs.Run(found, offset, aborted, limit, budget, ratio)
+        _fill(run, span, position)
+        if run.size:
+            return run, not run.count
     return found, aborted.hide(found) or found.next_offset <= offset
+
+
+def _fill(run, span, position):
+    """Add the batches from `position` on, for as long as the run accepts them."""
+    for _ in range(runs.RUN_BATCHES):
+        try:
+            found = _batch_at(span.data, position + run.size, span.end)
+            if found is None or not run.add(found):
+                return
+        except exc.KielError:
+            # The batch is read alone after the run's records are delivered. If it is invalid, it raises then.
+            return
 
 
 def ends(span):
