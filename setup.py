@@ -74,8 +74,8 @@ setup(
         "google-crc32c>=1.5; python_version >= '3'",
     ],
     extras_require={
-        # Python 2.7 has no wheel of it: building it takes a compiler and the snappy library's headers.
-        "snappy": ["python-snappy<0.7; python_version < '3'"],
+        # 0.6.1 works too, but has no wheel for Python 2.7, and building it requires the snappy library's headers.
+        "snappy": ["python-snappy<0.6.1; python_version < '3'"],
         # Python 3.8 to 3.10 have only an older cramjam; see kiel/compression/lz4_blocks.py.
         "lz4": ["lz4; python_version < '3.11'"],
         "zstd": ["zstandard; python_version < '3'"],
@@ -84,8 +84,8 @@ setup(
         "msk": ["aws-msk-iam-sasl-signer-python>=1.0.2; python_version >= '3'"],
         # PKCS12 key stores and trust stores.
         "pkcs12": ["cryptography>=42; python_version >= '3'", "cryptography>=3.3; python_version < '3'"],
-        # JSON is read faster by it, see docs/performance.rst.
-        "fast": ["orjson>=3.10; python_version >= '3'"],
+        # Faster JSON on Python 3, and faster checksums on 2.7. crc32c (LGPL) has wheels for 2.7 only before 2.3.
+        "fast": ["orjson>=3.10; python_version >= '3'", "crc32c>=2.1,<2.3; python_version < '3'"],
         # For what kiel.web.MetricsHandler gives, and for applications that measure and trace by OpenTelemetry.
         "prometheus": PROMETHEUS,
         "opentelemetry": ["opentelemetry-api>=1.30; python_version >= '3'"],

@@ -100,3 +100,22 @@ def test_python_replaces_a_library_without_its_extension(monkeypatch, recwarn):
     monkeypatch.setitem(sys.modules, "google_crc32c._crc32c", None)
     assert without_extension(monkeypatch)["crc32c"] is crc32c_pure.crc32c
     assert not recwarn.list
+
+
+@pytest.mark.skipif(six.PY3, reason="only Python 2.7 uses the crc32c package")
+@pytest.mark.parametrize(
+    "source, is_used",
+    [
+        ("def crc32c(data, value=0): return reference(data, value)", True),
+        ("def crc32(data, value=0): return reference(data, value)", False),
+        ("def crc32c(data): return reference(data)", False),
+        ("def crc32c(data, value=0): return reference(data)", False),
+        ("raise RuntimeError('unsupported processor')", False),
+    ],
+)
+def test_crc32c_package_is_used_only_if_it_works(tmpdir, source, is_used):
+    tmpdir.join("crc32c.py").write("from kiel.protocol.records.crc32c_pure import crc32c as reference\n" + source)
+    program = "from kiel.protocol.records.crc32c import crc32c; print(crc32c.__module__)"
+    environment = dict(os.environ, PYTHONPATH=os.pathsep.join([str(tmpdir), ROOT]))
+    module = subprocess.check_output([sys.executable, "-c", program], env=environment).strip()
+    assert module == ("crc32c" if is_used else crc32c_pure.__name__)
