@@ -15,9 +15,10 @@ if False:  # Python 2.7 has no typing module.
 # A larger batch gains little from a run.
 SMALL_BATCH_BYTES = 4 * 1024
 
-# With STEP records, these limits keep a run at about a millisecond. RUN_BYTES applies before and after decompression.
+# With at most STEP records, these limits keep a run near the duration of one step of a large batch.
+# RUN_BYTES applies before and after decompression.
 RUN_BYTES = 16 * 1024
-RUN_BATCHES = 32
+RUN_BATCHES = 20
 
 
 class Run(object):
