@@ -278,7 +278,10 @@ def _suite_table(saved, name):
     for row in published:
         if "baseline" in row and _suite_ratio(row).is_inconclusive:
             continue
-        rows.append([row["label"] + _markers(saved, name, footnotes), *_suite_cells(row, footnotes)])
+        label = row["label"] + _markers(saved, name, footnotes)
+        if "note" in row:
+            label += footnotes.marker(row["note"])
+        rows.append([label, *_suite_cells(row, footnotes)])
     return _rst_table(rows, footnotes)
 
 

@@ -263,3 +263,9 @@ Slow broker, median wait; confluent-kafka                    4.8 s      18 s  0.
 [1] Fewer than 5 runs were recorded, so this is an estimate.
 
 .. end broker_faults
+
+.. begin python27
+
+There is no result.
+
+.. end python27

@@ -4,7 +4,8 @@ A module defines ``TITLE`` and ``DESCRIPTION`` for its output, and ``measure(por
 Kafka broker, and `smoke` requests the smallest useful size. The function returns a list of dicts with ``label``,
 ``value``, ``unit`` and, as an optional goal, ``at_least`` or ``at_most``. A row that is a comparison
 also has the other side's value as ``baseline``. A value or goal is a number, or a list with a number per round. A
-published row has lists, and the durations of its runs in ``seconds`` and ``baseline_seconds``.
+published row has lists, and the durations of its runs in ``seconds`` and ``baseline_seconds``. Its optional
+``note`` becomes a footnote.
 
 ``make bench`` runs the PUBLISHED suites, and the performance page shows their rows that have ``is_published``. The
 others take minutes, and run only when ``--only`` names them.
@@ -14,7 +15,7 @@ import pkgutil
 from typing import Any, Dict, List
 
 NAMES = [module.name for module in pkgutil.iter_modules(__path__) if not module.name.startswith("_")]
-PUBLISHED = ["offset_records", "avro", "share_group", "browser_streams", "broker_faults"]
+PUBLISHED = ["offset_records", "avro", "share_group", "browser_streams", "broker_faults", "python27"]
 
 # {metric: value}, including "seconds"
 Run = Dict[str, float]

@@ -1,6 +1,8 @@
 """benchmarks/ still measures, and shows what it has measured."""
 
 import re
+import shutil
+import subprocess
 import sysconfig
 
 import pytest
@@ -8,6 +10,7 @@ import pytest
 from benchmarks import goals, python_build, report, runner
 from benchmarks.__main__ import main
 from benchmarks.scenarios import SCENARIOS
+from benchmarks.suites import python27
 from tests.support import needs
 
 pytestmark = pytest.mark.slow
@@ -77,6 +80,18 @@ def test_broker_fault_rows_are_published(kafka, tmpdir):
     tables = "".join(report.rst(report.load(path)))
     assert tables.count("Dead host") == 3 and tables.count("Slow broker") == 4
     assert "kiel failed" not in tables
+
+
+@pytest.mark.release
+@pytest.mark.timeout(600)
+def test_python27_rows_are_published(kafka, tmpdir):
+    if not shutil.which(python27.PYTHON) or subprocess.call([python27.PYTHON, "--version"]):
+        needs.missing("Python 2.7 was not found; set KIEL_PYTHON27")
+    path = str(tmpdir.join("results.json"))
+    assert main(["--smoke", "--only", "python27", "--save", path, "--port", str(kafka.port(1))]) == 0
+    tables = "".join(report.rst(report.load(path)))
+    assert tables.count("; kiel 0.9.3 [1]") == tables.count("; kafka-python [1]") == 3
+    assert "[1] The clients ran on Python 2.7" in tables
 
 
 def test_avro_and_share_group_rows_are_published(kafka, tmpdir):

@@ -1,0 +1,107 @@
+"""One run of the python27 suite, on Python 2.7. Its argument and its output are JSON.
+
+It imports nothing from this repository, so that PYTHONPATH can select kiel 0.9.3.
+"""
+
+import json
+import resource
+import sys
+import time
+import uuid
+
+from tornado import gen, ioloop
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Dict  # noqa: F401
+
+WARM_UP_SECONDS = 0.3
+
+
+@gen.coroutine
+def connect_kiel(job, topic):
+    # type: (Dict[str, Any], str) -> Any
+    """Like the other CLIENTS, resolve to (consumer, a function that returns a Future of the next values)."""
+    import kiel
+
+    consumer = kiel.GroupedConsumer(
+        [job["broker"]],
+        uuid.uuid4().hex,
+        [job["zookeeper"]],
+        topics=[topic],
+        auto_offset_reset="earliest" if job["backlog"] else "latest",
+        broker_version=job["broker_version"],
+    )
+    yield consumer.connect()
+    raise gen.Return((consumer, lambda: consumer.consume(topic)))
+
+
+@gen.coroutine
+def connect_kiel_0_9(job, topic):
+    # type: (Dict[str, Any], str) -> Any
+    from kiel.clients import SingleConsumer
+
+    # It fails on a response that ends within a message, so it fetches the whole backlog at once.
+    consumer = SingleConsumer([job["broker"]], max_bytes=30 * 1024 * 1024)
+    start = consumer.BEGINNING if job["backlog"] else consumer.END
+    yield consumer.connect()
+    raise gen.Return((consumer, lambda: consumer.consume(topic, start)))
+
+
+@gen.coroutine
+def connect_kafka_python(job, topic):
+    # type: (Dict[str, Any], str) -> Any
+    """This client blocks, so its function returns the values themselves."""
+    import kafka
+
+    consumer = kafka.KafkaConsumer(
+        topic,
+        bootstrap_servers=job["broker"],
+        group_id=uuid.uuid4().hex,
+        auto_offset_reset="earliest" if job["backlog"] else "latest",
+        api_version=(2, 5, 0),
+    )
+    return consumer, lambda: [json.loads(each.value) for batch in consumer.poll(1000).values() for each in batch]
+
+
+CLIENTS = {"kiel": connect_kiel, "kiel 0.9.3": connect_kiel_0_9, "kafka-python": connect_kafka_python}
+
+
+def cpu_seconds():
+    # type: () -> float
+    usage = resource.getrusage(resource.RUSAGE_SELF)
+    return usage.ru_utime + usage.ru_stime
+
+
+@gen.coroutine
+def read(consume, min_records, min_seconds):
+    # type: (Any, int, float) -> Any
+    """Resolve to (records, CPU seconds, seconds)."""
+    count = 0
+    began, cpu_began = time.time(), cpu_seconds()
+    while count < min_records or time.time() - began < min_seconds:
+        values = consume()
+        if gen.is_future(values):
+            values = yield values
+        count += len(values)
+    raise gen.Return((count, cpu_seconds() - cpu_began, time.time() - began))
+
+
+@gen.coroutine
+def measure(job):
+    # type: (Dict[str, Any]) -> Any
+    passes = []
+    seconds = 0
+    while seconds < job["seconds"]:
+        consumer, consume = yield CLIENTS[job["client"]](job, str(job["topic"]))
+        if job["backlog"]:
+            passes.append((yield read(consume, job["backlog"], 0)))
+        else:
+            yield read(consume, 1, WARM_UP_SECONDS)
+            passes.append((yield read(consume, 1, job["seconds"])))
+        yield consumer.close()
+        count, cpu, seconds = map(sum, zip(*passes))
+    raise gen.Return({"cpu_us": 1e6 * cpu / count, "seconds": seconds})
+
+
+if __name__ == "__main__":
+    print(json.dumps(ioloop.IOLoop.current().run_sync(lambda: measure(json.loads(sys.argv[1])))))
