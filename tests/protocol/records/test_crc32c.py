@@ -98,6 +98,7 @@ def test_python_replaces_a_library_without_its_extension(monkeypatch, recwarn):
     for name in "google_crc32c", "google_crc32c.cext":
         monkeypatch.delitem(sys.modules, name, raising=False)
     monkeypatch.setitem(sys.modules, "google_crc32c._crc32c", None)
+    monkeypatch.setitem(sys.modules, "crc32c", None)
     assert without_extension(monkeypatch)["crc32c"] is crc32c_pure.crc32c
     assert not recwarn.list
 
