@@ -3,11 +3,13 @@
 import time
 
 import pytest
+from tornado import gen
 
 import kiel
 from kiel import clock
 from tests.support.clients import connected
 from tests.support.loop import on_loop
+from tests.support.relay import Relay
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.real_time, pytest.mark.slow]
@@ -33,3 +35,38 @@ def test_commit_after_a_blocking_batch_needs_no_retry(kiel_cluster, kiel_zookeep
         yield until(lambda: consumer.committed("t"), 20, accept=lambda offsets: offsets == {0: 1})
     finally:
         yield consumer.close()
+
+
+@pytest.mark.parametrize("has_waiting_commit", [False, True])
+@on_loop(90)
+def test_close_does_not_await_an_unresponsive_zookeeper(kiel_cluster, kiel_zookeeper, logbook, has_waiting_commit):
+    kiel_cluster.create_topic("t", 1)
+    kiel_cluster.produce("t", 0)
+    relay = Relay(int(kiel_zookeeper.hosts[0].split(":")[1]))
+    states = []
+    consumer = kiel.GroupedConsumer(
+        kiel_cluster.brokers,
+        "g",
+        ["127.0.0.1:%d" % relay.port],
+        auto_offset_reset="earliest",
+        pre_rebalance_callback=lambda *_: states.append(consumer.allocator.link.session.state),
+    )
+    try:
+        yield connected(consumer)
+        assert (yield consumer.consume("t", timeout_ms=30000)) == [0]
+        # close() makes only one attempt, as with a short timeout.
+        consumer.retry_backoff_ms = 600000
+        consumer.retry_backoff_max_ms = 600000
+        relay.cut()
+        while consumer.allocator.link.session.is_certain(clock.now() - 1):
+            time.sleep(0.05)
+        if has_waiting_commit:
+            consumer.acknowledge("t")
+            for _ in range(5):
+                yield gen.moment
+        yield consumer.close()
+    finally:
+        relay.close()
+    # The session becomes "silent" when the wait for ZooKeeper ends.
+    assert states in (["connected"], ["doubtful"])
+    logbook.allow("offset commit failed before partitions were revoked")
