@@ -287,7 +287,10 @@ def _pause_delivery(consumer):
         return sorted({each.acquisition.tp.topic for each in delivery.batch})
     assignment = internal_api.assignment(consumer)
     for topic, partitions in assignment.partitions().items():
-        if not set(partitions).issubset(consumer.paused(topic)):
+        if not isinstance(consumer, GroupConsumer):
+            # A subclass may have its own `pause` or `paused`, with another meaning.
+            BaseConsumer.pause(consumer, topic)
+        elif not set(partitions).issubset(consumer.paused(topic)):
             consumer.pause(topic)
     return [each for each in assignment.unacked if assignment.has_unacked(each) and each not in assignment.loops]
 

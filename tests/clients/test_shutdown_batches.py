@@ -157,6 +157,20 @@ def test_only_explicit_drain_ms_waits_for_a_single_consumer(cluster, options, is
 
 
 @on_loop()
+def test_drain_ms_closes_a_single_consumer_with_its_own_pause(cluster):
+    class Throttled(kiel.SingleConsumer):
+        paused = False
+
+        def pause(self):
+            self.paused = True
+
+    consumer = yield connected(Throttled(cluster.brokers))
+    assert (yield consumer.consume("a", start=consumer.BEGINNING, timeout_ms=30000))
+    yield kiel.run_until_stopped(consumer, gen.sleep(0), gen.sleep(1), drain_ms=2000)
+    assert consumer.closing and not consumer.paused
+
+
+@on_loop()
 def test_subclass_that_loads_its_offsets_gets_no_warning(cluster, logbook):
     class Stored(kiel.ManagedConsumer):
         @gen.coroutine
