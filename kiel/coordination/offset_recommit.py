@@ -38,8 +38,8 @@ AT_A_TIME = 100
 CLOSE_AT_A_TIME = 500
 CLOSE_SECONDS = 0.25
 
-# close() waits longer for the requests that restore vanished offsets, because no later run can do that.
-RESTORE_SECONDS = 1.0
+# close() waits longer for the requests that detect vanished offsets, because no later run can do that.
+VANISHED_SECONDS = 1.0
 
 # Stands for a committed offset that is missing, or has not been fetched yet
 NO_OFFSET = -1
@@ -181,12 +181,12 @@ class OffsetRecommitter(object):
                 due = self._due.next(clock.now())
                 yield self._recommit(due, self._select_unchanged)
                 if not self._client.closing:
-                    yield self._restore([tp for tp in due if self._due.is_same(tp, NO_OFFSET)])
+                    missing = [tp for tp in due if self._due.is_same(tp, NO_OFFSET)]
+                    yield self._send(self._restorable(missing), self._restorer.restore)
 
-    def _restore(self, tps):
-        # type: (List[TP]) -> Any
-        restorable = [tp for tp in tps if self._group.member.offset_to_restore(tp) is not None]
-        return self._send(restorable, self._restorer.restore)
+    def _restorable(self, tps):
+        # type: (List[TP]) -> List[TP]
+        return [tp for tp in tps if self._group.member.offset_to_restore(tp) is not None]
 
     def _add_started_partitions(self):
         # type: () -> Iterator[None]
@@ -203,7 +203,7 @@ class OffsetRecommitter(object):
         """Recommit the idle ones of `tps` that no step has reached, as in a job that is shorter than a step.
 
         This follows the application's last commit. At the start of a job, it could undo a subclass's first one.
-        Vanished offsets are restored first.
+        Vanished offsets are reported first.
         """
         if self._group_offsets.are_in_zookeeper or not self._group_offsets.are_forgotten():
             return
@@ -213,10 +213,10 @@ class OffsetRecommitter(object):
         idle = yield futures.in_slices(self._idle_partitions(tps))
         try:
             for some in chunks(list(tps), CLOSE_AT_A_TIME):
-                restoring = self._restore(some)
-                if not restoring.done():
-                    self._tasks.spawn(restoring)
-                    yield futures.within(min(RESTORE_SECONDS, deadline - clock.now()), restoring)
+                reporting = self._send(self._restorable(some), self._restorer.report)
+                if not reporting.done():
+                    self._tasks.spawn(reporting)
+                    yield futures.within(min(VANISHED_SECONDS, deadline - clock.now()), reporting)
             for some in chunks(idle, CLOSE_AT_A_TIME):
                 yield self._recommit_before(some, deadline)
         except gen.TimeoutError:

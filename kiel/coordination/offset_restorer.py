@@ -27,6 +27,12 @@ VANISHED = (
     "if a member has ever joined the group, so give workers with partitions= a group id of their own, and check the "
     "offsets of stopped workers. To delete offsets, stop the workers first"
 )
+VANISHED_AT_CLOSE = (
+    "group %s: the committed offsets of %s have vanished, so the next worker starts according to auto_offset_reset. "
+    "Kafka expires even recent offsets if a member has ever joined the group, so give workers with partitions= a "
+    "group id of their own. Unless you deleted these offsets or their topic, stop the workers and run "
+    "`kiel groups reset %s --workers-stopped %s`"
+)
 
 
 class OffsetRestorer(object):
@@ -39,6 +45,27 @@ class OffsetRestorer(object):
     def restore(self, tps):
         # type: (Set[TP]) -> Any
         """Restore the offsets of those of `tps` that have none. Return {tp: KielError} for the failures."""
+        missing, failures = yield self._find_missing(tps)
+        if missing:
+            failures.update((yield self._commit(missing)))
+        raise gen.Return(failures)
+
+    @gen.coroutine
+    def report(self, tps):
+        # type: (Set[TP]) -> Any
+        """Like ``restore``, but only log the offsets. A job may delete its group before it closes its consumer."""
+        missing, failures = yield self._find_missing(tps)
+        last = {tp: self._group.member.offset_to_restore(tp) for tp in missing}
+        vanished = {tp: committed.offset for tp, committed in last.items() if committed is not None}
+        if vanished:
+            offsets = " ".join("--offsets %s:%d=%d" % (tp[0], tp[1], vanished[tp]) for tp in sorted(vanished))
+            log.warning(VANISHED_AT_CLOSE, self._group.name, describe(vanished), self._group.name, offsets)
+        raise gen.Return(failures)
+
+    @gen.coroutine
+    def _find_missing(self, tps):
+        # type: (Set[TP]) -> Any
+        """Return the partitions without a committed offset, and {tp: KielError}."""
         offsets = self._group.offsets
         fetched = yield offsets.fetch_once(tps, skips_overrides=True)
         failures = {tp: each for tp, each in fetched.items() if isinstance(each, KielError)}
@@ -46,8 +73,7 @@ class OffsetRestorer(object):
         if missing:
             # This follows the fetch, so that it sees a topic deletion that has removed the offsets.
             yield offsets.check_topics({topic for topic, _ in missing})
-            failures.update((yield self._commit(missing)))
-        raise gen.Return(failures)
+        raise gen.Return((missing, failures))
 
     @gen.coroutine
     def _commit(self, tps):

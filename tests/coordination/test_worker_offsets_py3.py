@@ -45,7 +45,7 @@ async def commit_all(worker, **options):
 @pytest.mark.parametrize("is_at_close", [False, True])
 @pytest.mark.parametrize("way", ["auto", "own metadata", "inherited", "transaction", "process", "exactly once"])
 @async_test
-async def test_vanished_offset_is_restored_with_its_metadata(cluster, logbook, way, is_at_close):
+async def test_vanished_offset_is_restored_by_refresh_and_reported_by_close(cluster, logbook, way, is_at_close):
     options = {} if is_at_close else {"offset_refresh_ms": 2000}
     running = []
     async with kiel.Admin(cluster.brokers) as admin:
@@ -69,9 +69,9 @@ async def test_vanished_offset_is_restored_with_its_metadata(cluster, logbook, w
             if not is_at_close:
                 await until(lambda: stored(admin))
         await asyncio.gather(*running)
-        assert await stored(admin) == before
+        assert await stored(admin) == (None if is_at_close else before)
     assert commit_tags.is_from_worker(before.metadata) == (way not in ("own metadata", "inherited"))
-    assert len(logbook.expect(VANISHED)) == 1
+    assert len(logbook.expect("--offsets t:0=3" if is_at_close else VANISHED)) == 1
 
 
 @async_test
