@@ -88,6 +88,20 @@ def test_consume_refuses_to_join_the_group_of_workers(shell, kiel_cluster, topic
     assert shell(f"consume {topic} -e --group billing --workers-stopped")[0] == 0
 
 
+def test_consume_joins_a_group_that_members_have_taken_over(shell, kiel_cluster):
+    run_worker(kiel_cluster.brokers, 2)
+    assert shell("consume other -e --from beginning --group billing --workers-stopped")[0] == 0
+    status, _, err = shell("consume other -e --group billing")
+    assert status == 0 and "if any still run" in err
+
+
+def test_untagged_offset_alone_does_not_let_consume_join(shell, kiel_cluster):
+    run_worker(kiel_cluster.brokers, 2)
+    run_worker(kiel_cluster.brokers, 2, topic="other", metadata="mine")
+    status, _, err = shell("consume other -e --group billing")
+    assert status == 1 and "--workers-stopped" in err
+
+
 @pytest.mark.slow
 def test_operator_sees_the_lag_replays_from_a_time_and_deletes_the_group(kafka, kiel_cli):
     name = "operated-workers"

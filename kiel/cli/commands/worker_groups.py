@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import argparse
+from typing import Optional
 
 from kiel import Admin
-from kiel.clients.admin.groups import is_unknown_group
+from kiel.cli.commands import output
+from kiel.clients.admin.groups import Group, is_unknown_group
 from kiel.coordination import commit_tags
 from kiel.exc import AdminError, BrokerError, UnsupportedVersionError, UsageError
 
@@ -26,18 +28,27 @@ async def refuse_to_join(admin: Admin, group: str, topic: str) -> None:
     except (BrokerError, UnsupportedVersionError):
         committed = await admin.committed(group, topic, metadata=True)
     commits = [commit for each in committed.values() for commit in each.values()]
-    if any(commit_tags.is_from_worker(each.metadata) for each in commits) and not await _has_members(admin, group):
-        raise UsageError(
-            "group %s has commits of workers with partitions=. Joining it would make their commits fail, skip their "
-            "records, and let Kafka expire their offsets; omit --group, or use another group. If the workers no "
-            "longer use this group, pass --workers-stopped" % group
-        )
+    tagged = [commit_tags.is_from_worker(each.metadata) for each in commits]
+    if not any(tagged):
+        return
+    described = await _describe(admin, group)
+    if described is not None and described.members:
+        return
+    if described is not None and described.protocol_type and not all(tagged):
+        # After a move from workers to members, idle partitions keep their tags.
+        output.warn("group %s has commits of workers with partitions=; if any still run, their commits fail" % group)
+        return
+    raise UsageError(
+        "group %s has commits of workers with partitions=. Joining it would make their commits fail, skip their "
+        "records, and let Kafka expire their offsets; omit --group, or use another group. If the workers no "
+        "longer use this group, pass --workers-stopped" % group
+    )
 
 
-async def _has_members(admin: Admin, group: str) -> bool:
+async def _describe(admin: Admin, group: str) -> Optional[Group]:
     try:
-        return bool((await admin.describe_groups(group))[group].members)
+        return (await admin.describe_groups(group))[group]
     except AdminError as error:
         if is_unknown_group(error):
-            return False
+            return None
         raise
