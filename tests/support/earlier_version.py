@@ -12,6 +12,7 @@ FORMAT_6 = "b6c3f02d"
 FORMAT_7 = "e8ab4bac"
 RELEASE_0_12 = "90f741d5"
 WITHOUT_CLUSTER_ID = "c2594ab4"
+WITHOUT_ASSIGNMENT_TAG = "c2594ab4"
 WITHOUT_SUBSCRIBE = "fbe42f62"
 # A version whose commit metadata lacks the group's start
 WITHOUT_GROUP_START = FORMAT_5
