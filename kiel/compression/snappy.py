@@ -8,8 +8,6 @@ from __future__ import absolute_import
 
 import struct
 
-import six
-
 from kiel import exc, libraries, settings
 
 _MAGIC = b"\x82SNAPPY\0"
@@ -77,8 +75,16 @@ def pieces(data, start, end, limit, library=None):
 
 
 def decompressor(limit):
+    """A stream of one block takes a single call; ``pieces`` handles everything else."""
     library = _library()
-    return lambda data: b"".join(pieces(data, 0, len(data), limit, library))
+    start = len(_HEADER) + _LENGTH.size
+
+    def decompress(data):
+        if data.startswith(_HEADER + _LENGTH.pack(len(data) - start)):
+            return _plain(library, data[start:], limit)
+        return b"".join(pieces(data, 0, len(data), limit, library))
+
+    return decompress
 
 
 def _library():
@@ -107,7 +113,7 @@ def _plain(library, block, limit):
 def _plain_length(block):
     """A raw block begins with the length of what it holds, seven bits a byte, the lowest first."""
     length = 0
-    for place, byte in enumerate(six.iterbytes(block[:5])):
+    for place, byte in enumerate(bytearray(block[:5])):
         length |= (byte & 0x7F) << 7 * place
         if byte < 0x80:
             return length

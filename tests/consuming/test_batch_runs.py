@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from kiel import compression
 from kiel.consuming.partition import WORKING, PartitionReader
+from kiel.exc import ProtocolError
 from kiel.protocol import records
 from kiel.protocol.records import chosen, crc32c, crc32c_pure, pure, runs, varints
 from tests.consuming.test_partition import ABORT, COMMIT, batch, fed, in_transaction, marker, reader_at, taken
@@ -48,7 +49,7 @@ def random_messages(rng, offset, magic):
         nested = craft.wrapper(data, base + deltas[-1], magic, codec)
         beyond_wrapper = craft.message(b"", last + 1, magic)
         inside = rng.choice([data] * 40 + [nested, b"", data[:-1], data + data, flipped(data, -1), beyond_wrapper])
-        data = craft.wrapper(inside, last, magic, codec, rng.choice([0, 0, APPEND_TIME]))
+        data = craft.wrapper(inside, last, magic, codec, rng.choice([0, 0, APPEND_TIME]), key=rng.choice(contents))
     return data, last + 1
 
 
@@ -163,7 +164,7 @@ def test_corrupt_batch_raises_after_the_run_before_it(magic):
 @pytest.mark.parametrize(
     "values, budget, batches",
     [
-        pytest.param([b""], 10**6, runs.RUN_BATCHES, id="batches"),
+        pytest.param([b""], 10**6, None, id="batches"),
         pytest.param([b""] * (pure.STEP // 3 + 1), 10**6, 2, id="records"),
         pytest.param([b"x" * (runs.RUN_BYTES // 4)], 10**6, 4, id="bytes"),
         pytest.param([b"x" * 1000], 2500, 3, id="budget"),
@@ -171,6 +172,7 @@ def test_corrupt_batch_raises_after_the_run_before_it(magic):
 )
 def test_python_run_ends_at_each_limit(monkeypatch, magic, values, budget, batches):
     monkeypatch.setattr(chosen, "decode_run", None)
+    batches = batches or runs.RUN_BATCHES[magic]
     span = craft.span(b"".join(log_of(magic, compression.GZIP, values, batches + 2)))
     run, _ = records.next_run(span, 0, 0, records.AbortedTransactions([]), 10**6, budget)
     assert run.count == batches * len(values)
@@ -248,3 +250,23 @@ def test_checksums_are_verified_without_the_crc_instruction(monkeypatch):
     fed(reader, batch(0, b"a") + batch(1, b"b") + flipped(batch(2, b"c"), -2))
     assert len(reader.peek()) == 2 and taken(reader) == [(0, b"a"), (1, b"b")]
     assert "checksum" in str(reader.error)
+
+
+@pytest.mark.parametrize("key_size, value_excess", [(-2, 0), (10**6, 0), (-1, 1), (-1, -1)])
+def test_wrapper_with_an_invalid_length_ends_the_run(key_size, value_excess):
+    packed = compression.compress(compression.GZIP, craft.message(b"value", 2, 0))
+    body = struct.pack(">ii", key_size, len(packed) + value_excess) + packed
+    invalid = craft.message(offset=2, magic=0, attributes=compression.GZIP, body=body)
+    reader = reader_at(0)
+    fed(reader, b"".join(log_of(0, compression.GZIP, [b"value"], 2)) + invalid)
+    assert len(taken(reader)) == 2 and "length" in str(reader.error)
+
+
+@pytest.mark.parametrize("codec", COMPRESSED)
+@pytest.mark.parametrize("size", [1, 300, 70000])
+def test_run_decompressor_rejects_truncated_and_oversized_data(codec, size):
+    packed = compression.compress(codec, b"x" * size + b"y")
+    assert compression.decompressor(codec, size + 1)(packed) == b"x" * size + b"y"
+    for limit, data in (size, packed), (size + 1, packed[:-1]):
+        with pytest.raises(ProtocolError):
+            compression.decompressor(codec, limit)(data)

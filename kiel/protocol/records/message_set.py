@@ -62,7 +62,7 @@ def first(data, position, end, most=MOST_MESSAGES):
         return None
     if not 0 <= offset < _MOST_OFFSET:
         raise exc.ProtocolError("invalid message offset %d" % offset, position=position)
-    if kind & CODEC_BITS:
+    if kind & CODEC_BITS or behind == end:
         return MessageSet(data, position, behind, kind, offset, offset, 1)
     last, count = offset, 1
     end = min(end, position + _MOST_BYTES)
@@ -136,12 +136,17 @@ class MessageSet(object):
         """See ``Batch.decode_small``. It leaves a wrapper of nested or mixed messages to ``columns``."""
         if self.count > max_records:
             return None
-        outer, _ = _decode(self._data, self._start, self.magic, self.count, 0, False)
+        data, start, end = self._data, self._start, self._start + self.size
         if not self.codec:
-            return outer
-        if outer.values[0] is None:
+            return _decode(data, start, self.magic, self.count, 0, False)[0]
+        fields = _FIELDS[self.magic]
+        _, _, crc, _, timestamp, key_size = fields.unpack_from(data, start)
+        if key_size < -1 or zlib.crc32(data[start + CRC_FROM : end]) & 0xFFFFFFFF != crc:
             return None
-        plain = decompress(outer.values[0])
+        value_at = start + fields.size + max(key_size, 0) + _LENGTH.size
+        if value_at > end or _LENGTH.unpack_from(data, value_at - _LENGTH.size)[0] != end - value_at:
+            return None
+        plain = decompress(data[value_at:end])
         self.decompressed_size = len(plain)
         inner = first(plain, 0, len(plain), max_records)
         if inner is None or inner.codec or inner.size != len(plain) or inner.last_offset > self.last_offset:
@@ -149,7 +154,7 @@ class MessageSet(object):
         shift = self.last_offset - inner.last_offset if self.magic else 0
         columns, _ = _decode(plain, 0, inner.magic, inner.count, shift, False)
         if self.timestamp_type:
-            columns.timestamps = outer.timestamps * inner.count
+            columns.timestamps = [timestamp] * inner.count
         return columns
 
     def _read(self, reading, shift, append_time, depth):

@@ -18,7 +18,8 @@ SMALL_BATCH_BYTES = 4 * 1024
 # With at most STEP records, these limits keep a run near the duration of one step of a large batch.
 # RUN_BYTES applies before and after decompression.
 RUN_BYTES = 16 * 1024
-RUN_BATCHES = 20
+# By message format. The checksum of format 2 may be computed in Python, which doubles the cost of a batch.
+RUN_BATCHES = {0: 40, 1: 40, 2: 20}
 
 
 class Run(object):

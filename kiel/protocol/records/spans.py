@@ -53,15 +53,15 @@ def next_run(span, position, offset, aborted, limit, budget, ratio=CAUTIOUS_RATI
     is_decoded_in_python = chosen.decode_run is None or found.magic < 2
     if is_decoded_in_python and found.size <= runs.SMALL_BATCH_BYTES and position + found.size < span.end:
         run = runs.Run(found, offset, aborted, limit, budget, ratio)
-        _fill(run, span, position)
+        _fill(run, span, position, runs.RUN_BATCHES[found.magic])
         if run.size:
             return run, not run.count
     return found, aborted.hide(found) or found.next_offset <= offset
 
 
-def _fill(run, span, position):
+def _fill(run, span, position, max_batches):
     """Add the batches from `position` on, for as long as the run accepts them."""
-    for _ in range(runs.RUN_BATCHES):
+    for _ in range(max_batches):
         try:
             found = _batch_at(span.data, position + run.size, span.end)
             if found is None or not run.add(found):
