@@ -85,9 +85,12 @@ def _probes(host, port, settings, alive, addresses):
     may_be_old = not addresses.tell_versions
     if may_be_old and settings.sasl is None and settings.broker_version is not None:
         yield broker_version.verify
-        recheck = broker_version.Recheck()
-        yield recheck.probe
-        if not recheck.is_broker_up:
+        for version in broker_version.RECHECK_VERSIONS:
+            recheck = broker_version.Recheck(version)
+            yield recheck.probe
+            if recheck.is_broker_up:
+                break
+        else:
             return
     yield handshake.ask_versions
     yield handshake.ask_versions

@@ -16,11 +16,15 @@ from kiel.log_once import LogOnce
 from kiel.protocol import releases
 from kiel.protocol.describe_groups import DescribeGroupsRequest
 from kiel.protocol.metadata import MetadataRequest
+from kiel.protocol.schema import Response
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Optional  # noqa: F401
 
     from kiel.connection.connection import Connection  # noqa: F401
+
+# Every Apache Kafka answers Metadata version 0, but a compatible server may require a later one.
+RECHECK_VERSIONS = 0, 4
 
 _log_once = LogOnce(escaping.logger(__name__))
 
@@ -54,21 +58,41 @@ def verify(connection):
     raise gen.Return(releases.KAFKA_0_9)
 
 
+class _UnreadResponse(Response):
+    """Brokers before Kafka 0.10 answer every Metadata request in version 0, so the layout is unknown."""
+
+    api, key, versions = "metadata", 3, (0, 4)
+    parts = ()
+
+    @classmethod
+    def decode(cls, *_):
+        # type: (Any) -> Any
+        return cls()
+
+    @classmethod
+    def decode_in_steps(cls, *_):
+        # type: (Any) -> Any
+        yield cls()
+
+
 class Recheck(object):
-    """Repeats ``verify`` after a request that every Kafka answers. ``is_broker_up`` says whether one did.
+    """Repeats ``verify`` after a Metadata request of `version`. ``is_broker_up`` says whether a broker answered it.
 
     A TCP forwarder closes each connection while its broker is down. A disconnect therefore indicates a newer broker
     only if it follows a response on the same connection.
     """
 
-    def __init__(self):
-        # type: () -> None
+    def __init__(self, version):
+        # type: (int) -> None
+        self._version = version
         self.is_broker_up = False
 
     @gen.coroutine
     def probe(self, connection):
         # type: (Connection) -> Any
-        yield connection.transmit(MetadataRequest(topics=[]), 0)
+        request = MetadataRequest(topics=[])  # type: Any
+        request.response = _UnreadResponse
+        yield connection.transmit(request, self._version)
         self.is_broker_up = True
         raise gen.Return((yield verify(connection)))
 

@@ -1,6 +1,7 @@
 """broker_version keeps ApiVersions from old brokers, and does no harm on others."""
 
 import logging
+import struct
 
 import pytest
 from tornado import gen
@@ -10,9 +11,11 @@ from kiel.connection import Settings, attempts, broker_version
 from kiel.log_once import LogOnce
 from kiel.protocol import releases
 from kiel.protocol.heartbeat import HeartbeatRequest
+from kiel.protocol.metadata import MetadataRequest
+from kiel.testing import EmbeddedCluster
 from tests.support.consulting import doctor
 from tests.support.loop import on_loop
-from tests.support.scripted import HangUp, ScriptedBroker, Skip
+from tests.support.scripted import HangUp, ScriptedBroker, ScriptedConnection, Skip
 
 
 @pytest.fixture(autouse=True)
@@ -59,10 +62,19 @@ def test_old_broker_gets_no_api_versions_request_even_after_a_disconnect(version
 
 @pytest.mark.parametrize("disconnects", range(2, 8))
 @on_loop()
-def test_forwarder_that_closes_connections_is_not_taken_for_a_newer_broker(disconnects):
+def test_forwarder_that_closes_connections_is_not_taken_for_a_newer_broker(disconnects, monkeypatch):
+    receive = ScriptedConnection.receive
+
+    def receive_as_version_0(connection, data):
+        """Kafka 0.8 and 0.9 ignore version 4 of a Metadata request, and the field that it adds."""
+        if data[:4] == struct.pack(">hh", MetadataRequest.key, 4):
+            data = data[:2] + b"\0\0" + data[4:-1]
+        return receive(connection, data)
+
+    monkeypatch.setattr(ScriptedConnection, "receive", receive_as_version_0)
     with kafka_0_9() as broker:
         broker.on("metadata", [HangUp()] * disconnects)
-        for _ in range(disconnects // 2):
+        for _ in range(disconnects // 3):
             with pytest.raises(kiel.exc.BrokerConnectionError, match="If the broker is up .* remove broker_version"):
                 yield release_of(broker, "0.9")
         assert (yield release_of(broker, "0.9")) == "0.9"
@@ -95,6 +107,17 @@ def test_missing_setting_logs_one_warning(logbook):
 def test_upgraded_broker_negotiates(logbook):
     with ScriptedBroker() as broker:
         assert (yield release_of(broker, "0.9")) == (yield release_of(broker, None))
+    assert len(logbook.expect("remove broker_version")) == 1
+
+
+@on_loop()
+def test_server_without_metadata_version_0_negotiates(logbook):
+    with EmbeddedCluster() as cluster:
+        cluster.set_api_versions("metadata", 4, 12)
+        producer = kiel.Producer(cluster.brokers, broker_version="0.9")
+        yield producer.connect()
+        yield producer.close()
+    logbook.expect("the version is not advertised")
     assert len(logbook.expect("remove broker_version")) == 1
 
 
