@@ -308,7 +308,7 @@ class Queue(object):
     ``confirmed`` is its (identity, broker id), or None after a failure. A request that got no response may still
     reach the broker before ``delayed_until``. ``is_replaced`` means that the topic or cluster was replaced, and the
     queue starts over once nothing is in flight. ``supports_headers`` is None until a response suggests whether the
-    topic's message format has headers.
+    topic's message format has headers. ``header_rejections`` counts the errors that trace headers may have caused.
     """
 
     __slots__ = (
@@ -322,6 +322,7 @@ class Queue(object):
         "was_sent_to",
         "supports_sequences",
         "supports_headers",
+        "header_rejections",
         "confirmed",
         "confirmed_at",
         "end_offset",
@@ -341,6 +342,7 @@ class Queue(object):
         self.was_sent_to = False
         self.supports_sequences = True
         self.supports_headers = None  # type: Optional[bool]
+        self.header_rejections = 0
         self.is_replaced = False
         self.confirmed = None  # type: Optional[Tuple[Identity, Optional[int]]]
         self.confirmed_at = 0.0
