@@ -338,13 +338,14 @@ class PartitionAllocator(object):
             self._kafka_cluster_id = cluster_id
             self._look_again()
 
-    def _warn_of_other_clusters(self):
+    def _warn_of_other_clusters(self, members):
         """Warn once per cluster, and again if its members have left and returned."""
         ids = self._party.cluster_ids
         own = ids.get(self.consumer_name)
         if own is None:
             return
-        others = {cluster_id: name for name, cluster_id in ids.items() if cluster_id not in (None, own)}
+        foreign = [name for name in members if ids[name] not in (None, own)]
+        others = {ids[name]: name for name in foreign if _overlap(members[name], members[self.consumer_name])}
         self._other_clusters.retain(others)
         text = (
             "group %s: this member consumes from Kafka cluster %s, but member %s consumes from cluster %s. They share "
@@ -532,7 +533,7 @@ class PartitionAllocator(object):
         session_id = self.link.session_id
         known = yield self._read_partitions()
         members = yield self._party.members()
-        self._warn_of_other_clusters()
+        self._warn_of_other_clusters(members)
         yield self._assignment.refresh()
         self.members, self.partitions = frozenset(members), known
         error = None
@@ -578,6 +579,11 @@ def _znode_name(group):
             name, name,
         )
     return name
+
+
+def _overlap(first, second):
+    """Whether two subscriptions can share a topic. None subscribes to all."""
+    return first is None or second is None or not first.isdisjoint(second)
 
 
 def _counts(partitions):

@@ -9,6 +9,7 @@ from kazoo.client import KazooClient
 from tornado import gen
 
 from kiel import GroupedConsumer
+from kiel.testing import EmbeddedCluster
 from tests.support import earlier_version, group_log
 from tests.support.clients import connected, grouped_member_of
 from tests.support.group_trial import ROOT, Trial
@@ -48,6 +49,20 @@ def test_group_on_two_clusters_warns_and_keeps_its_assignment(kafka, zookeeper, 
             assert all(first.cluster.cluster_id in line and foreign.cluster.cluster_id in line for line in lines)
             assert sum(foreign.name in line for line in lines) == 2
         yield [first.close(), second.close()]
+
+
+@on_loop(timeout=120)
+def test_disjoint_subscriptions_on_two_clusters_do_not_warn(zookeeper, logbook):
+    with EmbeddedCluster() as east, EmbeddedCluster() as west:
+        members = []
+        for cluster, topic in (east, "orders"), (west, "clicks"):
+            cluster.create_topic(topic, 2)
+            member = yield connected(GroupedConsumer(cluster.brokers, "disjoint", zookeeper.address, topics=[topic]))
+            members.append(member)
+        yield until(lambda: all(len(each.allocator.members) == 2 for each in members), 60)
+        yield until(lambda: [each.allocation for each in members] == [{"orders": [0, 1]}, {"clicks": [0, 1]}], 60)
+        yield [each.close() for each in members]
+    assert logbook.lines() == []
 
 
 class UpgradeTrial(Trial):
