@@ -92,7 +92,7 @@ class OffsetLookup(Client):
         unknown = topics.difference(self.cluster.topics)
         if len(unknown) > 1:
             for topic in unknown:
-                self.cluster.track(topic)
+                self.cluster._track(topic)  # noqa: SLF001
             yield self.cluster.heal()
 
     def handle_offset_response(self, response):

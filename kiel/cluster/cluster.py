@@ -280,6 +280,11 @@ class Cluster(ConnectionPool):
 
     def track(self, name):
         """Ask for the topic's metadata from the next refresh on."""
+        self._note_named(name)
+        self._track(name)
+
+    def _track(self, name):
+        """Like ``track()``, for a name that may come from a listing or a consumer group instead of the application."""
         self._tracked.add(name)
 
     def forget(self, name):

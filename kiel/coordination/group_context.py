@@ -334,6 +334,8 @@ class GroupContext(PartitionSource):
 
     def prepare(self, topic, start, deadline):
         # type: (Optional[str], Start, float) -> Optional[Future[None]]
+        for listener in self.used.on_consume:
+            listener(topic)
         error = None if topic is None else self.subscription.refusal(topic)
         return None if error is None else futures.keep_quiet(self._raise_later(error, deadline))
 

@@ -5,10 +5,10 @@ from tornado import gen
 from kiel.cluster.deletion_tracker import DELETED_AFTER_SECONDS, DeletionTracker
 from kiel.exc import UnknownTopicError, ZooKeeperError
 from kiel.groups.protocol import by_topic
-from kiel.protocol.metadata import OFFSETS_TOPIC
+from kiel.protocol.metadata import CAN_FORBID_CREATION, OFFSETS_TOPIC, MetadataRequest
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Collection, Dict, Iterable, List, Set  # noqa: F401
+    from typing import Any, Collection, Dict, Iterable, List, Optional, Set  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401
 
@@ -30,6 +30,10 @@ class PartitionList(object):
         self._compared = {}  # type: Dict[str, Set[int]]  # the list at the last comparison
         self._disputed = set()  # type: Set[str]  # topics whose removed partitions are still in this member's metadata
         self._is_verifying = False
+        # Before Kafka 0.11, a lookup lists all topics, which cannot tell a deleted topic from a forbidden one.
+        self._unseen = set()  # type: Set[str]  # topics from the list that no such lookup has found
+        self._removed_unseen = set()  # type: Set[str]  # those of them that this member has removed
+        group.used.on_consume.append(self._request_if_unseen)
         group.assignment.on_topic_recreated.append(self._topic_recreated)
 
     def subscribed(self):
@@ -58,14 +62,27 @@ class PartitionList(object):
         wanted = [topic for topic in new if cluster.wants is not None and cluster.wants(topic)]
         if OFFSETS_TOPIC in wanted and self._group.subscription.is_all:
             # This member can be assigned any listed partition, and would wait for its metadata indefinitely.
-            cluster.track(OFFSETS_TOPIC)
+            cluster._track(OFFSETS_TOPIC)  # noqa: SLF001
         if wanted:
+            if cluster.metadata_source.version_for(MetadataRequest(topics=[])) < CAN_FORBID_CREATION:
+                self._unseen.update(wanted)
             self._tasks.spawn(cluster.learn_of(wanted))
         self.follow_metadata()
+
+    def _request_if_unseen(self, topic):
+        # type: (Optional[str]) -> None
+        """Request a topic by name once the application consumes it, so that the broker creates or refuses it."""
+        if topic is not None and topic in self._unseen:
+            self._unseen.remove(topic)
+            self._cluster._note_named(topic)  # noqa: SLF001
+            self._group.assignment.pop_deletion_error(topic)
+            self._tasks.spawn(self._cluster.learn_of([topic]))
 
     def follow_metadata(self):
         # type: () -> None
         """Add new partitions, and remove those that the brokers repeatedly omit."""
+        self._unseen = self._unseen.difference(self._cluster.topics)
+        self._removed_unseen = self._removed_unseen.difference(self._cluster.topics)
         self._add_unlisted()
         missing = self._missing(self._allocator.shared)
         self._deletions.lasting(missing, self._cluster.answers)
@@ -106,6 +123,9 @@ class PartitionList(object):
     def _is_unknown(self, topic):
         # type: (str) -> bool
         """Only the errors of subscribed topics are refreshed, so any other may be outdated."""
+        if topic in self._removed_unseen:
+            # A member with other ACLs has restored it, and would do so after each removal.
+            return False
         error = self._cluster.topic_errors.get(topic)
         return isinstance(error, UnknownTopicError) and self._group.subscription.covers(topic)
 
@@ -130,6 +150,7 @@ class PartitionList(object):
         # type: (Collection[TP]) -> Any
         if tps:
             yield self._report_failure(self._allocator.remove_partitions(by_topic(sorted(tps))))
+            self._removed_unseen |= self._unseen.intersection(topic for topic, _ in tps)
 
     @gen.coroutine
     def _report_failure(self, change):

@@ -19,6 +19,7 @@ class UsedTopics(object):
     - ``read_at`` is {topic that the application has used: when its latest consume call ended, or None}
     - ``read_by_others`` are the topics that other members use
     - ``on_change`` are called when topics have come into use
+    - ``on_consume`` are called with the topic of each consume call
     """
 
     def __init__(self, group):
@@ -29,6 +30,7 @@ class UsedTopics(object):
         self.read_at = {}  # type: Dict[Optional[str], Optional[float]]
         self.read_by_others = set()  # type: Set[str]
         self.on_change = []  # type: List[Callable[[], None]]
+        self.on_consume = []  # type: List[Callable[[Optional[str]], None]]
         self._stored = set()  # type: Set[str]  # topics whose starts are committed even if they are not in use
         self._subscription.consumed = self._consumed
 

@@ -39,7 +39,7 @@ def test_own_missing_topic_is_still_named_beside_another_members_topic():
         yield consumer.connect()
         consumer.cluster.needed = lambda: {"orders", "refunds"}
         for name in "orders", "refunds", "audit":
-            consumer.cluster.track(name)
+            consumer.cluster._track(name)
         yield consumer.cluster.refresh()
         assert requested(kafka) == {"refunds"}
         assert set(consumer.cluster.topics) == {"orders"}
@@ -54,4 +54,15 @@ def test_topic_of_an_offset_lookup_is_named():
         yield consumer.connect()
         yield failure(consumer.offsets_for_times({"orders": {0: 0}, "refunds": {0: 0}}))
         assert requested(kafka) == {"orders", "refunds"}
+        yield consumer.close()
+
+
+@on_loop()
+def test_topic_that_the_application_tracks_is_named():
+    with ScriptedCluster(1, KAFKA_0_10) as kafka:
+        consumer = kiel.SingleConsumer(kafka.addresses)
+        yield consumer.connect()
+        consumer.cluster.track("orders")
+        yield consumer.cluster.refresh()
+        assert requested(kafka) == {"orders"}
         yield consumer.close()

@@ -117,3 +117,42 @@ def test_group_leader_does_not_recreate_another_members_match(kafka, topics):
     yield leader.cluster.refresh()
     yield [leader.close(), follower.close()]
     assert not topics.exists(match)
+
+
+@on_loop(180)
+def test_starting_member_recreates_the_topic_that_it_consumes(kafka, topics, running_zookeeper, logbook):
+    own = yield topics.create("orders")
+    consumer = yield grouped_consumer(kafka, own, running_zookeeper)
+    yield consumer.close()
+    yield topics.delete(own)
+    yield until(lambda: own not in admin.topics_of(kafka.port), 60)
+    consumer = yield grouped_consumer(kafka, own, running_zookeeper)
+    yield until(lambda: own not in consumer.allocator.shared, 60)
+    assert (yield consumer.consume(own)) == []
+    yield until(lambda: topics.exists(own), 30)
+    yield until(lambda: own in consumer.allocation, 60)
+    yield consumer.close()
+    logbook.allow("was not found")
+
+
+@on_loop(180)
+def test_member_keeps_a_topic_that_only_another_member_sees(kafka, topics, running_zookeeper):
+    own = yield topics.create("orders")
+    hidden, deleted = topics.prefix + "hidden", topics.prefix + "deleted"
+    consumer = yield grouped_consumer(kafka, own, running_zookeeper)
+    allocator = consumer.allocator
+
+    @gen.coroutine
+    def add_and_await_removal(topic):
+        yield allocator.add_partitions({topic: [0]})
+        yield until(lambda: topic in allocator.shared, 60)
+        yield until(lambda: topic not in allocator.shared, 60)
+
+    yield add_and_await_removal(hidden)
+    # A member that may describe the topic restores it.
+    yield allocator.add_partitions({hidden: [0]})
+    yield add_and_await_removal(deleted)
+    assert hidden in allocator.shared
+    yield consumer.wait_until_ready()
+    yield consumer.close()
+    assert not topics.exists(hidden)
