@@ -141,19 +141,22 @@ def roll(deploy, producer, topic, roots):
 @pytest.mark.release
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize("kind", ["defaults", "guide"])
+@pytest.mark.parametrize("commit", [earlier_version.RELEASE_0_11, earlier_version.RELEASE_0_13], ids=["0.11", "0.13"])
 @on_loop(timeout=380)
-def test_upgrade_deploy_and_rollback_handle_each_record_once(kafka, zookeeper, tmpdir, record_property, kind):
-    earlier = earlier_version.export(str(tmpdir), earlier_version.RELEASE_0_12)
-    topics = ["deploy-%s-%d" % (kind, number) for number in range(4)]
-    for topic in topics + ["deploy-%s-unread" % kind]:
+def test_upgrade_deploy_and_rollback_handle_each_record_once(kafka, zookeeper, tmpdir, record_property, commit, kind):
+    earlier = earlier_version.export(str(tmpdir), commit)
+    topics = ["deploy-%s-%s-%d" % (commit, kind, number) for number in range(4)]
+    for topic in topics + ["deploy-%s-%s-unread" % (commit, kind)]:
         kafka.create_topic(topic, partitions=PARTITIONS)
     settings = {}
     if kind == "guide":
         settings = dict(GUIDE_SETTINGS, topics=topics)
+        if commit == earlier_version.RELEASE_0_11:
+            del settings["fetch_interval_ms"]  # added in 0.12
     deploy = Deploy(kafka.bootstrap[0], zookeeper.address, topics, settings)
     roots = [earlier] * 2 + [cache.ROOT] * 4 + [earlier] * 2
     figures = yield roll(deploy, kiel.Producer(kafka.bootstrap), topics[0], roots)
-    record_property("figures", "Deploy (%s): %s" % (kind, figures))
+    record_property("figures", "Deploy from %s (%s): %s" % (commit, kind, figures))
 
 
 @pytest.mark.release

@@ -6,13 +6,15 @@ import pytest
 
 from tests.support import cache, process
 
-COMMITS = "7f657d3", "92f1678", "7a6a3ee", "1454756a"
-FORMAT_2, FORMAT_3, FORMAT_4, FORMAT_5 = COMMITS
+FORMAT_2 = "7f657d3"
+FORMAT_5 = "1454756a"
+# One commit for each of the formats 2 to 5
+COMMITS = FORMAT_2, "92f1678", "7a6a3ee", FORMAT_5
 FORMAT_6 = "b6c3f02d"
-FORMAT_7 = "e8ab4bac"
-RELEASE_0_12 = "90f741d5"
-WITHOUT_CLUSTER_ID = "c2594ab4"
-WITHOUT_ASSIGNMENT_TAG = "c2594ab4"
+RELEASE_0_11 = "e8ab4bac"
+RELEASE_0_13 = "c2594ab4"
+WITHOUT_CLUSTER_ID = RELEASE_0_13
+WITHOUT_ASSIGNMENT_TAG = RELEASE_0_13
 WITHOUT_SUBSCRIBE = "fbe42f62"
 # A version whose commit metadata lacks the group's start
 WITHOUT_GROUP_START = FORMAT_5
