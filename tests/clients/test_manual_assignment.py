@@ -11,6 +11,7 @@ from tests.support.clients import connected, member_of
 from tests.support.consuming import gathered
 from tests.support.embedded import embedded_cluster
 from tests.support.loop import on_loop
+from tests.support.ranges import drain, hours, produce_ages
 from tests.support.waiting import failure, until
 
 pytestmark = pytest.mark.embedded
@@ -144,6 +145,19 @@ def test_stop_at_ignores_an_unlisted_partition_that_is_unread_and_offline(cluste
     yield done
     assert sorted(values) == [0, 2]
     assert (yield worker.committed("t")) == {0: 1, 1: None, 2: 1}
+    yield worker.close()
+
+
+@on_loop()
+def test_stop_at_a_time_ignores_an_unlisted_partition_that_is_offline(cluster):
+    cluster.create_topic("parts", 2)
+    produce_ages(cluster, 0, 5, 3, 1)
+    cluster.set_leader("parts", 0, 1)
+    cluster.set_leader("parts", 1, 2)
+    cluster.broker_down(2)
+    options = dict(partitions={"parts": [0]}, auto_offset_reset="earliest", api_timeout_ms=5000)
+    worker = yield connected(kiel.ManagedConsumer(cluster.brokers, "g", **options))
+    assert (yield drain(worker, worker.stop_at("parts", hours(2)))) == [3, 5]
     yield worker.close()
 
 

@@ -308,6 +308,21 @@ def test_second_seek_skips_no_aborted_output(cluster, connect, logbook, monkeypa
     logbook.expect("the transaction was aborted")
 
 
+def test_seek_after_two_rewinds_skips_no_aborted_output(cluster, connect, logbook, monkeypatch):
+    async def main():
+        cluster.produce_many("parts", range(30), partition=0)
+        async with copied_without_commit(connect, 30, None, concurrency=1) as consumer:
+            await rewind(consumer, 11)
+            await rewind(consumer, 3)
+            assert consumer.position("parts", 0) < 30
+            await consumer.seek_to_end("parts")
+        assert sorted(cluster.values("events")) == list(range(30))
+
+    monkeypatch.setattr(context, "MIN_BUFFERED_RECORDS", 8)
+    run(main())
+    logbook.expect("the transaction was aborted")
+
+
 def test_seek_beyond_the_rewound_position_warns_of_the_output_that_it_skips(cluster, connect, logbook, monkeypatch):
     async def main():
         cluster.produce_many("parts", range(30), partition=0)
