@@ -9,6 +9,9 @@ from tests.simulation.seeds import SOAK_SEED_COUNT, current_commit, quick_seeds,
 from tests.simulation.workloads import WORKLOADS
 
 SEEDS_PER_TEST = 1000
+# make test runs these workloads, and make test-slow the others.
+SAMPLED = ("produce", "group", "grouped", "single")
+CASES = [pytest.param(each, marks=pytest.mark.sample) if each in SAMPLED else each for each in WORKLOADS]
 
 
 def check_seeds(*arguments):
@@ -20,7 +23,7 @@ def check_seeds(*arguments):
 # In the file's own xdist group, these cases would delay the longest test of make test-slow.
 @pytest.mark.xdist_group("few-seeds")
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("workload", WORKLOADS)
+@pytest.mark.parametrize("workload", CASES)
 def test_delivery_guarantees_hold_for_a_few_seeds_of_each_workload(workload):
     check_seeds(",".join(map(str, sample_seeds(2))), "--workload", workload)
 

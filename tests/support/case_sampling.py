@@ -5,6 +5,13 @@ import collections
 import pytest
 
 TESTS_PER_FILE = 10
+# These files take seconds, and mainly test log lines or test tools. make test-slow runs them.
+UNSAMPLED_FILES = (
+    "tests/simulation/test_delay_warnings_py3.py",
+    "tests/simulation/test_runner_py3.py",
+    "tests/simulation/test_traces_py3.py",
+    "tests/testing/test_remote.py",
+)
 
 
 def is_quick(item):
@@ -18,6 +25,8 @@ def mark_sample(items):
     sampled = collections.defaultdict(set)
     for item in filter(is_quick, items):
         path, _, test = item.nodeid.split("[")[0].partition("::")
+        if path in UNSAMPLED_FILES:
+            continue
         is_property_test = getattr(item.obj, "is_hypothesis_test", False)
         if path.startswith("tests/kafka/"):
             # These cost less than starting their broker again in make test-slow.
