@@ -18,6 +18,17 @@ from tests.support.case_sampling import OneCasePerTest, mark_sample
 from tests.support.clients import GROUP_OPTIONS
 from tests.support.zookeeper import ZooKeeperServer
 
+# pytest explains a failed assertion in a support module only if the module is listed here.
+pytest.register_assert_rewrite(
+    "tests.support.application_server",
+    "tests.support.asyncio_loop",
+    "tests.support.delivery_counts",
+    "tests.support.metric_scrapes",
+    "tests.support.transaction_helpers",
+    "tests.support.transactional_processing",
+    "tests.support.zookeeper_rigs",
+)
+
 # Files of what only Python 3 has: native coroutines, or confluent-kafka.
 collect_ignore_glob = ["*_py3.py"] if six.PY2 else []
 

@@ -1,6 +1,7 @@
 """What may be imported where: the layers of the house stay apart."""
 import ast
 import os
+import re
 
 import pytest
 import six
@@ -38,6 +39,18 @@ PYTHON3 += (os.path.join("clients", "share"), "share", "processing", "schemas", 
 PYTHON3 += (os.path.join("clients", "blocking"), os.path.join("clients", "table"))
 PYTHON3 += (os.path.join("clients", "consume_loop", "native"),)
 IMPURE = {"tornado", "asyncio", "socket", "select", "threading", "time", "random"}
+TESTS = os.path.dirname(os.path.abspath(__file__))
+# These test modules predate the rule that shared code is in tests/support. Do not add to the list.
+IMPORTED_TEST_MODULES = """
+    clients.test_consumer_py3 clients.test_grouped clients.test_leader_epochs clients.test_producer
+    cluster.test_cluster connection.test_handshake consuming.test_delivery consuming.test_fetcher
+    consuming.test_partition groups.test_membership kafka.test_foreign_tools kafka.test_grouped kafka.test_managed
+    kafka.test_managed_topics producing.test_batching producing.test_sender protocol.records.test_builder
+    protocol.test_conformance protocol.test_hostile_bytes test_secrets zookeeper.test_allocator
+    zookeeper.test_shares
+""".split()
+# Python 2.7 cannot parse every test file, but it can parse their import statements.
+IMPORT_STATEMENT = re.compile(r"^ *(from [\w.]+ import (?:\([^)]*\)|.*)|import .*)", re.MULTILINE)
 
 
 def modules():
@@ -130,3 +143,40 @@ def test_imports_are_seen_wherever_they_are():
     source = "import os.path, socket as s\nfrom time import sleep\ndef f():\n    from tornado import gen\n"
     assert set(imported(source)) == {"os", "socket", "time", "tornado"}
     assert set(imported("from . import errors")) == set()
+
+
+def imported_test_modules(source):
+    """Yield the test modules that a source imports, without the prefix "tests."."""
+    for statement in IMPORT_STATEMENT.findall(source):
+        if "test_" in statement:
+            node = ast.parse(statement).body[0]
+            package = node.module + "." if getattr(node, "module", None) else ""
+            for alias in node.names:
+                match = re.match(r"(?:tests\.)?((?:\w+\.)*?test_\w+)", package + alias.name)
+                if match:
+                    yield match.group(1)
+
+
+def test_shared_test_code_is_not_imported_from_test_modules():
+    found = []
+    for folder, _, names in os.walk(TESTS):
+        for path in [os.path.join(folder, name) for name in names if name.endswith(".py")]:
+            with open(path, "rb") as source:
+                targets = set(imported_test_modules(source.read().decode("utf-8")))
+            found += ["%s imports %s" % (path, each) for each in targets.difference(IMPORTED_TEST_MODULES)]
+    assert not found, "move the shared code to tests/support or a conftest.py"
+
+
+@pytest.mark.parametrize(
+    "source, expected",
+    [
+        ("from tests.web.test_a import test_b", ["web.test_a"]),
+        ("from tests.web import (\n    helpers,\n    test_a as base,\n)", ["web.test_a"]),
+        ("def f():\n    import tests.test_a", ["test_a"]),
+        ("from . import test_a", ["test_a"]),
+        ("from tests.support.ranges import latest_offset", []),
+    ],
+    ids=["name", "module", "nested", "relative", "support"],
+)
+def test_each_form_of_importing_a_test_module_is_found(source, expected):
+    assert list(imported_test_modules(source)) == expected

@@ -20,6 +20,7 @@ from kiel.clients.share import processing
 from kiel.log_once import LogOnce
 from kiel.shutdown.active_requests import ActiveRequests
 from kiel.web import TopicStream, TopicStreamHandler
+from tests.support.hidden_attributes import hidden_from_kiel
 from tests.support.schemas import async_test
 from tests.support.waiting import until
 
@@ -37,17 +38,6 @@ async def serving(handler, **arguments):
     finally:
         server.stop()
         await server.close_all_connections()
-
-
-def hidden_from_kiel(name):
-    """Return a property that Tornado can use as an attribute, but that does not exist for kiel's code."""
-
-    def read(handler):
-        if sys._getframe(1).f_globals["__name__"].startswith("kiel."):
-            raise AttributeError(name)
-        return vars(handler)[name]
-
-    return property(read, lambda handler, value: vars(handler).__setitem__(name, value))
 
 
 class Hello(web.RequestHandler):

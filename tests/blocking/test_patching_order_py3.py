@@ -10,7 +10,7 @@ import pytest
 from tornado import ioloop
 
 from tests.blocking.support_py3 import require, run_script
-from tests.blocking.test_servers_py3 import Server
+from tests.support.application_server import Server
 from tests.support.certificates import Authority, server_context
 from tests.support.loop import on_loop
 from tests.support.scripted import ScriptedBroker

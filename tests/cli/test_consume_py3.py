@@ -14,11 +14,11 @@ import pytest
 
 from kiel import Admin, ManagedConsumer
 from tests.support import commands
+from tests.support.commands import UNKNOWN_TOPIC_ERROR
 from tests.support.embedded import embedded_cluster
 
 pytestmark = pytest.mark.slow
 
-UNKNOWN_TOPIC_ERROR = "nowhere: UNKNOWN_TOPIC_OR_PARTITION.*kiel topics create nowhere"
 
 EMPTY = "warning: topic orders has no records in the selected range\n"
 

@@ -7,8 +7,8 @@ import zlib
 import pytest
 
 from kiel.cli.commands import copy_topic
-from tests.cli.test_consume_py3 import UNKNOWN_TOPIC_ERROR
 from tests.support import commands
+from tests.support.commands import UNKNOWN_TOPIC_ERROR
 from tests.support.embedded import embedded_cluster
 
 pytestmark = pytest.mark.slow

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.cli.test_zookeeper_groups_py3 import add_group, session
+from tests.support.group_znodes import add_group, session
 
 
 @pytest.fixture

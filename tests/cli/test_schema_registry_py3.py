@@ -7,16 +7,16 @@ import pytest
 from kiel.cli.error_rewriting import with_flags
 from kiel.schemas import Avro, Registry
 from kiel.testing import EmbeddedRegistry
-from tests.schemas import test_rules_py3
-from tests.schemas.test_registry_py3 import failure_after
+from tests.support import schema_rules
 from tests.support.certificates import Authority, server_context
+from tests.support.schema_consumers import failure_after
 from tests.support.schemas import async_test, framed, record
 
 pytestmark = pytest.mark.slow
 
 ORDER = record("Order", id="int")
 
-rules = test_rules_py3.rules
+rules = schema_rules.rules
 
 
 @pytest.fixture
@@ -158,7 +158,7 @@ def test_invalid_registry_option_is_refused_without_its_value(run, kiel_registry
 
 
 def test_encryption_rule_is_refused_unless_it_is_ignored(run, kiel_cluster, kiel_registry, ini, rules):
-    rules[kiel_registry.register("orders-value", ORDER)] = test_rules_py3.FIELDS
+    rules[kiel_registry.register("orders-value", ORDER)] = schema_rules.FIELDS
     ini.write("[DEFAULT]\nschema-registry = %s\n" % kiel_registry.url)
     status, _, err = run("produce orders", '{"id": 7}')
     assert status == 1 and "--schema-ignore-rules" in err and "--no-schema-registry" not in err

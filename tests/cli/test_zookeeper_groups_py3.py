@@ -1,38 +1,18 @@
 """Commands and ZooKeeper groups: refusals, hints, unowned partitions, credentials and ACLs."""
 
 import asyncio
-import contextlib
 import json
 import socket
 import uuid
 
 import pytest
-from kazoo.client import KazooClient
 from kazoo.security import make_digest_acl
 
 import kiel
 from tests.support.commands import produce_raw_records
+from tests.support.group_znodes import add_group, session
 from tests.support.secrets import PASSWORD, WRONG_PASSWORD, found_in
 from tests.support.zookeeper import LONG_SESSION_MS, ZooKeeperServer
-
-
-@contextlib.contextmanager
-def session(hosts, **options):
-    client = KazooClient(hosts, timeout=LONG_SESSION_MS / 1000, **options)
-    client.start(60)
-    try:
-        yield client
-    finally:
-        client.stop()
-        client.close()
-
-
-def add_group(client, root, topics=("orders",)):
-    """Create the documented znodes of a group whose only member owns orders[1]."""
-    partitions = ["orders:0", "orders:1", "orders:2", "returns:0"]
-    client.create(root + "/partitions", json.dumps(partitions).encode(), makepath=True)
-    client.create(root + "/members/m", json.dumps({"id": "1", "topics": topics}).encode(), makepath=True)
-    client.create(root + "/owners/orders/1", b"m", makepath=True)
 
 
 @pytest.mark.parametrize(

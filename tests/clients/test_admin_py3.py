@@ -8,19 +8,12 @@ import pytest
 from tornado import gen
 
 import kiel
-from kiel.protocol import errors
 from kiel.protocol.elect_leaders import ElectLeadersResponse, PartitionResult, ReplicaElectionResult
-from tests.support.clients import SCRIPTED as FOR_CONSUMERS
+from tests.support.error_codes import code_of
 from tests.support.loop import on_loop
 from tests.support.scripted import KAFKA_0_11, Error, HangUp, Never, ScriptedCluster
+from tests.support.scripted_admin import SCRIPTED
 from tests.support.waiting import failure, until
-
-SCRIPTED = {name: value for name, value in FOR_CONSUMERS.items() if name != "max_wait_time"}
-SCRIPTED["api_timeout_ms"] = 30000
-
-
-def code(name):
-    return errors.named(name).code
 
 
 @gen.coroutine
@@ -56,7 +49,7 @@ def test_create_topics_goes_to_controller_and_topics_can_be_listed_and_deleted()
 def test_create_topics_retries_after_not_controller():
     with ScriptedCluster(brokers=2) as cluster:
         admin = yield admin_of(cluster)
-        cluster.brokers[0].on("create_topics", [Error(code("NOT_CONTROLLER"))] * 2)
+        cluster.brokers[0].on("create_topics", [Error(code_of("NOT_CONTROLLER"))] * 2)
         yield admin.create_topics("a", partitions=1, replication=1)
         assert len(cluster.seen("create_topics")) == 3 and "a" in cluster.topics
         yield admin.close()
@@ -79,7 +72,7 @@ def test_unanswered_create_topics_raises_uncertain_error_without_retry(fault):
 def test_request_timed_out_raises_uncertain_error_without_retry():
     with ScriptedCluster() as cluster:
         admin = yield admin_of(cluster)
-        cluster.brokers[0].on("create_topics", Error(code("REQUEST_TIMED_OUT")))
+        cluster.brokers[0].on("create_topics", Error(code_of("REQUEST_TIMED_OUT")))
         error = yield failure(admin.create_topics("a", partitions=1, replication=1))
         assert isinstance(error, kiel.UncertainError) and error.cause.name == "REQUEST_TIMED_OUT"
         assert len(cluster.seen("create_topics")) == 1
@@ -194,7 +187,7 @@ def test_describe_topics_retries_unknown_topic_before_raising():
         cluster.topics = {"a": {0: 1}}
         admin = yield admin_of(cluster)
         for broker in cluster.brokers:
-            broker.on("metadata", [Error(code("UNKNOWN_TOPIC_OR_PARTITION"))])
+            broker.on("metadata", [Error(code_of("UNKNOWN_TOPIC_OR_PARTITION"))])
         assert list((yield admin.describe_topics("a"))) == ["a"]
         error = yield failure(admin.describe_topics("b"))
         assert isinstance(error, kiel.UnknownTopicError)
@@ -231,7 +224,7 @@ def test_unreachable_cluster_raises_deadline_or_no_brokers_error(logbook):
 def test_timed_out_leader_election_raises_uncertain_error_without_retry():
     with ScriptedCluster() as cluster:
         admin = yield admin_of(cluster)
-        timed_out = ElectLeadersResponse(error_code=code("REQUEST_TIMED_OUT"))
+        timed_out = ElectLeadersResponse(error_code=code_of("REQUEST_TIMED_OUT"))
         cluster.brokers[0].on("elect_leaders", timed_out)
         error = yield failure(admin.elect_leaders({"a": [0]}))
         assert isinstance(error, kiel.UncertainError)
@@ -243,7 +236,7 @@ def test_timed_out_leader_election_raises_uncertain_error_without_retry():
 def test_elect_leaders_does_not_retry_preferred_leader_not_available():
     with ScriptedCluster() as cluster:
         admin = yield admin_of(cluster)
-        part = PartitionResult(partition_id=0, error_code=code("PREFERRED_LEADER_NOT_AVAILABLE"))
+        part = PartitionResult(partition_id=0, error_code=code_of("PREFERRED_LEADER_NOT_AVAILABLE"))
         election_results = [ReplicaElectionResult(topic="a", partition_result=[part])]
         cluster.brokers[0].on("elect_leaders", ElectLeadersResponse(replica_election_results=election_results))
         error = yield failure(admin.elect_leaders({"a": [0]}))
@@ -267,7 +260,7 @@ def test_list_topics_succeeds_when_one_broker_does_not_respond():
 def test_topics_with_metadata_errors_are_still_listed_and_described():
     with ScriptedCluster() as cluster:
         cluster.topics = {"a": {0: None}, "b": {0: 1}}
-        cluster.topic_errors = {"a": code("LEADER_NOT_AVAILABLE")}
+        cluster.topic_errors = {"a": code_of("LEADER_NOT_AVAILABLE")}
         admin = yield admin_of(cluster)
         assert (yield admin.list_topics()) == ["a", "b"]
         assert list((yield admin.describe_topics())) == ["a", "b"]
@@ -345,7 +338,7 @@ def test_unconnected_admin_raises_usage_error():
         admin.check_usable()
 
 
-@pytest.mark.parametrize("response", [Never(), Error(code("TOPIC_AUTHORIZATION_FAILED"))])
+@pytest.mark.parametrize("response", [Never(), Error(code_of("TOPIC_AUTHORIZATION_FAILED"))])
 @on_loop()
 def test_undescribable_share_group_is_not_reported_as_empty(response):
     with ScriptedCluster() as cluster:

@@ -7,9 +7,10 @@ import pytest
 
 import kiel
 from kiel import clock
-from tests.clients.test_admin_py3 import SCRIPTED, code
+from tests.support.error_codes import code_of
 from tests.support.schemas import async_test
 from tests.support.scripted import KAFKA_0_10, KAFKA_4_4, Error, HangUp, Never, ScriptedCluster
+from tests.support.scripted_admin import SCRIPTED
 from tests.support.waiting import until
 
 VERSIONS = dict(KAFKA_4_4, create_partitions=(0, 3))
@@ -21,7 +22,7 @@ def admin_of(cluster, **options):
 
 
 def unknown(topic):
-    topic.error_code = code("UNKNOWN_TOPIC_OR_PARTITION")
+    topic.error_code = code_of("UNKNOWN_TOPIC_OR_PARTITION")
     topic.partitions = []
 
 
@@ -141,7 +142,7 @@ async def test_created_topic_is_awaited_although_another_fails():
 async def test_create_topics_succeeds_without_describe_permission():
     with ScriptedCluster() as cluster:
         async with admin_of(cluster) as admin:
-            cluster.brokers[0].on("metadata", Error(code("TOPIC_AUTHORIZATION_FAILED")))
+            cluster.brokers[0].on("metadata", Error(code_of("TOPIC_AUTHORIZATION_FAILED")))
             await admin.create_topics("a")
             assert len(topic_lookups(cluster)) == 1
 

@@ -9,8 +9,9 @@ import kiel
 from kiel import clock
 from kiel.exc import AuthenticationError, BufferFullError, ClosedError, DeadlineError, ProduceError, UsageError
 from kiel.sasl import Plain
-from kiel.testing import EmbeddedCluster
+from tests.support import background_connection
 from tests.support.accounts import Accounts
+from tests.support.background_connection import CONSUMERS, UNREACHABLE, create, next_batch
 from tests.support.clients import grouped_consumer_of
 from tests.support.kafka import free_ports
 from tests.support.loop import on_loop
@@ -19,33 +20,7 @@ from tests.support.scripted import ScriptedCluster
 from tests.support.secrets import PASSWORD
 from tests.support.waiting import failure, until
 
-UNREACHABLE = "no broker could be reached"
-
-CONSUMERS = "single", "classic", "consumer", "auto"
-
-
-@pytest.fixture
-def cluster(logbook):
-    """A cluster that is down. Its topic "t" has one record."""
-    with EmbeddedCluster() as created:
-        created.create_topic("t")
-        created.produce("t", "old")
-        created.broker_down()
-        yield created
-    logbook.allow(UNREACHABLE)
-
-
-def create(kind, brokers, **options):
-    options["connect_in_background"] = True
-    if kind == "producer":
-        return kiel.Producer(brokers, **options)
-    if kind == "transactional":
-        return kiel.Producer(brokers, transactional_id="tx", **options)
-    options.setdefault("max_wait_time", 100)
-    if kind == "single":
-        return kiel.SingleConsumer(brokers, **options)
-    options.setdefault("auto_offset_reset", "earliest")
-    return kiel.ManagedConsumer(brokers, "g", options.pop("topics", ["t"]), group_protocol=kind, **options)
+cluster = background_connection.cluster
 
 
 @gen.coroutine
@@ -54,14 +29,6 @@ def started(kind, brokers, **options):
     assert client.connect().done()
     yield client.connect()
     raise gen.Return(client)
-
-
-@gen.coroutine
-def next_batch(consumer, topic="t"):
-    while True:
-        records = yield consumer.consume_records(topic)
-        if records:
-            raise gen.Return([record.value for record in records])
 
 
 @on_loop()

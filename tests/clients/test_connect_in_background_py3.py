@@ -10,21 +10,21 @@ from tornado.testing import bind_unused_port
 import kiel
 from kiel.sasl import Plain
 from kiel.web import TopicStream, TopicStreamHandler, check_health
-from tests.clients import test_connect_in_background as base
-from tests.clients.test_connect_in_background import UNREACHABLE
+from tests.support import background_connection
 from tests.support.accounts import Accounts
+from tests.support.background_connection import UNREACHABLE
 from tests.support.scripted import ScriptedCluster
 from tests.support.secrets import PASSWORD
 from tests.support.waiting import until
 
-cluster = base.cluster
+cluster = background_connection.cluster
 
 KINDS = "producer", "transactional", "single", "classic", "share", "admin", "table", "stream"
 
 
 def create(kind, brokers, **options):
-    if kind in ("producer", "transactional") + base.CONSUMERS:
-        return base.create(kind, brokers, **options)
+    if kind in ("producer", "transactional") + background_connection.CONSUMERS:
+        return background_connection.create(kind, brokers, **options)
     options["connect_in_background"] = True
     if kind == "admin":
         return kiel.Admin(brokers, **options)
@@ -223,7 +223,7 @@ def test_share_consumer_returns_empty_batches(cluster):
             cluster.broker_up()
             await consumer.wait_until_ready()
             cluster.produce("t", "new")
-            assert await base.next_batch(consumer) == ["new"]
+            assert await background_connection.next_batch(consumer) == ["new"]
 
     asyncio.run(scenario())
 

@@ -13,10 +13,10 @@ from tornado.concurrent import Future
 from kiel import clock
 from kiel.exc import ConfigurationError, DeserializationError, Retry
 from tests.support.batches import batch
-from tests.support.clients import consumer_of, grouped_member_of, member_of
-from tests.support.consuming import gathered
+from tests.support.clients import grouped_member_of, member_of
 from tests.support.group_scripts import Bearing, append, committed, scripted_group
 from tests.support.loop import on_loop
+from tests.support.single_consumers import single_consumer, take
 from tests.support.waiting import failure, until
 
 # A ConnectionError on Python 3
@@ -30,17 +30,6 @@ def connect(request):
         zookeeper = request.getfixturevalue("zookeeper")
         return lambda cluster, **options: grouped_member_of(cluster, zookeeper, group, **options)
     return single_consumer if request.param == "single" else member_of
-
-
-@gen.coroutine
-def single_consumer(cluster, **options):
-    consumer = yield consumer_of(cluster, **dict({"max_wait_time": 50}, **options))
-    yield consumer.determine_offsets("t", consumer.BEGINNING)
-    raise gen.Return(consumer)
-
-
-def take(consumer, count):
-    return gathered(consumer, "t", count, start=None)
 
 
 def held(consumer):

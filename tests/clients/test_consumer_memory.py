@@ -3,13 +3,13 @@
 import pytest
 
 from kiel.protocol import records
-from tests.clients.test_consumer_deserializers import single_consumer
 from tests.consuming.test_delivery import delivery, gather
 from tests.consuming.test_partition import at, fed, reader_at
 from tests.support.batches import batch
 from tests.support.consuming import gathered
 from tests.support.loop import on_loop
 from tests.support.scripted import ScriptedCluster
+from tests.support.single_consumers import single_consumer
 from tests.support.waiting import until
 
 GZIP = 1

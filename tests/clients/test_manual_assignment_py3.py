@@ -6,8 +6,8 @@ import pytest
 
 import kiel
 from kiel.web import health
-from tests.clients.test_manual_assignment import HAS_MEMBERS, cluster, read, until_committed, worker_of  # noqa: F401
 from tests.support.clients import member_of
+from tests.support.manual_workers import HAS_MEMBERS, cluster, read, until_committed, worker_of  # noqa: F401
 from tests.support.schemas import async_test
 from tests.support.waiting import until
 

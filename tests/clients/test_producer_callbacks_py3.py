@@ -6,7 +6,7 @@ import concurrent.futures
 import pytest
 
 from kiel import exc
-from tests.clients.test_transactions_py3 import on_asyncio
+from tests.support.asyncio_loop import on_asyncio
 from tests.support.transaction_helpers import producer_of, scripted_cluster
 
 

@@ -8,14 +8,15 @@ import sys
 import pytest
 
 from kiel import exc
-from tests.clients.test_transaction_completion import close_and_check
-from tests.clients.test_transactions import consume_singly, input_consumer
-from tests.clients.test_transactions_py3 import on_asyncio
+from tests.support.asyncio_loop import on_asyncio
 from tests.support.logs import values_in
 from tests.support.transaction_helpers import (
+    close_and_check,
     commit_values,
     completed_transactions,
     connected_producer,
+    consume_singly,
+    input_consumer,
     scripted_cluster,
 )
 from tests.support.waiting import until

@@ -6,18 +6,18 @@ import uuid
 import pytest
 
 import kiel
-from tests.clients import test_subscribe_py3 as base
-from tests.clients.test_subscribe_py3 import collect
+from tests.support import subscriptions
+from tests.support.subscriptions import collect
 from tests.support.waiting import until
 
-rooms = base.rooms
+rooms = subscriptions.rooms
 
 
 @pytest.mark.embedded
 @pytest.mark.parametrize("kind", ["cooperative", "KIP-848", "single", "share"])
 def test_later_topics_do_not_delay_the_wait(rooms, kind, logbook):
     async def scenario():
-        options = {"auto_offset_reset": "latest"} if kind in base.MANAGED else {}
+        options = {"auto_offset_reset": "latest"} if kind in subscriptions.MANAGED else {}
         async with await rooms.consumer(kind, **options) as consumer:
             await consumer.subscribe(["a"])
             ready = consumer.wait_until_ready()

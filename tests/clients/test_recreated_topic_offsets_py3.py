@@ -6,11 +6,11 @@ import uuid
 import pytest
 
 import kiel
-from tests.clients import test_subscribe_py3 as base
-from tests.clients.test_subscribe_py3 import collect
+from tests.support import subscriptions
+from tests.support.subscriptions import collect
 from tests.support.waiting import until
 
-rooms = base.rooms
+rooms = subscriptions.rooms
 
 
 async def recreate(rooms, consumer, *values):

@@ -6,13 +6,13 @@ import re
 import pytest
 
 import kiel
-from tests.clients import test_subscribe_py3 as base
-from tests.clients.test_subscribe_py3 import collect, subscribe
+from tests.support import subscriptions
+from tests.support.subscriptions import collect, subscribe
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.embedded
 
-rooms = base.rooms
+rooms = subscriptions.rooms
 
 
 @pytest.mark.parametrize(

@@ -10,31 +10,10 @@ import kiel
 from tests.clients.test_consumer_py3 import run
 from tests.support import ranges
 from tests.support.intercepting_proxy import InterceptingProxy
+from tests.support.seek_handlers import Handler, either_committer, handled_by_successor
 from tests.support.waiting import until
 
 connect = ranges.connect
-either_committer = pytest.mark.parametrize("transactional_id", [None, "id"])
-
-
-class Handler:
-    """Hangs at the values in ``blocked``."""
-
-    def __init__(self, blocked=()):
-        self.blocked = blocked
-        self.started = []
-
-    async def __call__(self, record):
-        self.started.append(record.value)
-        await until(lambda: record.value not in self.blocked)
-
-
-async def handled_by_successor(connect, **options):
-    handler = Handler()
-    async with await connect(**options) as consumer:
-        processing = consumer.process(handler)
-        await consumer.stop_at("parts")
-    await processing
-    return sorted(handler.started)
 
 
 @either_committer

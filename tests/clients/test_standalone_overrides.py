@@ -17,29 +17,11 @@ from tests.support.clients import SCRIPTED, connected, consumer_of
 from tests.support.consuming import gathered
 from tests.support.group_scripts import append, scripted_group
 from tests.support.loop import on_loop
+from tests.support.offset_store import Store
 from tests.support.scripted import ScriptedCluster
 from tests.support.waiting import failure, until
 
 BEGINNING = kiel.SingleConsumer.BEGINNING
-
-
-class Store(object):
-    """Offsets by (topic, partition). Each load first raises the next of ``errors``."""
-
-    def __init__(self, offsets=(), errors=()):
-        self.offsets = dict(offsets)
-        self.errors = list(errors)
-
-    @gen.coroutine
-    def load(self, topic, partition):
-        yield gen.moment
-        if self.errors:
-            raise self.errors.pop(0)
-        raise gen.Return(self.offsets.get((topic, partition)))
-
-    @gen.coroutine
-    def save(self, topic, partition, offset):
-        self.offsets[topic, partition] = offset
 
 
 def shard_of(cluster, store, shard=0, count=1, **options):

@@ -11,27 +11,21 @@ from kiel import clock
 from kiel.consuming.consume_call import CallArguments
 from kiel.consuming.stop_condition import StopCondition
 from tests.support import ranges
-from tests.support.clients import connected
 from tests.support.loop import on_loop
-from tests.support.ranges import drain, every_consumer, every_group, hours, produce_ages, single, two_members
+from tests.support.ranges import (
+    FOREVER_MS,
+    drain,
+    every_consumer,
+    every_group,
+    hours,
+    produce_ages,
+    single,
+    transact,
+    two_members,
+)
 from tests.support.waiting import until
 
 connect = ranges.connect
-
-# A call that waited for this timeout would fail its test.
-FOREVER_MS = 600000
-
-
-@gen.coroutine
-def transact(cluster, partition, *outcomes):
-    """Write one transaction per outcome, which is also its value. Return the producer."""
-    producer = yield connected(kiel.Producer(cluster.brokers, transactional_id="id"))
-    for outcome in outcomes:
-        transaction = yield producer.transaction().begin()
-        yield transaction.produce("parts", outcome, partition=partition)
-        if outcome != "open":
-            yield getattr(transaction, outcome)()
-    raise gen.Return(producer)
 
 
 @gen.coroutine

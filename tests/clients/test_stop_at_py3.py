@@ -7,9 +7,8 @@ import pytest
 import kiel
 from kiel.web import health
 from tests.clients.test_consumer_py3 import run
-from tests.clients.test_stop_at import FOREVER_MS, transact
 from tests.support import ranges
-from tests.support.ranges import drain, every_consumer, every_group, single
+from tests.support.ranges import FOREVER_MS, drain, every_consumer, every_group, single, transact
 from tests.support.waiting import until
 
 connect = ranges.connect

@@ -6,8 +6,8 @@ import pytest
 
 import kiel
 from tests.clients.test_consumer_py3 import run
-from tests.clients.test_table_py3 import write
 from tests.support.embedded import embedded_cluster
+from tests.support.tables import write
 from tests.support.waiting import until
 
 

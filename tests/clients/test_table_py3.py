@@ -11,13 +11,9 @@ from kiel.web import health, metric_collector
 from tests.clients.test_consumer_py3 import run
 from tests.support.batches import batch_of
 from tests.support.intercepting_proxy import InterceptingProxy
+from tests.support.tables import write
 from tests.support.transaction_helpers import scripted_cluster
 from tests.support.waiting import until
-
-
-def write(cluster, topic="events", **values):
-    for key, value in values.items():
-        cluster.produce(topic, value, key=key)
 
 
 def problems(table):

@@ -5,44 +5,24 @@ from tornado import gen
 
 from kiel import exc, futures
 from kiel.testing.state.errors import codes
-from tests.clients.test_transactions import input_consumer
 from tests.support.loop import on_loop
 from tests.support.scripted import KAFKA_0_10, Error, HangUp, Late, Never
 from tests.support.transaction_helpers import (
     TRANSACTION_VERSIONS,
+    Unserializable,
+    apply_and_disconnect,
     begin_transaction,
+    close_and_check,
     commit_values,
     completed_transactions,
     connected_producer,
+    input_consumer,
     producer_of,
     scripted_cluster,
 )
 from tests.support.waiting import failure, until
 
-
-def apply_and_disconnect(broker):
-    """Return a handler that makes the broker apply the request and then disconnect without responding."""
-
-    def respond(call):
-        broker.usual(call)
-        return HangUp()
-
-    return respond
-
-
-@gen.coroutine
-def close_and_check(producer, cluster):
-    """Close the producer, and check that no connection, task or unsent record remains."""
-    yield producer.close()
-    yield until(lambda: not any(broker.open_connections for broker in cluster.brokers))
-    assert not producer._tasks._running and producer.unsent_count == 0
-
-
 # -- records that fail
-
-
-class Unserializable(object):
-    pass
 
 
 @pytest.mark.parametrize("protocol", TRANSACTION_VERSIONS)

@@ -5,7 +5,7 @@ from tornado import gen
 
 from kiel import exc
 from kiel.protocol import errors
-from tests.clients.test_transactions import input_consumer
+from tests.support.error_codes import code_of
 from tests.support.loop import on_loop
 from tests.support.scripted import Error
 from tests.support.transaction_helpers import (
@@ -14,6 +14,7 @@ from tests.support.transaction_helpers import (
     commit_values,
     completed_transactions,
     connected_producer,
+    input_consumer,
     producer_of,
     scripted_cluster,
 )
@@ -69,10 +70,6 @@ NOT_ATTEMPTED = "OPERATION_NOT_ATTEMPTED"
 
 def cases(*tables):
     return sorted({item for table in tables for item in table.items()})
-
-
-def code_of(name):
-    return errors.named(name).code
 
 
 def check_lookups(cluster, before, outcome):

@@ -3,7 +3,6 @@
 import pytest
 
 from kiel import Producer, exc
-from tests.clients.test_transactions import input_consumer
 from tests.support.clients import consumer_of, member_of
 from tests.support.loop import on_loop
 from tests.support.scripted import Late
@@ -12,6 +11,7 @@ from tests.support.transaction_helpers import (
     commit_values,
     completed_transactions,
     connected_producer,
+    input_consumer,
     producer_of,
     scripted_cluster,
 )

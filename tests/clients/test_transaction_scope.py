@@ -5,36 +5,26 @@ from tornado import gen
 from tornado.concurrent import Future
 
 from kiel import exc, futures
-from tests.clients.test_transaction_completion import apply_and_disconnect
-from tests.clients.test_transactions import consume_singly, input_consumer
-from tests.clients.test_transactions_in_doubt import commit_in_doubt, consume_with_new_producer
-from tests.support.clients import member_of
 from tests.support.loop import on_loop
 from tests.support.scripted import Error
 from tests.support.transaction_helpers import (
-    ID,
+    apply_and_disconnect,
     begin_transaction,
+    commit_in_doubt,
     commit_values,
+    committed_offsets,
     completed_transactions,
     connected_producer,
+    consume_singly,
+    consume_with_new_producer,
+    input_consumer,
     scripted_cluster,
+    two_topic_consumer,
 )
 from tests.support.waiting import failure, until
 
 INVALID_PRODUCER_ID_MAPPING = 49
 TRANSACTION_ABORTABLE = 120
-
-
-def two_topic_consumer(cluster):
-    """Return a consumer of the topics "a" and "b", each of which contains the values 0 and 1."""
-    for topic in "ab":
-        cluster.topics[topic] = {0: 1}
-        cluster.put_messages(topic, 0, [b"0", b"1"])
-    return member_of(cluster, topics=["a", "b"], autocommit=False, max_wait_time=1000)
-
-
-def committed_offsets(cluster):
-    return [offsets for state, _, offsets in cluster.transactional(ID).ended if state == "committed"]
 
 
 @pytest.mark.parametrize("is_bound", [False, True])

@@ -8,14 +8,15 @@ import tornado
 from tornado import gen
 
 from kiel import exc
-from tests.clients.test_transaction_scope import committed_offsets, two_topic_consumer
-from tests.clients.test_transactions_py3 import on_asyncio
+from tests.support.asyncio_loop import on_asyncio
 from tests.support.transaction_helpers import (
     commit_values,
+    committed_offsets,
     completed_transactions,
     connected_producer,
     producer_of,
     scripted_cluster,
+    two_topic_consumer,
 )
 
 

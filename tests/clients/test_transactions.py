@@ -6,7 +6,6 @@ from tornado import gen
 from kiel import exc
 from kiel.coordination.commits import Committed
 from kiel.producing.transaction_requests import GroupMetadata
-from tests.support.clients import member_of
 from tests.support.logs import numbers_in, values_in
 from tests.support.loop import on_loop
 from tests.support.scripted import KAFKA_0_11, Error, Late
@@ -19,6 +18,8 @@ from tests.support.transaction_helpers import (
     commit_values,
     completed_transactions,
     connected_producer,
+    consume_singly,
+    input_consumer,
     scripted_cluster,
 )
 from tests.support.waiting import failure, until
@@ -212,15 +213,6 @@ def test_new_producer_aborts_open_transaction_and_fences_previous_producer(proto
 # -- offsets
 
 
-@gen.coroutine
-def input_consumer(cluster, *values):
-    """Return a consumer of the topic "in", which contains `values`."""
-    cluster.topics["in"] = {0: 1, 1: 1}
-    cluster.put_messages("in", 0, values)
-    consumer = yield member_of(cluster, topics=["in"], autocommit=False, deserializer=bytes)
-    raise gen.Return(consumer)
-
-
 @pytest.mark.parametrize("protocol", TRANSACTION_VERSIONS)
 @on_loop(timeout=10)
 def test_consumed_offsets_are_committed_with_produced_records(protocol):
@@ -257,15 +249,6 @@ def test_abort_redelivers_batch(protocol):
         yield transaction.commit()
         assert cluster.transactional("id").ended[-1] == ("committed", [], {("in", 0): 2})
         yield [consumer.close(), producer.close()]
-
-
-@gen.coroutine
-def consume_singly(consumer, count):
-    """Consume `count` records, one per call. Each call acknowledges the previous record."""
-    values = []
-    while len(values) < count:
-        values += yield consumer.consume("in", max_records=1)
-    raise gen.Return(values)
 
 
 @pytest.mark.parametrize("protocol", TRANSACTION_VERSIONS)

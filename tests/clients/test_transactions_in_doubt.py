@@ -1,51 +1,23 @@
 """The outcome of a transaction, and of its consumer's records, when the commit receives no response."""
 
 import pytest
-from tornado import gen
 from tornado.concurrent import Future
 
 from kiel import exc
-from tests.clients.test_transaction_completion import apply_and_disconnect
-from tests.clients.test_transactions import input_consumer
 from tests.support.loop import on_loop
 from tests.support.scripted import Never
 from tests.support.transaction_helpers import (
     TRANSACTION_VERSIONS,
+    apply_and_disconnect,
     begin_transaction,
+    commit_in_doubt,
     completed_transactions,
     connected_producer,
+    consume_with_new_producer,
+    input_consumer,
     scripted_cluster,
 )
 from tests.support.waiting import failure, until
-
-
-@gen.coroutine
-def commit_in_doubt(cluster, response, consumer=None):
-    """Return (producer, transaction) after a commit to which the coordinator only ever sends `response`."""
-    producer = yield connected_producer(cluster, api_timeout_ms=300, request_timeout_ms=200)
-    transaction = yield begin_transaction(producer, consumer)
-    if consumer is not None:
-        assert (yield consumer.consume("in")) == [b"a"]
-    yield producer.produce("t", b"x")
-    cluster.brokers[0].on("end_txn", response)
-    assert isinstance((yield failure(transaction.commit())), exc.UncertainError)
-    raise gen.Return((producer, transaction))
-
-
-@gen.coroutine
-def consume_with_new_producer(cluster, consumer):
-    """Return the consumer's next values, consumed in a transaction of a new producer."""
-    other = yield connected_producer(cluster)
-    values = []
-    transaction = yield begin_transaction(other, consumer)
-    cluster.put_messages("in", 0, [b"b"])
-    while not values:
-        values = yield consumer.consume("in")
-    if values == [b"a"]:
-        values += yield consumer.consume("in")
-    yield transaction.commit()
-    yield other.close()
-    raise gen.Return(values)
 
 
 @pytest.mark.parametrize("protocol", TRANSACTION_VERSIONS)

@@ -5,11 +5,13 @@ import asyncio
 import pytest
 
 from kiel import exc
-from tests.clients.test_transaction_completion import Unserializable, close_and_check
+from tests.support.asyncio_loop import on_asyncio
 from tests.support.clients import member_of
 from tests.support.scripted import Error, Late, Never
 from tests.support.transaction_helpers import (
     TRANSACTION_VERSIONS,
+    Unserializable,
+    close_and_check,
     commit_values,
     completed_transactions,
     connected_producer,
@@ -17,22 +19,6 @@ from tests.support.transaction_helpers import (
     scripted_cluster,
 )
 from tests.support.waiting import until
-
-
-def on_asyncio(test):
-    """Run a native coroutine test, and check that it leaks no task."""
-
-    async def run(*args, **kwargs):
-        await asyncio.wait_for(test(*args, **kwargs), 10)
-        leaked = asyncio.all_tasks() - {asyncio.current_task()}
-        assert not leaked
-
-    def begin(*args, **kwargs):
-        asyncio.run(run(*args, **kwargs))
-
-    begin.__wrapped__ = test
-    begin.__name__ = test.__name__
-    return begin
 
 
 async def with_cancelled_commit(producer, seconds):

@@ -11,7 +11,7 @@ from tornado.ioloop import IOLoop
 from kiel import clock, connection
 from kiel.connection import handshake
 from tests.connection.test_handshake import connect, guarded
-from tests.connection.test_pending_requests import connected, metadata_request
+from tests.support.connections import connected, metadata_request
 from tests.support.loop import on_loop
 from tests.support.scripted import Never, ScriptedBroker
 from tests.support.waiting import failure, until

@@ -2,30 +2,17 @@
 
 import time
 
-from tornado import gen
 from tornado.concurrent import Future
 from tornado.ioloop import IOLoop
 
-from kiel import clock, connection
-from kiel.connection import attempts, pending_requests
+from kiel import clock
+from kiel.connection import pending_requests
 from kiel.exc import RequestTimeoutError
 from kiel.protocol.fetch import FetchRequest
-from kiel.protocol.metadata import MetadataRequest
+from tests.support.connections import connected, metadata_request
 from tests.support.loop import on_loop
 from tests.support.scripted import Late, Never, ScriptedBroker
 from tests.support.waiting import failure
-
-SETTINGS = connection.Settings(request_timeout=0.5, connect_timeout=5.0)
-
-
-def metadata_request():
-    return MetadataRequest(topics=[])
-
-
-@gen.coroutine
-def connected(broker, settings=SETTINGS):
-    opened = yield attempts.connect(broker.host, broker.port, settings, set())
-    raise gen.Return(opened)
 
 
 @on_loop()

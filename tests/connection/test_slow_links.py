@@ -10,9 +10,9 @@ from kiel import clock
 from kiel.connection import tls
 from kiel.exc import RequestTimeoutError
 from kiel.protocol.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic
-from tests.connection.test_pending_requests import SETTINGS, connected, metadata_request
 from tests.support.certificates import Authority, server_context
 from tests.support.clients import consumer_of
+from tests.support.connections import SETTINGS, connected, metadata_request
 from tests.support.loop import on_loop
 from tests.support.scripted import Late, Never, ScriptedBroker, Skip, frame_of
 from tests.support.waiting import failure, until

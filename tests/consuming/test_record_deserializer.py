@@ -8,9 +8,9 @@ import pytest
 from tornado import httpclient, iostream, simple_httpclient, web
 
 from kiel.consuming.record_deserializer import is_transient
-from tests.clients.test_consumer_deserializers import single_consumer, take
 from tests.support.group_scripts import scripted_group
 from tests.support.loop import on_loop
+from tests.support.single_consumers import single_consumer, take
 
 TRANSIENT_ERRORS = [
     httpclient.HTTPClientError(599),

@@ -6,8 +6,8 @@ import signal
 import pytest
 
 from tests.blocking.support_py3 import require
-from tests.blocking.test_servers_py3 import Server
 from tests.docs import blocks
+from tests.support.application_server import Server
 
 pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 

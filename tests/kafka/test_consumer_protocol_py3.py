@@ -17,11 +17,9 @@ from tests.kafka.test_managed_topics import (  # noqa: F401
     test_a_topic_is_deleted_and_made_again,
     test_partitions_are_added_while_two_members_consume,
 )
-from tests.kafka.test_processing_transactions_py3 import (  # noqa: F401
-    test_exactly_once_despite_oversized_output,
-)
 from tests.support import clients, needs
 from tests.support.kafka import KafkaServers
+from tests.support.transactional_processing import check_exactly_once_despite_oversized_output
 
 pytestmark = pytest.mark.slow
 
@@ -41,3 +39,7 @@ def consumer_protocol(monkeypatch, caplog):
     yield
     log = "\n".join(record.getMessage() for record in caplog.get_records("call"))
     assert "using the consumer group protocol" in log and "using the classic" not in log
+
+
+def test_exactly_once_despite_oversized_output(kafka, logbook):
+    check_exactly_once_despite_oversized_output(kafka, logbook)

@@ -7,7 +7,7 @@ import pytest
 
 from kiel.exc import KielError
 from kiel.processing import commit_metadata, committer
-from tests.processing.test_outages_py3 import TP, new_tracker
+from tests.support.outage_trackers import TP, new_tracker
 
 
 def commit_twice(tracker, refused=None, vanished=lambda topic: None):

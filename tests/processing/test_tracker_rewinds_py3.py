@@ -6,7 +6,7 @@ import pytest
 
 from kiel.processing import commit_metadata
 from kiel.processing.buffer_usage import BufferUsage
-from tests.processing.test_record_tracker_py3 import TP, confirm_commits, new_tracker
+from tests.support.record_trackers import TP, confirm_commits, new_tracker
 
 COUNT = 30
 

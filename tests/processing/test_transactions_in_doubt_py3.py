@@ -7,10 +7,9 @@ import pytest
 import kiel
 from kiel import clock
 from kiel.processing import committer, rebalance_listener, transactional_output
-from tests.clients.test_transaction_completion import apply_and_disconnect
 from tests.support.clients import SCRIPTED
 from tests.support.scripted import Never
-from tests.support.transaction_helpers import completed_transactions, scripted_cluster
+from tests.support.transaction_helpers import apply_and_disconnect, completed_transactions, scripted_cluster
 from tests.support.waiting import until
 
 

@@ -4,7 +4,6 @@ import collections
 import datetime
 import decimal
 import io
-import json
 import re
 import time
 import typing
@@ -18,32 +17,11 @@ from hypothesis import strategies
 
 import kiel
 from kiel.schemas import Avro
-from kiel.schemas.avro import reading, value_checks
-from kiel.schemas.avro.schema import AvroSchema
-from kiel.schemas.registry import ResolvedSchema
+from kiel.schemas.avro import reading
+from tests.support.avro_values import EPOCH, EVENTS, MONEY, STATE, array, compiled, read, write
 from tests.support.schemas import ORDER, TIMESTAMP, async_test, decode, encode, framed, record
 
-EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.timezone.utc)
-MONEY = {"type": "bytes", "logicalType": "decimal", "precision": 5, "scale": 2}
-STATE = {"type": "enum", "name": "State", "symbols": ["NEW", "PAID"]}
-EVENTS = [record("shop.Sale", id="int"), record("shop.Refund", id="int")]
 CHAIN = record("Link", next=["null", "Link"])
-
-
-def array(items):
-    return {"type": "array", "items": items}
-
-
-def compiled(schema):
-    return schema and AvroSchema(ResolvedSchema("AVRO", json.dumps(schema)))
-
-
-def write(schema, value):
-    return value_checks.compile_writer(compiled(schema))(value)
-
-
-def read(schema, data, reader=None):
-    return reading.compile_reader(compiled(schema), compiled(reader))(data)
 
 
 @pytest.mark.parametrize(

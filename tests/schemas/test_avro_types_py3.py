@@ -12,8 +12,8 @@ import pytest
 
 import kiel
 from kiel.schemas import Avro
-from tests.schemas.test_avro_py3 import EPOCH, EVENTS, MONEY, STATE, array, read, write
-from tests.schemas.test_formats_py3 import base_model, dataclass, each_library
+from tests.support.avro_values import EPOCH, EVENTS, MONEY, STATE, array, read, write
+from tests.support.schema_models import base_model, dataclass, each_library
 from tests.support.schemas import TIMESTAMP, async_test, decode, encode, framed, record
 
 

@@ -12,6 +12,7 @@ from kiel.schemas import Avro, Registry
 from kiel.web import TopicStream
 from kiel.web.stream import startup_backfill
 from tests.support import stream_clients
+from tests.support.schema_consumers import consume_values, hold_status, member
 from tests.support.schemas import ORDER, TIMESTAMP, async_test, decode, framed, record, share_member
 from tests.support.waiting import until
 
@@ -42,23 +43,6 @@ def outage(append, kiel_registry, registry, logbook):
     kiel_registry.down()
     yield serde
     logbook.expect("unreachable")
-
-
-def member(cluster, deserializer, **options):
-    options.update(auto_offset_reset="earliest", max_wait_time=50)
-    return kiel.ManagedConsumer(cluster.brokers, "billing", ["orders"], deserializer, **options)
-
-
-def hold_status(consumer, topic="orders", partition=0):
-    return consumer.health()["held"].get(topic, {}).get(partition, {"attempts": 0})
-
-
-async def consume_values(consumer, count, attempts=0):
-    """Consume until there are `count` values and held partition 0 has had at least `attempts` attempts."""
-    values = []
-    while len(values) < count or hold_status(consumer)["attempts"] < attempts:
-        values += await consumer.consume("orders")
-    return values
 
 
 @pytest.mark.parametrize("on_error", ["skip", "raise", lambda record, error: None])

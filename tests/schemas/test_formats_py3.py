@@ -1,7 +1,6 @@
 """Models, JSON Schema, Protobuf and the formats' arguments."""
 
 import contextlib
-import dataclasses
 import datetime
 import enum
 import sys
@@ -17,26 +16,12 @@ from hypothesis import strategies
 
 import kiel
 from kiel.schemas import Avro, Json, JsonSchema, Protobuf, Registry, wire_format
+from tests.support.schema_models import base_model, dataclass, each_library
 from tests.support.schemas import ORDER, TIMESTAMP, async_test, decode, encode, framed, nested_message, record
 
 NOON = datetime.datetime(2024, 5, 6, 12, tzinfo=datetime.timezone.utc)
 State = enum.Enum("State", {"NEW": "NEW"})
 JSON_ORDER = {"title": "Order", "properties": {"id": {"type": "integer"}, "at": {"type": "string"}}}
-
-
-def dataclass(name, **fields):
-    return dataclasses.make_dataclass(name, list(fields.items()))
-
-
-def struct(name, **fields):
-    return msgspec.defstruct(name, list(fields.items()), tag=True)
-
-
-def base_model(name, **fields):
-    return pydantic.create_model(name, **{key: (kind, ...) for key, kind in fields.items()})
-
-
-each_library = pytest.mark.parametrize("define", [dataclass, struct, base_model])
 
 
 @each_library

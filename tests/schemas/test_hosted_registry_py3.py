@@ -11,7 +11,7 @@ import kiel
 from kiel import serde_interface
 from kiel.schemas import Avro, Json, JsonSchema, Protobuf, Registry
 from kiel.serde_interface import NotReady
-from tests.schemas.test_formats_py3 import dataclass
+from tests.support.schema_models import dataclass
 from tests.support.schemas import ORDER, async_test, decode, encode, framed, nested_message, record
 
 

@@ -13,8 +13,8 @@ from typing_extensions import Annotated
 
 import kiel
 from kiel.schemas import Avro, Json, JsonSchema
-from tests.schemas.test_avro_py3 import EPOCH, EVENTS, MONEY, array
-from tests.schemas.test_formats_py3 import base_model, dataclass, each_library
+from tests.support.avro_values import EPOCH, EVENTS, MONEY, array
+from tests.support.schema_models import base_model, dataclass, each_library
 from tests.support.schemas import TIMESTAMP, async_test, decode, encode, framed, record
 
 

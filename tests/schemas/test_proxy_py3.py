@@ -4,8 +4,8 @@ import pytest
 
 from kiel.schemas import Avro, Registry
 from kiel.testing import EmbeddedRegistry
-from tests.schemas.test_registry_py3 import failure_after
 from tests.support.certificates import Authority, server_context
+from tests.support.schema_consumers import failure_after
 from tests.support.schemas import async_test, decode, encode
 from tests.support.secrets import PASSWORD, WRONG_PASSWORD, found_in
 from tests.support.tinyproxy import Tinyproxy

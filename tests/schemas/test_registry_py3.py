@@ -13,18 +13,8 @@ from kiel.schemas import Avro, Registry, lookup_cache, registry_transport
 from kiel.serde_interface import NotReady
 from kiel.testing import EmbeddedRegistry
 from tests.support.certificates import Authority, server_context
+from tests.support.schema_consumers import failure_after
 from tests.support.schemas import ORDER, async_test, decode, encode, framed
-
-
-async def failure_after(attempts, avro):
-    """Return the NotReady that schema id 1 raises after that many failed attempts."""
-    while True:
-        with pytest.raises(NotReady) as caught:
-            avro(framed(1, b"\2"))
-        if caught.value.attempts >= attempts:
-            await caught.value.future
-            return str(caught.value)
-        await caught.value.future
 
 
 @async_test

@@ -12,31 +12,17 @@ from kiel.schemas import Avro, JsonSchema, Protobuf, Registry
 from kiel.schemas.json_transcoder import JsonTranscoder
 from kiel.serde_interface import NotReady
 from kiel.testing import registry as server
+from tests.support import schema_rules
+from tests.support.schema_rules import FIELDS
 from tests.support.schemas import async_test, decode, encode, framed, nested_message, record
 
 CUSTOMER = record("Customer", ssn="string")
 VALUE = {"ssn": "123"}
-FIELDS = {"domainRules": [{"name": "pii", "kind": "TRANSFORM", "type": "ENCRYPT", "tags": ["PII"]}]}
 PAYLOAD = {"encodingRules": [{"name": "all", "kind": "TRANSFORM", "type": "ENCRYPT_PAYLOAD"}]}
 CHECK = {"domainRules": [{"name": "length", "kind": "CONDITION", "type": "CEL"}]}
 
 
-@pytest.fixture
-def rules(monkeypatch):
-    """Return {schema id: rule set}, which the embedded registry adds to its schemas."""
-    by_id = {}
-
-    def schema(self, schema_id, original=server.RegistryState.schema):
-        status, body = original(self, schema_id)
-        return status, dict(body, ruleSet=by_id.get(schema_id))
-
-    def version(self, subject, number, original=server.RegistryState.version):
-        status, body = original(self, subject, number)
-        return status, dict(body, ruleSet=by_id.get(body.get("id")))
-
-    monkeypatch.setattr(server.RegistryState, "schema", schema)
-    monkeypatch.setattr(server.RegistryState, "version", version)
-    return by_id
+rules = schema_rules.rules
 
 
 @pytest.mark.parametrize("rule_set", [FIELDS, PAYLOAD])

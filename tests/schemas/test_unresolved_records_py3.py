@@ -10,26 +10,17 @@ import kiel
 from kiel.schemas import Avro, JsonSchema
 from kiel.serde_interface import UnresolvedRecord
 from kiel.web import TopicStream
-from tests.schemas.test_consumers_py3 import consume_values, hold_status, member
+from tests.support.schema_consumers import consume_values, hold_status, member
+from tests.support.schema_versions import NEW, OLD, PAID, REFUNDED, order
 from tests.support.schemas import async_test, decode, encode, framed, record
 from tests.support.waiting import until
 
 VERSIONS = "version 2 (schema id 3) of subject orders-value, but the reader schema, version 1,"
 
 
-def order(*symbols, **more):
-    return record("Order", status={"type": "enum", "name": "Status", "symbols": list(symbols)}, **more)
-
-
 def closed(title=None, **properties):
     schema = {"type": "object", "properties": properties, "required": list(properties), "additionalProperties": False}
     return dict(schema, title=title) if title else schema
-
-
-OLD = order("PAID")
-NEW = order("PAID", "REFUNDED")
-PAID = {"status": "PAID"}
-REFUNDED = {"status": "REFUNDED"}
 
 
 @pytest.fixture

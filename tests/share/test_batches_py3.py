@@ -3,7 +3,7 @@
 import asyncio
 
 from tests.share.job_queue_py3 import ALL_BACKENDS, next_batch, scenario
-from tests.share.test_last_delivery_py3 import raise_delivery_count
+from tests.support.delivery_counts import raise_delivery_count
 from tests.support.waiting import until
 
 HOUR_MS = 3600000

@@ -4,8 +4,8 @@ import pytest
 
 import kiel
 from kiel.schemas import Avro, Registry
-from tests.schemas.test_consumers_py3 import consume_values, hold_status, member
-from tests.schemas.test_unresolved_records_py3 import NEW, OLD, PAID, REFUNDED
+from tests.support.schema_consumers import consume_values, hold_status, member
+from tests.support.schema_versions import NEW, OLD, PAID, REFUNDED
 from tests.support.schemas import async_test, share_member
 from tests.support.waiting import until
 

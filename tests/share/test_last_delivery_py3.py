@@ -14,19 +14,10 @@ from kiel.protocol import errors
 from kiel.protocol.describe_configs import DescribeConfigsResourceResult, DescribeConfigsResult
 from kiel.share.delivery_limit import BROKER, BROKER_CONFIG
 from tests.share.job_queue_py3 import ALL_BACKENDS, collect, next_batch, outcomes, scenario
+from tests.support.delivery_counts import raise_delivery_count
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
-
-
-async def raise_delivery_count(queue, deliveries, count):
-    """Acquire and release the first `count` records `deliveries` times."""
-    consumer = await queue.consumer()
-    for _ in range(deliveries):
-        assert len(await next_batch(consumer, count)) == count
-        consumer.give_back()
-        await consumer.commit()
-    await consumer.close()
 
 
 async def first_dead_letter(queue):

@@ -9,7 +9,7 @@ from kiel.protocol.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from kiel.testing.state.cluster import ClusterState
 from kiel.testing.state.consumer_group import ConsumerProtocolGroup
 from tests.simulation.broker import restart_session
-from tests.testing.test_state import ManualTimers
+from tests.support.manual_timers import ManualTimers
 
 
 def join_classic_group(state):

@@ -4,15 +4,14 @@ import asyncio
 import contextlib
 
 import pytest
-from kazoo.exceptions import ConnectionLoss
 
 import kiel
 from kiel import clock
 from tests.programs import servers
 from tests.programs.servers import BROKERS, GROUP, ZK_HOSTS
-from tests.simulation.process import Process
 from tests.simulation.zookeeper_client import Wire
 from tests.simulation.zookeeper_server import ZooKeeperServer
+from tests.support.simulated_application import simulate
 from tests.support.waiting import until
 
 TOPIC = "orders"
@@ -30,14 +29,6 @@ def zookeepers(monkeypatch):
 
     monkeypatch.setattr(servers, "ZooKeeperServer", create)
     return created
-
-
-def simulate(main, brokers=1):
-    async def in_process(world):
-        world.cluster.state.features["share.version"] = 1
-        return await Process(world, "application").run(asyncio.ensure_future, main(world))
-
-    return servers.simulate(in_process, brokers=brokers)
 
 
 def grouped():
@@ -156,63 +147,6 @@ def test_brief_lapses_name_a_busy_event_loop_but_not_a_blocking_handler(logbook,
     simulate(main)
     assert len(logbook.lines()) == warnings
     logbook.allow("The event loop is busy")
-
-
-def test_confirmation_counts_from_when_it_was_sent_and_is_not_repeated_while_in_flight():
-    async def main(world):
-        allocator = kiel.PartitionAllocator(ZK_HOSTS, GROUP, "member")
-        await allocator.start({TOPIC: [0]})
-        link = allocator.link
-        client = link._bridge._client
-        await asyncio.sleep(1)
-        with client.cut_off():
-            sent_at = clock.now()
-            confirming = link.heartbeat.confirm()
-            await asyncio.sleep(5)
-            # More requests would keep kazoo from pinging, and so from detecting a dead connection.
-            assert [type(each[0]).__name__ for each in client._pending].count("SetData") == 1
-        await confirming
-        assert not link.session.is_certain(sent_at + 0.75 * link.session.timeout)
-        await allocator.stop()
-
-    simulate(main)
-
-
-def test_failed_confirmation_does_not_extend_the_session():
-    async def main(world):
-        allocator = kiel.PartitionAllocator(ZK_HOSTS, GROUP, "member")
-        await allocator.start({TOPIC: [0]})
-        link = allocator.link
-        client = link._bridge._client
-        await asyncio.sleep(11)
-        with client.cut_off():
-            deadline = link.session.deadline
-            await asyncio.sleep(3)
-            confirming = link.heartbeat.confirm()
-            client.reset()
-            with pytest.raises(ConnectionLoss):
-                await confirming
-            assert link.session.deadline == deadline
-        await allocator.stop()
-
-    simulate(main)
-
-
-def test_late_response_does_not_prove_that_the_leader_knows_of_its_confirmation():
-    async def main(world):
-        allocator = kiel.PartitionAllocator(ZK_HOSTS, GROUP, "member")
-        await allocator.start({TOPIC: [0]})
-        link = allocator.link
-        await asyncio.sleep(11)
-        stalled_at = clock.now()
-        with link._bridge._client.cut_off():
-            await asyncio.sleep(5)
-        await link.heartbeat.confirm()
-        assert link.session.is_certain(clock.now())
-        assert not link.session.is_certain(stalled_at + link.session.timeout)
-        await allocator.stop()
-
-    simulate(main)
 
 
 @pytest.mark.parametrize("create", [grouped, managed, share])

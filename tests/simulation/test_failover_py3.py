@@ -18,7 +18,7 @@ from tests.simulation import checks
 from tests.simulation.checks import failover
 from tests.simulation.faults.broker import elect_successors
 from tests.simulation.history import FAULT, Condition, History
-from tests.simulation.test_delay_warnings_py3 import simulate
+from tests.support.simulated_application import simulate
 from tests.support.waiting import until
 
 TOPIC = "invoices"

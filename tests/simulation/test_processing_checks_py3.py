@@ -5,50 +5,28 @@ import dataclasses
 import pytest
 
 from kiel.processing import commit_metadata
-from tests.simulation.checks import check, processing, processing_commits
+from tests.simulation.checks import processing, processing_commits
 from tests.simulation.history import (
     ABORTED,
     COMMITTED,
     DISTURBED,
     FAILED,
     FAULT,
-    OUTAGE,
     SUCCEEDED,
     Condition,
     Entry,
     HandlerCall,
-    History,
-    Job,
     Log,
-    Routing,
 )
 from tests.simulation.request_trace import Batch, Commit, Request
-from tests.simulation.settings import choose
+from tests.support.processing_histories import OPTIONS, history_of, kinds
 
-OPTIONS = dict(ordering="key", circuit_breaker_threshold=2, max_records_per_second=None)
 OPTIONS.update(concurrency=10, has_small_buffer=False, transactional_id=None, circuit_breaker_max_open_ms=None)
 OPTIONS.update(executor=None, on_failure="dead-letter")
 
 
 def call(job_id, at, outcome=SUCCEEDED, attempt=1, **options):
     return HandlerCall("member", {**OPTIONS, **options}, 0, [job_id], attempt, at, at + 0.01, outcome)
-
-
-def history_of(calls, keys=(b"a", b"b"), dead=(), is_prompt=False, conditions=()):
-    """`dead` are (job id, time). An outage lasts from 10 to 20."""
-    history = History(dataclasses.replace(choose(1), workload="process", faults=[]))
-    history.settings.consumer["session_timeout_ms"] = 6000
-    history.jobs = {number: Job(number, 0, key, "healthy", 0, is_prompt) for number, key in enumerate(keys)}
-    history.calls = calls
-    history.routings = [Routing(at, "member", job_id, "dead_lettered") for job_id, at in dead]
-    history.dead_letters = {job_id for job_id, _ in dead}
-    history.conditions = [Condition(OUTAGE, "dependency", 10, 20), *conditions]
-    history.logs = [Log("input", 0, [Entry(each, each, COMMITTED) for each in history.jobs])]
-    return history
-
-
-def kinds(history, *checks):
-    return {violation.kind for violation in check(history, checks)}
 
 
 def violations(calls, **arguments):

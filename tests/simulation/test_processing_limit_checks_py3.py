@@ -20,7 +20,7 @@ from tests.simulation.history import (
     Routing,
 )
 from tests.simulation.request_trace import Batch, Request
-from tests.simulation.test_processing_checks_py3 import OPTIONS, history_of, kinds
+from tests.support.processing_histories import OPTIONS, history_of, kinds
 
 LIMITS = dict(batch_size=None, max_attempts=3, backoff_ms=1000, backoff_max_ms=30000, retry_later_ms=(5000,))
 LIMITS.update(timeout_ms=300000, drain_seconds=30)

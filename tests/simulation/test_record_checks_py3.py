@@ -4,7 +4,7 @@ import dataclasses
 
 import pytest
 
-from tests.simulation.checks import check, failures, records, requests
+from tests.simulation.checks import failures, records, requests
 from tests.simulation.history import (
     ACKNOWLEDGED,
     CLOSE_EXPIRED,
@@ -22,6 +22,7 @@ from tests.simulation.history import (
 )
 from tests.simulation.request_trace import Batch, Request
 from tests.simulation.settings import choose
+from tests.support.consumer_histories import kinds
 
 TOPIC = "orders"
 CONTENTS = Contents(b"key", 1, (("tag", b"a"),), None)
@@ -38,10 +39,6 @@ def history_of(*logs, count=2, producer=(), **fields):
         entries = [Entry(offset, each, COMMITTED, CONTENTS._replace(timestamp=5)) for offset, each in enumerate(ids)]
         history.logs.append(Log(TOPIC, partition, entries))
     return history
-
-
-def kinds(function, history):
-    return [violation.kind for violation in check(history, [function])]
 
 
 @pytest.mark.parametrize("change", [{}, dict(timestamp=5), dict(timestamp=6), dict(key=None), dict(headers=())])

@@ -6,7 +6,7 @@ from tests.simulation import checks
 from tests.simulation import consumer_events as events
 from tests.simulation.checks import commits, sessions
 from tests.simulation.history import FROZEN, Condition, History
-from tests.simulation.test_consumer_checks_py3 import history_of, kinds
+from tests.support.consumer_histories import history_of, kinds
 
 COMMIT = "commit without a confirmed session"
 DELIVERY = "delivery without a confirmed session"

@@ -7,7 +7,7 @@ import pytest
 import kiel
 from kiel import clock
 from tests.programs import servers
-from tests.simulation.test_used_topics_py3 import run
+from tests.support.shared_cluster import run
 from tests.support.waiting import until
 
 

@@ -6,8 +6,8 @@ import contextlib
 import pytest
 
 import kiel
-from tests.simulation.test_zookeeper_contract_py3 import SIMULATED_ADDRESS, SimulatedRig
 from tests.support.waiting import until
+from tests.support.zookeeper_rigs import SIMULATED_ADDRESS, SimulatedRig
 
 TPS = [("first", 0), ("second", 0)]
 

@@ -7,8 +7,8 @@ import pytest
 
 import kiel
 from kiel import clock
-from tests.simulation.test_zookeeper_contract_py3 import SIMULATED_ADDRESS, SimulatedRig
 from tests.support.waiting import until
+from tests.support.zookeeper_rigs import SIMULATED_ADDRESS, SimulatedRig
 
 SESSION_SECONDS = 10
 

@@ -14,6 +14,7 @@ from tests.support.embedded import ROOT
 
 # These variables would pass the developer's own settings to a command.
 _KIEL_VARIABLES = ("KIEL_BROKERS", "KIEL_CONFIG", "KIEL_PASSWORD")
+UNKNOWN_TOPIC_ERROR = "nowhere: UNKNOWN_TOPIC_OR_PARTITION.*kiel topics create nowhere"
 
 
 def restore_default_sigint():

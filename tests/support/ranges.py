@@ -15,6 +15,8 @@ GROUPS = ["classic", "consumer", pytest.param("zookeeper", marks=[pytest.mark.re
 every_group = pytest.mark.parametrize("connect", GROUPS, indirect=True)
 every_consumer = pytest.mark.parametrize("connect", ["single"] + GROUPS, indirect=True)
 single = pytest.mark.parametrize("connect", ["single"], indirect=True)
+# A call that waited for this timeout would fail its test.
+FOREVER_MS = 600000
 
 
 @pytest.fixture
@@ -63,3 +65,15 @@ def two_members(connect, **options):
     members = yield [connect(**options), connect(**options)]
     yield until(lambda: sorted(each.allocation["parts"] for each in members) == [[0], [1]])
     raise gen.Return(sorted(members, key=lambda each: each.allocation["parts"]))
+
+
+@gen.coroutine
+def transact(cluster, partition, *outcomes):
+    """Write one transaction per outcome, which is also its value. Return the producer."""
+    producer = yield connected(kiel.Producer(cluster.brokers, transactional_id="id"))
+    for outcome in outcomes:
+        transaction = yield producer.transaction().begin()
+        yield transaction.produce("parts", outcome, partition=partition)
+        if outcome != "open":
+            yield getattr(transaction, outcome)()
+    raise gen.Return(producer)

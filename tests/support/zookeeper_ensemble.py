@@ -13,6 +13,8 @@ from tests.support.zookeeper import TICK_MS, ZooKeeperServer
 NUMBERS = (1, 2, 3)
 # The interval at which the servers are polled for their mode.
 POLL_SECONDS = 0.1
+# How long a follower keeps following an unresponsive leader (ZooKeeper's syncLimit).
+SYNC_LIMIT_SECONDS = 120
 
 
 class Peer(ZooKeeperServer):
@@ -172,3 +174,9 @@ class ZooKeeperEnsemble(object):
     def start(self, number):
         """Restart the server with its existing data. This does not wait until it is ready."""
         self.peers[number].launch()
+
+
+def ensemble():
+    addresses = dict(zip(NUMBERS, zip(*[iter(free_ports(2 * len(NUMBERS)))] * 2)))
+    ticks = int(SYNC_LIMIT_SECONDS * 1000 / TICK_MS)
+    return [Peer(number, addresses, init_limit=100, sync_limit=ticks) for number in NUMBERS]

@@ -4,17 +4,7 @@ from kiel.protocol.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from kiel.testing.state.cluster import ClusterState
 from kiel.testing.state.transactions import MAX_EPOCH, NO_PRODUCER
 from tests.support.loop import on_loop
-
-
-class ManualTimers(dict):
-    def timestamp(self):
-        return 0
-
-    def start(self, key, delay_ms, callback):
-        self[key] = delay_ms, callback
-
-    def cancel(self, key):
-        self.pop(key, None)
+from tests.support.manual_timers import ManualTimers
 
 
 @on_loop()

@@ -6,7 +6,7 @@ import pytest
 
 import kiel
 from kiel.web import instrument
-from tests.web.test_metrics_py3 import scrape, value
+from tests.support.metric_scrapes import scrape, value
 
 
 def test_subclass_with_client_attribute_is_exported(kiel_cluster):

@@ -15,45 +15,16 @@ from opentelemetry.sdk.metrics.export import (
     MetricExportResult,
     PeriodicExportingMetricReader,
 )
-from prometheus_client.parser import text_string_to_metric_families
-from tornado import httpclient, web
-from tornado.httpserver import HTTPServer
-from tornado.testing import bind_unused_port
+from tornado import web
 
 import kiel
 from kiel.consuming import end_offsets
 from kiel.exc import ConfigurationError
 from kiel.web import MetricsHandler, TopicStream, instrument, metric_collector, otel_metrics, prometheus
 from tests.support import batches
+from tests.support.metric_scrapes import scrape, value
 from tests.support.scripted import ScriptedCluster
 from tests.support.waiting import until
-
-
-async def scrape(**options):
-    """Scrape a MetricsHandler as Prometheus does. Return {name: {frozenset of labels: value}}."""
-    listener, port = bind_unused_port()
-    server = HTTPServer(web.Application([("/metrics", MetricsHandler, options)]))
-    server.add_socket(listener)
-    try:
-        response = await httpclient.AsyncHTTPClient().fetch("http://127.0.0.1:%d/metrics" % port)
-    finally:
-        server.stop()
-    assert response.headers["Content-Type"].startswith("text/plain; version=")
-    found = {}
-    for family in text_string_to_metric_families(response.body.decode("utf-8")):
-        for sample in family.samples:
-            series = found.setdefault(sample.name, {})
-            labels = frozenset(sample.labels.items())
-            assert labels not in series, "Prometheus rejects duplicate series"
-            series[labels] = sample.value
-    return found
-
-
-def value(samples, **labels):
-    """Return the value of the one sample with these labels. Error series match only if an error type is given."""
-    unwanted = {"error_type", "error.type"}.difference(labels)
-    (found,) = [each for key, each in samples.items() if set(labels.items()) <= key and unwanted.isdisjoint(dict(key))]
-    return found
 
 
 def test_prometheus_exports_all_clients(kiel_cluster):

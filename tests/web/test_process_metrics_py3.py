@@ -15,9 +15,9 @@ import kiel
 from kiel.web import instrument
 from tests.docs import blocks
 from tests.support import needs
+from tests.support.metric_scrapes import scrape, value
 from tests.support.processing_helpers import member
 from tests.support.waiting import until
-from tests.web.test_metrics_py3 import scrape, value
 
 pytestmark = pytest.mark.embedded
 

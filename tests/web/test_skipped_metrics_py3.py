@@ -15,7 +15,7 @@ import kiel
 from kiel.web import instrument
 from tests.docs import blocks
 from tests.support import needs
-from tests.web.test_metrics_py3 import scrape
+from tests.support.metric_scrapes import scrape
 
 pytestmark = pytest.mark.embedded
 

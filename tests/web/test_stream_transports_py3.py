@@ -1,7 +1,6 @@
 """Browsers receive the same records whether a message goes straight to the socket or through Tornado."""
 
 import asyncio
-import contextlib
 import json
 import random
 import socket
@@ -10,11 +9,12 @@ import ssl
 import pytest
 from tornado import http1connection, httpclient, iostream, web, websocket
 
-from kiel.web import TopicStream, TopicStreamHandler
+from kiel.web import TopicStreamHandler
 from tests.support import certificates
+from tests.support.hidden_attributes import hidden_from_kiel
 from tests.support.stream_clients import Page, Site, WebSocketPage, open_websocket, run
+from tests.support.topic_streams import streaming
 from tests.support.waiting import until
-from tests.test_library_internals_py3 import hidden_from_kiel
 
 # They cover each length form of a WebSocket frame, a partial write, and a message that is too large for a direct one.
 TEXTS = ["%x" % random.Random(size).getrandbits(4 * size) for size in (1, 200, 70000, 100000, 200000, 2)]
@@ -40,13 +40,6 @@ def tornado_writes(monkeypatch):
 
         monkeypatch.setattr(cls, name, write)
     return messages
-
-
-@contextlib.asynccontextmanager
-async def streaming(cluster):
-    cluster.create_topic("flights", 1)
-    async with TopicStream(cluster.brokers, "flights", render=lambda record: record.value) as stream:
-        yield stream
 
 
 async def read_events(url, texts, options):

@@ -7,8 +7,8 @@ from tornado import gen
 from tests.support.loop import on_loop
 from tests.support.waiting import until
 from tests.support.zookeeper import ZooKeeperServer
+from tests.support.zookeeper_ensemble import ensemble
 from tests.zookeeper.test_allocator import joined, stop, taken_by
-from tests.zookeeper.test_ensemble import ensemble
 
 pytestmark = [pytest.mark.release, pytest.mark.kafka, pytest.mark.timeout(400)]
 

@@ -2,23 +2,12 @@
 
 import pytest
 
-from tests.support.kafka import free_ports
 from tests.support.loop import on_loop
 from tests.support.waiting import until
-from tests.support.zookeeper import TICK_MS
-from tests.support.zookeeper_ensemble import NUMBERS, Peer
+from tests.support.zookeeper_ensemble import ensemble
 from tests.zookeeper.test_allocator import SOON, joined, stop, taken_by
 
-# How long a follower keeps following an unresponsive leader (ZooKeeper's syncLimit).
-SYNC_LIMIT_SECONDS = 120
-
 pytestmark = [pytest.mark.kafka, pytest.mark.slow]
-
-
-def ensemble():
-    addresses = dict(zip(NUMBERS, zip(*[iter(free_ports(2 * len(NUMBERS)))] * 2)))
-    ticks = int(SYNC_LIMIT_SECONDS * 1000 / TICK_MS)
-    return [Peer(number, addresses, init_limit=100, sync_limit=ticks) for number in NUMBERS]
 
 
 @on_loop(timeout=90)

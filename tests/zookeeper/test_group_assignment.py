@@ -9,6 +9,7 @@ from kazoo.security import make_acl
 from kiel import naive_allocator
 from tests.support.loop import on_loop
 from tests.support.waiting import until
+from tests.support.zookeeper_leader import leads
 from tests.zookeeper.test_allocator import SOON, expire, joined, plain_client, shared, stop
 
 pytestmark = pytest.mark.slow
@@ -26,10 +27,6 @@ def backwards(members, partitions):
 def only_alone(members, partitions):
     (member,) = members
     return naive_allocator([member], partitions)
-
-
-def leads(member):
-    return until(lambda: member.allocator._assignment.is_leader, SOON)
 
 
 def have(members, *numbers):

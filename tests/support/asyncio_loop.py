@@ -1,0 +1,19 @@
+"""Runs a test's native coroutine on its own event loop (Python 3)."""
+
+import asyncio
+
+
+def on_asyncio(test):
+    """Run a native coroutine test, and check that it leaks no task."""
+
+    async def run(*args, **kwargs):
+        await asyncio.wait_for(test(*args, **kwargs), 10)
+        leaked = asyncio.all_tasks() - {asyncio.current_task()}
+        assert not leaked
+
+    def begin(*args, **kwargs):
+        asyncio.run(run(*args, **kwargs))
+
+    begin.__wrapped__ = test
+    begin.__name__ = test.__name__
+    return begin

@@ -1,0 +1,28 @@
+"""Handlers for tests of seeks under process() (Python 3)."""
+
+import pytest
+
+from tests.support.waiting import until
+
+either_committer = pytest.mark.parametrize("transactional_id", [None, "id"])
+
+
+class Handler:
+    """Hangs at the values in ``blocked``."""
+
+    def __init__(self, blocked=()):
+        self.blocked = blocked
+        self.started = []
+
+    async def __call__(self, record):
+        self.started.append(record.value)
+        await until(lambda: record.value not in self.blocked)
+
+
+async def handled_by_successor(connect, **options):
+    handler = Handler()
+    async with await connect(**options) as consumer:
+        processing = consumer.process(handler)
+        await consumer.stop_at("parts")
+    await processing
+    return sorted(handler.started)
