@@ -47,9 +47,9 @@ COVERED.add(("docs/index.rst", "EmbeddedCluster"))  # by test_quickstart_py3.py
 COVERED.add(("docs/recipes.rst", ""))  # every block, by test_recipes_py3.py
 COVERED.add(("docs/deployment.rst", "worker_exit"))  # by test_gunicorn_py3.py
 
-# Run by tests/kafka/test_kiel_0_9_api.py and tests/clients/test_kiel_0_9_arguments.py
+# Run by tests/kafka/test_kiel_0_9_api.py and tests/clients/subclasses/test_kiel_0_9_arguments.py
 COVERED.update(("docs/extending.rst", text) for text in ("Locating", "ThrottleAware", "Failover"))
-COVERED.add(("docs/extending.rst", "ShardConsumer"))  # by tests/clients/test_standalone_overrides.py
+COVERED.add(("docs/extending.rst", "ShardConsumer"))  # by tests/clients/subclasses/test_standalone_overrides.py
 COVERED.add(("docs/migration.rst", "def make_consumer"))  # by tests/kafka/test_own_group.py
 
 # Run by tests/kafka/test_hosted_clusters_py3.py
