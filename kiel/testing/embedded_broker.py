@@ -12,6 +12,7 @@ from kiel import clock, futures
 from kiel.exc import KielError
 from kiel.testing import apis, framing, names
 from kiel.testing.apis.produce import CLOSE_CONNECTION
+from kiel.testing.port_reservation import reserve_port
 from kiel.testing.server import AcceptedConnection, BrokerServer
 from kiel.testing.state.errors import InjectedError
 
@@ -75,17 +76,12 @@ class EmbeddedBroker(BrokerServer):
 
     def suspend(self):
         # type: () -> None
-        """Go down, but keep the port bound so that no other process gets it."""
+        """Go down, but reserve the port if possible, so that no other process gets it."""
         self.down()
         for (topic, partition), partition_log in self.cluster.logs.items():
             if self.cluster.topics.get(topic, {}).get(partition) == self.node_id:
                 partition_log.reload_producers()
-        self._reservation = socket.socket()
-        self._reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            self._reservation.bind((self.host, self.port))
-        except socket.error:  # A forked child still has the listening socket, which holds the port just as well.
-            self._release_port()
+        self._reservation = reserve_port(self.host, self.port)
 
     def up(self):
         # type: () -> None

@@ -17,7 +17,6 @@ import collections
 import datetime
 import importlib
 import pkgutil
-import socket
 import struct
 
 from tornado import gen, iostream
@@ -33,6 +32,7 @@ from kiel.protocol.schema import Request
 from kiel.testing import apis
 from kiel.testing.apis.produce import CLOSE_CONNECTION
 from kiel.testing.framing import Call, response_frame
+from kiel.testing.port_reservation import reserve_port
 from kiel.testing.server import AcceptedConnection, BrokerServer
 from kiel.testing.state import batch_format
 from kiel.testing.state.cluster import ClusterState
@@ -265,11 +265,9 @@ class ScriptedBroker(BrokerServer):
         super(ScriptedBroker, self).up()
 
     def down(self):
-        """Refuse connections, but keep the port bound so that no parallel test listens on it."""
+        """Refuse connections, but reserve the port if possible, so that no parallel test listens on it."""
         self.close()
-        self._reservation = socket.socket(socket.AF_INET6 if ":" in self.host else socket.AF_INET)
-        self._reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        self._reservation.bind((self.host, self.port))
+        self._reservation = reserve_port(self.host, self.port)
 
     def close(self):
         self._release_port()
