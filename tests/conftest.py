@@ -196,10 +196,17 @@ def zookeeper_outage(logbook):
 
 @pytest.fixture
 def refusing_address():
-    """A "host:port" that refuses connections. The port stays bound, so that no other test can listen on it."""
-    with contextlib.closing(socket.socket()) as bound:
-        bound.bind(("127.0.0.1", 0))
-        yield "%s:%d" % bound.getsockname()
+    """A "host:port" that refuses connections.
+
+    An accepted connection keeps other tests off the port. With only a bound socket, macOS would ignore new attempts.
+    """
+    with contextlib.closing(socket.socket()) as listener:
+        listener.bind(("127.0.0.1", 0))
+        listener.listen(1)
+        client = socket.create_connection(listener.getsockname())
+        accepted, _ = listener.accept()
+    with contextlib.closing(client), contextlib.closing(accepted):
+        yield "%s:%d" % accepted.getsockname()
 
 
 @pytest.fixture

@@ -200,6 +200,7 @@ def test_unreachable_broker_error_names_address_and_suggests_doctor(kiel_cli):
 
 
 @pytest.mark.embedded
+@pytest.mark.skipif(not os.path.exists("/dev/full"), reason="requires /dev/full")
 def test_full_disk_exits_with_write_error(cluster, tmpdir):
     line = commands.command_line(cluster, "consume", "orders", *FROM_START)
     with open("/dev/full", "wb") as full:

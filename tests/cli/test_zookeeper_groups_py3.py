@@ -92,13 +92,12 @@ def test_commands_refuse_a_group_until_its_members_have_left(orders, kiel_zookee
 @pytest.mark.parametrize(
     "fault", ["refused", "malformed hosts", "malformed auth", pytest.param("silent", marks=pytest.mark.slow)]
 )
-def test_consume_warns_and_joins_if_zookeeper_cannot_be_read(orders, kiel_cli, ini, monkeypatch, fault):
-    with socket.socket() as server:
-        server.bind(("127.0.0.1", 0))
-        port = "x" if fault == "malformed hosts" else server.getsockname()[1]
-        ini.write(f"[DEFAULT]\nzookeeper = 127.0.0.1:{port}\n")
-        if fault == "silent":
-            server.listen()
+def test_consume_warns_and_joins_if_zookeeper_cannot_be_read(
+    orders, kiel_cli, ini, monkeypatch, refusing_address, fault
+):
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        hosts = {"malformed hosts": "127.0.0.1:x", "silent": "%s:%d" % silent.getsockname()}
+        ini.write(f"[DEFAULT]\nzookeeper = {hosts.get(fault, refusing_address)}\n")
         if fault == "malformed auth":
             monkeypatch.setenv("KIEL_ZOOKEEPER_AUTH", PASSWORD)
         assert kiel_cli(orders, "consume", "orders", "-e") == (0, "1\n2\n", "")
@@ -107,12 +106,11 @@ def test_consume_warns_and_joins_if_zookeeper_cannot_be_read(orders, kiel_cli, i
     assert "warning: joining group billing without checking" in err and found_in(err) == []
 
 
-def test_consume_refuses_an_active_group_although_servers_are_down(orders, kiel_zookeeper, kiel_cli):
+def test_consume_refuses_an_active_group_although_servers_are_down(orders, kiel_zookeeper, kiel_cli, refusing_address):
     with session(kiel_zookeeper.hosts) as client:
         add_group(client, "/apps/kiel/groups/billing")
-    with socket.create_server(("127.0.0.1", 0)) as silent, socket.socket() as refusing:
-        refusing.bind(("127.0.0.1", 0))
-        hosts = ",".join(["%s:%d" % each.getsockname() for each in (silent, refusing)] + kiel_zookeeper.hosts)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        hosts = ",".join(["%s:%d" % silent.getsockname(), refusing_address] + kiel_zookeeper.hosts)
         status, _, err = kiel_cli(orders, *"consume orders -e --group billing --zookeeper".split(), hosts + "/apps")
     assert status == 1 and "1 active GroupedConsumer member" in err
 

@@ -24,17 +24,18 @@ from tests.support.waiting import failure, until
 
 SETTINGS = connection.Settings(request_timeout=2.0, connect_timeout=2.0)
 HOST_NAME = "broker.test"
-OTHER_HOST = "127.0.0.2"
 
 
 class FaultyPeer(tcpserver.TCPServer):
     """A server that accepts connections, and then either never responds or closes them."""
 
-    def __init__(self, port, closes_connection, host=OTHER_HOST):
+    def __init__(self, closes_connection, host="127.0.0.1"):
         super(FaultyPeer, self).__init__()
         self.closes_connection = closes_connection
         self.streams = []
-        self.add_sockets(netutil.bind_sockets(port, host))
+        (listener,) = netutil.bind_sockets(0, host)
+        self.address = "%s:%d" % listener.getsockname()[:2]
+        self.add_socket(listener)
 
     def handle_stream(self, stream, address):
         self.streams.append(stream)
@@ -52,13 +53,17 @@ class FaultyPeer(tcpserver.TCPServer):
 
 @contextlib.contextmanager
 def resolving_to(monkeypatch, *addresses):
-    """Make HOST_NAME resolve to these addresses, in this order."""
+    """Make HOST_NAME resolve to these "host:port" addresses, in this order.
+
+    They differ in their ports, because macOS has only one IPv4 loopback address.
+    """
     real_getaddrinfo = socket.getaddrinfo
 
     def getaddrinfo(host, port, *args, **kwargs):
         if host != HOST_NAME:
             return real_getaddrinfo(host, port, *args, **kwargs)
-        return [found for address in addresses for found in real_getaddrinfo(address, port, 0, socket.SOCK_STREAM)]
+        pairs = [address.rsplit(":", 1) for address in addresses]
+        return [real_getaddrinfo(ip, number, 0, socket.SOCK_STREAM)[0] for ip, number in pairs]
 
     monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
     yield
@@ -73,7 +78,7 @@ def test_close_cancels_tcp_connect_in_progress(monkeypatch):
     streams = []
     alive = set()
     monkeypatch.setattr(BrokerStream, "connect", lambda self, _: streams.append(self) or Future())
-    opening = failure(attempts.connect(OTHER_HOST, 9092, SETTINGS, alive))
+    opening = failure(attempts.connect("127.0.0.1", 9092, SETTINGS, alive))
     yield until(lambda: streams)
     alive.pop().close()
     assert (yield opening).stage == "closed"
@@ -83,19 +88,19 @@ def test_close_cancels_tcp_connect_in_progress(monkeypatch):
 @pytest.mark.parametrize("closes_connection", [True, False])
 @on_loop()
 def test_connect_tries_next_address_after_failed_handshake(monkeypatch, closes_connection):
-    with ScriptedBroker() as broker, FaultyPeer(broker.port, closes_connection) as peer, resolving_to(
-        monkeypatch, OTHER_HOST, broker.host
+    with ScriptedBroker() as broker, FaultyPeer(closes_connection) as peer, resolving_to(
+        monkeypatch, peer.address, broker.address
     ):
         opened = yield connect(broker)
-        assert opened.peer[1][0] == broker.host and len(peer.streams) == 1
+        assert opened.peer[1][1] == broker.port and len(peer.streams) == 1
         yield opened.send(MetadataRequest(topics=[]))
         opened.close()
 
 
 @on_loop()
 def test_connect_falls_back_to_ipv4_when_ipv6_handshake_stalls(monkeypatch):
-    with ScriptedBroker() as broker, FaultyPeer(broker.port, False, "::1"), resolving_to(
-        monkeypatch, "::1", broker.host
+    with ScriptedBroker() as broker, FaultyPeer(False, "::1") as peer, resolving_to(
+        monkeypatch, peer.address, broker.address
     ):
         opened = yield connect(broker)
         assert opened.peer[0] == socket.AF_INET
@@ -104,17 +109,18 @@ def test_connect_falls_back_to_ipv4_when_ipv6_handshake_stalls(monkeypatch):
 
 @pytest.mark.parametrize("is_unresponsive", [True, False])
 @on_loop()
-def test_kafka_0_8_broker_is_detected_after_first_address_fails(monkeypatch, is_unresponsive):
+def test_kafka_0_8_broker_is_detected_after_first_address_fails(monkeypatch, refusing_address, is_unresponsive):
     """An old broker closes the connection on ApiVersions, so the client probes it with another request."""
-    with ScriptedBroker() as broker, resolving_to(monkeypatch, OTHER_HOST, broker.host):
+    with ScriptedBroker() as broker:
         broker.versions["metadata"] = (0, 0)
         broker.on("api_versions", HangUp())
         if is_unresponsive:
-            with FaultyPeer(broker.port, False) as peer:
+            with FaultyPeer(False) as peer, resolving_to(monkeypatch, peer.address, broker.address):
                 opened = yield connect(broker, SETTINGS.replace(connect_timeout=4.0))
                 assert len(peer.streams) == 1
         else:
-            opened = yield connect(broker)
+            with resolving_to(monkeypatch, refusing_address, broker.address):
+                opened = yield connect(broker)
         assert opened.versions == releases.KAFKA_0_8_2
         opened.close()
 
@@ -122,17 +128,17 @@ def test_kafka_0_8_broker_is_detected_after_first_address_fails(monkeypatch, is_
 @on_loop()
 def test_stalled_tcp_connect_delays_next_address_only_briefly(monkeypatch):
     with ScriptedBroker() as broker, contextlib.closing(socket.socket()) as full:
-        # Linux drops connection attempts to a port whose backlog is full.
-        full.bind((OTHER_HOST, broker.port))
-        full.listen(0)
-        backlog = [socket.socket() for _ in range(3)]
+        # The kernel drops connection attempts to a port whose backlog is full. To macOS, 0 means the default size.
+        full.bind(("127.0.0.1", 0))
+        full.listen(1)
+        backlog = [socket.socket() for _ in range(4)]
         for each in backlog:
             each.setblocking(False)
-            each.connect_ex((OTHER_HOST, broker.port))
-        with resolving_to(monkeypatch, OTHER_HOST, broker.host):
+            each.connect_ex(full.getsockname())
+        with resolving_to(monkeypatch, "%s:%d" % full.getsockname(), broker.address):
             start = time.time()
             opened = yield connect(broker, SETTINGS.replace(connect_timeout=20.0))
-            assert opened.peer[1][0] == broker.host and time.time() - start < 5
+            assert opened.peer[1][1] == broker.port and time.time() - start < 5
             opened.close()
         for each in backlog:
             each.close()
@@ -142,8 +148,8 @@ def test_stalled_tcp_connect_delays_next_address_only_briefly(monkeypatch):
 def test_all_addresses_share_one_connect_timeout(monkeypatch):
     with ScriptedBroker() as broker:
         broker.down()
-        with FaultyPeer(broker.port, False) as first, FaultyPeer(broker.port, False, "127.0.0.3") as second:
-            with resolving_to(monkeypatch, OTHER_HOST, "127.0.0.3"):
+        with FaultyPeer(False) as first, FaultyPeer(False) as second:
+            with resolving_to(monkeypatch, first.address, second.address):
                 start = time.time()
                 error = yield failure(connect(broker, SETTINGS.replace(connect_timeout=1.0)))
                 assert isinstance(error, BrokerConnectionError) and error.stage == "handshake"
@@ -153,9 +159,7 @@ def test_all_addresses_share_one_connect_timeout(monkeypatch):
 
 @on_loop()
 def test_reconnect_prefers_address_that_has_not_failed(monkeypatch):
-    with ScriptedBroker() as broker, FaultyPeer(broker.port, False) as peer, resolving_to(
-        monkeypatch, OTHER_HOST, broker.host
-    ):
+    with ScriptedBroker() as broker, FaultyPeer(False) as peer, resolving_to(monkeypatch, peer.address, broker.address):
         connector = attempts.Attempts(SETTINGS)
         first = yield connector.connect(HOST_NAME, broker.port)
         second = yield connector.connect(HOST_NAME, broker.port)
@@ -174,14 +178,11 @@ def test_reconnect_prefers_address_that_has_not_failed(monkeypatch):
 
 @on_loop()
 def test_authentication_failure_is_not_retried_at_next_address(monkeypatch):
-    with ScriptedBroker() as broker, ScriptedBroker(host=OTHER_HOST) as other:
-        other.down()
-        other.port = broker.port
-        other.up()
+    with ScriptedBroker() as broker, ScriptedBroker() as other:
         for each in (broker, other):
             each.on("sasl_handshake", lambda call: SaslHandshakeResponse(mechanisms=["PLAIN"]))
             each.on("sasl_authenticate", lambda call: SaslAuthenticateResponse(error_code=58, error_message="no"))
-        with resolving_to(monkeypatch, OTHER_HOST, broker.host):
+        with resolving_to(monkeypatch, other.address, broker.address):
             error = yield failure(connect(broker, SETTINGS.replace(sasl=Plain("clerk", "wrong"))))
         assert isinstance(error, AuthenticationError) and error.permanent
         assert len(other.connections) == 1 and not broker.connections

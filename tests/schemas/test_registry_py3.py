@@ -134,11 +134,10 @@ async def test_missing_reference_raises_schema_error(kiel_registry):
 
 
 @async_test
-async def test_failover_skips_failed_urls_and_keeps_using_the_working_one(kiel_registry, logbook):
-    with EmbeddedRegistry() as broken, socket.socket() as refusing:
+async def test_failover_skips_failed_urls_and_keeps_using_the_working_one(kiel_registry, refusing_address, logbook):
+    with EmbeddedRegistry() as broken:
         broken.down()
-        refusing.bind(("127.0.0.1", 0))
-        avro = Avro(Registry([broken.url, "http://%s:%d" % refusing.getsockname(), kiel_registry.url]), "int")
+        avro = Avro(Registry([broken.url, "http://" + refusing_address, kiel_registry.url]), "int")
         assert await decode(avro, await encode(avro, 1)) == 1
         assert len(broken.requests()) == 1
     logbook.expect("unreachable")

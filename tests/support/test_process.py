@@ -52,7 +52,7 @@ def test_a_server_that_does_not_end_by_a_signal(server):
     assert server.running
 
 
-@pytest.mark.skipif(not sys.platform.startswith("linux"), reason="reads thread states from /proc")
+@pytest.mark.skipif(not os.path.isdir("/proc/self/task"), reason="reads thread states from /proc")
 def test_pause_returns_when_every_thread_has_stopped(server):
     script = "import threading, time\n" \
         "for _ in range(50): threading.Thread(target=time.sleep, args=(300,)).start()\n" \
