@@ -17,6 +17,7 @@ import signal
 import sys
 
 from payment_service import PaymentService
+from signals import on_signal
 from tornado import escape, httpclient
 
 import kiel
@@ -56,7 +57,7 @@ async def run_worker(brokers, topic, payments):
     async with kiel.ManagedConsumer(brokers, GROUP, [topic], auto_offset_reset="earliest") as consumer:
         for signum in (signal.SIGTERM, signal.SIGINT):
             # close() waits for running handlers and commits the processed records. Then process() returns.
-            asyncio.get_running_loop().add_signal_handler(signum, consumer.close)
+            on_signal(signum, consumer.close)
         progress = asyncio.ensure_future(print_progress(consumer, payments))
         try:
             await consumer.process(

@@ -165,6 +165,8 @@ def main():
     parser.add_argument("--group", default="counter", help="consumer group of the workers")
     parser.add_argument("--seconds", type=float, default=3, help="time between membership changes (default: 3)")
     options = parser.parse_args()
+    if sys.platform == "win32":
+        sys.exit("counter.py needs POSIX pipes and SIGTERM; on Windows, run examples/worker.py in several terminals.")
     # Whatever ends this program ends the workers as well.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     loop = ioloop.IOLoop(make_current=False)

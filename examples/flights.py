@@ -26,6 +26,7 @@ import uuid
 import consumer_throughput
 import flight_data
 from progress import Progress
+from signals import on_signal
 from tornado import gen, ioloop
 from worker import by_weight
 
@@ -287,7 +288,7 @@ def run(flights):
         interrupted.append(True)
         flights.close()
 
-    on_ctrl_c(loop, interrupt)
+    on_signal(signal.SIGINT, interrupt, loop)
     try:
         loop.run_sync(flights.run)
     except kiel.KielError as error:
@@ -299,19 +300,12 @@ def run(flights):
             return 1
     finally:
         loop.close()
+        # On Windows, closing the loop does not remove the handler.
+        signal.signal(signal.SIGINT, signal.default_int_handler)
     if interrupted:
         print("interrupted", file=sys.stderr)
         return 130
     return report(flights)
-
-
-def on_ctrl_c(loop, callback):
-    """Have the loop call `callback`, instead of a KeyboardInterrupt wherever it is at work."""
-    if hasattr(loop, "asyncio_loop"):
-        loop.asyncio_loop.add_signal_handler(signal.SIGINT, callback)
-    else:
-        # Python 2.7
-        signal.signal(signal.SIGINT, lambda *_: loop.add_callback_from_signal(callback))
 
 
 def session(timeout_ms):

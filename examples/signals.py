@@ -4,11 +4,15 @@ import signal
 from tornado import ioloop
 
 
-def on_signal(number, callback):
+def on_signal(number, callback, loop=None):
     """Have the loop call `callback`, instead of whatever the signal would interrupt."""
-    loop = ioloop.IOLoop.current()
+    loop = loop or ioloop.IOLoop.current()
     if hasattr(loop, "asyncio_loop"):
-        loop.asyncio_loop.add_signal_handler(number, callback)
+        try:
+            loop.asyncio_loop.add_signal_handler(number, callback)
+        except NotImplementedError:
+            # Windows
+            signal.signal(number, lambda *_: loop.asyncio_loop.call_soon_threadsafe(callback))
     else:
         # Python 2.7
         signal.signal(number, lambda *_: loop.add_callback_from_signal(callback))

@@ -1,0 +1,87 @@
+"""The examples run on an event loop without signal handlers, as on Windows. make test-platforms runs this in Wine."""
+
+import contextlib
+import pathlib
+import subprocess
+import sys
+
+import pytest
+
+EXAMPLES = pathlib.Path(__file__).resolve().parents[2] / "examples"
+# Windows cannot send Ctrl-C to a single process, so the example raises it when it receives a byte.
+LAUNCHER = """
+import asyncio, os, runpy, signal, sys, threading
+import kiel.testing
+if sys.platform != "win32":
+    del asyncio.SelectorEventLoop.add_signal_handler
+
+def interrupt():
+    if os.read(0, 1):
+        signal.raise_signal(signal.SIGINT)
+
+threading.Thread(target=interrupt, daemon=True).start()
+del sys.argv[0]
+if sys.argv[0] == "counter.py":
+    sys.platform = "win32"
+runpy.run_path(sys.argv[0], run_name="__main__")
+"""
+
+pytestmark = pytest.mark.slow
+
+
+@contextlib.contextmanager
+def running(*arguments):
+    command = [sys.executable, "-u", "-c", LAUNCHER, *arguments]
+    streams = dict(stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+    with subprocess.Popen(command, cwd=EXAMPLES, text=True, **streams) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def run(*arguments):
+    with running(*arguments) as process:
+        output, _ = process.communicate()
+    return process.returncode, output
+
+
+def interrupt_after(text, *arguments):
+    """Return the exit status, and the output after the first line that contains `text`."""
+    with running(*arguments) as process:
+        assert any(text in line for line in process.stdout)
+        output, _ = process.communicate("x")
+    return process.returncode, output
+
+
+def test_demo_verifies_both_stages():
+    status, output = run("flights.py", "--flights", "3000")
+    assert status == 0 and output.count("All 3,000 flights were consumed") == 2, output
+
+
+def test_demo_stops_on_ctrl_c():
+    status, output = interrupt_after("member 1 is assigned", "flights.py")
+    assert status == 130 and output.endswith("interrupted\n"), output
+
+
+def test_billing_loses_no_order():
+    status, output = run("billing.py")
+    assert status == 0 and "No order was lost" in output, output
+
+
+def test_worker_revokes_its_partitions_on_ctrl_c(kiel_cluster, kiel_zookeeper):
+    kiel_cluster.create_topic("orders", 1)
+    kiel_cluster.produce("orders", ["book"])
+    servers = "--brokers", kiel_cluster.bootstrap, "--zookeeper", kiel_zookeeper.hosts[0]
+    assert interrupt_after("book", "worker.py", *servers) == (0, "revoked partitions: 0\n")
+
+
+def test_webapp_shuts_down_gracefully_on_ctrl_c(kiel_cluster):
+    kiel_cluster.create_topic("votes", 1)
+    status, output = interrupt_after("serving on", "webapp.py", "--brokers", kiel_cluster.bootstrap, "--port", "0")
+    assert status == 0 and output.endswith("counted 0 votes\n"), output
+
+
+def test_counter_names_its_alternative_in_one_line():
+    status, output = run("counter.py")
+    assert status == 1 and output.count("\n") == 1 and "run examples/worker.py" in output, output
