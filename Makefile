@@ -13,7 +13,7 @@ export KIEL_CACHE ?= $(CURDIR)/.cache
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: demo dashboard workers test check test-all test-slow test-installed test-pythons test-release soak lint docs bench instructions dist dist-portable clean
-.PHONY: test-setup download-servers prepare-servers
+.PHONY: test-platforms test-macos test-arm64 test-windows test-setup download-servers prepare-servers
 
 demo: $(VENV)/demo.stamp
 	$(VENV)/bin/python examples/flights.py
@@ -71,6 +71,16 @@ test-release: test-setup $(TOOLS)/stamp
 	$(PYTEST) -m "release and not soak"
 	$(TOOLS)/bin/tox run-parallel -m release --parallel 3 --notest $(TOX_OPTIONS)
 	$(TOOLS)/bin/tox run-parallel -m release --parallel 2 --skip-pkg-install $(TOX_OPTIONS)
+
+# Emulates other platforms on Debian 12 for x86-64. .ci/README.rst lists the requirements.
+test-platforms: test-macos
+	$(MAKE) --jobs 2 --keep-going --output-sync test-windows test-arm64
+
+test-macos: test-setup
+	PYTHONPATH="$(CURDIR)" $(PYTEST) -p tests.support.macos -m "sample and not (release or soak)"
+
+test-arm64 test-windows: test-%: $(VENV)/test.stamp
+	HOST_PYTHON=$(VENV)/bin/python .ci/platforms/$*
 
 # The full fault trials. Run the ones for the area that you changed: make soak TESTS=tests/kafka/test_group_trial.py
 soak: $(VENV)/test.stamp
