@@ -490,6 +490,7 @@ class BaseConsumer(OffsetLookup):
         """The known positions, as {topic: {partition: offset}}. Assigning one sets where a partition starts.
 
         An unknown position reads as -1. Positions include the unacknowledged batch, so do not store them.
+        For the topic of a :func:`~kiel.consume_until_closed` loop, they exclude it.
         """
         return self._offsets.view()
 

@@ -59,7 +59,7 @@ def consume_until_closed(consumer, topic, handler, records=False, batch=False, s
     records.
 
     :param consumer: a connected SingleConsumer, GroupedConsumer or ManagedConsumer, or a subclass of BaseConsumer
-    :param handler: a plain function or a coroutine. A returned Future, or list of Futures, is awaited
+    :param handler: a plain function or a coroutine. A returned Future, or a list or dict of them, is awaited
     :param records: pass every :class:`~kiel.Record`. By default, the handler gets values, without tombstones
     :param batch: pass a non-empty list of at most `max_poll_records`, which succeeds or fails as a whole
     :param start: where a SingleConsumer :ref:`starts <start-position>`
@@ -192,27 +192,38 @@ class ConsumeLoop(object):
             return
         yield batch.end()
         self.failures.discard_resolved()
-        if batch.handled:
+        if self.failures.has_failing_record:
+            # Each retry would deserialize the following records again, and pass the invalid ones to on_error.
+            self._limit = 1
+        elif batch.handled:
             fitting = int(batch.handled * TARGET_SECONDS / max(clock.now() - began, 1e-6))
             grown = max(self._limit, MAX_GROWTH * batch.handled)
             self._limit = max(1, min(fitting, grown, MAX_RECORDS))
+        if batch.handled and batch.commits_in_call and self._assignment.overrides.has("allocation"):
+            # Such a consumer rebalances without waiting for the loop, and then resumes at its last commit.
+            yield self._commit_through_override()
         raise gen.Return(self._pause_seconds() if backoff is None else backoff)
 
     def _retries_in_place(self, batch):
         # type: (LoopBatch) -> bool
-        if self._is_stopping or batch.is_divisible:
-            return False
-        return batch.may_be_committed or not batch.is_withheld
+        """Giving back a batch that an override has changed would repeat its finished records."""
+        return not (batch.is_intact or batch.is_withheld or self._is_stopping)
+
+    def _commit_through_override(self):
+        # type: () -> Future[Any]
+        """Make a call that returns no records, so that the override commits the finished ones."""
+        self.batch = LoopBatch(self._consumer, self._topic, self._wants_records, 0)
+        return self.batch.request(None)
 
     def _must_end(self, batch, began):
         # type: (LoopBatch, float) -> bool
         """Whether to give back the rest of the batch."""
         if batch.state == ENDED or batch.is_outdated:
             return True
-        if self._is_stopping:
-            return batch.is_intact
-        if not batch.is_divisible:
+        if not batch.is_intact:
             return False
+        if self._is_stopping:
+            return True
         # The consumer has just approved the first record, and a loop that gave it back might never make progress.
         return batch.handled > 0 and (batch.is_withheld or clock.now() > began + MAX_SECONDS)
 
@@ -288,8 +299,9 @@ class ConsumeLoop(object):
             return None
         if awaitable_results.is_awaitable(result):
             return futures.shielded(awaitable_results.as_future(result))
-        if isinstance(result, (list, tuple)):
-            running = [awaitable_results.as_future(each) for each in result if awaitable_results.is_awaitable(each)]
+        if isinstance(result, (list, tuple, dict)):
+            parts = result.values() if isinstance(result, dict) else result
+            running = [awaitable_results.as_future(each) for each in parts if awaitable_results.is_awaitable(each)]
             return gen.multi(running, quiet_exceptions=Exception) if running else None
         try:
             awaitable_results.refuse_generator("the handler of topic %s" % self._topic, result)
@@ -344,14 +356,11 @@ class ConsumeLoop(object):
     def _end_last_batch(self):
         # type: () -> Any
         batch = self.batch
-        must_commit = batch.may_be_committed and batch.is_unfinished
         has_request = batch.is_overridden and batch.state == REQUESTED
         steps = [batch.end()]
         try:
-            if must_commit:
-                # A call that returns no records makes the override store the rewound position.
-                self.batch = LoopBatch(self._consumer, self._topic, self._wants_records, 0)
-                steps.append(self.batch.request(None))
+            if batch.commits_in_call and self._topic in self._assignment.acknowledged:
+                steps.append(self._commit_through_override())
             if has_request:
                 steps.append(futures.ended([self._request]))
             for step in steps:

@@ -90,6 +90,11 @@ class Failures(object):
             if is_resolved:
                 del self._by_partition[partition]
 
+    @property
+    def has_failing_record(self):
+        # type: () -> bool
+        return any(partition is not None for partition in self._by_partition)
+
     def health(self):
         # type: () -> Optional[Dict[str, Any]]
         """Describe the oldest failure, or return None."""

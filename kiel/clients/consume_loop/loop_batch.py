@@ -1,7 +1,7 @@
 """One batch of a consume loop, from the consumer's call until it is acknowledged or given back.
 
-A subclass's override of that call may take no `max_records`, may filter or reorder the batch, and may commit it before
-it is handled, as subclasses of kiel 0.9 do. The inherited call therefore passes through ``LoopBatch.take``.
+A subclass's override of that call may take no `max_records`, may filter or reorder the batch, and may commit
+``offsets``, as subclasses of kiel 0.9 do. The inherited call therefore passes through ``LoopBatch.take``.
 """
 
 import functools
@@ -126,22 +126,16 @@ class LoopBatch(object):
         return None, None
 
     @property
-    def may_be_committed(self):
+    def commits_in_call(self):
         # type: () -> bool
-        """Whether the override may have stored the position after this batch, where a rebalance would resume."""
+        """Whether the override may be the consumer's only way to commit."""
         return self.is_overridden and self._group is None
-
-    @property
-    def is_divisible(self):
-        # type: () -> bool
-        """Whether ending it early neither repeats nor loses a record."""
-        return self.is_intact and not self.may_be_committed
 
     @property
     def is_outdated(self):
         # type: () -> bool
         """Whether one of its partitions was moved by a seek, or is no longer assigned."""
-        return not self.may_be_committed and self._assignment.unacked.get(self._topic, {}) != self._unacked
+        return self._assignment.unacked.get(self._topic, {}) != self._unacked
 
     @property
     def is_withheld(self):
@@ -156,8 +150,6 @@ class LoopBatch(object):
     @property
     def is_unfinished(self):
         # type: () -> bool
-        if self.state == REQUESTED:
-            return bool(self._delivered)
         return self.handled < len(self.items)
 
     @gen.coroutine

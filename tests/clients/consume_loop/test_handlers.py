@@ -71,6 +71,18 @@ def test_other_partitions_do_not_hide_a_failing_record(kiel_cluster, logbook):
 
 
 @on_loop()
+def test_retries_do_not_repeat_on_error_for_a_later_record(cluster, logbook):
+    cluster.produce("t", b"{", serializer=bytes)
+    rejected = []
+    consumer = yield member_of(cluster, on_error=lambda record, error: rejected.append(record.offset))
+    loop = kiel.consume_until_closed(consumer, "t", failing_at(999, times=8))
+    yield cluster.caught_up(GROUP, "t")
+    yield [consumer.close(), loop]
+    assert rejected in ([1000], [1000, 1000])
+    logbook.expect("at offset 999")
+
+
+@on_loop()
 def test_failed_batch_is_retried_whole(cluster, logbook):
     consumer = yield member_of(cluster, max_poll_records=100)
     handler = failing_at(list(range(200, 300)), times=2)
@@ -100,7 +112,9 @@ def test_handler_error_is_never_a_control_signal(cluster, logbook, error):
 
 
 @pytest.mark.parametrize(
-    "hang", [concurrent.Future, lambda: [concurrent.Future()], lambda: time.sleep(1.1)], ids=["one", "list", "blocking"]
+    "hang",
+    [concurrent.Future, lambda: [concurrent.Future()], lambda: {1: concurrent.Future()}, lambda: time.sleep(1.1)],
+    ids=["one", "list", "dict", "blocking"],
 )
 @on_loop()
 def test_timeout_fails_only_its_own_loop(cluster, logbook, hang):

@@ -46,9 +46,20 @@ def test_subclass_that_commits_first_stores_the_unfinished_position(cluster, rec
     handler = slow_from(500, 2)
     loop = kiel.consume_until_closed(consumer, "t", lambda each: handler(each.offset if records else each), records)
     yield handler.reaching(500)
-    assert consumer.stored > 501
+    assert consumer.stored <= 500
     yield stop(consumer, loop)
     assert consumer.stored == stored
+
+
+@on_loop()
+def test_subclass_with_its_own_allocation_commits_before_its_next_long_poll(cluster):
+    class Allocated(CommitsFirst):
+        allocation = {"t": [0]}
+
+    consumer = yield connected(Allocated(cluster.brokers, max_wait_time=20000))
+    loop = kiel.consume_until_closed(consumer, "t", str)
+    yield until(lambda: consumer.stored == 1000, 5)
+    yield [consumer.close(), loop]
 
 
 @on_loop()
@@ -56,18 +67,18 @@ def test_batch_that_is_being_committed_at_close_is_not_lost(cluster):
     consumer = yield connected(CommitsFirst(cluster.brokers))
     handler = Handler()
     loop = kiel.consume_until_closed(consumer, "t", handler)
-    yield until(lambda: (consumer.stored or 0) > len(handler.calls) + 10, interval=0.001)
+    yield until(lambda: handler.calls and consumer.position("t", 0) > len(handler.calls) + 10, interval=0.001)
     yield [consumer.close(), loop]
     assert consumer.stored == len(handler.calls)
 
 
 @on_loop()
-def test_committed_batch_is_retried_without_a_rewind(cluster, logbook):
+def test_subclass_never_commits_past_a_failing_record(cluster, logbook):
     consumer = yield connected(CommitsFirst(cluster.brokers))
     handler = failing_at(500)
     loop = kiel.consume_until_closed(consumer, "t", handler)
     yield until(lambda: handler.calls.count(500) == 3)
-    assert consumer.position("t", 0) > 500
+    assert consumer.stored == 500
     yield shut_down(consumer, loop)
     assert consumer.stored == 500
     logbook.expect("at offset 500")
