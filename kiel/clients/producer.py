@@ -234,6 +234,7 @@ class Producer(Client):
             int(min(self.ack_timeout, self.request_timeout_ms)), self._accumulator.numbering.is_needed, self._turns,
             self._sent_counts,
         )  # fmt: skip
+        self._sender.topics_to_recheck = self._intake.topics_to_recheck
         self._transactor = self._slot = None
         if transactional_id is not None:
             self._transactor = self._sender.transactions = TransactionManager(

@@ -101,12 +101,23 @@ class ProducerBuffer(object):
 
     def is_full_for_all(self, topics):
         # type: (Iterable[TopicState]) -> bool
-        """Whether the buffer is full, or those of `topics` that exist are all offline and have no space."""
-        if self.is_full:
-            return True
-        if not self._accumulator.offline:
-            return False
-        return all(self._is_offline_and_full(topic.name) for topic in topics if topic.partitions is not None)
+        """Whether the buffer is full, or the offline topics have no space and no other of `topics` has a leader."""
+        return self.is_full or (self._is_offline_share_full() and self._healthy_topic(topics) is None)
+
+    def topics_to_recheck(self, topics):
+        # type: (Iterable[TopicState]) -> List[str]
+        """Return the topic that keeps `is_full_for_all` false, if any. An idle topic's leaders may be outdated."""
+        name = self._healthy_topic(topics) if self._is_offline_share_full() else None
+        return [] if name is None else [name]
+
+    def _healthy_topic(self, topics):
+        # type: (Iterable[TopicState]) -> Optional[str]
+        with_leader = (topic.name for topic in topics if topic.partitions is not None and topic.led)
+        return next((name for name in with_leader if name not in self._accumulator.offline), None)
+
+    def _is_offline_share_full(self):
+        # type: () -> bool
+        return any(self._is_offline_and_full(name) for name in self._accumulator.offline)
 
     def _is_offline_and_full(self, name):
         # type: (str) -> bool

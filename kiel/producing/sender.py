@@ -48,6 +48,7 @@ class Sender(object):
 
     ``transactions`` is the TransactionManager or None. Unless ``dropping`` is None, all batches that are not in flight
     fail with that error. ``oldest_magic`` is the oldest message format that a leader has required, or None.
+    ``topics_to_recheck`` returns further topics to include in a lookup of missing leaders.
     """
 
     def __init__(
@@ -64,6 +65,7 @@ class Sender(object):
         self._acks, self._ack_timeout_ms = acks, ack_timeout_ms
         self._is_idempotence_wanted = is_idempotence_wanted
         self.is_over, self.transactions, self.dropping, self.oldest_magic = False, None, None, None
+        self.topics_to_recheck = list
         # {id of the request: (broker_id, [Batch], when it was sent, on which Connection)}; both None until then
         self._requests = {}
         # {broker_id: the connection that its PipelineWindow measures}
@@ -440,7 +442,7 @@ class Sender(object):
     def _find_leaders(self):
         self._is_refreshing = True
         try:
-            yield self._client.cluster.learn_of(self._accumulator.lacks_leader)
+            yield self._client.cluster.learn_of(self._accumulator.lacks_leader.union(self.topics_to_recheck()))
             yield self._tasks.sleep_unless_closing(self._tasks.backoff(self._refresh_attempt))
             self._refresh_attempt = self._refresh_attempt + 1 if self._accumulator.lacks_leader else 0
         finally:

@@ -175,3 +175,21 @@ def test_readiness_fails_only_without_a_healthy_topic(cluster, topics, is_full):
         assert internal_api.is_buffer_full(producer) == is_full
         cluster.move("clicks", 0, 1)
         yield close_empty(producer)
+
+
+@pytest.mark.parametrize("leaderless, is_full", [([0, 1], True), ([0], False)])
+@on_loop()
+def test_readiness_does_not_count_an_idle_topic_without_leaders(cluster, leaderless, is_full):
+    with cluster:
+        producer = yield producer_in_outage(cluster)
+        for partition in leaderless:
+            cluster.move("orders", partition, None)
+        cluster.move("clicks", 1, None)
+        producer.produce("clicks", VALUE, partition=0)
+        yield next_lookups(cluster)
+        assert not internal_api.is_buffer_full(producer)
+        fill(producer, "clicks")
+        yield next_lookups(cluster)
+        assert internal_api.is_buffer_full(producer) == is_full
+        cluster.move("clicks", 0, 1)
+        yield close_empty(producer)
