@@ -34,6 +34,7 @@ class PartitionList(object):
         self._unseen = set()  # type: Set[str]  # topics from the list that no such lookup has found
         self._removed_unseen = set()  # type: Set[str]  # those of them that this member has removed
         group.used.on_consume.append(self._request_if_unseen)
+        group.assignment.on_topic_deleted.append(self._topic_deleted)
         group.assignment.on_topic_recreated.append(self._topic_recreated)
 
     def subscribed(self):
@@ -75,7 +76,6 @@ class PartitionList(object):
         if topic is not None and topic in self._unseen:
             self._unseen.remove(topic)
             self._cluster._note_named(topic)  # noqa: SLF001
-            self._group.assignment.pop_deletion_error(topic)
             self._tasks.spawn(self._cluster.learn_of([topic]))
 
     def follow_metadata(self):
@@ -139,6 +139,12 @@ class PartitionList(object):
             yield self._remove(self._deletions.lasting(self._missing(self._allocator.shared), self._cluster.answers))
             yield self._tasks.sleep_unless_closing(DELETED_AFTER_SECONDS)
         self._is_verifying = False
+
+    def _topic_deleted(self, topic, _):
+        # type: (str, Exception) -> None
+        """Do not report the deletion of a topic that this member has never seen."""
+        if topic in self._unseen:
+            self._group.assignment.pop_deletion_error(topic)
 
     def _topic_recreated(self, topic):
         # type: (str) -> None

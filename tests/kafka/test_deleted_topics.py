@@ -8,6 +8,7 @@ from kazoo.client import KazooClient
 from tornado import gen
 
 import kiel
+from kiel.clients import internal_api
 from tests.support import admin
 from tests.support.clients import REAL_SESSION_MS
 from tests.support.loop import on_loop
@@ -156,3 +157,28 @@ def test_member_keeps_a_topic_that_only_another_member_sees(kafka, topics, runni
     yield consumer.wait_until_ready()
     yield consumer.close()
     assert not topics.exists(hidden)
+
+
+@pytest.mark.parametrize("is_recreated", [False, True])
+@on_loop(180)
+def test_starting_member_raises_no_error_for_an_earlier_deletion(kafka, topics, running_zookeeper, is_recreated):
+    name = yield topics.create("orders")
+    consumer = yield grouped_consumer(kafka, name, running_zookeeper)
+    yield consumer.close()
+    yield topics.create("refunds")
+    yield topics.delete(name)
+    yield until(lambda: name not in admin.topics_of(kafka.port), 60)
+    consumer = yield grouped_consumer(kafka, name, running_zookeeper)
+    deleted = []
+    internal_api.assignment(consumer).on_topic_deleted.append(lambda topic, _: deleted.append(topic))
+    yield until(lambda: name in deleted or name not in consumer.allocator.shared, 60)
+    # If the removal came first, another member's stale list assigns the topic again.
+    yield consumer.allocator.add_partitions({name: [0]})
+    yield until(lambda: name in deleted, 60)
+    if is_recreated:
+        yield topics.create("orders")
+        yield consumer.cluster.refresh()
+        yield until(lambda: len(consumer.allocation.get(name, ())) == PARTITIONS, 60)
+    assert (yield consumer.consume_records(name if is_recreated else None)) == []
+    yield consumer.close()
+    assert topics.exists(name) == is_recreated
