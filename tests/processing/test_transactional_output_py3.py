@@ -147,6 +147,8 @@ def test_cancelled_commit_is_not_repeated():
         errors = RecurringErrors("g", is_outage=lambda: False)
         context = SimpleNamespace(consumer=consumer, group=group, tracker=member.tracker, errors=errors)
         committer = TransactionalCommitter(context, member.outbox)
+        # With Windows' coarse timers, the key's next record could finish before the commit.
+        member.start = lambda: None
         await asyncio.ensure_future(member.handle(member.tracker.take(0.0)[:1]))
         committer.wake()
         running = asyncio.ensure_future(committer.run(lambda: None))
