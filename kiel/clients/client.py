@@ -295,6 +295,11 @@ class Client(object):
             self.cluster = None
 
     def _loop_is_closing(self):
+        if exit_hooks.is_polling_stopped():
+            if self.closing:
+                # close() may be waiting for the application's code, which needs no socket.
+                return exit_hooks.warn_unless_done(self, self._close_ended, LAST_CLOSE_SECONDS)
+            return exit_hooks.warn_unless_done(self, self._before_loop_closes(), exit_hooks.LAST_WRITE_SECONDS)
         if not self.closing:
             return self._before_loop_closes()
         # A close() whose caller was cancelled may still be flushing, committing or leaving its group.
