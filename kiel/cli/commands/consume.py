@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
+import errno
 import logging
 import os
 import queue
@@ -297,6 +298,8 @@ class StdoutWriter:
         except BrokenPipeError:
             raise
         except OSError as error:
+            if sys.platform == "win32" and error.errno == errno.EINVAL:  # Windows' error for a closed pipe
+                raise BrokenPipeError from error
             raise KielError("cannot write the output: %s" % error.strerror) from error
 
     def close(self) -> None:
@@ -323,6 +326,7 @@ class StdoutWriter:
         if not hasattr(select, "poll"):  # Windows
             return
         poll = select.poll()
-        poll.register(self._target, 0)
-        if any(event & select.POLLERR for _, event in poll.poll(0)):
+        # macOS polls a descriptor only if an event is requested, and reports a closed pipe as POLLHUP.
+        poll.register(self._target, select.POLLOUT)
+        if any(event & (select.POLLERR | select.POLLHUP) for _, event in poll.poll(0)):
             raise BrokenPipeError
