@@ -134,8 +134,11 @@ class LoopBatch(object):
     @property
     def is_outdated(self):
         # type: () -> bool
-        """Whether one of its partitions was moved by a seek, or is no longer assigned."""
-        return self._assignment.unacked.get(self._topic, {}) != self._unacked
+        """Whether one of its partitions was moved by a seek, is no longer assigned, or has an earlier ``stop_at``."""
+        if self._assignment.unacked.get(self._topic, {}) != self._unacked:
+            return True
+        bound = self._assignment.fetcher.bounds.get(self._topic)
+        return bound is not None and any(offsets[-1] >= bound.limit(each) for each, offsets in self._runs)
 
     @property
     def is_withheld(self):

@@ -106,3 +106,13 @@ def test_job_exits_at_its_bound(cluster):
     done = consumer.stop_at("t", {0: 700})
     yield kiel.run_until_stopped(consumer, done, kiel.consume_until_closed(consumer, "t", handler))
     assert handler.calls == list(range(700))
+
+
+@on_loop()
+def test_bound_applies_to_the_running_batch(cluster):
+    consumer = yield member_of(cluster)
+    handler = slow_from(500, 0.05)
+    loop = kiel.consume_until_closed(consumer, "t", handler)
+    yield handler.reaching(500)
+    yield kiel.run_until_stopped(consumer, consumer.stop_at("t", {0: 505}), loop)
+    assert handler.calls == list(range(505))
