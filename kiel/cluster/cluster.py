@@ -174,6 +174,11 @@ class Cluster(ConnectionPool):
         """Return the topics that the application has named, which a request may create before Kafka 0.11."""
         return set() if self._never_creates else self._named.union(self.needed())
 
+    def _avoids_naming(self, name):
+        """Whether lookups of this topic list all topics, because the broker might otherwise create it."""
+        is_old = self.metadata_source.version_for(MetadataRequest(topics=[])) < CAN_FORBID_CREATION
+        return is_old and name not in self._nameable_topics()
+
     @gen.coroutine
     def _find_topic(self, name, timeout_ms):
         """Like ``topic()``, for a name that may come from a listing or a consumer group instead of the application."""

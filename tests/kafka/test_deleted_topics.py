@@ -182,3 +182,16 @@ def test_starting_member_raises_no_error_for_an_earlier_deletion(kafka, topics, 
     assert (yield consumer.consume_records(name if is_recreated else None)) == []
     yield consumer.close()
     assert topics.exists(name) == is_recreated
+
+
+@on_loop(180)
+def test_loop_over_all_topics_survives_a_deletion(kafka, topics, running_zookeeper, logbook):
+    name = yield topics.create("clicks")
+    consumer = yield grouped_consumer(kafka, name, running_zookeeper)
+    yield consumer.consume_records()
+    yield topics.delete(name)
+    message = "topic %s was deleted" % name
+    yield until(consumer.consume_records, 90, accept=lambda _: any(message in line for line in logbook.lines()))
+    yield consumer.close()
+    assert not topics.exists(name)
+    logbook.expect(message)
