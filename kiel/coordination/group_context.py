@@ -359,6 +359,11 @@ class GroupContext(PartitionSource):
         if self._errors.error is not None:
             self.raise_queued_error()
 
+    def raises_deletion(self, topic):
+        # type: (str) -> bool
+        """kiel 0.13 recreated such a topic on old brokers, so a member's loop may never have had to catch the error."""
+        return self.is_processing or not self.client.cluster._avoids_naming(topic)  # noqa: SLF001
+
     def batch_limit(self, topic):
         # type: (Optional[str]) -> Optional[int]
         return None if self.is_processing else self.slow_batches.limits.max_records.get(topic)

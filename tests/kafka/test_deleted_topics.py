@@ -195,3 +195,18 @@ def test_loop_over_all_topics_survives_a_deletion(kafka, topics, running_zookeep
     yield consumer.close()
     assert not topics.exists(name)
     logbook.expect(message)
+
+
+@on_loop(180)
+def test_single_consumer_raises_for_a_deleted_match(kafka, topics):
+    name = yield topics.create("views")
+    consumer = kiel.SingleConsumer(kafka.bootstrap, broker_version=kafka.version)
+    yield consumer.connect()
+    consumer.subscribe(re.compile(name))
+    yield until(consumer.consume_records, accept=lambda _: consumer.offsets.get(name))
+    # After a real deletion, the pattern may drop the topic before a call can raise.
+    error = kiel.UnknownTopicError(3, "UNKNOWN_TOPIC_OR_PARTITION", True)
+    internal_api.assignment(consumer).topic_deleted(name, error)
+    with pytest.raises(kiel.UnknownTopicError):
+        yield consumer.consume_records()
+    yield consumer.close()
