@@ -144,7 +144,7 @@ def test_target_inherits_default_tls_settings_only_with_to_cluster_flag(cluster,
     arguments = "source", "target", "--cluster", "plain"
     assert "4 records" in copy_output(kiel_cli, cluster, *arguments, "--to-brokers", cluster.bootstrap)
     assert "4 records" in copy_output(kiel_cli, cluster, *arguments, "--to-command-config", properties)
-    assert "--ca='missing.pem'" in kiel_cli(cluster, "copy", *arguments, "--to-cluster", "secure")[2]
+    assert "kiel.ini='missing.pem'" in kiel_cli(cluster, "copy", *arguments, "--to-cluster", "secure")[2]
 
 
 @pytest.mark.embedded
