@@ -154,16 +154,13 @@ class Cluster(ConnectionPool):
         is_missing = partition not in self.topics.get(topic, (partition,))
         return is_missing and (self._topics.are_complete(topic) or len(self.brokers) <= 1)
 
-    @futures.public_coroutine
     def topic(self, name, timeout_ms):
         """{partition: Partition} of a topic, which is tracked from then on.
 
         A topic that the broker refuses raises its BrokerError at once (InvalidTopicError, AuthorizationError); one that
         doesn't exist, or isn't ready, after `timeout_ms` (UnknownTopicError, or DeadlineError with the last failure).
         """
-        _check_name(name)
-        self._note_named(name)
-        raise gen.Return((yield self._find_topic(name, timeout_ms)))
+        return self._find_topic(name, timeout_ms, is_named=True)
 
     def _note_named(self, name):
         """Record the application's lookup, unless a pattern found the topic first: an exporter looks up every match."""
@@ -179,10 +176,12 @@ class Cluster(ConnectionPool):
         is_old = self.metadata_source.version_for(MetadataRequest(topics=[])) < CAN_FORBID_CREATION
         return is_old and name not in self._nameable_topics()
 
-    @gen.coroutine
-    def _find_topic(self, name, timeout_ms):
+    @futures.public_coroutine
+    def _find_topic(self, name, timeout_ms, is_named=False):
         """Like ``topic()``, for a name that may come from a listing or a consumer group instead of the application."""
         _check_name(name)
+        if is_named:
+            self._note_named(name)
         is_first = name not in self._tracked or name in self._first_lookups
         self._tracked.add(name)
         self._awaited[name] += 1
