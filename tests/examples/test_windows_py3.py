@@ -7,6 +7,8 @@ import sys
 
 import pytest
 
+from tests.support import flights
+
 EXAMPLES = pathlib.Path(__file__).resolve().parents[2] / "examples"
 # Windows cannot send Ctrl-C to a single process, so the example raises it when it receives a byte.
 LAUNCHER = """
@@ -54,12 +56,17 @@ def interrupt_after(text, *arguments):
     return process.returncode, output
 
 
-def test_demo_verifies_both_stages():
+@pytest.fixture
+def flight_data(tmp_path, monkeypatch):
+    monkeypatch.setenv("PYTHONPATH", flights.environment(str(tmp_path)).get("PYTHONPATH", ""))
+
+
+def test_demo_verifies_both_stages(flight_data):
     status, output = run("flights.py", "--flights", "3000")
     assert status == 0 and output.count("All 3,000 flights were consumed") == 2, output
 
 
-def test_demo_stops_on_ctrl_c():
+def test_demo_stops_on_ctrl_c(flight_data):
     status, output = interrupt_after("member 1 is assigned", "flights.py")
     assert status == 130 and output.endswith("interrupted\n"), output
 
