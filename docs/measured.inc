@@ -72,36 +72,36 @@ ManagedConsumer (CPU µs/record) [1]      7.2       11      aiokafka  0.65 (0.48
 
 .. begin service-cpu
 
-=========================================  ====  =====  ==========================  ====================
-\                                          kiel  other                other client                 ratio
-=========================================  ====  =====  ==========================  ====================
-Consume batches [1]                         5.9     33                   kiel-pure      0.18 (0.15–0.23)
-\                                           7.0     12                    aiokafka      0.59 (0.50–0.65)
-\                                           8.0    8.2   confluent-kafka (asyncio)  0.98 (0.84–1.1), tie
-\                                           7.8    6.4  confluent-kafka (blocking)         1.2 (1.1–1.5)
-Consume single records [1]                  7.1    9.9                    aiokafka      0.71 (0.49–0.86)
-\                                           7.1    160   confluent-kafka (asyncio)   0.043 (0.038–0.051)
-\                                           8.1    5.9  confluent-kafka (blocking)         1.4 (1.1–1.6)
-Run a handler per record [1]                 23     18                    aiokafka         1.3 (1.2–1.4)
-\                                            21     14   confluent-kafka (asyncio)         1.5 (1.3–1.6)
-\                                            21    6.2  confluent-kafka (blocking)         3.5 (2.6–4.0)
-Run 100 handlers that each await 1 ms [1]    41     34                    aiokafka         1.2 (1.1–1.4)
-\                                            41     31   confluent-kafka (asyncio)         1.3 (1.2–1.5)
-Produce bursts of 1,000 [1]                  12     24                   kiel-pure      0.48 (0.44–0.63)
-\                                           9.1     24                    aiokafka      0.38 (0.35–0.53)
-\                                            11     19   confluent-kafka (asyncio)      0.57 (0.52–0.72)
-\                                            11     41    confluent-kafka (thread)      0.28 (0.21–0.33)
-\                                            11    6.4  confluent-kafka (blocking)         1.8 (1.4–2.1)
-Produce from 50 tasks that each await [1]    17     37                    aiokafka      0.45 (0.31–0.59)
-\                                            17     42    confluent-kafka (thread)      0.40 (0.32–0.42)
-Produce and await one at a time [1]         210    300                    aiokafka      0.69 (0.64–0.70)
-\                                           220    440   confluent-kafka (asyncio)      0.50 (0.41–0.54)
-\                                           220    190    confluent-kafka (thread)   1.1 (0.78–1.5), tie
-\                                           210     90  confluent-kafka (blocking)         2.3 (1.9–2.8)
-Produce transactions of ten [1]             190    240                    aiokafka  0.78 (0.54–1.1), tie
-\                                           190    250   confluent-kafka (asyncio)  0.77 (0.62–1.2), tie
-\                                           190    120  confluent-kafka (blocking)         1.6 (1.4–2.5)
-=========================================  ====  =====  ==========================  ====================
+=========================================  ====  =====  ==========================  ======================
+\                                          kiel  other                other client                   ratio
+=========================================  ====  =====  ==========================  ======================
+Consume batches                              11     33                   kiel-pure        0.33 (0.27–0.36)
+\                                           8.7     13                    aiokafka        0.65 (0.50–0.70)
+\                                            10     11   confluent-kafka (asyncio)    0.90 (0.84–1.2), tie
+\                                           8.7    8.8  confluent-kafka (blocking)  0.99 (0.97–1.047), tie
+Consume single records [1]                  7.1    9.9                    aiokafka        0.71 (0.49–0.86)
+\                                           7.1    160   confluent-kafka (asyncio)     0.043 (0.038–0.051)
+\                                           8.1    5.9  confluent-kafka (blocking)           1.4 (1.1–1.6)
+Run a handler per record [1]                 23     18                    aiokafka           1.3 (1.2–1.4)
+\                                            21     14   confluent-kafka (asyncio)           1.5 (1.3–1.6)
+\                                            21    6.2  confluent-kafka (blocking)           3.5 (2.6–4.0)
+Run 100 handlers that each await 1 ms [1]    41     34                    aiokafka           1.2 (1.1–1.4)
+\                                            41     31   confluent-kafka (asyncio)           1.3 (1.2–1.5)
+Produce bursts of 1,000 [1]                  12     24                   kiel-pure        0.48 (0.44–0.63)
+\                                           9.1     24                    aiokafka        0.38 (0.35–0.53)
+\                                            11     19   confluent-kafka (asyncio)        0.57 (0.52–0.72)
+\                                            11     41    confluent-kafka (thread)        0.28 (0.21–0.33)
+\                                            11    6.4  confluent-kafka (blocking)           1.8 (1.4–2.1)
+Produce from 50 tasks that each await [1]    17     37                    aiokafka        0.45 (0.31–0.59)
+\                                            17     42    confluent-kafka (thread)        0.40 (0.32–0.42)
+Produce and await one at a time [1]         210    300                    aiokafka        0.69 (0.64–0.70)
+\                                           220    440   confluent-kafka (asyncio)        0.50 (0.41–0.54)
+\                                           220    190    confluent-kafka (thread)     1.1 (0.78–1.5), tie
+\                                           210     90  confluent-kafka (blocking)           2.3 (1.9–2.8)
+Produce transactions of ten [1]             190    240                    aiokafka    0.78 (0.54–1.1), tie
+\                                           190    250   confluent-kafka (asyncio)    0.77 (0.62–1.2), tie
+\                                           190    120  confluent-kafka (blocking)           1.6 (1.4–2.5)
+=========================================  ====  =====  ==========================  ======================
 
 [1] Measured on 2027-01-01 with kiel 0.13.0.
 
@@ -118,9 +118,9 @@ Consume [1]                                3,500,000    520,000                 
 \                                          4,200,000  1,200,000  confluent-kafka (blocking)          3.6 (2.5–5.3)
 \                                          3,100,000    100,000                kafka-python             30 (23–39)
 Consume 1 KiB values [1]                     880,000    880,000  confluent-kafka (blocking)  0.997 (0.54–1.9), tie
-Consume batches of one [1]                 2,600,000     47,000                   kiel-pure             57 (40–91)
-\                                          2,600,000    280,000                    aiokafka           9.4 (7.0–11)
-\                                          2,600,000    900,000  confluent-kafka (blocking)          2.9 (2.5–5.5)
+Consume batches of one                     1,700,000     78,000                   kiel-pure             22 (16–32)
+\                                          1,700,000    270,000                    aiokafka          6.3 (4.0–8.4)
+\                                          1,600,000    480,000  confluent-kafka (blocking)          3.2 (2.3–3.4)
 Consume transactions of one [1]            1,900,000    530,000  confluent-kafka (blocking)          3.6 (3.3–4.7)
 Consume JSON [1]                             980,000    220,000                    aiokafka          4.5 (4.2–4.8)
 \                                            800,000    290,000  confluent-kafka (blocking)          2.7 (2.5–3.6)
