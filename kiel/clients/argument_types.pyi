@@ -58,6 +58,7 @@ class DeliverySettings(ClientSettings, Generic[_K], total=False):
     rack: str | None
     max_poll_records: int | None
     fetch_interval_ms: float
+    protect_other_topics: bool
 
 class ReaderSettings(DeliverySettings[_K], total=False):
     max_wait_time: float
@@ -82,6 +83,7 @@ class TableSettings(ClientSettings, total=False):
     rack: str | None
     max_poll_records: int | None
     fetch_interval_ms: float
+    protect_other_topics: bool
 
 class BlockingSettings(ClientSettings, total=False):
     serializer: Serializer | None

@@ -99,6 +99,10 @@ SETTINGS = (
     ),
     Setting("max_decompressed_bytes", Integer(1), "Largest decompressed batch"),
     Setting("rack", settings.optional(settings.text), "Rack to fetch from", ["client.rack"]),
+    Setting(
+        "protect_other_topics", settings.FLAG, ":ref:`Recreate no other application's topic <old-broker-topics>`",
+        attribute="_protect_other_topics",
+    ),
 )
 
 
@@ -144,6 +148,8 @@ class BaseConsumer(OffsetLookup):
         later. A backlog, a new partition, a seek to another offset, ``resume`` and ``close`` do not wait. The maximum
         is half of `max_wait_time`, and only the constructor sets it. Without a fetch session (Kafka 1.1), it has no
         effect on a broker that serves more than 250 of the consumer's partitions.
+    :param protect_other_topics: before Kafka 0.11, never :ref:`recreate a deleted topic <old-broker-topics>` that the
+        application has not named. Newer brokers need no setting.
     """
 
     __class_getitem__ = classmethod(generic_classes.subscript)
@@ -168,6 +174,7 @@ class BaseConsumer(OffsetLookup):
         key_deserializer=None,
         max_poll_records=None,
         fetch_interval_ms=0,
+        protect_other_topics=False,
         **client_options
     ):
         super(BaseConsumer, self).__init__(brokers, **client_options)
@@ -225,6 +232,9 @@ class BaseConsumer(OffsetLookup):
         raise NotImplementedError("%s must implement determine_offsets()" % type(self).__name__)
 
     # -- life
+
+    def _before_first_metadata(self):
+        self.cluster._protects_other_topics = self._protect_other_topics  # noqa: SLF001
 
     @gen.coroutine
     def _connect(self):

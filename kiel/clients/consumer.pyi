@@ -54,6 +54,7 @@ class BaseConsumer(OffsetLookup, Generic[_V, _K]):
         key_deserializer: Callable[[bytes], Awaitable[_K]] | Callable[[bytes], _K] | ByTopic | None = None,
         max_poll_records: int | None = None,
         fetch_interval_ms: float = 0,
+        protect_other_topics: bool = False,
         **client_options: Unpack[ClientSettings],
     ) -> None: ...
     @property

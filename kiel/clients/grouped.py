@@ -134,6 +134,7 @@ class GroupedConsumer(GroupConsumer):
     # -- connect
 
     def _before_first_metadata(self):
+        super(GroupedConsumer, self)._before_first_metadata()
         self._subscription.follow(self.cluster)
 
     @gen.coroutine

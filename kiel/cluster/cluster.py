@@ -21,8 +21,9 @@ from kiel.exc import (
     UnknownTopicError,
     partition_name,
 )
+from kiel.log_once import INTERVAL_SECONDS, LogOnce
 from kiel.protocol import errors
-from kiel.protocol.metadata import CAN_FORBID_CREATION, MetadataRequest, MetadataRequestTopic
+from kiel.protocol.metadata import CAN_FORBID_CREATION, OFFSETS_TOPIC, MetadataRequest, MetadataRequestTopic
 from kiel.stored_errors import reset_traceback
 
 log = escaping.logger(__name__)
@@ -45,6 +46,7 @@ NEW_PARTITION_SECONDS = 1.0
 
 REBOOTSTRAP = errors.named("REBOOTSTRAP_REQUIRED").code
 _UNKNOWN_TOPIC = errors.named("UNKNOWN_TOPIC_OR_PARTITION").code
+_BEING_CREATED = errors.named("LEADER_NOT_AVAILABLE").code
 _TOPIC_DENIED = errors.named("TOPIC_AUTHORIZATION_FAILED").code
 
 # ``broker_id`` is None where the connection was made to an address that the application gave.
@@ -57,8 +59,9 @@ class Cluster(ConnectionPool):
     ``wants`` is None, or a function (topic's name) that says whether a topic is followed too that nobody
     asked for by name; ``has_listed_all`` says that all of them were told since.
     If ``auto_create`` says so, brokers may create topics that don't exist: those that a ``topic()`` waits for, and
-    those in the set that the function ``needed`` gives. Brokers before Kafka 0.11 may create any requested topic,
-    so a request to them names only the ``_nameable_topics``. Any other costs a listing of all topics.
+    those in the set that the function ``needed`` gives. Brokers before Kafka 0.11 may create any requested topic.
+    With ``_protects_other_topics`` or ``_never_creates``, a request to them names only the ``_nameable_topics``. Any
+    other costs a listing of all topics.
     ``topics``, ``topic_errors``, ``topic_ids``, ``current_ids`` and ``topic_names`` come from the
     TopicMetadataCache. The callbacks in ``on_change`` run after each update; ``updated_topics`` then lists the topics
     that it covered, or is None after a full refresh. Those in ``on_replaced`` run first, with the set of recreated
@@ -90,6 +93,8 @@ class Cluster(ConnectionPool):
         self.cluster_id = None
         self.auto_create, self.needed = False, set
         self._never_creates = False
+        self._protects_other_topics = False
+        self._creation_log = LogOnce(log, INTERVAL_SECONDS)
         self._awaited = collections.Counter()  # {topic: number of calls of topic() that wait for it}
         self.wants, self.has_listed_all = None, False
         self.on_change, self.on_replaced, self.updated_topics = [], [], None
@@ -171,10 +176,15 @@ class Cluster(ConnectionPool):
         """Return the topics that the application has named, which a request may create before Kafka 0.11."""
         return set() if self._never_creates else self._named.union(self.needed())
 
+    def _lists_other_topics(self):
+        """Whether a lookup of a topic that the application has not named lists all topics."""
+        if not self._protects_other_topics:
+            return False
+        return self.metadata_source.version_for(MetadataRequest(topics=[])) < CAN_FORBID_CREATION
+
     def _avoids_naming(self, name):
         """Whether lookups of this topic list all topics, because the broker might otherwise create it."""
-        is_old = self.metadata_source.version_for(MetadataRequest(topics=[])) < CAN_FORBID_CREATION
-        return is_old and name not in self._nameable_topics()
+        return self._lists_other_topics() and name not in self._nameable_topics()
 
     @futures.public_coroutine
     def _find_topic(self, name, timeout_ms, is_named=False):
@@ -490,10 +500,12 @@ class Cluster(ConnectionPool):
         except KielError as error:
             raise gen.Return((who, error))
         try:
-            request = self._request(chosen, names, creates)
+            request = self._request(chosen, names, creates, lane)
             response = yield chosen.send(request)
             if request.may_list_all:
                 yield self._request_unlisted(chosen, response)
+            elif names and response.decoded_version < CAN_FORBID_CREATION:
+                self._warn_of_created(response)
             if response.error_code and not (is_known and response.error_code == REBOOTSTRAP):
                 raise errors.exception(response.error_code, about="metadata", api=API)
             if is_known and self._is_foreign(response):
@@ -507,13 +519,13 @@ class Cluster(ConnectionPool):
             raise gen.Return((who, error))
         raise gen.Return((_Answer(candidate if is_known else None, chosen, response), None))
 
-    def _request(self, chosen, names, creates):
+    def _request(self, chosen, names, creates, lane=None):
         request = MetadataRequest(topics=[MetadataRequestTopic(name=name) for name in names or ()])
         if names is None and chosen.version_for(request) >= 1:
             request.topics = None
         if chosen.version_for(request) >= CAN_FORBID_CREATION:
             request.allow_auto_topic_creation = creates
-        elif names:
+        elif names and (self._never_creates or self._protects_other_topics or lane == WITNESS_LANE):
             request.may_list_all = not self._nameable_topics().issuperset(names)
         return request
 
@@ -525,6 +537,16 @@ class Cluster(ConnectionPool):
         if own:
             named = yield chosen.send(self._request(chosen, sorted(own), False))
             response.topics = [topic for topic in response.topics if topic.name not in own] + list(named.topics)
+
+    def _warn_of_created(self, response):
+        """Report the topics that an old broker is creating although the application has not named them."""
+        created = {topic.name for topic in response.topics if topic.error_code == _BEING_CREATED}
+        text = (
+            "this consumer's Metadata request has probably created topic %s, which the application has not named. "
+            "Brokers before Kafka 0.11 recreate deleted topics in this way; set protect_other_topics=True"
+        )
+        for name in sorted(created - self._nameable_topics() - {OFFSETS_TOPIC}):
+            self._creation_log.warning(text, name, key=name)
 
     def _is_foreign(self, response):
         return None not in (response.cluster_id, self.cluster_id) and response.cluster_id != self.cluster_id

@@ -361,7 +361,7 @@ class GroupContext(PartitionSource):
 
     def raises_deletion(self, topic):
         # type: (str) -> bool
-        """kiel 0.13 recreated such a topic on old brokers, so a member's loop may never have had to catch the error."""
+        """Without `protect_other_topics`, an old broker recreates the topic, so a loop may not catch the error."""
         return self.is_processing or not self.client.cluster._avoids_naming(topic)  # noqa: SLF001
 
     def batch_limit(self, topic):

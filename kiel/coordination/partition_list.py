@@ -5,7 +5,7 @@ from tornado import gen
 from kiel.cluster.deletion_tracker import DELETED_AFTER_SECONDS, DeletionTracker
 from kiel.exc import UnknownTopicError, ZooKeeperError
 from kiel.groups.protocol import by_topic
-from kiel.protocol.metadata import CAN_FORBID_CREATION, OFFSETS_TOPIC, MetadataRequest
+from kiel.protocol.metadata import OFFSETS_TOPIC
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Collection, Dict, Iterable, List, Optional, Set  # noqa: F401
@@ -30,7 +30,7 @@ class PartitionList(object):
         self._compared = {}  # type: Dict[str, Set[int]]  # the list at the last comparison
         self._disputed = set()  # type: Set[str]  # topics whose removed partitions are still in this member's metadata
         self._is_verifying = False
-        # Before Kafka 0.11, a lookup lists all topics, which cannot tell a deleted topic from a forbidden one.
+        # With protect_other_topics, a lookup may list all topics, which cannot tell a deleted topic from a forbidden one.
         self._unseen = set()  # type: Set[str]  # topics from the list that no such lookup has found
         self._removed_unseen = set()  # type: Set[str]  # those of them that this member has removed
         group.used.on_consume.append(self._request_if_unseen)
@@ -65,7 +65,7 @@ class PartitionList(object):
             # This member can be assigned any listed partition, and would wait for its metadata indefinitely.
             cluster._track(OFFSETS_TOPIC)  # noqa: SLF001
         if wanted:
-            if cluster.metadata_source.version_for(MetadataRequest(topics=[])) < CAN_FORBID_CREATION:
+            if cluster._lists_other_topics():  # noqa: SLF001
                 self._unseen.update(wanted)
             self._tasks.spawn(cluster.learn_of(wanted))
         self.follow_metadata()

@@ -1,4 +1,4 @@
-"""Before Kafka 0.11, a Metadata request creates the topics that it names. kiel names only the application's own."""
+"""Before Kafka 0.11, a Metadata request creates the topics that it names. `protect_other_topics` limits those."""
 
 import kiel
 from kiel.clients import internal_api
@@ -17,7 +17,7 @@ def requested(kafka):
 def test_lookups_of_a_deleted_match_do_not_name_it(logbook):
     with ScriptedCluster(1, KAFKA_0_10) as kafka:
         kafka.topics = {"audit": {0: 1}}
-        consumer = kiel.SingleConsumer(kafka.addresses, api_timeout_ms=500)
+        consumer = kiel.SingleConsumer(kafka.addresses, protect_other_topics=True, api_timeout_ms=500)
         yield consumer.connect()
         cluster = consumer.cluster
         cluster.wants = lambda name: True
@@ -35,7 +35,7 @@ def test_lookups_of_a_deleted_match_do_not_name_it(logbook):
 def test_own_missing_topic_is_still_named_beside_another_members_topic():
     with ScriptedCluster(1, KAFKA_0_10) as kafka:
         kafka.topics = {"orders": {0: 1}}
-        consumer = kiel.SingleConsumer(kafka.addresses)
+        consumer = kiel.SingleConsumer(kafka.addresses, protect_other_topics=True)
         yield consumer.connect()
         consumer.cluster.needed = lambda: {"orders", "refunds"}
         for name in "orders", "refunds", "audit":
@@ -50,7 +50,7 @@ def test_own_missing_topic_is_still_named_beside_another_members_topic():
 @on_loop()
 def test_topic_of_an_offset_lookup_is_named():
     with ScriptedCluster(1, KAFKA_0_10) as kafka:
-        consumer = kiel.SingleConsumer(kafka.addresses, api_timeout_ms=500)
+        consumer = kiel.SingleConsumer(kafka.addresses, protect_other_topics=True, api_timeout_ms=500)
         yield consumer.connect()
         yield failure(consumer.offsets_for_times({"orders": {0: 0}, "refunds": {0: 0}}))
         assert requested(kafka) == {"orders", "refunds"}
@@ -60,9 +60,19 @@ def test_topic_of_an_offset_lookup_is_named():
 @on_loop()
 def test_topic_that_the_application_tracks_is_named():
     with ScriptedCluster(1, KAFKA_0_10) as kafka:
-        consumer = kiel.SingleConsumer(kafka.addresses)
+        consumer = kiel.SingleConsumer(kafka.addresses, protect_other_topics=True)
         yield consumer.connect()
         consumer.cluster.track("orders")
         yield consumer.cluster.refresh()
         assert requested(kafka) == {"orders"}
+        yield consumer.close()
+
+
+@on_loop()
+def test_other_topics_are_named_by_default():
+    with ScriptedCluster(1, KAFKA_0_10) as kafka:
+        consumer = kiel.SingleConsumer(kafka.addresses)
+        yield consumer.connect()
+        yield consumer.cluster.learn_of(["audit"])
+        assert requested(kafka) == {"audit"}
         yield consumer.close()

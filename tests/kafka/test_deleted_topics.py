@@ -1,4 +1,4 @@
-"""Before Kafka 0.11, a consumer recreates no deleted topic that its application has not named."""
+"""Before Kafka 0.11, `protect_other_topics` keeps a consumer from recreating a topic that it was not given."""
 
 import re
 import uuid
@@ -60,6 +60,7 @@ class Topics(object):
 
 @gen.coroutine
 def grouped_consumer(kafka, group, zookeeper, **options):
+    options.setdefault("protect_other_topics", True)
     options.update(broker_version=kafka.version, zk_session_timeout_ms=LONG_SESSION_MS)
     consumer = kiel.GroupedConsumer(kafka.bootstrap, group, zookeeper.address, **options)
     yield consumer.connect()
@@ -106,7 +107,7 @@ def test_group_leader_does_not_recreate_another_members_match(kafka, topics):
     if kafka.version == "0.8.2.2":
         pytest.skip("ManagedConsumer requires Kafka 0.9")
     own, match = yield [topics.create("orders"), topics.create("audit")]
-    options = {"broker_version": kafka.version, "session_timeout_ms": REAL_SESSION_MS}
+    options = {"broker_version": kafka.version, "session_timeout_ms": REAL_SESSION_MS, "protect_other_topics": True}
     leader = kiel.ManagedConsumer(kafka.bootstrap, own, [own], **options)
     follower = kiel.ManagedConsumer(kafka.bootstrap, own, re.compile(topics.prefix), **options)
     for member in leader, follower:
@@ -200,11 +201,37 @@ def test_loop_over_all_topics_survives_a_deletion(kafka, topics, running_zookeep
 @on_loop(180)
 def test_single_consumer_raises_for_a_deleted_match(kafka, topics):
     name = yield topics.create("views")
-    consumer = kiel.SingleConsumer(kafka.bootstrap, broker_version=kafka.version)
+    consumer = kiel.SingleConsumer(kafka.bootstrap, broker_version=kafka.version, protect_other_topics=True)
     yield consumer.connect()
     consumer.subscribe(re.compile(name))
     yield until(consumer.consume_records, accept=lambda _: consumer.offsets.get(name))
     # After a real deletion, the pattern may drop the topic before a call can raise.
+    error = kiel.UnknownTopicError(3, "UNKNOWN_TOPIC_OR_PARTITION", True)
+    internal_api.assignment(consumer).topic_deleted(name, error)
+    with pytest.raises(kiel.UnknownTopicError):
+        yield consumer.consume_records()
+    yield consumer.close()
+
+
+@on_loop(180)
+def test_member_without_the_setting_warns_only_of_another_applications_topic(kafka, topics, running_zookeeper, logbook):
+    own, other = yield [topics.create("orders"), topics.create("audit")]
+    consumer = yield grouped_consumer(kafka, own, running_zookeeper, protect_other_topics=False)
+    yield consumer.consume(own)
+    consumer.pause(own)
+    yield [topics.delete(own), topics.delete(other)]
+    yield until(consumer.cluster.heal, 60, accept=lambda _: topics.exists(own) and topics.exists(other))
+    yield until(lambda: any("protect_other_topics=True" in line for line in logbook.lines()), 30)
+    yield consumer.close()
+    assert len(logbook.expect("has probably created topic " + other)) == 1
+
+
+@on_loop(180)
+def test_member_without_the_setting_raises_a_deletion_from_a_call_for_any_topic(kafka, topics, running_zookeeper):
+    name = yield topics.create("views")
+    consumer = yield grouped_consumer(kafka, name, running_zookeeper, protect_other_topics=False)
+    yield consumer.wait_until_ready()
+    # Only a broker without auto-creation leaves the topic deleted.
     error = kiel.UnknownTopicError(3, "UNKNOWN_TOPIC_OR_PARTITION", True)
     internal_api.assignment(consumer).topic_deleted(name, error)
     with pytest.raises(kiel.UnknownTopicError):
