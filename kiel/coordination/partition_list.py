@@ -30,7 +30,7 @@ class PartitionList(object):
         self._compared = {}  # type: Dict[str, Set[int]]  # the list at the last comparison
         self._disputed = set()  # type: Set[str]  # topics whose removed partitions are still in this member's metadata
         self._is_verifying = False
-        # With protect_other_topics, a lookup may list all topics, which cannot tell a deleted topic from a forbidden one.
+        # With protect_other_topics, a lookup may list all topics. That hides forbidden topics like deleted ones.
         self._unseen = set()  # type: Set[str]  # topics from the list that no such lookup has found
         self._removed_unseen = set()  # type: Set[str]  # those of them that this member has removed
         group.used.on_consume.append(self._request_if_unseen)

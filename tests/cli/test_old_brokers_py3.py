@@ -207,7 +207,6 @@ def test_stopped_workers_can_be_reset_without_zookeeper(old, group, kiel_cli):
 
     asyncio.run(commit())
     reset = ["groups", "reset", group.name, "--topic", "orders", "-p", "0", "--by", "-3", "--yes", "--json"]
-    for command in reset, ["consume", "orders", "-e", "--group", group.name]:
-        status, _, err = kiel_cli(old, *command)
-        assert status == 1 and "--workers-stopped" in err
+    status, _, err = kiel_cli(old, *reset)
+    assert status == 1 and "--workers-stopped" in err
     assert json.loads(kiel_cli(old, *reset, "--workers-stopped")[1]) == {"orders": {"0": 7}}

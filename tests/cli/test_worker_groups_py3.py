@@ -3,10 +3,13 @@
 import asyncio
 import datetime
 import json
+import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 import kiel
+from kiel.cli.commands import worker_groups
 from tests.support.commands import produce_raw_records
 from tests.support.consuming import gathered
 
@@ -79,27 +82,39 @@ def test_reset_with_zookeeper_succeeds_with_a_warning(shell, kiel_cluster, kiel_
 
 
 @pytest.mark.parametrize("topic", ["orders", "other"])
-def test_consume_refuses_to_join_the_group_of_workers(shell, kiel_cluster, topic):
+def test_consume_refuses_to_join_workers_that_are_committing(shell, kiel_cluster, topic):
     run_worker(kiel_cluster.brokers, 2)
     kiel_cluster.track_requests()
-    status, _, err = shell(f"consume {topic} -e --group billing")
-    assert status == 1 and "workers with partitions=" in err
+    started, stopped = threading.Event(), threading.Event()
+
+    async def work():
+        worker = kiel.ManagedConsumer(kiel_cluster.brokers, "billing", partitions={"orders": [0]})
+        async with worker, kiel.Producer(kiel_cluster.brokers) as producer:
+            while not stopped.is_set():
+                await producer.produce("orders", 3)
+                await worker.consume("orders")
+                started.set()
+
+    with ThreadPoolExecutor(1) as pool:
+        working = pool.submit(asyncio.run, work())
+        try:
+            assert started.wait(30)
+            status, _, err = shell(f"consume {topic} -e --group billing")
+        finally:
+            stopped.set()
+        working.result()
+    assert status == 1 and "workers with partitions= are committing" in err
     assert not kiel_cluster.requests("join_group")
-    assert shell(f"consume {topic} -e --group billing --workers-stopped")[0] == 0
 
 
-def test_consume_joins_a_group_that_members_have_taken_over(shell, kiel_cluster):
+@pytest.mark.parametrize("flag", ["", "--workers-stopped"])
+def test_consume_resumes_where_workers_have_stopped(shell, kiel_cluster, monkeypatch, flag):
+    monkeypatch.setattr(worker_groups, "WATCH_SECONDS", 0)
     run_worker(kiel_cluster.brokers, 2)
-    assert shell("consume other -e --from beginning --group billing --workers-stopped")[0] == 0
-    status, _, err = shell("consume other -e --group billing")
-    assert status == 0 and "if any still run" in err
-
-
-def test_untagged_offset_alone_does_not_let_consume_join(shell, kiel_cluster):
-    run_worker(kiel_cluster.brokers, 2)
-    run_worker(kiel_cluster.brokers, 2, topic="other", metadata="mine")
-    status, _, err = shell("consume other -e --group billing")
-    assert status == 1 and "--workers-stopped" in err
+    produce_raw_records(kiel_cluster, "orders", [{"message": b"3"}])
+    status, out, err = shell(f"consume orders -e --group billing {flag}")
+    assert (status, out) == (0, "3\n")
+    assert ("If any still run" in err) == (not flag)
 
 
 @pytest.mark.slow

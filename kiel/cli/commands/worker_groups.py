@@ -3,13 +3,22 @@
 from __future__ import annotations
 
 import argparse
-from typing import Optional
+import asyncio
+from typing import Set, Tuple
 
 from kiel import Admin
 from kiel.cli.commands import output
-from kiel.clients.admin.groups import Group, is_unknown_group
+from kiel.clients.admin.groups import is_unknown_group
 from kiel.coordination import commit_tags
 from kiel.exc import AdminError, BrokerError, UnsupportedVersionError, UsageError
+
+# By default, a busy worker commits every 100 ms.
+WATCH_SECONDS = 3.0
+
+_MAY_BE_RUNNING = (
+    "group %s has commits of workers with partitions=. If any still run, joining makes their commits fail, skips their "
+    "records, and lets Kafka expire their offsets. Joining in %g s unless they commit; --workers-stopped skips the wait"
+)
 
 
 def add_to(parser: argparse.ArgumentParser) -> None:
@@ -20,35 +29,36 @@ def add_to(parser: argparse.ArgumentParser) -> None:
     )
 
 
-async def refuse_to_join(admin: Admin, group: str, topic: str) -> None:
-    """Raise UsageError if the group has commits of workers, unless members have already taken it over."""
+async def check_before_joining(admin: Admin, group: str, topic: str) -> None:
+    """Raise UsageError if workers are committing to the group. Idle ones look like stopped ones, and get a warning."""
+    before = await _worker_offsets(admin, group, topic)
+    if not before or await _has_members(admin, group):
+        return
+    output.warn(_MAY_BE_RUNNING % (group, WATCH_SECONDS))
+    await asyncio.sleep(WATCH_SECONDS)
+    if await _worker_offsets(admin, group, topic) - before:
+        raise UsageError("workers with partitions= are committing to group %s; omit --group, or stop them" % group)
+
+
+async def _worker_offsets(admin: Admin, group: str, topic: str) -> Set[Tuple[str, int, int]]:
+    """Return the (topic, partition, offset) of each commit that a worker has made."""
     try:
         # A member blocks the commits for every topic.
         committed = await admin.committed(group, metadata=True)
     except (BrokerError, UnsupportedVersionError):
         committed = await admin.committed(group, topic, metadata=True)
-    commits = [commit for each in committed.values() for commit in each.values()]
-    tagged = [commit_tags.is_from_worker(each.metadata) for each in commits]
-    if not any(tagged):
-        return
-    described = await _describe(admin, group)
-    if described is not None and described.members:
-        return
-    if described is not None and described.protocol_type and not all(tagged):
-        # After a move from workers to members, idle partitions keep their tags.
-        output.warn("group %s has commits of workers with partitions=; if any still run, their commits fail" % group)
-        return
-    raise UsageError(
-        "group %s has commits of workers with partitions=. Joining it would make their commits fail, skip their "
-        "records, and let Kafka expire their offsets; omit --group, or use another group. If the workers no "
-        "longer use this group, pass --workers-stopped" % group
-    )
+    return {
+        (name, partition, commit.offset)
+        for name, commits in committed.items()
+        for partition, commit in commits.items()
+        if commit_tags.is_from_worker(commit.metadata)
+    }
 
 
-async def _describe(admin: Admin, group: str) -> Optional[Group]:
+async def _has_members(admin: Admin, group: str) -> bool:
     try:
-        return (await admin.describe_groups(group))[group]
+        return bool((await admin.describe_groups(group))[group].members)
     except AdminError as error:
         if is_unknown_group(error):
-            return None
+            return False
         raise
