@@ -3,13 +3,10 @@
 import asyncio
 import datetime
 import json
-import threading
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 import kiel
-from kiel.cli.commands import worker_groups
 from tests.support.commands import produce_raw_records
 from tests.support.consuming import gathered
 
@@ -81,35 +78,16 @@ def test_reset_with_zookeeper_succeeds_with_a_warning(shell, kiel_cluster, kiel_
     assert len(logbook.expect("Running workers overwrite any change")) == 1
 
 
-@pytest.mark.parametrize("topic", ["orders", "other"])
-def test_consume_refuses_to_join_workers_that_are_committing(shell, kiel_cluster, topic):
-    run_worker(kiel_cluster.brokers, 2)
-    kiel_cluster.track_requests()
-    started, stopped = threading.Event(), threading.Event()
-
-    async def work():
-        worker = kiel.ManagedConsumer(kiel_cluster.brokers, "billing", partitions={"orders": [0]})
-        async with worker, kiel.Producer(kiel_cluster.brokers) as producer:
-            while not stopped.is_set():
-                await producer.produce("orders", 3)
-                await worker.consume("orders")
-                started.set()
-
-    with ThreadPoolExecutor(1) as pool:
-        working = pool.submit(asyncio.run, work())
-        try:
-            assert started.wait(30)
-            status, _, err = shell(f"consume {topic} -e --group billing")
-        finally:
-            stopped.set()
-        working.result()
-    assert status == 1 and "workers with partitions= are committing" in err
-    assert not kiel_cluster.requests("join_group")
+@pytest.mark.parametrize("metadata, is_reported", [(None, True), ("mine", False)])
+def test_consume_warns_of_the_workers_of_another_topic(shell, kiel_cluster, metadata, is_reported):
+    run_worker(kiel_cluster.brokers, 2, metadata=metadata)
+    status, _, err = shell("consume other -e --group billing")
+    assert status == 0
+    assert ("workers with partitions=" in err) == is_reported
 
 
 @pytest.mark.parametrize("flag", ["", "--workers-stopped"])
-def test_consume_resumes_where_workers_have_stopped(shell, kiel_cluster, monkeypatch, flag):
-    monkeypatch.setattr(worker_groups, "WATCH_SECONDS", 0)
+def test_consume_resumes_where_workers_have_stopped(shell, kiel_cluster, flag):
     run_worker(kiel_cluster.brokers, 2)
     produce_raw_records(kiel_cluster, "orders", [{"message": b"3"}])
     status, out, err = shell(f"consume orders -e --group billing {flag}")

@@ -172,7 +172,7 @@ class ConsumeCommand:
             async with Admin(**self._settings) as admin:
                 await offset_bounds.partitions_of(admin, self._topic)
                 if not self._workers_stopped:
-                    await worker_groups.check_before_joining(admin, self._group, self._topic)
+                    await worker_groups.warn_before_joining(admin, self._group, self._topic)
                 if await admin.committed(self._group, self._topic):
                     # A partition that was empty on earlier runs has no committed offset. Print all of its records.
                     self._consumer.auto_offset_reset = "earliest"
