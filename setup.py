@@ -74,8 +74,8 @@ setup(
         "google-crc32c>=1.5; python_version >= '3'",
     ],
     extras_require={
-        # 0.6.1 works too, but has no wheel for Python 2.7, and building it requires the snappy library's headers.
-        "snappy": ["python-snappy<0.6.1; python_version < '3'"],
+        # Applications pin 0.6.1, although the last wheel for Python 2.7 is 0.6.0. pip's --prefer-binary selects that.
+        "snappy": ["python-snappy<0.7; python_version < '3'"],
         # Python 3.8 to 3.10 have only an older cramjam; see kiel/compression/lz4_blocks.py.
         "lz4": ["lz4; python_version < '3.11'"],
         "zstd": ["zstandard; python_version < '3'"],
