@@ -198,7 +198,9 @@ class GracefulShutdown(object):
             # close() itself waits for process() handlers.
             return not internal_api.is_processing(consumer)
         # Without a consumer group, records may stay unacknowledged forever, for example after a one-off lookup.
-        return self._drain_ms is not None
+        # Beside a group member, drain_ms may be meant for that member alone.
+        has_members = any(isinstance(each, (GroupConsumer, ShareConsumer)) for each in self._consumers)
+        return self._drain_ms is not None and not has_members
 
     def _drain_seconds(self):
         # type: () -> float

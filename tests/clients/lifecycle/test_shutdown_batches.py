@@ -156,6 +156,15 @@ def test_only_explicit_drain_ms_waits_for_a_single_consumer(cluster, options, is
     assert working.done() == is_awaited
 
 
+@on_loop(60)
+def test_drain_ms_of_a_group_member_does_not_wait_for_a_lookup(cluster):
+    member, lookup = yield [join(cluster), consumer_of(cluster)]
+    assert (yield lookup.consume("a", start=lookup.BEGINNING, timeout_ms=30000))
+    much_later = gen.sleep(14)
+    yield kiel.run_until_stopped(member, lookup, much_later, gen.sleep(0), drain_ms=15000)
+    assert lookup.closing and not much_later.done()
+
+
 @on_loop()
 def test_drain_ms_closes_a_single_consumer_with_its_own_pause(cluster):
     class Throttled(kiel.SingleConsumer):
