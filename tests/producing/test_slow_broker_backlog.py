@@ -94,13 +94,13 @@ def test_latency_that_rises_after_connecting_holds_no_batch():
 
 @pytest.mark.parametrize("deadline, expected", [(5, [1, 2]), (7, []), (2, [])])
 def test_batches_are_not_held_if_only_one_round_trip_fits(deadline, expected):
-    box, _ = with_request_in_flight(3)
+    box, _ = with_request_in_flight(3, 3)
     put(box, b"urgent", partition=2, deadline=deadline)
     assert ready_partitions(box) == expected
 
 
 def test_latency_that_rises_further_ends_the_holding():
-    box, sent = with_request_in_flight(1.5)
+    box, sent = with_request_in_flight(1.5, 1.5)
     box.windows[1].update(3)
     answered(box, sent, "NONE", offset=0)
     assert ready_partitions(box) == [1]
@@ -122,3 +122,15 @@ def test_queued_requests_drain_despite_a_short_delivery_timeout(timeout, logbook
         assert max(waits) < 2.1 * REQUEST_SECONDS
         yield producer.close()
     logbook.allow("delivery_timeout_ms")
+
+
+@on_loop(timeout=300)
+def test_no_record_expires_while_a_stalled_broker_recovers():
+    with scripted_cluster(brokers=1, partitions=2) as cluster:
+        producer = yield patient_producer(cluster)
+        yield [producer.produce("t", b"x", partition=each) for each in range(2)]
+        producer.delivery_timeout_ms = 5000
+        cluster.brokers[0].on("produce", [Late(seconds) for seconds in [3.5] + [1.5] * 10])
+        results = yield [timed_produce(producer, number * 1.3, number % 2) for number in range(20)]
+        assert not any(has_failed for _, has_failed in results)
+        yield producer.close()
