@@ -21,7 +21,7 @@ from kiel.exc import (
     UnknownTopicError,
     partition_name,
 )
-from kiel.log_once import INTERVAL_SECONDS, LogOnce
+from kiel.log_once import LogOnce
 from kiel.protocol import errors
 from kiel.protocol.metadata import CAN_FORBID_CREATION, OFFSETS_TOPIC, MetadataRequest, MetadataRequestTopic
 from kiel.stored_errors import reset_traceback
@@ -46,7 +46,7 @@ NEW_PARTITION_SECONDS = 1.0
 
 REBOOTSTRAP = errors.named("REBOOTSTRAP_REQUIRED").code
 _UNKNOWN_TOPIC = errors.named("UNKNOWN_TOPIC_OR_PARTITION").code
-_BEING_CREATED = errors.named("LEADER_NOT_AVAILABLE").code
+_NO_LEADER = errors.named("LEADER_NOT_AVAILABLE").code
 _TOPIC_DENIED = errors.named("TOPIC_AUTHORIZATION_FAILED").code
 
 # ``broker_id`` is None where the connection was made to an address that the application gave.
@@ -94,7 +94,7 @@ class Cluster(ConnectionPool):
         self.auto_create, self.needed = False, set
         self._never_creates = False
         self._protects_other_topics = False
-        self._creation_log = LogOnce(log, INTERVAL_SECONDS)
+        self._creation_log = LogOnce(log)
         self._awaited = collections.Counter()  # {topic: number of calls of topic() that wait for it}
         self.wants, self.has_listed_all = None, False
         self.on_change, self.on_replaced, self.updated_topics = [], [], None
@@ -505,7 +505,7 @@ class Cluster(ConnectionPool):
             if request.may_list_all:
                 yield self._request_unlisted(chosen, response)
             elif names and response.decoded_version < CAN_FORBID_CREATION:
-                self._warn_of_created(response)
+                self._warn_of_auto_creation(response)
             if response.error_code and not (is_known and response.error_code == REBOOTSTRAP):
                 raise errors.exception(response.error_code, about="metadata", api=API)
             if is_known and self._is_foreign(response):
@@ -538,15 +538,16 @@ class Cluster(ConnectionPool):
             named = yield chosen.send(self._request(chosen, sorted(own), False))
             response.topics = [topic for topic in response.topics if topic.name not in own] + list(named.topics)
 
-    def _warn_of_created(self, response):
-        """Report the topics that an old broker is creating although the application has not named them."""
-        created = {topic.name for topic in response.topics if topic.error_code == _BEING_CREATED}
-        text = (
-            "this consumer's Metadata request has probably created topic %s, which the application has not named. "
-            "Brokers before Kafka 0.11 recreate deleted topics in this way; set protect_other_topics=True"
-        )
-        for name in sorted(created - self._nameable_topics() - {OFFSETS_TOPIC}):
-            self._creation_log.warning(text, name, key=name)
+    def _warn_of_auto_creation(self, response):
+        """An old broker returns this error for a topic that it is creating, but also while it is starting."""
+        leaderless = {topic.name for topic in response.topics if topic.error_code == _NO_LEADER}
+        unnamed = leaderless - self._nameable_topics() - {OFFSETS_TOPIC}
+        if unnamed:
+            self._creation_log.warning(
+                "this consumer requests topics that the application has not named, such as %s. If one is deleted, a "
+                "broker before Kafka 0.11 with auto.create.topics.enable recreates it; set protect_other_topics=True",
+                min(unnamed),
+            )
 
     def _is_foreign(self, response):
         return None not in (response.cluster_id, self.cluster_id) and response.cluster_id != self.cluster_id

@@ -2,6 +2,7 @@
 
 import kiel
 from kiel.clients import internal_api
+from kiel.protocol import errors
 from kiel.protocol.list_offsets import LATEST
 from kiel.protocol.metadata import OFFSETS_TOPIC
 from tests.support.loop import on_loop
@@ -75,4 +76,16 @@ def test_other_topics_are_named_by_default():
         yield consumer.connect()
         yield consumer.cluster.learn_of(["audit"])
         assert requested(kafka) == {"audit"}
+        yield consumer.close()
+
+
+@on_loop()
+def test_starting_broker_causes_only_one_warning(logbook):
+    with ScriptedCluster(1, KAFKA_0_10) as kafka:
+        consumer = kiel.SingleConsumer(kafka.addresses)
+        yield consumer.connect()
+        kafka.topic_errors = dict.fromkeys(["audit", "clicks"], errors.named("LEADER_NOT_AVAILABLE").code)
+        for name in kafka.topic_errors:
+            yield consumer.cluster.learn_of([name])
+        assert len(logbook.expect("If one is deleted")) == 1
         yield consumer.close()

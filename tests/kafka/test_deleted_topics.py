@@ -223,7 +223,7 @@ def test_member_without_the_setting_warns_only_of_another_applications_topic(kaf
     yield until(consumer.cluster.heal, 60, accept=lambda _: topics.exists(own) and topics.exists(other))
     yield until(lambda: any("protect_other_topics=True" in line for line in logbook.lines()), 30)
     yield consumer.close()
-    assert len(logbook.expect("has probably created topic " + other)) == 1
+    assert len(logbook.expect("has not named, such as " + other)) == 1
 
 
 @on_loop(180)
