@@ -77,8 +77,6 @@ class Accumulator(object):
         # The queues whose next batch need not wait for a response; the longest waiting first.
         self._sendable = collections.OrderedDict() if six.PY2 else {}
         self._in_flight = {}
-        # {broker id: when its latest request started}
-        self._last_sent_at = {}
         self._next_due = self._next_deadline = NEVER
         self._delivery_timeout = delivery_timeout
 
@@ -231,7 +229,7 @@ class Accumulator(object):
         To be called until it gives nothing: what doesn't fit into a request goes into the next.
         """
         requests, sizes = {}, {}
-        with_urgent_batches = None
+        with_full_batches = None
         if self.lacks_leader or self.unconnected:
             self.lacks_leader, self.unconnected = set(), set()
         self._next_due = NEVER
@@ -253,10 +251,10 @@ class Accumulator(object):
             if earlier >= self._max_in_flight:
                 continue
             if earlier and self.windows[broker_id].is_slow:
-                if with_urgent_batches is None:
-                    with_urgent_batches = self._leaders_of_urgent_batches(leader, now)
-                # Other batches accompany urgent ones, which could otherwise keep a request in flight indefinitely.
-                if broker_id not in with_urgent_batches:
+                if with_full_batches is None:
+                    with_full_batches = self._leaders_of_full_batches(leader)
+                # Partial batches accompany full ones, which could otherwise keep a request in flight indefinitely.
+                if broker_id not in with_full_batches:
                     continue
             if queue.in_flight and not (
                 broker_id == queue.in_flight[-1].broker_id and self._may_pipeline(queue, earlier)
@@ -276,24 +274,12 @@ class Accumulator(object):
             if broker_id not in requests:
                 requests[broker_id] = []
                 self._in_flight[broker_id] = earlier + 1
-                self._last_sent_at[broker_id] = now
-                if not earlier:
-                    self.windows[broker_id].is_next_unqueued = True
             sizes[broker_id] = size, limit
             requests[broker_id].append(self._start_attempt(queue, broker_id, now))
         return requests
 
-    def _leaders_of_urgent_batches(self, leader, now):
-        """Return the busy brokers with a batch that is full, or that would expire if it waited for their responses."""
-        found = set()
-        for queue in self._sendable:
-            broker_id = leader(queue.topic, queue.partition)
-            if not self._in_flight.get(broker_id):
-                continue
-            batch = queue.waiting[0]
-            if batch.is_full or self.windows[broker_id].is_urgent(batch.deadline, self._last_sent_at[broker_id], now):
-                found.add(broker_id)
-        return found
+    def _leaders_of_full_batches(self, leader):
+        return {leader(queue.topic, queue.partition) for queue in self._sendable if queue.waiting[0].is_full}
 
     def _due(self, queue, batch):
         """Return when a batch may be sent: immediately, after its linger and pacing, or after its retry backoff."""

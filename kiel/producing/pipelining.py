@@ -23,9 +23,6 @@ _MIN_SERVICE_SECONDS = 0.004
 # be the network's, and holding batches would then double each wait.
 _SLOW_SECONDS = 1.0
 
-# Two round trips count as equal if they differ by less than this.
-_STEADY_FRACTION = 0.02
-
 # Partial batches are paced once this many are in flight, so that sparse traffic never waits.
 _PACED_FROM = 2
 
@@ -64,8 +61,7 @@ class PipelineWindow(object):
 
     A broker handles a connection's requests one at a time. Further requests would only queue there, so a partial batch
     does better to keep collecting records. A nearby or busy broker gets a ``size`` of 1. While the broker ``is_slow``,
-    partial batches also wait for the requests of other partitions, and then share one request. The exception is a
-    batch that would expire, if the delay seems to be the link's.
+    partial batches also wait for the requests of other partitions, and then share one request.
 
     :param round_trip: seconds that a request without replication took, such as the handshake
     :param max_in_flight: the maximum number of in-flight requests per broker
@@ -77,41 +73,17 @@ class PipelineWindow(object):
         self._smoothed = round_trip
         self.size = 1
         self.is_slow = False
-        # The accumulator sets this when it starts a request that no other precedes.
-        self.is_next_unqueued = False
-        # The latest round trip, and an estimate of one without the wait behind other requests
-        self._latest = round_trip
-        self._unqueued = round_trip
-        # Whether the latest overlapping request took as long as its predecessor, so that no queue seems to build up
-        self._is_steady = False
         self._max_batches = min(max_in_flight, MAX_IN_FLIGHT)
 
     def update(self, round_trip):
         # type: (float) -> None
         """Record the seconds that a produce request took."""
-        if not self.is_next_unqueued:
-            self._is_steady = abs(round_trip - self._latest) < _STEADY_FRACTION * round_trip
-        if self.is_next_unqueued or not self.is_slow or round_trip < self._unqueued:
-            self._unqueued = round_trip
-        self.is_next_unqueued = False
-        self._latest = round_trip
         self.is_slow = round_trip > 2 * self._network + _SLOW_SECONDS
         if self._network < _MIN_SERVICE_SECONDS:
             return
         self._network = min(self._network, round_trip)
         self._smoothed += (round_trip - self._smoothed) * _SMOOTHING
         self.size = 1 + int(self._network / max(self._smoothed - self._network, _MIN_SERVICE_SECONDS))
-
-    def is_urgent(self, deadline, last_sent_at, now):
-        # type: (float, float, float) -> bool
-        """Whether a batch can meet its `deadline` only if it does not wait for the request sent at `last_sent_at`.
-
-        A batch that would expire either way waits, so that the requests queued at an overloaded broker can drain.
-        So does every batch while round trips vary: a further request to a slow broker would make later batches expire.
-        """
-        if not self._is_steady:
-            return False
-        return now + self._latest < deadline <= last_sent_at + 2 * self._unqueued
 
     def next_send_at(self, in_flight):
         # type: (List[Batch]) -> float

@@ -92,20 +92,13 @@ def test_latency_that_rises_after_connecting_holds_no_batch():
     assert ready_partitions(box) == [1]
 
 
-@pytest.mark.parametrize("deadline, expected", [(5, [1, 2]), (7, []), (2, [])])
-def test_batches_are_not_held_if_only_one_round_trip_fits(deadline, expected):
-    box, _ = with_request_in_flight(3, 3)
-    put(box, b"urgent", partition=2, deadline=deadline)
-    assert ready_partitions(box) == expected
-
-
-def test_latency_that_rises_further_ends_the_holding():
-    box, sent = with_request_in_flight(1.5, 1.5)
+def test_batch_size_of_one_holds_no_record():
+    box = accumulator(batch_size=1)
     box.windows[1].update(3)
-    answered(box, sent, "NONE", offset=0)
+    put(box, b"sent")
+    only_batch(box)
+    put(box, b"next", partition=1)
     assert ready_partitions(box) == [1]
-    put(box, b"urgent", partition=2, deadline=5)
-    assert ready_partitions(box) == [2]
 
 
 @pytest.mark.parametrize("timeout", [7, 10, 20])
