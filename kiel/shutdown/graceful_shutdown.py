@@ -183,24 +183,18 @@ class GracefulShutdown(object):
             drain_end = min(clock.now() + self._drain_seconds(), latest)
             # Unlike an unacknowledged batch, a running handler is certainly unfinished work.
             loops = _drain_loops(consumer, latest if self._drain_ms is None else drain_end)
-            if self._awaits_batches(consumer):
-                unfinished = yield _finish_records(consumer, self.tasks, drain_end)
+            if isinstance(consumer, (GroupConsumer, ShareConsumer)):
+                # close() itself waits for process() handlers.
+                if not internal_api.is_processing(consumer):
+                    unfinished = yield _finish_records(consumer, self.tasks, drain_end)
+            elif self._drain_ms and not all(each.done() for each in self.tasks):
+                _warn_of_undrained(consumer)
             yield loops
         try:
             yield consumer.close(timeout_ms=_seconds_until(end) * 1000)
         finally:
             if unfinished and isinstance(consumer, GroupConsumer):
                 _report_uncommitted(consumer, unfinished)
-
-    def _awaits_batches(self, consumer):
-        # type: (Union[BaseConsumer, ShareConsumer]) -> bool
-        if isinstance(consumer, (GroupConsumer, ShareConsumer)):
-            # close() itself waits for process() handlers.
-            return not internal_api.is_processing(consumer)
-        # Without a consumer group, records may stay unacknowledged forever, for example after a one-off lookup.
-        # Beside a group member, drain_ms may be meant for that member alone.
-        has_members = any(isinstance(each, (GroupConsumer, ShareConsumer)) for each in self._consumers)
-        return self._drain_ms is not None and not has_members
 
     def _drain_seconds(self):
         # type: () -> float
@@ -289,17 +283,33 @@ def _pause_delivery(consumer):
         return sorted({each.acquisition.tp.topic for each in delivery.batch})
     assignment = internal_api.assignment(consumer)
     for topic, partitions in assignment.partitions().items():
-        if not isinstance(consumer, GroupConsumer):
-            # A subclass may have its own `pause` or `paused`, with another meaning.
-            BaseConsumer.pause(consumer, topic)
-        elif not set(partitions).issubset(consumer.paused(topic)):
+        if not set(partitions).issubset(consumer.paused(topic)):
             consumer.pause(topic)
+    return _unacknowledged_topics(consumer)
+
+
+def _unacknowledged_topics(consumer):
+    # type: (BaseConsumer) -> List[str]
+    """Exclude the topics of ``consume_until_closed`` loops, which are drained separately."""
+    assignment = internal_api.assignment(consumer)
     return [each for each in assignment.unacked if assignment.has_unacked(each) and each not in assignment.loops]
+
+
+def _warn_of_undrained(consumer):
+    # type: (BaseConsumer) -> None
+    """Without a consumer group, records may stay unacknowledged forever, for example after a one-off lookup."""
+    topics = _unacknowledged_topics(consumer)
+    if topics:
+        text = (
+            "%s: drain_ms does not apply to the unacknowledged records of %s, because this consumer has no group. Use "
+            "consume_until_closed() to have shutdown wait for a handler, or call acknowledge(topic) after a lookup"
+        )
+        log.warning(text, type(consumer).__name__, ", ".join(sorted(topics)))
 
 
 @gen.coroutine
 def _finish_records(consumer, parts, end):
-    # type: (Union[BaseConsumer, ShareConsumer], List[Future[Any]], float) -> Any
+    # type: (Union[GroupConsumer, ShareConsumer], List[Future[Any]], float) -> Any
     """Pause delivery and wait until delivered records are acknowledged, usually by the next consume().
 
     Return the last offset of each partition whose records are still unfinished at `end`.
@@ -324,14 +334,14 @@ def _finish_records(consumer, parts, end):
 
 
 def _last_unfinished_offsets(consumer):
-    # type: (BaseConsumer) -> Dict[TP, int]
+    # type: (GroupConsumer) -> Dict[TP, int]
     assignment = internal_api.assignment(consumer)
     found = {}
     for topic in _pause_delivery(consumer):
         for partition, offsets in assignment.runs.get(topic, ()):
             if partition in assignment.unacked[topic]:
                 found[topic, partition] = offsets[-1]
-    if isinstance(consumer, GroupConsumer) and not consumer.autocommit:
+    if not consumer.autocommit:
         # A transaction may have committed them.
         return {tp: offset for tp, offset in found.items() if tp in assignment.uncommitted.first}
     return found

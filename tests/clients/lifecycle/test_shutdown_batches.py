@@ -145,28 +145,23 @@ def test_subclass_that_acknowledges_while_closing_gets_no_warning(cluster, logbo
     assert logbook.lines() == []
 
 
-@pytest.mark.parametrize("options, is_awaited", [({"drain_ms": 10000}, True), ({}, False)])
+@pytest.mark.parametrize("is_acknowledged", [False, True])
+@pytest.mark.parametrize("drain_ms", [None, 15000])
 @on_loop(60)
-def test_only_explicit_drain_ms_waits_for_a_single_consumer(cluster, options, is_awaited):
+def test_drain_ms_reports_the_batch_of_a_single_consumer_without_waiting(cluster, logbook, drain_ms, is_acknowledged):
     consumer = yield consumer_of(cluster)
     assert (yield consumer.consume("a", start=consumer.BEGINNING, timeout_ms=30000))
-    working = gen.sleep(5)
-    working.add_done_callback(lambda _: consumer.acknowledge("a"))
-    yield kiel.run_until_stopped(consumer, working, gen.sleep(0), **options)
-    assert working.done() == is_awaited
-
-
-@on_loop(60)
-def test_drain_ms_of_a_group_member_does_not_wait_for_a_lookup(cluster):
-    member, lookup = yield [join(cluster), consumer_of(cluster)]
-    assert (yield lookup.consume("a", start=lookup.BEGINNING, timeout_ms=30000))
-    much_later = gen.sleep(14)
-    yield kiel.run_until_stopped(member, lookup, much_later, gen.sleep(0), drain_ms=15000)
-    assert lookup.closing and not much_later.done()
+    if is_acknowledged:
+        consumer.acknowledge("a")
+    working = gen.sleep(14)
+    yield kiel.run_until_stopped(consumer, working, gen.sleep(0), drain_ms=drain_ms)
+    assert consumer.closing and not working.done()
+    if drain_ms and not is_acknowledged:
+        logbook.expect("drain_ms does not apply to the unacknowledged records of a,")
 
 
 @on_loop()
-def test_drain_ms_closes_a_single_consumer_with_its_own_pause(cluster):
+def test_drain_ms_closes_a_single_consumer_with_its_own_pause(cluster, logbook):
     class Throttled(kiel.SingleConsumer):
         paused = False
 
@@ -177,6 +172,7 @@ def test_drain_ms_closes_a_single_consumer_with_its_own_pause(cluster):
     assert (yield consumer.consume("a", start=consumer.BEGINNING, timeout_ms=30000))
     yield kiel.run_until_stopped(consumer, gen.sleep(0), gen.sleep(1), drain_ms=2000)
     assert consumer.closing and not consumer.paused
+    logbook.allow("drain_ms does not apply")
 
 
 @on_loop()
