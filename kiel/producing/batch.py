@@ -307,8 +307,8 @@ class Queue(object):
     ``sequence`` is the next sequence number for ``identity``. The last acknowledged batch ended before ``end_offset``.
     ``confirmed`` is its (identity, broker id), or None after a failure. A request that got no response may still
     reach the broker before ``delayed_until``. ``is_replaced`` means that the topic or cluster was replaced, and the
-    queue starts over once nothing is in flight. ``supports_headers`` is None until a response suggests whether the
-    topic's message format has headers. ``header_rejections`` counts the errors that trace headers may have caused.
+    queue starts over once nothing is in flight. ``supports_headers`` is false once the broker has reported an old
+    message format.
     """
 
     __slots__ = (
@@ -322,7 +322,6 @@ class Queue(object):
         "was_sent_to",
         "supports_sequences",
         "supports_headers",
-        "header_rejections",
         "confirmed",
         "confirmed_at",
         "end_offset",
@@ -341,8 +340,7 @@ class Queue(object):
         self.sequence = 0  # type: int
         self.was_sent_to = False
         self.supports_sequences = True
-        self.supports_headers = None  # type: Optional[bool]
-        self.header_rejections = 0
+        self.supports_headers = True
         self.is_replaced = False
         self.confirmed = None  # type: Optional[Tuple[Identity, Optional[int]]]
         self.confirmed_at = 0.0

@@ -110,7 +110,7 @@ class Accumulator(object):
         ):  # fmt: skip
             builder = self._new_builder(topic, partition)
             batch = Batch(topic, partition, builder, generation, now, deadline, self._most_bytes(topic))
-            batch.omits_trace_headers = builder.magic < 2 or queue.supports_headers is False
+            batch.omits_trace_headers = builder.magic < 2 or not queue.supports_headers
         if batch.omits_trace_headers:
             headers = needed(headers, waiter)
         total = batch.builder.append(timestamp, key, value, headers)
@@ -308,8 +308,8 @@ class Accumulator(object):
         return batch
 
     def rejects_headers(self, batch):
-        """Whether the batch's topic seems to have a message format without headers."""
-        return self._queues[batch.topic][batch.partition].supports_headers is False
+        """Whether the batch's topic has a message format without headers."""
+        return not self._queues[batch.topic][batch.partition].supports_headers
 
     def sent(self, batches):
         """Record that batches from `ready` were passed to their connection, so that others can follow them."""

@@ -30,12 +30,11 @@ async def stored_values(broker, topic, count):
 
 
 @pytest.mark.parametrize("compression", [None, "gzip"])
-@pytest.mark.parametrize("acks", ["all", 1, 0])
-def test_trace_headers_fail_no_record(broker, spans, logbook, acks, compression):
+def test_trace_headers_fail_no_record(broker, spans, compression):
     topic = uuid.uuid4().hex
 
     async def scenario():
-        options = dict(required_acks=acks, compression=compression, batch_size=4)
+        options = dict(compression=compression, batch_size=4)
         async with kiel.Producer(broker.bootstrap, **options) as producer:
             # The first round is batched before the producer knows the format.
             for first in 0, 10:
@@ -47,16 +46,14 @@ def test_trace_headers_fail_no_record(broker, spans, logbook, acks, compression)
 
     asyncio.run(asyncio.wait_for(scenario(), 60))
     assert len(spans.named("send " + topic)) == 18
-    if acks != "all":
-        assert len(logbook.expect("omitting trace headers")) == 1
 
 
-@pytest.mark.parametrize("acks", ["all", 1])
-def test_error_for_application_headers_names_the_format(broker, spans, logbook, acks):
+@pytest.mark.parametrize("acks, headers", [("all", {"type": "order"}), (1, {"type": "order"}), (1, None)])
+def test_error_for_headers_names_the_format(broker, spans, logbook, acks, headers):
     async def scenario():
         async with kiel.Producer(broker.bootstrap, required_acks=acks) as producer:
             with spans.tracer.start_as_current_span("request"), pytest.raises(kiel.ProduceError, match=HINT):
-                await producer.produce(uuid.uuid4().hex, 1, headers={"type": "order"})
+                await producer.produce(uuid.uuid4().hex, 1, headers=headers)
 
     asyncio.run(scenario())
     logbook.expect(HINT)

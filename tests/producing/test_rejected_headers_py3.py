@@ -1,4 +1,4 @@
-"""The producer omits its trace headers only where the broker seems to reject them."""
+"""The producer omits its trace headers only where the broker has reported an old message format."""
 
 import pytest
 
@@ -17,12 +17,9 @@ OLD_FORMAT = "UNSUPPORTED_FOR_MESSAGE_FORMAT"
     "acks, errors_per_record, expected",
     [
         pytest.param("all", [[OLD_FORMAT], []], {0: False, 1: False}, id="old format"),
-        pytest.param(1, [[UNKNOWN], [UNKNOWN], []], {0: False, 1: False, 2: False}, id="old format, no idempotence"),
-        pytest.param(0, [[UNKNOWN], []], {0: False, 1: False}, id="old format without acknowledgements"),
-        pytest.param(1, [[UNKNOWN], [], []], {0: False, 1: True, 2: True}, id="one unrelated error"),
-        pytest.param("all", [[UNKNOWN], []], {1: True}, id="sequence numbers were not rejected"),
-        pytest.param(1, [[UNKNOWN, UNKNOWN], []], {1: True}, id="error recurs without headers"),
-        pytest.param(1, [[], [UNKNOWN], []], {0: True, 2: True}, id="headers were accepted before"),
+        pytest.param("all", [[UNKNOWN], []], {1: True}, id="unrelated error"),
+        pytest.param(1, [[UNKNOWN], []], {1: True}, id="unrelated error without idempotence"),
+        pytest.param(0, [[UNKNOWN], []], {1: True}, id="unrelated error without acknowledgements"),
     ],
 )
 @on_loop()
