@@ -20,8 +20,8 @@ from kiel.clients.share import processing
 from kiel.log_once import LogOnce
 from kiel.shutdown.active_requests import ActiveRequests
 from kiel.web import TopicStream, TopicStreamHandler
+from tests.support.asyncio_loop import async_test
 from tests.support.hidden_attributes import hidden_from_kiel
-from tests.support.schemas import async_test
 from tests.support.waiting import until
 
 ORIGIN = "https://app.example"

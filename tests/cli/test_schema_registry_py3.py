@@ -8,9 +8,10 @@ from kiel.cli.error_rewriting import with_flags
 from kiel.schemas import Avro, Registry
 from kiel.testing import EmbeddedRegistry
 from tests.support import schema_rules
+from tests.support.asyncio_loop import async_test
 from tests.support.certificates import Authority, server_context
 from tests.support.schema_consumers import failure_after
-from tests.support.schemas import async_test, framed, record
+from tests.support.schemas import framed, record
 
 pytestmark = pytest.mark.slow
 

@@ -9,7 +9,7 @@ from kiel.processing.failure_topic_names import check_template
 from kiel.schemas import Avro, Registry
 from kiel.serde_interface import Serde
 from kiel.zookeeper import shares
-from tests.support.schemas import async_test
+from tests.support.asyncio_loop import async_test
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.embedded

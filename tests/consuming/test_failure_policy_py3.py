@@ -6,7 +6,8 @@ import pytest
 
 import kiel
 from kiel.consuming.deserializer_holds import BAD_RECORD, OUTAGE, UNUSABLE_SCHEMA, classify
-from tests.support.schemas import async_test, share_member
+from tests.support.asyncio_loop import async_test
+from tests.support.schemas import share_member
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.embedded

@@ -7,9 +7,9 @@ import pytest
 import kiel
 from kiel import clock
 from kiel.coordination import commit_tags, group_start
+from tests.support.asyncio_loop import async_test
 from tests.support.consuming import gathered
 from tests.support.embedded import embedded_cluster
-from tests.support.schemas import async_test
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.embedded

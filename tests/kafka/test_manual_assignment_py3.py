@@ -10,12 +10,12 @@ import pytest
 import kiel
 from tests.support import group_log
 from tests.support.admin import coordinator_of
+from tests.support.asyncio_loop import async_test
 from tests.support.broker_kills import kill_brokers_in_turn, run_in_thread
 from tests.support.clients import member_of
 from tests.support.consuming import gathered
 from tests.support.group_trial import PARTITIONS, Flow, MemberProcess
 from tests.support.loop import on_loop
-from tests.support.schemas import async_test
 from tests.support.waiting import block_until, until
 
 # The trial's topic and group

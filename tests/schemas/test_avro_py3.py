@@ -18,8 +18,9 @@ from hypothesis import strategies
 import kiel
 from kiel.schemas import Avro
 from kiel.schemas.avro import reading
+from tests.support.asyncio_loop import async_test
 from tests.support.avro_values import EPOCH, EVENTS, MONEY, STATE, array, compiled, read, write
-from tests.support.schemas import ORDER, TIMESTAMP, async_test, decode, encode, framed, record
+from tests.support.schemas import ORDER, TIMESTAMP, decode, encode, framed, record
 
 CHAIN = record("Link", next=["null", "Link"])
 

@@ -12,9 +12,10 @@ import pytest
 
 import kiel
 from kiel.schemas import Avro
+from tests.support.asyncio_loop import async_test
 from tests.support.avro_values import EPOCH, EVENTS, MONEY, STATE, array, read, write
 from tests.support.schema_models import base_model, dataclass, each_library
-from tests.support.schemas import TIMESTAMP, async_test, decode, encode, framed, record
+from tests.support.schemas import TIMESTAMP, decode, encode, framed, record
 
 
 def logical(kind, name, **attributes):

@@ -6,7 +6,8 @@ import pytest
 
 import kiel
 from kiel.schemas import Avro, JsonSchema
-from tests.support.schemas import ORDER, async_test, framed
+from tests.support.asyncio_loop import async_test
+from tests.support.schemas import ORDER, framed
 from tests.support.waiting import until
 
 STALE = [("__value_schema_id", b"\0\0\0\0\7")]

@@ -9,7 +9,8 @@ import pytest
 import kiel
 from kiel.schemas import Avro, Registry, registry_transport
 from kiel.web import TopicStream
-from tests.support.schemas import async_test, framed, share_member
+from tests.support.asyncio_loop import async_test
+from tests.support.schemas import framed, share_member
 from tests.support.waiting import until
 
 EARLIEST = {"auto_offset_reset": "earliest", "max_wait_time": 50}

@@ -12,8 +12,9 @@ from kiel.schemas import Avro, Registry
 from kiel.web import TopicStream
 from kiel.web.stream import startup_backfill
 from tests.support import stream_clients
+from tests.support.asyncio_loop import async_test
 from tests.support.schema_consumers import consume_values, hold_status, member
-from tests.support.schemas import ORDER, TIMESTAMP, async_test, decode, framed, record, share_member
+from tests.support.schemas import ORDER, TIMESTAMP, decode, framed, record, share_member
 from tests.support.waiting import until
 
 INT = 1

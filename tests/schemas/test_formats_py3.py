@@ -16,8 +16,9 @@ from hypothesis import strategies
 
 import kiel
 from kiel.schemas import Avro, Json, JsonSchema, Protobuf, Registry, wire_format
+from tests.support.asyncio_loop import async_test
 from tests.support.schema_models import base_model, dataclass, each_library
-from tests.support.schemas import ORDER, TIMESTAMP, async_test, decode, encode, framed, nested_message, record
+from tests.support.schemas import ORDER, TIMESTAMP, decode, encode, framed, nested_message, record
 
 NOON = datetime.datetime(2024, 5, 6, 12, tzinfo=datetime.timezone.utc)
 State = enum.Enum("State", {"NEW": "NEW"})

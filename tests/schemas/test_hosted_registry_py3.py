@@ -11,8 +11,9 @@ import kiel
 from kiel import serde_interface
 from kiel.schemas import Avro, Json, JsonSchema, Protobuf, Registry
 from kiel.serde_interface import NotReady
+from tests.support.asyncio_loop import async_test
 from tests.support.schema_models import dataclass
-from tests.support.schemas import ORDER, async_test, decode, encode, framed, nested_message, record
+from tests.support.schemas import ORDER, decode, encode, framed, nested_message, record
 
 
 @contextlib.asynccontextmanager

@@ -11,7 +11,8 @@ import pytest
 import kiel
 from kiel.schemas import Avro, JsonSchema, Protobuf, Registry
 from tests.support import apicurio, needs
-from tests.support.schemas import ORDER, TIMESTAMP, async_test, decode, encode, framed, nested_message, record
+from tests.support.asyncio_loop import async_test
+from tests.support.schemas import ORDER, TIMESTAMP, decode, encode, framed, nested_message, record
 
 pytestmark = [
     pytest.mark.release,

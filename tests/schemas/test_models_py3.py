@@ -13,9 +13,10 @@ from typing_extensions import Annotated
 
 import kiel
 from kiel.schemas import Avro, Json, JsonSchema
+from tests.support.asyncio_loop import async_test
 from tests.support.avro_values import EPOCH, EVENTS, MONEY, array
 from tests.support.schema_models import base_model, dataclass, each_library
-from tests.support.schemas import TIMESTAMP, async_test, decode, encode, framed, record
+from tests.support.schemas import TIMESTAMP, decode, encode, framed, record
 
 
 class Card(pydantic.BaseModel, extra="forbid"):

@@ -8,7 +8,8 @@ import pytest
 import kiel
 from kiel.producing import partitioner
 from kiel.schemas import Avro
-from tests.support.schemas import ORDER, async_test, encode, framed
+from tests.support.asyncio_loop import async_test
+from tests.support.schemas import ORDER, encode, framed
 from tests.support.waiting import until
 
 

@@ -4,9 +4,10 @@ import pytest
 
 from kiel.schemas import Avro, Registry
 from kiel.testing import EmbeddedRegistry
+from tests.support.asyncio_loop import async_test
 from tests.support.certificates import Authority, server_context
 from tests.support.schema_consumers import failure_after
-from tests.support.schemas import async_test, decode, encode
+from tests.support.schemas import decode, encode
 from tests.support.secrets import PASSWORD, WRONG_PASSWORD, found_in
 from tests.support.tinyproxy import Tinyproxy
 

@@ -12,9 +12,10 @@ from kiel import clock
 from kiel.schemas import Avro, Registry, lookup_cache, registry_transport
 from kiel.serde_interface import NotReady
 from kiel.testing import EmbeddedRegistry
+from tests.support.asyncio_loop import async_test
 from tests.support.certificates import Authority, server_context
 from tests.support.schema_consumers import failure_after
-from tests.support.schemas import ORDER, async_test, decode, encode, framed
+from tests.support.schemas import ORDER, decode, encode, framed
 
 
 @async_test

@@ -13,8 +13,9 @@ from kiel.schemas.json_transcoder import JsonTranscoder
 from kiel.serde_interface import NotReady
 from kiel.testing import registry as server
 from tests.support import schema_rules
+from tests.support.asyncio_loop import async_test
 from tests.support.schema_rules import FIELDS
-from tests.support.schemas import async_test, decode, encode, framed, nested_message, record
+from tests.support.schemas import decode, encode, framed, nested_message, record
 
 CUSTOMER = record("Customer", ssn="string")
 VALUE = {"ssn": "123"}

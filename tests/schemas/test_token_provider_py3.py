@@ -6,8 +6,9 @@ import kiel
 from kiel.sasl import TokenProvider
 from kiel.schemas import Avro, Registry
 from kiel.testing import EmbeddedRegistry
+from tests.support.asyncio_loop import async_test
 from tests.support.schema_consumers import failure_after
-from tests.support.schemas import async_test, encode
+from tests.support.schemas import encode
 from tests.support.secrets import PASSWORD, WRONG_PASSWORD
 from tests.support.token_issuer import CLIENT_ID, HANG, TokenIssuer, http
 from tests.support.waiting import until

@@ -10,9 +10,10 @@ import kiel
 from kiel.schemas import Avro, JsonSchema
 from kiel.serde_interface import UnresolvedRecord
 from kiel.web import TopicStream
+from tests.support.asyncio_loop import async_test
 from tests.support.schema_consumers import consume_values, hold_status, member
 from tests.support.schema_versions import NEW, OLD, PAID, REFUNDED, order
-from tests.support.schemas import async_test, decode, encode, framed, record
+from tests.support.schemas import decode, encode, framed, record
 from tests.support.waiting import until
 
 VERSIONS = "version 2 (schema id 3) of subject orders-value, but the reader schema, version 1,"

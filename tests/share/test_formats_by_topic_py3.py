@@ -4,9 +4,10 @@ import pytest
 
 import kiel
 from kiel.schemas import Avro, Registry
+from tests.support.asyncio_loop import async_test
 from tests.support.schema_consumers import consume_values, hold_status, member
 from tests.support.schema_versions import NEW, OLD, PAID, REFUNDED
-from tests.support.schemas import async_test, share_member
+from tests.support.schemas import share_member
 from tests.support.waiting import until
 
 

@@ -1,6 +1,17 @@
 """Runs a test's native coroutine on its own event loop (Python 3)."""
 
 import asyncio
+import functools
+
+
+def async_test(test):
+    """Run a native coroutine test on a new event loop."""
+
+    @functools.wraps(test)
+    def run(*args, **kwargs):
+        asyncio.run(asyncio.wait_for(test(*args, **kwargs), 120))
+
+    return run
 
 
 def on_asyncio(test):

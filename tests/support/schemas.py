@@ -1,23 +1,11 @@
 """Schemas and helpers for the tests and benchmarks of kiel.schemas (Python 3)."""
 
-import asyncio
-import functools
 import struct
 
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format, timestamp_pb2
 
 import kiel
 from kiel import serde_interface
-
-
-def async_test(test):
-    """Run a native coroutine test on a new event loop."""
-
-    @functools.wraps(test)
-    def run(*args, **kwargs):
-        asyncio.run(asyncio.wait_for(test(*args, **kwargs), 120))
-
-    return run
 
 
 def record(name, **fields):

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 import kiel
-from tests.support.schemas import async_test
+from tests.support.asyncio_loop import async_test
 
 
 @pytest.mark.real_time

@@ -6,9 +6,9 @@ import pytest
 
 import kiel
 from kiel.web import health
+from tests.support.asyncio_loop import async_test
 from tests.support.clients import member_of
 from tests.support.manual_workers import HAS_MEMBERS, cluster, read, until_committed, worker_of  # noqa: F401
-from tests.support.schemas import async_test
 from tests.support.waiting import until
 
 # ruff: noqa: F811

@@ -7,9 +7,9 @@ import pytest
 
 import kiel
 from kiel.coordination.group_offsets import LANE
+from tests.support.asyncio_loop import async_test
 from tests.support.clients import SCRIPTED, grouped_member_of, member_of
 from tests.support.group_scripts import Bearing, Once, append, code, committed, scripted_group
-from tests.support.schemas import async_test
 from tests.support.scripted import Error, HangUp, Late
 from tests.support.waiting import until
 from tests.support.zookeeper import LONG_SESSION_MS

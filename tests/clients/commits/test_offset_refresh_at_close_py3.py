@@ -8,10 +8,10 @@ import pytest
 import kiel
 from kiel import clock
 from kiel.coordination import offset_recommit
+from tests.support.asyncio_loop import async_test
 from tests.support.clients import member_of
 from tests.support.intercepting_proxy import InterceptingProxy
 from tests.support.ranges import drain
-from tests.support.schemas import async_test
 
 pytestmark = pytest.mark.embedded
 

@@ -5,9 +5,9 @@ import asyncio
 import pytest
 
 import kiel
+from tests.support.asyncio_loop import async_test
 from tests.support.clients import GROUP, member_of
 from tests.support.loop_handlers import committed_offset
-from tests.support.schemas import async_test
 from tests.support.waiting import until
 
 

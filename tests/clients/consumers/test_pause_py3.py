@@ -6,8 +6,8 @@ import re
 import pytest
 
 import kiel
+from tests.support.asyncio_loop import async_test
 from tests.support.clients import consumer_of, grouped_member_of, member_of
-from tests.support.schemas import async_test
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.embedded

@@ -7,9 +7,9 @@ import pytest
 
 import kiel
 from kiel.consuming import consume_call
+from tests.support.asyncio_loop import async_test
 from tests.support.clients import connected, member_of
 from tests.support.group_scripts import append, committed
-from tests.support.schemas import async_test
 from tests.support.scripted import ScriptedCluster
 from tests.support.waiting import until
 

@@ -6,7 +6,7 @@ import pytest
 
 import kiel
 from kiel.web import TopicStream
-from tests.support.schemas import async_test
+from tests.support.asyncio_loop import async_test
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.embedded, pytest.mark.real_time]

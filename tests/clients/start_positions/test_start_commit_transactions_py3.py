@@ -5,9 +5,9 @@ import asyncio
 import pytest
 
 import kiel
+from tests.support.asyncio_loop import async_test
 from tests.support.clients import member_of
 from tests.support.intercepting_proxy import InterceptingProxy
-from tests.support.schemas import async_test
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.embedded

@@ -4,7 +4,7 @@ import pytest
 
 import kiel
 from kiel.testing import EmbeddedCluster
-from tests.support.schemas import async_test
+from tests.support.asyncio_loop import async_test
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.embedded
