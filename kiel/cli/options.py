@@ -302,7 +302,7 @@ def _sasl_of(options):
         token = _secret(options.password, "Token: ")
         return sasl.OAuthBearer(lambda: token, options.sasl_extensions)
     if options.username is None:
-        raise ConfigurationError("--sasl-mechanism %s requires --username" % name)
+        raise ConfigurationError("--sasl-mechanism is %s, which requires --username" % name)
     password = _secret(options.password, "SASL password: ")
     return sasl.Plain(options.username, password) if name == "PLAIN" else sasl.Scram(options.username, password, name)
 

@@ -297,12 +297,13 @@ def _unacknowledged_topics(consumer):
 
 def _warn_of_undrained(consumer):
     # type: (BaseConsumer) -> None
-    """Without a consumer group, records may stay unacknowledged forever, for example after a one-off lookup."""
+    """Outside kiel's group consumers, records may stay unacknowledged forever, such as those of a one-off lookup."""
     topics = _unacknowledged_topics(consumer)
     if topics:
         text = (
-            "%s: drain_ms does not apply to the unacknowledged records of %s, because this consumer has no group. Use "
-            "consume_until_closed() to have shutdown wait for a handler, or call acknowledge(topic) after a lookup"
+            "%s: drain_ms does not apply to the unacknowledged records of %s, because this class does not derive "
+            "from kiel's GroupedConsumer, ManagedConsumer or ShareConsumer. Use consume_until_closed() to have "
+            "shutdown wait for a handler, or call acknowledge(topic) after a lookup"
         )
         log.warning(text, type(consumer).__name__, ", ".join(sorted(topics)))
 

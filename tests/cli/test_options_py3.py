@@ -186,3 +186,10 @@ def test_invalid_value_of_a_second_cluster_is_blamed_on_its_origin(ini, kiel_cli
     ini.write(f"[DEFAULT]\nbrokers = {refusing_address}\n[bad]\nproxy = x\n")
     assert f"proxy in {ini}" in kiel_cli(None, "copy", "a", "b", "--to-cluster", "bad")[2]
     assert "--to-brokers" in kiel_cli(None, "copy", "a", "b", "--to-brokers", "x:y")[2]
+
+
+def test_missing_username_names_the_source_of_the_mechanism(resolve_options, ini):
+    args = resolve_options("[DEFAULT]\nbrokers = a\nsasl-mechanism = plain\n", "")
+    with pytest.raises(ConfigurationError) as raised:
+        options.client_settings(args)
+    assert options.error_text(raised.value, args) == f"sasl-mechanism in {ini} is PLAIN, which requires --username"

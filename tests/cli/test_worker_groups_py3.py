@@ -46,6 +46,7 @@ def test_change_requires_the_flag(shell, kiel_cluster, command, metadata):
     before = shell("groups lag billing")
     status, _, err = shell(command)
     assert status == 1 and "stop them and pass --workers-stopped" in err
+    assert "set --zookeeper" in err
     assert shell("groups lag billing") == before
     assert shell(command + " --workers-stopped")[0] == 0
     assert shell("groups lag billing") != before

@@ -85,6 +85,7 @@ _NEEDS_ZOOKEEPER = (
 )
 _STOP_WORKERS = "stop them and pass workers_stopped=True (--workers-stopped)"
 _IF_WORKERS = ". If its consumers are workers with partitions=, " + _STOP_WORKERS
+_IF_REPLACED = ". If a GroupedConsumer has replaced them, also set zk_hosts (--zookeeper) to check for its members"
 _HAS_WORKERS = "group %s has commits of workers with partitions=, and Kafka cannot tell whether they are running"
 
 
@@ -415,7 +416,7 @@ class GroupAdmin(TopicAdmin):
         if not _has_kiel_commit(commits):
             return None
         if _has_worker_commit(commits):
-            return UsageError(_HAS_WORKERS % group + "; " + _STOP_WORKERS)
+            return UsageError(_HAS_WORKERS % group + "; " + _STOP_WORKERS + _IF_REPLACED)
         return UsageError(
             "cannot check whether group %s is active: no member has joined it through Kafka. If it is a "
             "GroupedConsumer group, set zk_hosts (--zookeeper). If it was deleted and restored, start and "

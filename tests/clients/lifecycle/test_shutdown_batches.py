@@ -157,7 +157,7 @@ def test_drain_ms_reports_the_batch_of_a_single_consumer_without_waiting(cluster
     yield kiel.run_until_stopped(consumer, working, gen.sleep(0), drain_ms=drain_ms)
     assert consumer.closing and not working.done()
     if drain_ms and not is_acknowledged:
-        logbook.expect("drain_ms does not apply to the unacknowledged records of a,")
+        logbook.expect("drain_ms does not apply to the unacknowledged records of a, because this class does not derive")
 
 
 @on_loop()
