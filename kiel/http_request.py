@@ -18,6 +18,7 @@ from tornado.iostream import IOStream, StreamClosedError
 from kiel import clock, futures, http_proxy, settings
 from kiel.exc import text_of
 from kiel.http_proxy import ProxyError, ProxySelector
+from kiel.sockets import tcp_socket
 from kiel.tls_handshake import TLSStream
 
 if False:  # Python 2.7 has no typing module.
@@ -280,7 +281,7 @@ class _Attempt(object):
         try:
             if self._is_closed:
                 raise StreamClosedError()
-            sock = socket.socket(address[0])
+            sock = tcp_socket(address[0])
             stream = IOStream(sock) if context is None else self._tls_stream(sock, context)
             self._streams.append(stream)
             yield stream.connect(address[1], server_hostname=self._server_name)

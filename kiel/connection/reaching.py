@@ -6,6 +6,7 @@ from tornado import gen, tcpclient
 
 from kiel import clock, escaping, futures
 from kiel.connection.stream import BrokerStream
+from kiel.sockets import tcp_socket
 
 log = escaping.logger(__name__)
 
@@ -70,7 +71,7 @@ def _connect(address, seconds, abandoned):
     if abandoned.done():
         raise gen.Return((address, IOError("the connection was closed")))
     try:
-        stream = BrokerStream(socket.socket(family, socket.SOCK_STREAM))
+        stream = BrokerStream(tcp_socket(family))
         set_options(stream.socket)
         connecting = stream.connect(where)
         abandoned.add_done_callback(lambda _: connecting.done() or stream.close())
