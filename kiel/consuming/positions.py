@@ -189,11 +189,21 @@ class Positions(object):
 
 
 def _log_reset(reader, offset, oldest):
+    invalid = reader.progress.reset_from
+    is_to_end = reader.progress.reset == LATEST
+    if offset < invalid and is_to_end:
+        # Nothing shows at which offset the log was truncated.
+        effect = "moves back %d offsets. The log was truncated or recreated, and any records written since are skipped"
+        effect %= invalid - offset
+    elif offset < invalid:
+        effect = "redelivers up to %d records. The log was truncated or recreated" % (invalid - offset)
+    elif isinstance(oldest, KielError):
+        effect = "skips all retained records"
+    else:
+        effect = "skips %d retained records" % max(0, offset - max(invalid, oldest.offset))
     log.warning(
-        "%s[%d]: offset %d is out of range; resetting to the %s offset, %d, which skips %s retained records",
-        reader.topic, reader.partition, reader.progress.reset_from,
-        "latest" if reader.progress.reset == LATEST else "earliest", offset,
-        "all" if isinstance(oldest, KielError) else max(0, offset - oldest.offset),
+        "%s[%d]: offset %d is out of range; resetting to the %s offset, %d, which %s",
+        reader.topic, reader.partition, invalid, "latest" if is_to_end else "earliest", offset, effect,
     )  # fmt: skip
 
 
