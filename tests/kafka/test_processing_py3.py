@@ -169,7 +169,12 @@ class MixedMembers(ProcessorPool):
 
 
 @pytest.fixture(
-    scope="module", params=[*earlier_version.COMMITS, pytest.param(earlier_version.FORMAT_6, marks=pytest.mark.release)]
+    scope="module",
+    params=[
+        *earlier_version.COMMITS,
+        pytest.param(earlier_version.FORMAT_6, marks=pytest.mark.release),
+        pytest.param(earlier_version.PREVIOUS_RELEASE, marks=pytest.mark.release),
+    ],
 )
 def earlier(request, tmp_path_factory):
     return earlier_version.export(str(tmp_path_factory.mktemp("earlier")), request.param)
