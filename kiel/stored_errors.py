@@ -1,4 +1,4 @@
-"""Keeps the traceback of an error that is raised repeatedly at a constant length."""
+"""Limits the memory that the traceback of a stored error keeps alive."""
 
 import six
 
@@ -26,3 +26,12 @@ def reset_traceback(error):
         raise error
     except BaseException:
         return error
+
+
+def without_frames(error):
+    # type: (Error) -> Error
+    """Return `error` without its traceback and context, whose variables may hold a whole decompressed batch."""
+    if six.PY3:
+        error.__traceback__ = None
+        error.__context__ = None
+    return error

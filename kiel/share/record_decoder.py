@@ -10,6 +10,7 @@ from kiel.consuming.partition import TIMESTAMP_TYPES, UNREADABLE
 from kiel.exc import CorruptRecordError
 from kiel.protocol import records
 from kiel.share.lock_tracker import GAP, RELEASE, Acquisition
+from kiel.stored_errors import without_frames
 
 if TYPE_CHECKING:
     from kiel.protocol.primitives import Span
@@ -183,5 +184,5 @@ class ShareRecordDecoder:
                 self._offset = self._remaining[-1].first if self._remaining else end
 
     def _fail(self, cause: Exception, end: int) -> None:
-        self.error = CorruptRecordError(self.tp.topic, self.tp.partition, self._offset, cause)
+        self.error = CorruptRecordError(self.tp.topic, self.tp.partition, self._offset, without_frames(cause))
         self._advance(end, RELEASE)
