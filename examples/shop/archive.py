@@ -1,0 +1,40 @@
+"""The consumer group "archive" stores the orders in SQLite, with bulk inserts."""
+
+import contextlib
+import sqlite3
+
+from tornado import gen, ioloop
+
+import kiel
+from rejects import is_valid
+
+
+class Archive(object):
+    def __init__(self, create_member, database, rejects):
+        self.consumer = create_member(
+            "archive",
+            max_poll_records=500,
+            fetch_interval_ms=1000,
+            max_wait_time=2000,
+            api_timeout_ms=10000,  # a commit must fail before the handler times out
+        )
+        self.database = database
+        self.rejects = rejects
+
+    def start(self):
+        return kiel.consume_until_closed(
+            self.consumer, "orders", self.store, batch=True, handler_timeout_ms=60000
+        )
+
+    @gen.coroutine
+    def store(self, orders):
+        yield self.consumer.commit_offsets()  # commits the previous batch
+        valid = [each for each in orders if is_valid(each)]
+        yield ioloop.IOLoop.current().run_in_executor(None, self.insert, valid)
+        # This comes last, so that retries of the insert do not repeat it.
+        yield [self.rejects.add_invalid(each) for each in orders if not is_valid(each)]
+
+    def insert(self, orders):
+        with contextlib.closing(sqlite3.connect(self.database)) as db, db:
+            db.execute("CREATE TABLE IF NOT EXISTS orders (id PRIMARY KEY, item)")
+            db.executemany("INSERT OR REPLACE INTO orders VALUES (:id, :item)", orders)

@@ -1,0 +1,98 @@
+"""Runs the shop until Ctrl-C, on in-memory servers unless you name real ones.
+
+Real servers need the topics orders, invoices and rejects.
+"""
+
+import argparse
+import errno
+import logging
+import os
+import socket
+import sys
+import threading
+import time
+
+from tornado import gen, httpserver, ioloop, netutil, process
+
+import kiel
+from kiel.testing import EmbeddedCluster, EmbeddedZooKeeper
+from shop import Shop
+
+
+def serve(shop, sockets, processes):
+    if processes != 1:
+        process.fork_processes(processes)
+    server = httpserver.HTTPServer(shop.application)
+
+    @gen.coroutine
+    def main():
+        loops = yield shop.start()
+        server.add_sockets(sockets)
+        yield kiel.run_until_stopped(server, *(shop.clients + loops))
+
+    try:
+        ioloop.IOLoop.current().run_sync(main)
+    finally:
+        watchdog = threading.Thread(target=force_exit)
+        watchdog.daemon = True
+        watchdog.start()
+
+
+def force_exit():
+    """Python waits for executor threads at exit, even for a hung insert."""
+    time.sleep(5)
+    logging.error("a thread is still running after the shutdown; exiting anyway")
+    os._exit(1)
+
+
+def parse_options():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--brokers", help="Kafka's HOST:PORT,...")
+    parser.add_argument("--zookeeper", help="ZooKeeper's HOST:PORT,...")
+    parser.add_argument(
+        "--broker-version", choices=["0.8.2", "0.9"], help="for Kafka before 0.10"
+    )
+    parser.add_argument("--database", default="orders.db", help="default: orders.db")
+    parser.add_argument("--port", type=int, default=8888, help="default: 8888")
+    parser.add_argument("--processes", type=int, default=1, help="default: 1")
+    options = parser.parse_args()
+    if bool(options.brokers) != bool(options.zookeeper):
+        parser.error("pass both --brokers and --zookeeper, or neither")
+    if not options.brokers and (options.processes != 1 or options.broker_version):
+        parser.error("--processes and --broker-version require --brokers")
+    return options
+
+
+def listen(port):
+    try:
+        sockets = netutil.bind_sockets(port, "127.0.0.1")
+    except socket.error as error:
+        if error.errno != errno.EADDRINUSE:
+            raise
+        sys.exit("Port %d is in use. Choose another with --port." % port)
+    address = "%s:%d" % sockets[0].getsockname()
+    print("Order from another terminal, and stop the shop with Ctrl-C:\n")
+    print("    curl -L -d item=book %s/orders" % address)
+    print("    curl %s/health\n" % address)
+    sys.stdout.flush()
+    return sockets
+
+
+def run_shop(options):
+    logging.basicConfig(format="%(asctime)s %(levelname)s %(name)s: %(message)s")
+    logging.getLogger("kiel").setLevel(logging.INFO)
+    sockets = listen(options.port)
+    if options.brokers:
+        shop = Shop(
+            options.brokers, options.zookeeper, options.database, options.broker_version
+        )
+        serve(shop, sockets, options.processes)
+        return
+    with EmbeddedCluster() as cluster, EmbeddedZooKeeper() as zookeeper:
+        for topic in "orders", "invoices", "rejects":
+            cluster.create_topic(topic, partitions=4)
+        serve(Shop(cluster.brokers, zookeeper.hosts, options.database), sockets, 1)
+
+
+if __name__ == "__main__":
+    run_shop(parse_options())
