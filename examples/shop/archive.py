@@ -32,7 +32,8 @@ class Archive(object):
         valid = [each for each in orders if is_valid(each)]
         yield ioloop.IOLoop.current().run_in_executor(None, self.insert, valid)
         # This comes last, so that retries of the insert do not repeat it.
-        yield [self.rejects.add_invalid(each) for each in orders if not is_valid(each)]
+        invalid = [each for each in orders if not is_valid(each)]
+        yield gen.multi([self.rejects.add_invalid(each) for each in invalid])
 
     def insert(self, orders):
         with contextlib.closing(sqlite3.connect(self.database)) as db, db:

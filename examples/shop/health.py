@@ -53,8 +53,8 @@ class Health(web.RequestHandler):
         problems = []
         if lag is None:
             problems.append("Kafka does not report the end offsets")
-        if health["state"] != "stable":
-            problems.append("the group member is " + health["state"])
+        if health["state"] != "connected":
+            problems.append("the ZooKeeper session is " + health["state"])
         if "retrying" in health:
             failure = health["retrying"]["orders"]
             problems.append("retrying for %d s" % (failure["retrying_ms"] / 1000))

@@ -1,34 +1,27 @@
-"""The program of docs/tornado.rst with bad records, failing handlers and an outage. Python 2.7 runs these tests too."""
+"""The shop of docs/tornado.rst with bad records, failing handlers and an outage. Python 2.7 runs these tests too."""
 
+import contextlib
 import json
-import re
+import sqlite3
 
 import pytest
 from tornado import concurrent, gen, httpclient, httpserver, testing
 
 import kiel
-from tests.docs import blocks
+from tests.support import shop_example
 from tests.support.loop import on_loop
+from tests.support.relay import Relay
 from tests.support.waiting import until
 
-FILES = blocks.files("docs/tornado.rst")
+ORDER = {"id": "1", "item": "tea"}
+HEALTHY = {"lag": 0, "problems": []}
 
 pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 
 
-def load(*replacements):
-    code = FILES["handlers.py"] + "\n" + FILES["shop.py"]
-    for old, new in replacements:
-        assert code.count(old) == 1
-        code = code.replace(old, new)
-    names = {}
-    exec(re.sub("from handlers import .*", "", code), names)
-    return names
-
-
 class Service(object):
     def __init__(self, cluster, zookeeper, *replacements):
-        self.shop = load(*replacements)["Shop"](cluster.brokers, zookeeper.hosts)
+        self.shop = shop_example.load(*replacements)(cluster.brokers, zookeeper.hosts, ":memory:")
         listener, self._port = testing.bind_unused_port()
         self._server = httpserver.HTTPServer(self.shop.application)
         self._server.add_socket(listener)
@@ -46,6 +39,15 @@ class Service(object):
         raise gen.Return((yield self.fetch(path, **options)).code)
 
     @gen.coroutine
+    def health(self):
+        response = yield self.fetch("/health")
+        assert response.code == 200
+        raise gen.Return(json.loads(response.body))
+
+    def until_healthy(self):
+        return until(self.health, accept=lambda report: report == {"billing": HEALTHY, "archive": HEALTHY})
+
+    @gen.coroutine
     def stop(self):
         self._server.stop()
         yield self._server.close_all_connections()
@@ -61,13 +63,19 @@ def cluster(kiel_cluster):
 
 @pytest.mark.real_time
 @on_loop(90)
-def test_undecodable_order_is_stored_and_the_next_is_billed(cluster, kiel_zookeeper):
-    cluster.produce_many("orders", [b"\xff{", None, b'{"id": "1"}'], serializer=bytes)
-    service = Service(cluster, kiel_zookeeper)
+def test_both_groups_reject_invalid_orders_and_handle_the_rest(cluster, kiel_zookeeper, tmpdir):
+    invalid = [b"\xff{", b"[]", b'{"id": 1}']
+    cluster.produce_many("orders", invalid + [None], serializer=bytes)
+    cluster.produce_many("orders", [dict(ORDER, id=str(number)) for number in range(12)])
+    service = Service(cluster, kiel_zookeeper, ("max_poll_records=500", "max_poll_records=5"))
+    service.shop.archive.database = str(tmpdir.join("orders.db"))
     yield service.start()
-    yield until(lambda: cluster.values("invoices"))
+    yield [cluster.caught_up(group, "orders") for group in ("billing", "archive")]
     yield service.stop()
-    assert cluster.values("rejects", bytes) == [b"\xff{"]
+    assert sorted(cluster.values("rejects", bytes)) == sorted(invalid * 2)
+    assert len(cluster.values("invoices")) == 12
+    with contextlib.closing(sqlite3.connect(service.shop.archive.database)) as db:
+        assert db.execute("SELECT COUNT(*) FROM orders").fetchone() == (12,)
 
 
 @pytest.mark.real_time
@@ -77,7 +85,9 @@ def test_outage_fails_the_post_but_not_the_health_check(cluster, kiel_zookeeper,
     service = Service(cluster, kiel_zookeeper, ("delivery_timeout_ms=5000", "delivery_timeout_ms=200"))
     yield service.start()
     assert (yield service.status("/orders", method="POST", body="item=tea")) == 503
-    assert (yield service.status("/health")) == 200
+    assert (yield service.health())["archive"]["lag"] is None
+    cluster.broker_up()
+    yield service.until_healthy()
     yield service.stop()
     logbook.expect("503 POST /orders")
     for text in "no broker could be reached", "cannot connect", "delivery_timeout_ms":
@@ -87,9 +97,9 @@ def test_outage_fails_the_post_but_not_the_health_check(cluster, kiel_zookeeper,
 @pytest.mark.real_time
 @on_loop(90)
 def test_hung_handler_fails_its_loop_and_the_next_process_bills_the_order(cluster, kiel_zookeeper, logbook):
-    cluster.produce("orders", {"id": "1"})
-    hung = Service(cluster, kiel_zookeeper, ("handler_timeout_ms=60000", "handler_timeout_ms=500"))
-    hung.shop.bill = lambda order: concurrent.Future()
+    cluster.produce("orders", ORDER)
+    hung = Service(cluster, kiel_zookeeper, ("bill, handler_timeout_ms=60000", "bill, handler_timeout_ms=500"))
+    hung.shop.billing.bill = lambda order: concurrent.Future()
     yield hung.start()
     with pytest.raises(kiel.HandlerTimeoutError):
         yield hung.loops.pop(0)
@@ -104,14 +114,67 @@ def test_hung_handler_fails_its_loop_and_the_next_process_bills_the_order(cluste
 
 @pytest.mark.real_time
 @on_loop(90)
-def test_health_reports_the_lag_behind_a_failing_order(cluster, kiel_zookeeper, logbook):
-    def is_alarming(response):
-        report = json.loads(response.body)
-        return report["lag"] == 2 and report["retrying_ms"] > 0
+def test_failed_invoice_is_reported_and_retried_but_not_rejected(cluster, kiel_zookeeper, logbook):
+    def is_alarming(report):
+        return report["billing"]["lag"] == 2 and "retrying for" in str(report["billing"]["problems"])
 
-    cluster.produce_many("orders", [{}, {"id": "1"}])
+    cluster.produce_many("orders", [ORDER, ORDER])
+    cluster.push_errors("produce", ["TOPIC_AUTHORIZATION_FAILED"] * 1000)
     service = Service(cluster, kiel_zookeeper)
     yield service.start()
-    yield until(lambda: service.fetch("/health"), accept=is_alarming)
+    yield until(service.health, accept=is_alarming)
+    cluster.clear_errors("produce")
+    yield service.until_healthy()
     yield service.stop()
+    assert (len(cluster.values("invoices")), cluster.values("rejects")) == (2, [])
     logbook.expect("the handler failed for orders[0] at offset 0")
+    logbook.allow("TOPIC_AUTHORIZATION_FAILED")
+
+
+@pytest.mark.real_time
+@on_loop(90)
+def test_health_reports_a_network_cut(cluster, kiel_zookeeper, logbook):
+    (broker,) = cluster.brokers
+    relay = Relay(int(broker.rpartition(":")[2]))
+    through_relay = "broker_version=broker_version", "address_map=%r" % {broker: "127.0.0.1:%d" % relay.port}
+    service = Service(cluster, kiel_zookeeper, through_relay, ("MAX_AGE_SECONDS = 10", "MAX_AGE_SECONDS = 1"))
+    yield service.start()
+    yield service.until_healthy()
+    relay.cut()
+    silent = {"lag": None, "problems": ["Kafka does not report the end offsets"]}
+    yield until(service.health, accept=lambda report: report["billing"] == silent)
+    relay.mend()
+    yield service.until_healthy()
+    yield service.stop()
+    yield relay.close()
+    logbook.allow("requests have waited")
+
+
+@pytest.mark.real_time
+@on_loop(90)
+def test_archive_stores_only_one_batch_while_commits_fail(cluster, kiel_zookeeper, logbook):
+    cluster.produce_many("orders", [ORDER] * 20)
+    service = Service(
+        cluster,
+        kiel_zookeeper,
+        ("max_poll_records=500", "max_poll_records=5"),
+        ("api_timeout_ms=10000", "api_timeout_ms=500"),
+    )
+    stored = []
+
+    def insert(orders):
+        if not stored:
+            cluster.push_errors("offset_commit", ["COORDINATOR_LOAD_IN_PROGRESS"] * 10000)
+        stored.extend(orders)
+
+    service.shop.archive.insert = insert
+    yield service.start()
+    yield until(lambda: stored and "retrying" in service.shop.archive.consumer.health())
+    assert len(stored) <= 5
+    cluster.clear_errors("offset_commit")
+    yield cluster.caught_up("archive", "orders")
+    yield service.stop()
+    assert len(stored) == 20
+    logbook.expect("the handler failed for")
+    for text in "COORDINATOR_LOAD_IN_PROGRESS", "api_timeout_ms":
+        logbook.allow(text)

@@ -1,4 +1,4 @@
-"""Runs the files of docs/tornado.rst and the README's first program. Python 2.7 runs these tests too."""
+"""Runs the shop, the code of docs/tornado.rst and the README's first program. Python 2.7 runs these tests too."""
 
 import collections
 import contextlib
@@ -7,7 +7,6 @@ import os
 import re
 import signal
 import socket
-import sqlite3
 import sys
 
 import pytest
@@ -16,12 +15,12 @@ from tornado import gen, httpclient, httpserver, testing, web
 
 import kiel
 from tests.docs import blocks
-from tests.support import process
+from tests.support import process, shop_example
 from tests.support.kafka import free_ports
 from tests.support.loop import on_loop
 from tests.support.waiting import until
 
-FILES = blocks.files("docs/tornado.rst")
+FILES = dict(shop_example.FILES, **blocks.files("docs/tornado.rst"))
 
 pytestmark = [pytest.mark.slow, pytest.mark.embedded, pytest.mark.real_time]
 
@@ -83,18 +82,43 @@ def test_readme_application_bills_an_order_and_exits_on_ctrl_c(program):
     assert process.without_stall_warnings(program.log()) == "billed: book\n"
 
 
+def edit(program, name, old, new):
+    path = os.path.join(program.directory, name)
+    with open(path) as source:
+        code = source.read()
+    assert code.count(old) == 1
+    with open(path, "w") as target:
+        target.write(code.replace(old, new))
+
+
+@on_loop(90)
+def test_shop_answers_its_printed_command_and_exits_on_ctrl_c(program):
+    port = yield shop_example.start(program, "serve.py")
+    assert json.loads((yield fetch(port, "/orders", "item=book")).body)["total"] == 10
+    with pytest.raises(process.ProcessError, match="is in use. Choose another with --port"):
+        process.run([sys.executable, shop_example.SERVE, "--port", str(port)])
+    assert program.stop(signal.SIGINT) == 0
+    assert not re.search("ERROR|Traceback", program.log())
+
+
+@on_loop(90)
+def test_shop_exits_after_a_hung_insert(program):
+    edit(program, "archive.py", "handler_timeout_ms=60000", "handler_timeout_ms=500")
+    edit(program, "archive.py", "yield self.consumer.commit_offsets()", "import threading")
+    edit(program, "archive.py", "self.insert, valid", "threading.Event().wait")
+    edit(program, "serve.py", "time.sleep(5)", "time.sleep(1)")
+    port = yield shop_example.start(program, "serve.py")
+    yield fetch(port, "/orders", "item=book")
+    yield until(lambda: not program.running)
+    assert program.stop() == 1
+    assert "handler_timeout_ms" in program.log() and "exiting anyway" in program.log()
+
+
 @each_style
 @on_loop(90)
-def test_application_that_keeps_ioloop_start_exits_on_ctrl_c(program, files, kiel_cluster, kiel_zookeeper):
-    for topic in "orders", "invoices":
-        kiel_cluster.create_topic(topic)
-    (port,) = free_ports(1)
-    code = files["serve.py"].replace("8888", str(port)).replace("start(2)", "start(1)")
-    code = code.replace("localhost:9092", kiel_cluster.brokers[0]).replace("localhost:2181", kiel_zookeeper.hosts[0])
-    lines = code.strip().splitlines()[:-1] + ["from runner import run", "run(main)"]
-    program.start([sys.executable, "-c", "\n".join(lines)])
-    yield until(lambda: is_listening(port) or not program.running)
-    assert program.running, program.log()
+def test_application_that_keeps_ioloop_start_exits_on_ctrl_c(program):
+    edit(program, "serve.py", "ioloop.IOLoop.current().run_sync(main)", "from runner import run; run(main)")
+    port = yield shop_example.start(program, "serve.py")
     yield fetch(port, "/orders", "item=book")
     assert program.stop(signal.SIGINT) == 0
     assert "shutdown finished" in program.log()
@@ -102,15 +126,11 @@ def test_application_that_keeps_ioloop_start_exits_on_ctrl_c(program, files, kie
 
 @each_style
 @on_loop(90)
-def test_forked_workers_bill_each_order_once_and_commit_at_shutdown(program, files, kiel_cluster, kiel_zookeeper):
+def test_forked_workers_bill_each_order_once_and_commit_at_shutdown(program, kiel_cluster, kiel_zookeeper):
     for topic in "orders", "invoices":
         kiel_cluster.create_topic(topic, partitions=4)
-    (port,) = free_ports(1)
-    code = files["serve.py"].replace("8888", str(port))
-    code = code.replace("localhost:9092", kiel_cluster.brokers[0]).replace("localhost:2181", kiel_zookeeper.hosts[0])
-    program.start([sys.executable, "-c", code])
-    yield until(lambda: is_listening(port) or not program.running)
-    assert program.running, program.log()
+    servers = ["--brokers", kiel_cluster.brokers[0], "--zookeeper", kiel_zookeeper.hosts[0]]
+    port = yield shop_example.start(program, "serve.py", "--processes", "2", *servers)
 
     items = ["item%02d" % number for number in range(20)]
     for item in items:
@@ -119,6 +139,7 @@ def test_forked_workers_bill_each_order_once_and_commit_at_shutdown(program, fil
             response = yield httpclient.AsyncHTTPClient().fetch(response.effective_url)
         assert json.loads(response.body)["item"] == item
 
+    yield kiel_cluster.caught_up("archive", "orders")
     program.stop(signal.SIGTERM)
     yield until(lambda: program.log().count("shutdown finished") == 2)
     yield kiel_cluster.caught_up("billing", "orders")
@@ -161,9 +182,7 @@ def test_invoice_backlog_does_not_block_the_event_loop(kiel_cluster, kiel_zookee
         kiel_cluster.create_topic(topic, partitions=1)
     for number in range(1000):
         kiel_cluster.produce("invoices", {"id": number}, key=str(number))
-    names = load("handlers.py")
-    exec(re.sub("from handlers import .*", "", FILES["shop.py"]), names)
-    shop = names["Shop"](kiel_cluster.brokers, kiel_zookeeper.hosts)
+    shop = shop_example.load()(kiel_cluster.brokers, kiel_zookeeper.hosts, ":memory:")
     loops = yield shop.start()
     invoices = shop.application.settings["invoices"]
     try:
@@ -213,17 +232,3 @@ def test_loop_continues_after_the_first_batch(kiel_cluster):
     yield until(lambda: 2 in shown)
     yield [consumer.close(), loop]
     assert shown == [1, 2]
-
-
-@on_loop(90)
-def test_bulk_insert_stores_every_order(kiel_cluster, kiel_zookeeper, tmpdir):
-    names = load("archive.py")
-    kiel_cluster.produce_many("orders", [None] + [{"id": number, "item": "tea"} for number in range(1200)])
-    archiver = names["create_archiver"](kiel_cluster.brokers, kiel_zookeeper.hosts)
-    yield archiver.connect()
-    with tmpdir.as_cwd():
-        loop = names["start_archiving"](archiver)
-        yield kiel_cluster.caught_up("archive", "orders")
-        yield [archiver.close(), loop]
-        with contextlib.closing(sqlite3.connect("orders.db")) as db:
-            assert db.execute("SELECT COUNT(*) FROM orders").fetchone() == (1200,)

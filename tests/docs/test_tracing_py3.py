@@ -11,7 +11,7 @@ from tornado import httpclient
 
 import kiel
 from tests.docs import blocks
-from tests.docs.application import Application, StopConsuming
+from tests.docs.application import Application
 from tests.docs.web_application import WebApplication
 from tests.support import process
 from tests.support.waiting import until
@@ -101,8 +101,6 @@ def test_extract_example_continues_the_producer_trace(kiel_cluster, spans):
 
     async def pack(order):
         packed.append(order)
-        if len(packed) == 2:
-            raise StopConsuming()
 
     async def scenario():
         application = Application(kiel_cluster.brokers)
@@ -112,8 +110,10 @@ def test_extract_example_continues_the_producer_trace(kiel_cluster, spans):
                 await producer.produce("orders", 2)
         async with kiel.SingleConsumer(kiel_cluster.brokers) as consumer:
             await consumer.determine_offsets("orders", consumer.BEGINNING)
-            with pytest.raises(StopConsuming):
-                await application.run_block(code("tracing.extract"), consumer=consumer, tracer=spans.tracer, pack=pack)
+            example = application.run_block(code("tracing.extract"), consumer=consumer, tracer=spans.tracer, pack=pack)
+            running = asyncio.ensure_future(example)
+            await until(lambda: len(packed) == 2)
+        await running
 
     asyncio.run(scenario())
     untraced, traced = spans.named("pack")

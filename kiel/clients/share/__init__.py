@@ -240,8 +240,11 @@ class ShareConsumer(ProcessOwner, Subscriber, Client):
     def wait_until_ready(self) -> asyncio.Future[None]:
         """Wait until the consumer has its assignment, and has fetched from each assigned partition.
 
-        The first fetch makes the broker set a new share group's start offset. Without a running ``consume`` or
-        ``process()``, this call sends it. That may acquire one record per broker, which the next call delivers.
+        The first fetch makes the broker choose a new share group's start offset. Under "latest", a leader change can
+        still skip records until the partition's first acknowledgement. Use "earliest" to prevent that.
+
+        Without a running ``consume`` or ``process()``, this call sends that fetch. It may acquire one record per
+        broker, which the next call delivers.
         It raises the same errors as :meth:`BaseConsumer.wait_until_ready()
         <kiel.clients.consumer.BaseConsumer.wait_until_ready>`.
         """

@@ -1,0 +1,35 @@
+"""Runs examples/shop, in the test's process or in its own."""
+
+import os
+import re
+import sys
+
+from tornado import gen
+
+from tests.docs import blocks
+from tests.support.waiting import until
+
+DIRECTORY = os.path.join(blocks.ROOT, "examples", "shop")
+SERVE = os.path.join(DIRECTORY, "serve.py")
+FILES = {name: blocks.page(os.path.join(DIRECTORY, name)) for name in os.listdir(DIRECTORY) if name.endswith(".py")}
+MODULES = ["rejects", "billing", "archive", "handlers", "health", "shop"]
+
+
+def load(*replacements):
+    """Return the Shop class, after making each (old, new) replacement in the shop's source."""
+    code = "\n".join(FILES[name + ".py"] for name in MODULES)
+    for old, new in replacements:
+        assert code.count(old) == 1
+        code = code.replace(old, new)
+    names = {}
+    exec(re.sub("from (%s) import .*" % "|".join(MODULES), "", code), names)
+    return names["Shop"]
+
+
+@gen.coroutine
+def start(server, script, *options):
+    """Start the shop in a new ``process.Server``, and return the port of the curl command that it prints."""
+    server.start([sys.executable, script, "--port", "0"] + list(options))
+    command = re.compile(r"curl -L -d item=book 127.0.0.1:(\d+)/orders")
+    found = yield until(lambda: command.search(server.log()), describe=server.log)
+    raise gen.Return(int(found.group(1)))
