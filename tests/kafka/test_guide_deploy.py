@@ -141,7 +141,11 @@ def roll(deploy, producer, topic, roots):
 @pytest.mark.release
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize("kind", ["defaults", "guide"])
-@pytest.mark.parametrize("commit", [earlier_version.RELEASE_0_11, earlier_version.RELEASE_0_13], ids=["0.11", "0.13"])
+@pytest.mark.parametrize(
+    "commit",
+    [earlier_version.RELEASE_0_11, earlier_version.RELEASE_0_13, earlier_version.PREVIOUS_RELEASE],
+    ids=["0.11", "0.13", "previous"],
+)
 @on_loop(timeout=380)
 def test_upgrade_deploy_and_rollback_handle_each_record_once(kafka, zookeeper, tmpdir, record_property, commit, kind):
     earlier = earlier_version.export(str(tmpdir), commit)
