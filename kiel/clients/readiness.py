@@ -1,8 +1,8 @@
 """When a consumer is ready: the condition of ``wait_until_ready()`` and of the readiness probe at start-up."""
 
+import collections
 import copy
 
-from tornado import gen
 from tornado.concurrent import Future
 
 from kiel import clock, futures, loop_affinity
@@ -15,7 +15,7 @@ from kiel.protocol.consumer_group_describe import ConsumerGroupDescribeRequest
 from kiel.stored_errors import reset_traceback
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Collection, Optional, Set  # noqa: F401
+    from typing import Any, Collection, Dict, List, Optional, Set  # noqa: F401
 
     from kiel.consuming.partition import PartitionReader  # noqa: F401
     from kiel.coordination.group_context import GroupContext  # noqa: F401
@@ -23,6 +23,8 @@ if False:  # Python 2.7 has no typing module.
 
 # The condition depends on the connection, the membership and every partition. Polling keeps it off their hot paths.
 POLL_SECONDS = 0.02
+# Each poll scans the topics. Beyond this many, the interval grows with them, so that polling does not slow start-up.
+TOPICS_PER_POLL = 200
 
 # Readiness stops waiting for a partition of an unused topic after this many refused lookups.
 MAX_UNUSED_FAILURES = 5
@@ -54,6 +56,60 @@ class Scope(object):
         # type: () -> bool
         return self._unlisted is not None or any(self._subscription.is_unseen(topic) for topic in self.topics)
 
+    def is_same(self, other):
+        # type: (Scope) -> bool
+        """Whether both cover the same topics, now and after any ``update``."""
+        if self.stores_every_start != other.stores_every_start:
+            return False
+        return self.unlisted_version is other.unlisted_version and self.topics == other.topics
+
+    @property
+    def unlisted_version(self):
+        # type: () -> object
+        """An object that identifies the unlisted pattern, or None. Each new subscription has a new list of topics."""
+        return None if self._unlisted is None else self._unlisted.topics
+
+
+class Check(object):
+    """One polling loop, and the calls that share its outcome.
+
+    `history` and `process_failure` are the errors that predate those calls, or do not concern them.
+    """
+
+    def __init__(self, scope, history, process_failure):
+        # type: (Scope, Any, Any) -> None
+        self.scope = scope
+        self.history = history
+        self.process_failure = process_failure
+        self.waiters = collections.OrderedDict()  # type: Dict[Future[None], None]
+
+    def add(self, waiter):
+        # type: (Future[None]) -> None
+        self.waiters[waiter] = None
+        waiter.add_done_callback(lambda _: self.waiters.pop(waiter, None))
+
+    @property
+    def is_awaited(self):
+        # type: () -> bool
+        return not all(each.done() for each in self.waiters)
+
+    def is_same(self, other):
+        # type: (Check) -> bool
+        """Whether both would have the same outcome."""
+        has_same_errors = self.history == other.history and self.process_failure is other.process_failure
+        return has_same_errors and self.scope.is_same(other.scope)
+
+    def move_waiters(self, other):
+        # type: (Check) -> None
+        for waiter in self.waiters:
+            other.add(waiter)
+        self.waiters.clear()
+
+    def finish(self, polling):
+        # type: (Future[None]) -> None
+        for waiter in list(self.waiters):
+            futures.pass_on(polling, waiter)
+
 
 class Readiness(object):
     """The waiting that all consumers have in common. ``was_ready`` stays true once the condition has been seen."""
@@ -63,6 +119,7 @@ class Readiness(object):
         self._consumer = consumer
         self._subscription = subscription or Subscription()
         self._probed = None  # type: Optional[Scope]
+        self._checks = []  # type: List[Check]  # those that are polling, oldest first
         self.was_ready = False
 
     def pending(self):
@@ -126,11 +183,13 @@ class Readiness(object):
 
     def wait(self):
         # type: () -> Future[None]
-        """Return a Future that resolves when the consumer is ready. Cancelling it ends the polling."""
+        """Return a Future that resolves when the consumer is ready. Cancelling the last one ends the polling."""
         internal_api.check_event_loop(self._consumer)
         loop_affinity.ensure_current()
         ready = Future()  # type: Future[None]
-        internal_api.tasks(self._consumer).when_ended(self._poll(ready), lambda ended: futures.pass_on(ended, ready))
+        check = Check(self._new_scope(), self._history(), self._process_failure())
+        check.add(ready)
+        internal_api.tasks(self._consumer).when_ended(futures.keep_quiet(self._run(check)), check.finish)
         return ready
 
     def _process_failure(self):
@@ -151,20 +210,32 @@ class Readiness(object):
             return False
         return any(isinstance(consumer.cluster.topic_errors.get(topic), UnknownTopicError) for topic in topics)
 
-    @gen.coroutine
-    def _poll(self, ready):
-        # type: (Future[None]) -> Any
-        consumer = self._consumer
-        scope = self._new_scope()
-        history = self._history()
-        earlier_failure = self._process_failure()
-        prompt_at = clock.now()
-        if self._has_missing(scope.topics):
+    @futures.delegating
+    def _run(self, check):
+        # type: (Check) -> Any
+        cluster = self._consumer.cluster
+        if self._has_missing(check.scope.topics):
             # The application may have created the topic just now. A refresh in flight may precede that.
-            yield consumer.cluster.learn_of(scope.topics.difference(consumer.cluster.topics))
-        while not ready.done():
+            yield cluster.learn_of(check.scope.topics.difference(cluster.topics))
+        self._checks.append(check)
+        try:
+            yield self._poll(check)
+        finally:
+            self._checks.remove(check)
+
+    def _poll(self, check):
+        # type: (Check) -> Any
+        """Poll until the consumer is ready, or until an older Check can take over the waiters."""
+        consumer = self._consumer
+        scope = check.scope
+        prompt_at = clock.now()
+        while check.is_awaited:
+            oldest = next(each for each in self._checks if each.is_awaited and each.is_same(check))
+            if oldest is not check:
+                check.move_waiters(oldest)
+                return
             failure = self._process_failure()
-            if failure is not None and failure is not earlier_failure:
+            if failure is not None and failure is not check.process_failure:
                 raise reset_traceback(failure[0])
             connection = internal_api.first_connection(consumer)
             if connection.is_pending:
@@ -181,8 +252,10 @@ class Readiness(object):
                 if clock.now() >= prompt_at:
                     prompt_at = clock.now() + AGAIN_SECONDS
                     self._prompt()
-                self._raise_errors(history, scope.topics)
-            yield internal_api.tasks(consumer).sleep_unless_closing(POLL_SECONDS)
+                self._raise_errors(check.history, scope.topics)
+                check.history = self._history()
+            seconds = POLL_SECONDS * max(1, len(scope.topics) // TOPICS_PER_POLL)
+            yield internal_api.tasks(consumer).sleep_unless_closing(min(seconds, AGAIN_SECONDS))
 
 
 class PositionReadiness(Readiness):
