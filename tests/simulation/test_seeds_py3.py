@@ -9,7 +9,7 @@ from tests.simulation.seeds import SOAK_SEED_COUNT, current_commit, quick_seeds,
 from tests.simulation.workloads import WORKLOADS
 
 SEEDS_PER_TEST = 1000
-# make test runs these workloads, and make test-slow the others.
+# make test runs these workloads, and make check all of them. make test-slow has their seeds among the quick ones.
 SAMPLED = ("produce", "group", "grouped", "single")
 CASES = [pytest.param(each, marks=pytest.mark.sample) if each in SAMPLED else each for each in WORKLOADS]
 
@@ -20,20 +20,26 @@ def check_seeds(*arguments):
         pytest.fail(finished.stdout, pytrace=False)
 
 
-# In the file's own xdist group, these cases would delay the longest test of make test-slow.
-@pytest.mark.xdist_group("few-seeds")
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("workload", CASES)
 def test_delivery_guarantees_hold_for_a_few_seeds_of_each_workload(workload):
     check_seeds(",".join(map(str, sample_seeds(2))), "--workload", workload)
 
 
+# This is the longest test of make test-slow. Two more slow tests must follow it in this file, because xdist queues
+# the next group behind a worker's last two tests.
 @pytest.mark.slow
 @pytest.mark.timeout(2400)
 def test_delivery_guarantees_hold_under_random_faults():
     check_seeds("quick", "--require-all-checks")
 
 
+@pytest.mark.slow
+def test_quick_seeds_include_the_few_seeds_of_each_workload():
+    assert set(sample_seeds(2)) <= set(quick_seeds())
+
+
+@pytest.mark.slow
 def test_each_commit_has_its_own_soak_seeds():
     ranges = [soak_seeds(commit) for commit in ("0" * 40, "00001" + "0" * 35, "f" * 40)]
     assert len(set().union(*ranges)) == len(ranges) * SOAK_SEED_COUNT
