@@ -1,4 +1,4 @@
-# make demo, dashboard, workers and test require Python 3.8 or later (PYTHON=...), and make lint and check 3.10.
+# make demo, shop, dashboard, workers and test require Python 3.8 or later (PYTHON=...), and make lint and check 3.10.
 # Real Kafka requires Java 17 and Maven. docs/contributing.rst lists the targets and the other programs that tests use.
 PYTHON ?= python3
 VENV := .venv
@@ -12,11 +12,15 @@ export KIEL_CACHE ?= $(CURDIR)/.cache
 # Tests start hundreds of processes, and without cached bytecode each would recompile every module.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: demo dashboard workers test check test-all test-slow test-installed test-pythons test-release soak lint docs bench instructions dist dist-portable clean
+.PHONY: demo shop dashboard workers test check test-all test-slow test-installed test-pythons test-release soak lint docs bench instructions dist dist-portable clean
 .PHONY: test-platforms test-macos test-arm64 test-windows test-setup download-servers prepare-servers
 
 demo: $(VENV)/demo.stamp
 	$(VENV)/bin/python examples/flights.py
+
+# For real servers: make shop OPTIONS="--brokers localhost:9092 --zookeeper localhost:2181"
+shop: $(VENV)/kiel.stamp
+	$(VENV)/bin/python examples/shop/serve.py $(OPTIONS)
 
 dashboard: $(VENV)/demo.stamp
 	$(VENV)/bin/python examples/dashboard/dashboard.py
@@ -126,11 +130,16 @@ clean:
 	rm -rf $(VENV) $(TOOLS) .tox .cache build dist docs/_build *.egg-info .pytest_cache .hypothesis .mypy_cache .ruff_cache
 
 # Each stamp file records an installation, which make repeats when a prerequisite is newer.
-.SILENT: $(VENV)/stamp $(VENV)/demo.stamp $(VENV)/test.stamp $(TOOLS)/stamp
+.SILENT: $(VENV)/stamp $(VENV)/kiel.stamp $(VENV)/demo.stamp $(VENV)/test.stamp $(TOOLS)/stamp
 
 $(VENV)/stamp:
 	@echo "Creating the virtual environment $(VENV) ..."
 	$(PYTHON) -m venv --clear $(VENV)
+	touch $@
+
+$(VENV)/kiel.stamp: $(SOURCES) | $(VENV)/stamp
+	@echo "Installing kiel and compiling its extensions ..."
+	$(INSTALL) --editable .
 	touch $@
 
 $(VENV)/demo.stamp: $(SOURCES) examples/requirements.txt | $(VENV)/stamp
