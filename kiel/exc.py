@@ -228,7 +228,7 @@ class Reject(KielError):
 
 
 class Retry(KielError):
-    """Raise this in a ``process()`` handler or a deserializer to retry the record after at least `after_ms`."""
+    """Raise this in a handler or a deserializer to retry the record after at least `after_ms`."""
 
     def __init__(self, message="retry requested", after_ms=0):
         super(Retry, self).__init__(message)

@@ -32,6 +32,7 @@ FLOORS += ["compression", "metrics", "the ground"]
 GROUND = {"exc", "constants", "settings", "backoff", "clock", "futures", "libraries"}
 GROUND |= {"__version__", "tracing", "awaitable_results", "serde_interface", "config_file_reader", "signals"}
 GROUND |= {"callback_errors", "generic_classes", "http_proxy", "http_request", "sockets", "tls_handshake"}
+GROUND |= {"callback_scope"}
 GROUND |= {"background_tasks", "escaping", "log_once", "loop_affinity", "stored_errors", "type_aliases"}
 # What Python 2.7 can't read
 PYTHON3 = (os.path.join("cli", "commands"), os.path.join("clients", "admin"), os.path.join("clients", "processing"))

@@ -29,7 +29,9 @@ ROWS = {
     "async_for": 20000,
     "consume_records": 20000,
     "process": 10000,
+    "loop": 20000,
     "live": 500,
+    "live_loop": 500,
     "live_floor": 500,
 }
 

@@ -88,6 +88,10 @@ async def read_with_process(consumer: Any, handler: Handler) -> None:
     await consumer.process(handle, on_failure="raise")
 
 
+async def read_with_loop(consumer: Any, handler: Handler) -> None:
+    await kiel.consume_until_closed(consumer, TOPIC, handler.handle, records=True)
+
+
 async def consume(read: Callable[..., Any], broker: BrokerProcess, count: int, mark: Mark) -> None:
     """The broker appends the counted records after the first mark, so none of them is prefetched before it."""
     handler = Handler()
@@ -133,10 +137,18 @@ def consume_loop(consumer: Any, feed: LiveFeed) -> Generator[Any, Any, None]:
             return
 
 
-async def live(broker: BrokerProcess, count: int, mark: Mark) -> None:
+async def handler_loop(consumer: Any, feed: LiveFeed) -> None:
+    def handle(value: Any) -> None:
+        if not feed.handle([value]):
+            consumer.close()
+
+    await kiel.consume_until_closed(consumer, TOPIC, handle)
+
+
+async def live(read: Callable[..., Any], broker: BrokerProcess, count: int, mark: Mark) -> None:
     """This is not a GroupedConsumer, because the ZooKeeper client's threads cannot run on the virtual clock."""
     async with kiel.ManagedConsumer(broker.address, "billing", [TOPIC], auto_offset_reset="earliest") as consumer:
-        await consume_loop(consumer, LiveFeed(broker, count, mark))
+        await read(consumer, LiveFeed(broker, count, mark))
 
 
 async def live_floor(broker: BrokerProcess, count: int, mark: Mark) -> None:
@@ -151,6 +163,8 @@ WORKLOADS = {
     "async_for": functools.partial(consume, read_iterator),
     "consume_records": functools.partial(consume, read_batches),
     "process": functools.partial(consume, read_with_process),
-    "live": live,
+    "loop": functools.partial(consume, read_with_loop),
+    "live": functools.partial(live, consume_loop),
+    "live_loop": functools.partial(live, handler_loop),
     "live_floor": live_floor,
 }

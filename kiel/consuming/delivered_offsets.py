@@ -9,6 +9,8 @@ import collections
 import sys
 import weakref
 
+from kiel.consuming.handler_scope import current_call
+
 if False:  # Python 2.7 has no typing module.
     from contextvars import ContextVar  # noqa: F401
     from typing import Any, Dict, Iterable, Optional, Sequence, Set, Tuple  # noqa: F401
@@ -53,6 +55,7 @@ class TransactionOwner(object):
 
     def __init__(self):
         # type: () -> None
+        self.call = current_call()
         self.task = None  # type: Optional[TaskRef]
         self.mark = _NO_MARK  # type: _Mark
         self.requests = {}  # type: Dict[str, _Request]
@@ -73,6 +76,9 @@ class BatchOwners(object):
     def note(self, topic):
         # type: (Optional[str]) -> None
         """The calling code requests a batch of `topic`, or of any topic if that is None."""
+        call = current_call()
+        if call is not None:
+            call.scope.topics.add(topic)
         if _context is None or topic is None:
             self._latest.clear()
             return
@@ -94,6 +100,12 @@ class BatchOwners(object):
             for topic, request in self._latest.items()
             if request is owner.requests.get(topic) or request.mark is owner.mark
         }
+
+    def consumed_by(self, owner):
+        # type: (TransactionOwner) -> Set[str]
+        """The topics that `owner` consumes itself, without those of the task that started it."""
+        requests = {topic: self._latest[topic] for topic in self._own(owner)}
+        return {topic for topic, each in requests.items() if each.mark is owner.mark or each.task == owner.task}
 
     def foreign(self, owner):
         # type: (TransactionOwner) -> Set[str]

@@ -18,7 +18,9 @@ from kiel.consuming.record_deserializer import deserialize
 from kiel.exc import DeserializationError
 
 if False:  # Python 2.7 has no typing module.
-    from typing import List  # noqa: F401
+    from typing import Dict, List, Optional  # noqa: F401
+
+    from kiel.consuming.partition import PartitionReader  # noqa: F401
 
 log = escaping.logger(__name__)
 
@@ -61,10 +63,11 @@ class Delivery(object):
 
     ``values`` is what it has so far, and ``error`` what the call has to raise if there are no values. ``runs`` says
     where they are from, [(partition, offsets)] in their order. Up to `read_ahead` further records are deserialized,
-    and left in their Piece.
+    and left in their Piece. ``quotas`` is None, or {reader: how many more records to take from it}.
     """
 
     is_interrupted = _pauses_collector = False
+    quotas = None  # type: Optional[Dict[PartitionReader, int]]
     _error_callback = None
     _return_by = UNLIMITED
 
@@ -154,6 +157,8 @@ class Delivery(object):
                 if self._has_moved_after_delivery(reader):
                     # An acknowledgement or give_back() could not tell the records before the seek from those after it.
                     break
+                if self.quotas is not None and not self.quotas[reader]:
+                    break
                 self._begin(reader)
                 piece = reader.peek()
                 if piece is None:
@@ -184,6 +189,8 @@ class Delivery(object):
         """Take a few records, or the next step for the one in ``reader.hold``. Returns the Futures to wait for."""
         hold, weight = reader.hold, piece.weight
         most = int(min(len(piece), self._records_left, 1 + self._bytes_left // weight))
+        if self.quotas is not None:
+            most = min(most, self.quotas[reader])
         if piece.deserializer is not self._deserializer:
             piece.ahead, piece.deserializer = [], self._deserializer
         if piece.ahead:
@@ -249,9 +256,16 @@ class Delivery(object):
         self._begun[reader].count += count
         self._records_left -= count
         self._bytes_left -= count * piece.weight
+        if self.quotas is not None:
+            self.quotas[reader] -= count
 
     def _handle_failure(self, reader, piece, cause):
         """Apply `on_error` to the reader's next record. Returns the Futures to wait for."""
+        if piece.columns.offset(piece.start) in reader.progress.skipped:
+            reader.hold.end()
+            reader.take(1)
+            self._begun[reader].count += 1
+            return ()
         action, cause = self._fetcher.holds.decide(cause, self._on_error, reports_outages=True)
         if action == HOLD:
             reader.hold.wait(cause, as_records(reader, piece, piece.columns.values[piece.start :]))
@@ -285,6 +299,8 @@ class Delivery(object):
         if reader.piece is piece:
             # What isn't handed out takes nothing off what this call may hand out. (All may have been taken back.)
             self._begin(reader)
+            if reader.buffer.retained_from is not None:
+                reader.progress.note_skip(piece.columns.offset(piece.start))
             reader.take(1)
             self._fetcher.holds.skipped[reader.topic] += 1
             self._begun[reader].count += 1

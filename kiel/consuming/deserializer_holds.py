@@ -12,6 +12,7 @@ import six
 from tornado.concurrent import Future
 
 from kiel import awaitable_results, backoff, callback_errors, clock, escaping, futures
+from kiel.consuming.partition_hold import PartitionHold
 from kiel.consuming.record_deserializer import RecordDeserializer, RunningCallback, is_transient  # noqa: F401
 from kiel.exc import Retry, SchemaError, UsageError, text_of
 from kiel.log_once import INTERVAL_SECONDS, LogOnce
@@ -234,7 +235,7 @@ class DeserializerHolds(object):
         return report(hold.status for hold in list(self.active) if hold.reader.held or hold.status.attempts)
 
 
-class DeserializerHold(object):
+class DeserializerHold(PartitionHold):
     """The unfinished deserialization of a reader's next record. It outlives the ``consume()`` that started it.
 
     The reader is ``held`` only during a wait. Afterwards the next call collects the outcome or retries.
@@ -243,16 +244,13 @@ class DeserializerHold(object):
     def __init__(self, holds, reader, offset):
         # type: (DeserializerHolds, PartitionReader, int) -> None
         assert holds.fetcher is not None  # only a ShareConsumer has none, and it has no readers
-        self._fetcher = holds.fetcher
-        self.reader = reader
+        super(DeserializerHold, self).__init__(holds.fetcher, reader)
         self.status = HoldStatus(holds, (reader.topic, reader.partition), offset)
         self._holds = holds
         self._running = None  # type: Optional[RunningCallback]
         self._error = None  # type: Optional[Exception]
         self._alarm = None  # type: Optional[clock.Alarm]  # exists while the partition is held
-        self._bytes_kept = 0
         holds.active.add(self)
-        reader.hold = self
 
     def begin_attempt(self, deserializer, obstacle):
         # type: (RecordDeserializer, object) -> None
@@ -330,25 +328,13 @@ class DeserializerHold(object):
 
     def _block(self, seconds, callback):
         # type: (float, Callable[[], None]) -> None
-        holds = self._holds
-        reader = self.reader
-        self._alarm = clock.Alarm(holds.client.loop, callback)
+        self._alarm = clock.Alarm(self._holds.client.loop, callback)
         self._alarm.set_in(seconds)
-        reader.held = True
-        if holds.bytes_kept + reader.buffer.size > self._fetcher.prefetch_bytes // 2:
-            # Leave buffer space for the other partitions. These records are fetched again after the wait.
-            reader.drop_buffer()
-        self._bytes_kept = reader.buffer.size
-        holds.bytes_kept += self._bytes_kept
+        self.block()
 
     def _unblock(self):
         # type: () -> None
-        if self._alarm is None:
-            return
-        holds = self._holds
-        self._alarm.stop()
-        holds.bytes_kept -= self._bytes_kept
-        self._alarm = None
-        self.reader.held = False
-        self._fetcher.wake()
-        self._fetcher.bells.ring(self.reader.topic)
+        if self._alarm is not None:
+            self._alarm.stop()
+            self._alarm = None
+            self.unblock()

@@ -69,6 +69,7 @@ class Fetcher(object):
         self._ready, self._gate = ReadyPartitions(self._open_batches), Gate()
         self.holds, self.skip_warnings = DeserializerHolds(client, tasks, self), LogOnce(delivery.log, INTERVAL_SECONDS)
         self._leaderless = set()
+        self._retaining = set()
         self._no_rack_until = 0
         self.bells = TopicWakeups()
         self.read_counts = ConsumerCounts()
@@ -216,6 +217,19 @@ class Fetcher(object):
     def turn(self, topic):
         """The topic's readers that have something to hand out, one after the other: see ReadyPartitions."""
         return self._ready.turn(topic)
+
+    def retain(self, reader):
+        # type: (PartitionReader) -> None
+        """Keep the encoded records that the reader delivers until ``release``, so that a rewind need not fetch them."""
+        if reader not in self._retaining:
+            self._retaining.add(reader)
+            reader.buffer.retain(reader.position)
+
+    def release(self, reader):
+        # type: (PartitionReader) -> None
+        self._retaining.discard(reader)
+        reader.buffer.release()
+        reader.progress.forget_passed_skips()
 
     def withhold(self, tps):
         """Hand out nothing of these (topic, partition), a frozenset, for now, and again of all others."""
@@ -376,6 +390,8 @@ class Fetcher(object):
         total = self._ready.bytes_held + self._open_batches.size
         for loop in self.loops.values():
             total += loop.reserved
+        for reader in self._retaining:
+            total += reader.buffer.retained_size
         return total
 
     def readers_in_use(self):

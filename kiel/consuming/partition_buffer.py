@@ -5,7 +5,7 @@ import collections
 from kiel.consuming.leader_epochs import UNKNOWN
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Deque, Optional  # noqa: F401
+    from typing import Deque, List, Optional  # noqa: F401
 
     from kiel.consuming.partition import Chunk  # noqa: F401
 
@@ -23,6 +23,10 @@ class PartitionBuffer(object):
         self.fetched_bytes = 0
         self.fetched_chunks = 0
         self._chunks = collections.deque()  # type: Deque[Chunk]
+        # Chunks that were read from this offset on are retained. They do not count in `size`.
+        self.retained_from = None  # type: Optional[int]
+        self.retained_size = 0
+        self._retained = []  # type: List[Chunk]
 
     def append(self, chunk):
         # type: (Chunk) -> None
@@ -41,7 +45,31 @@ class PartitionBuffer(object):
 
     def drop_oldest(self):
         # type: () -> None
-        self.size -= len(self._chunks.popleft().span)
+        chunk = self._chunks.popleft()
+        size = len(chunk.span)
+        self.size -= size
+        if self.retained_from is not None:
+            self._retained.append(chunk)
+            self.retained_size += size
+
+    def retain(self, position):
+        # type: (Optional[int]) -> None
+        self.retained_from = position
+
+    def release(self):
+        # type: () -> None
+        self.retained_from = None
+        self.retained_size = 0
+        self._retained = []
+
+    def restore(self, offset):
+        # type: (int) -> None
+        """Put back the retained chunks that have records from `offset` on."""
+        while self._retained and self._retained[-1].next_offset > offset:
+            chunk = self._retained.pop()
+            self._chunks.appendleft(chunk)
+            self.size += len(chunk.span)
+            self.retained_size -= len(chunk.span)
 
     def restart_at(self, offset, epoch):
         # type: (Optional[int], int) -> None
@@ -50,6 +78,7 @@ class PartitionBuffer(object):
         self.fetched_epoch = epoch
         self.size = 0
         self._chunks.clear()
+        self.release()
 
     def forget_epoch(self):
         # type: () -> None

@@ -3,7 +3,7 @@
 from kiel.consuming.leader_epochs import LeaderEpochs
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Optional, Tuple  # noqa: F401
+    from typing import Any, Optional, Set, Tuple  # noqa: F401
 
     from kiel.consuming.partition import Piece  # noqa: F401
 
@@ -24,6 +24,7 @@ class PartitionProgress(object):
         # (invalid offset, new offset, taken_records at that time)
         self._last_reset = None  # type: Optional[Tuple[int, int, int]]
         self._epochs = LeaderEpochs()
+        self.skipped = set()  # type: Set[int]  # the offsets that `on_error` has handled and a rewind may reach again
 
     # -- seeks and resets
 
@@ -37,11 +38,19 @@ class PartitionProgress(object):
         if reset is not None:
             self._last_reset = None
         self.moves += 1
+        self.skipped.clear()
         self._epochs.move(self.position, position, epoch)
         self.position = position
         self.origin = position
         self.reset = reset
         self.reset_from = None
+
+    def rewind(self, position):
+        # type: (int) -> None
+        """Move back within the fetched records. That is not one of the ``moves``: a fetch in flight stays valid."""
+        self._epochs.move(self.position, position)
+        self.position = position
+        self.origin = position
 
     def note_out_of_range(self, offset):
         # type: (int) -> None
@@ -100,6 +109,15 @@ class PartitionProgress(object):
             assert self.position is not None
             self._epochs.advance(self.position, epoch)
         self.position = position
+
+    def note_skip(self, offset):
+        # type: (int) -> None
+        self.skipped.add(offset)
+
+    def forget_passed_skips(self):
+        # type: () -> None
+        if self.skipped and self.position is not None:
+            self.skipped = {each for each in self.skipped if each >= self.position}
 
     def note_delivery(self, now):
         # type: (float) -> None

@@ -41,7 +41,7 @@ MAX_NAMED = 20
 
 NOT_CONSUMED = "the application is not consuming the topic"
 PAUSED = "paused; call resume()"
-HELD = "the deserializer is failing or slow; see health()"
+HELD = "the deserializer or the handler is failing or slow; see health()"
 NOT_WRITTEN = "the end offset has not been written yet, or an open transaction precedes it"
 NOT_FETCHED = "no records arrive; the topic or its leader may be unavailable"
 UNACKNOWLEDGED = "the last batch is not acknowledged; call acknowledge(topic) once it is handled"

@@ -229,6 +229,8 @@ def _client_samples(name: str, snapshot: Mapping[str, Any]) -> Iterator[Tuple[In
     if "processing" in snapshot:
         yield from _processing_samples(common, snapshot["processing"])
         operations += [(HANDLER, topic, times) for topic, times in snapshot["processing"]["handlers"].items()]
+    if "loops" in snapshot:
+        yield from _loop_samples(common, snapshot["loops"])
     errors = dict.fromkeys([REQUEST] if group is None else [REQUEST, COMMIT], 0)
     for what, which, times in operations:
         yield (*operation_metric(common, snapshot["brokers"], what, which, None), times["duration"])
@@ -270,6 +272,13 @@ def _processing_samples(common: Attributes, status: Mapping[str, Any]) -> Iterat
         for instrument, key in PROCESSING_NAMES.items():
             if key in numbers:
                 yield instrument, labels, numbers[key]
+
+
+def _loop_samples(common: Attributes, loops: Mapping[str, Any]) -> Iterator[Tuple[Instrument, Attributes, Any]]:
+    for topic, count in loops["failed_calls"].items():
+        yield OUTCOMES, {**common, TOPIC: topic, "outcome": "failed"}, count
+    for labels, numbers in _by_partition(loops["partitions"], common):
+        yield OLDEST_AGE, labels, numbers["oldest_seconds"]
 
 
 def _producer_samples(common: Attributes, snapshot: Mapping[str, Any]) -> Iterator[Tuple[Instrument, Attributes, Any]]:
@@ -323,8 +332,9 @@ def _summed(snapshot: Mapping[str, Any]) -> Mapping[str, Any]:
     found = dict(snapshot)
     for what in {"consumed", "produced"}.intersection(snapshot):
         found[what] = _by_topic(snapshot[what])
-    if "partitions" in snapshot.get("processing", ()):
-        found["processing"] = dict(snapshot["processing"], partitions=_by_topic(snapshot["processing"]["partitions"]))
+    for what in "processing", "loops":
+        if "partitions" in snapshot.get(what, ()):
+            found[what] = dict(snapshot[what], partitions=_by_topic(snapshot[what]["partitions"]))
     return found
 
 

@@ -1,4 +1,4 @@
-"""Which of a consume loop's errors are retried, and how they appear in the log and in ``health()``."""
+"""Which of a consume loop's errors are retried, and how they appear in the log, ``health()`` and the metrics."""
 
 import collections
 import logging
@@ -12,6 +12,8 @@ if False:  # Python 2.7 has no typing module.
     from typing import Any, Dict, Optional  # noqa: F401
 
     from kiel.clients.consumer import BaseConsumer  # noqa: F401
+    from kiel.consuming.consumer_interface import CallOffsets  # noqa: F401
+    from kiel.consuming.partition import PartitionReader  # noqa: F401
 
 log = escaping.logger("kiel.clients.consume_loop")
 
@@ -30,7 +32,31 @@ NON_RETRIABLE = (
 # A lasting error is raised about once a second, and the calls in between succeed.
 QUIET_SECONDS = 3.0
 
-_Failure = collections.namedtuple("_Failure", "since partition offset attempts error")
+MAX_LOGGED_PARTITIONS = 20
+
+RETRYING = "retrying"
+REJECTED = "retrying, because only process() can reject a record (return from the handler to skip it)"
+ACKNOWLEDGED = "not retrying, because the handler has already acknowledged or committed its input"
+
+# `offsets` are those of the failed call in one partition. Its next attempt takes the first `retry_size` of them.
+# The partition waits at `position`, which precedes them if there is a gap in the log.
+_Failure = collections.namedtuple("_Failure", "since position offsets retry_size attempts error")
+
+
+def describe(topic, offsets):
+    # type: (str, CallOffsets) -> str
+    """Name a single record only if it is certainly the cause, because an operator may skip it."""
+    count = sum(len(each) for each in offsets.values())
+    if count == 0:
+        return "a batch of topic %s" % topic
+    if count == 1:
+        [(partition, [offset])] = offsets.items()
+        return "%s[%d] at offset %d" % (topic, partition, offset)
+    shown = sorted(offsets)[:MAX_LOGGED_PARTITIONS]
+    ranges = ["%s[%d] offsets %d to %d" % (topic, each, offsets[each][0], offsets[each][-1]) for each in shown]
+    if len(offsets) > len(shown):
+        ranges.append("and %d more partitions" % (len(offsets) - len(shown)))
+    return "a batch of %d records (%s)" % (count, ", ".join(ranges))
 
 
 class Failures(object):
@@ -41,7 +67,7 @@ class Failures(object):
         self._consumer = consumer
         self._assignment = internal_api.assignment(consumer)
         self._topic = topic
-        self._by_partition = {}  # type: Dict[Optional[int], _Failure]  # None is the consumer's own call
+        self.by_partition = {}  # type: Dict[Optional[int], _Failure]  # None is the consumer's own call
         self._call_failed_at = 0.0
         self._log = LogOnce(log, INTERVAL_SECONDS)
 
@@ -60,46 +86,103 @@ class Failures(object):
         cause = error.cause if isinstance(error, exc.CorruptRecordError) else error
         return not isinstance(cause, NON_RETRIABLE)
 
-    def add(self, error, partition=None, offset=None):
-        # type: (Exception, Optional[int], Optional[int]) -> int
-        """Log the error that is being handled, and return the number of earlier failures at that position."""
-        before = self._by_partition.get(partition)
-        if before is None or before.offset != offset:
-            before = _Failure(clock.now(), partition, offset, 0, None)
-        cause = "%s: %s" % (type(error).__name__, exc.text_of(error))
-        attempts = before.attempts + 1
-        self._by_partition[partition] = before._replace(attempts=attempts, error=cause)
-        if partition is None:
-            self._call_failed_at = clock.now()
-            text = "consuming topic %s failed (attempt %d); retrying: %s"
-            self._log.warning(text, self._topic, attempts, cause, exc_info=not isinstance(error, exc.KielError))
+    def _add(self, partition, offsets, cause):
+        # type: (Optional[int], Any, str) -> None
+        before = self.by_partition.get(partition)
+        failure = _Failure(clock.now(), offsets[0], offsets, len(offsets), 1, cause)
+        if before is not None and before.offsets[0] == offsets[0]:
+            failure = failure._replace(since=before.since, attempts=before.attempts + 1)
+        self.by_partition[partition] = failure
+
+    def attempts(self, offsets):
+        # type: (CallOffsets) -> int
+        """Return how often the call that was last added has failed."""
+        return int(self.by_partition[next(iter(offsets), None)].attempts)
+
+    def add_consumer_error(self, error):
+        # type: (Exception) -> int
+        """Log the error that is being handled, and return the number of attempts."""
+        self._add(None, [None], _cause(error))
+        self._call_failed_at = clock.now()
+        attempts = self.attempts({})
+        text = "consuming topic %s failed (attempt %d); retrying: %s"
+        self._log.warning(text, self._topic, attempts, _cause(error), exc_info=not isinstance(error, exc.KielError))
+        return attempts
+
+    def add_handler_error(self, error, offsets):
+        # type: (Exception, CallOffsets) -> None
+        """Log the error that is being handled."""
+        self._assignment.failed_calls[self._topic] += 1
+        if not offsets:
+            # An override has returned values that kiel did not deliver.
+            self.add_consumer_error(error)
+            return
+        cause = _cause(error)
+        for partition in offsets:
+            self._add(partition, offsets[partition], cause)
+        acknowledged = self._assignment.acknowledged.get(self._topic, {})
+        if all(acknowledged.get(partition, -1) > each[-1] for partition, each in offsets.items()):
+            action = ACKNOWLEDGED
         else:
-            text = "the handler failed for %s[%d] at offset %d (attempt %d); retrying: %s"
-            self._log.log(logging.ERROR, text, self._topic, partition, offset, attempts, cause, exc_info=True)
-        return int(before.attempts)
+            action = REJECTED if isinstance(error, exc.Reject) else RETRYING
+        is_alone = sum(len(each) for each in offsets.values()) == 1
+        text = "the handler failed for %s (attempt %d); %s: %s"
+        arguments = describe(self._topic, offsets), self.attempts(offsets), action, cause
+        self._log.log(logging.ERROR, text, *arguments, exc_info=True, key=(action, is_alone))
+
+    def halve(self, partition):
+        # type: (int) -> None
+        failure = self.by_partition[partition]
+        self.by_partition[partition] = failure._replace(retry_size=max(1, failure.retry_size // 2))
+
+    def advance(self, reader):
+        # type: (PartitionReader) -> None
+        """After a retry, keep the failed records that it has not reached."""
+        failure = self.by_partition.get(reader.partition)
+        if failure is None or reader.position is None:
+            return
+        rest = [each for each in failure.offsets if each >= reader.position]
+        if 0 < len(rest) < len(failure.offsets):
+            self.by_partition[reader.partition] = _Failure(
+                failure.since, reader.position, rest, len(rest), 1, failure.error
+            )
 
     def discard_resolved(self):
         # type: () -> None
         """Call this between batches, when a failing record is at its partition's position."""
-        for partition, failure in list(self._by_partition.items()):
+        for partition, failure in list(self.by_partition.items()):
             if partition is None:
                 is_resolved = clock.now() > self._call_failed_at + QUIET_SECONDS
             else:
                 reader = self._assignment.reader((self._topic, partition))
-                is_resolved = reader is None or reader.position != failure.offset
+                is_resolved = reader is None or reader.position != failure.position
             if is_resolved:
-                del self._by_partition[partition]
-
-    @property
-    def has_failing_record(self):
-        # type: () -> bool
-        return any(partition is not None for partition in self._by_partition)
+                del self.by_partition[partition]
 
     def health(self):
         # type: () -> Optional[Dict[str, Any]]
         """Describe the oldest failure, or return None."""
-        if not self._by_partition:
+        failures = list(self.by_partition.items())  # The copy lets another thread call this.
+        if not failures:
             return None
-        found = dict(min(self._by_partition.values(), key=lambda each: each.since)._asdict())
-        found["retrying_ms"] = (clock.now() - found.pop("since")) * 1000
-        return found
+        partition, failure = min(failures, key=lambda each: each[1].since)
+        return {
+            "partition": partition,
+            "offset": failure.offsets[0],
+            "attempts": failure.attempts,
+            "error": failure.error,
+            "retrying_ms": (clock.now() - failure.since) * 1000,
+        }
+
+    def metrics(self):
+        # type: () -> Dict[int, Dict[str, float]]
+        """Return the age of each assigned partition's failure, or 0."""
+        now = clock.now()
+        ages = {partition: now - failure.since for partition, failure in list(self.by_partition.items())}
+        assigned = list(self._assignment.fetcher.readers.get(self._topic, ()))
+        return {partition: {"oldest_seconds": ages.get(partition, 0.0)} for partition in assigned}
+
+
+def _cause(error):
+    # type: (Exception) -> str
+    return "%s: %s" % (type(error).__name__, exc.text_of(error))

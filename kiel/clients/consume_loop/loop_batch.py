@@ -4,6 +4,7 @@ A subclass's override of that call may take no `max_records`, may filter or reor
 ``offsets``, as subclasses of kiel 0.9 do. The inherited call therefore passes through ``LoopBatch.take``.
 """
 
+import collections
 import functools
 import operator
 
@@ -15,14 +16,20 @@ from kiel.clients import internal_api
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.group import GroupConsumer
 from kiel.consuming.delivery import as_records, as_values
+from kiel.consuming.handler_scope import current_call
 from kiel.consuming.handover import BatchFuture
 from kiel.exc import ConfigurationError, UsageError
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, List, Optional, Tuple  # noqa: F401
+    from typing import Any, Callable, Iterator, List, Optional  # noqa: F401
 
+    from kiel.clients.consume_loop.retries import Retries  # noqa: F401
+    from kiel.consuming.assignment import Unacked  # noqa: F401
     from kiel.consuming.consume_call import CallArguments  # noqa: F401
+    from kiel.consuming.consumer_interface import CallOffsets  # noqa: F401
     from kiel.consuming.delivered_offsets import Runs  # noqa: F401
+    from kiel.consuming.delivery import Delivery  # noqa: F401
+    from kiel.consuming.partition import PartitionReader  # noqa: F401
 
 REQUESTED = "requested"
 HANDLING = "handling"
@@ -32,19 +39,22 @@ ENDED = "ended"
 class LoopBatch(object):
     """``items`` are the Records or values, of which the loop has finished the first ``handled``.
 
+    :param is_one_call: whether the handler gets the whole batch at once
     :param limit: the most records to take, or None
     """
 
-    def __init__(self, consumer, topic, wants_records, limit):
-        # type: (BaseConsumer, str, bool, Optional[int]) -> None
+    def __init__(self, consumer, topic, wants_records, is_one_call, retries, limit):
+        # type: (BaseConsumer, str, bool, bool, Retries, Optional[int]) -> None
         self._consumer = consumer
-        self._assignment = internal_api.assignment(consumer)
+        self.assignment = internal_api.assignment(consumer)
         self._group = internal_api.group_context(consumer) if isinstance(consumer, GroupConsumer) else None
-        self._topic = topic
+        self.topic = topic
         self._wants_records = wants_records
-        self._limit = limit
+        self.is_one_call = is_one_call
+        self._retries = retries
+        self.limit = limit
         preferred = ["consume_records", "consume"] if wants_records else ["consume", "consume_records"]
-        overridden = [name for name in preferred if self._assignment.overrides.has(name)]
+        overridden = [name for name in preferred if self.assignment.overrides.has(name)]
         self._method = (overridden or preferred)[0]
         self.is_overridden = bool(overridden)
         self.state = REQUESTED
@@ -53,8 +63,12 @@ class LoopBatch(object):
         self.is_intact = True  # whether ``handled`` counts the records that kiel delivered
         self._call = None  # type: Optional[BatchFuture]
         self._delivered = []  # type: List[Any]  # a copy of the inherited call's result
+        self._indexes = None  # type: Optional[List[int]]  # of the items in it, if an override only omits records
         self._runs = ()  # type: Runs
-        self._unacked = {}  # type: Dict[int, Tuple[int, int]]
+        self._unacked = {}  # type: Unacked
+        self._readers = []  # type: List[PartitionReader]  # those that retain its encoded records
+        self._acknowledged = 0  # how many of the delivered records transactions have acknowledged
+        self.has_committed_call = False  # whether a transaction has included a running call's input
 
     # -- the call
 
@@ -62,27 +76,51 @@ class LoopBatch(object):
         # type: (object) -> Future[List[Any]]
         """Call the consumer. Pass the result to ``accept``."""
         options = {} if start is None else {"start": start}
-        return gen.convert_yielded(getattr(self._consumer, self._method)(self._topic, **options))
+        return gen.convert_yielded(getattr(self._consumer, self._method)(self.topic, **options))
 
     def take(self, given, start_call):
         # type: (CallArguments, Callable[[CallArguments, BatchFuture], object]) -> Future[List[Any]]
         """Stand in for the inherited call."""
         if self.state != REQUESTED or given.iterator is not None:
-            raise UsageError("consume_until_closed() is consuming topic %s; cancel it first" % self._topic)
-        if self._limit == 0:
+            raise UsageError("consume_until_closed() is consuming topic %s; cancel it first" % self.topic)
+        if self.limit == 0:
             self.state = ENDED
             return futures.resolved([])
-        if self._limit is not None:
-            given.max_records = min(self._limit, given.max_records or self._limit)
+        if self.limit is not None:
+            given.max_records = min(self.limit, given.max_records or self.limit)
         hides_records = self._wants_records and given.form is as_values
         if hides_records:
             given.form = as_records
         call = BatchFuture()
+        if self.topic not in self.assignment.calls:
+            self.note_delivery({}, ())
+        self._retries.release_next()
         start_call(given, call)
         self._call = call
+        if not self.is_overridden:
+            return call
         result = Future()  # type: Future[List[Any]]
         call.add_done_callback(functools.partial(self._call_ended, result, hides_records))
         return result
+
+    def turn(self, delivery):
+        # type: (Delivery) -> Iterator[PartitionReader]
+        """Yield the readers for a call that has no records yet."""
+        self._release_readers()
+        for reader in self._retries.turn(delivery):
+            self._readers.append(reader)
+            self.assignment.fetcher.retain(reader)
+            yield reader
+
+    def _release_readers(self):
+        # type: () -> None
+        while self._readers:
+            self.assignment.fetcher.release(self._readers.pop())
+
+    def note_delivery(self, unacked, runs):
+        # type: (Unacked, Runs) -> None
+        self._unacked = dict(unacked)
+        self._runs = runs
 
     def _call_ended(self, result, hides_records, call):
         # type: (Future[List[Any]], bool, BatchFuture) -> None
@@ -92,8 +130,6 @@ class LoopBatch(object):
         elif call.exception() is not None:
             futures.pass_on(call, result)
         else:
-            self._runs = self._assignment.runs.get(self._topic, ())
-            self._unacked = dict(self._assignment.unacked.get(self._topic, {}))
             self._delivered = _values(call.result()) if hides_records else call.result()
             futures.resolve(result, list(self._delivered))
 
@@ -102,6 +138,8 @@ class LoopBatch(object):
         """Start handling what the consumer's call has returned."""
         items = list(returned or ())
         is_unchanged = not self.is_overridden or _are_identical(items, self._delivered)
+        if not is_unchanged:
+            self._indexes = _indexes_in(self._delivered, items)
         if self._method == "consume_records" and not self._wants_records:
             items = _values(items)
         elif self._method == "consume" and self._wants_records and items:
@@ -115,15 +153,40 @@ class LoopBatch(object):
 
     # -- handling
 
-    def position(self):
-        # type: () -> Tuple[Optional[int], Optional[int]]
-        """Return the partition and offset of the first unfinished record, or of a changed batch's first record."""
-        index = self.handled if self.is_intact else 0
+    @property
+    def is_running(self):
+        # type: () -> bool
+        return self.state == HANDLING
+
+    @property
+    def is_divisible(self):
+        # type: () -> bool
+        """Whether each item's record is known."""
+        return self.is_intact or self._indexes is not None
+
+    def records_before(self, index):
+        # type: (int) -> int
+        """Return how many of the delivered records are finished once the items before `index` are."""
+        if self.is_intact:
+            return index
+        if index == len(self.items):
+            return len(self._delivered)
+        return 0 if self._indexes is None else self._indexes[index]
+
+    def offsets_of_call(self):
+        # type: () -> CallOffsets
+        """Return the records that may be the input of the running or failed call."""
+        found = collections.OrderedDict()  # type: CallOffsets
+        if self.is_one_call or not self.is_divisible:
+            for partition, offsets in self._runs:
+                found.setdefault(partition, []).extend(offsets)
+            return found
+        index = self.records_before(self.handled)
         for partition, offsets in self._runs:
             if index < len(offsets):
-                return partition, offsets[index]
+                return {partition: [offsets[index]]}
             index -= len(offsets)
-        return None, None
+        return found
 
     @property
     def commits_in_call(self):
@@ -135,9 +198,9 @@ class LoopBatch(object):
     def is_outdated(self):
         # type: () -> bool
         """Whether one of its partitions was moved by a seek, is no longer assigned, or has an earlier ``stop_at``."""
-        if self._assignment.unacked.get(self._topic, {}) != self._unacked:
+        if self.assignment.unacked.get(self.topic, {}) != self._unacked:
             return True
-        bound = self._assignment.fetcher.bounds.get(self._topic)
+        bound = self.assignment.fetcher.bounds.get(self.topic)
         return bound is not None and any(offsets[-1] >= bound.limit(each) for each, offsets in self._runs)
 
     @property
@@ -146,7 +209,56 @@ class LoopBatch(object):
         """Whether the consumer would not deliver it now, because of a pause, a rebalance or a session in doubt."""
         if self._group is not None and not self._group.member.is_session_valid(clock.now()):
             return True
-        return not all(self._assignment.fetcher.may_deliver((self._topic, each)) for each in self._unacked)
+        return not all(self.assignment.fetcher.may_deliver((self.topic, each)) for each in self._unacked)
+
+    # -- acknowledgements during a call
+
+    def allows_acknowledgement(self, is_named):
+        # type: (bool) -> bool
+        """Only a batch handler can know that the loop's batch is finished, for example to commit it."""
+        if self.state != HANDLING:
+            # An override may make several calls for one batch, each of which acknowledges the previous one.
+            return self.state == ENDED or self.topic in self.assignment.calls
+        if not is_named:
+            return False
+        if not self.is_unfinished or self._acknowledged == self.records_before(len(self.items)):
+            return True
+        call = current_call()
+        if self.is_one_call and call is not None and call.batch is self:
+            return True
+        self.assignment.overrides.warn_once(
+            "consume_until_closed() acknowledges the finished records itself, so acknowledge(topic) has no "
+            "effect; only with batch=True can the handler acknowledge its own input"
+        )
+        return False
+
+    def acknowledge_finished(self):
+        # type: () -> None
+        self._acknowledge_before(self.handled)
+
+    def acknowledge_running(self):
+        # type: () -> None
+        """Also acknowledge the running call's input, because a transaction is committing its output."""
+        if self.state == HANDLING:
+            self.has_committed_call = True
+            count = len(self.items)
+            self._acknowledge_before(count if self.is_one_call else min(self.handled + 1, count))
+
+    def _acknowledge_before(self, index):
+        # type: (int) -> None
+        count = self.records_before(index) - self._acknowledged
+        if self.state != HANDLING or count <= 0:
+            return
+        self._acknowledged += count
+        if index == len(self.items):
+            self._consumer.acknowledge(self.topic)
+        else:
+            self.assignment.acknowledge_first(self.topic, count)
+
+    @property
+    def is_call_acknowledged(self):
+        # type: () -> bool
+        return self._acknowledged > self.records_before(self.handled)
 
     # -- the end
 
@@ -155,25 +267,29 @@ class LoopBatch(object):
         # type: () -> bool
         return self.handled < len(self.items)
 
-    @gen.coroutine
     def end(self):
-        # type: () -> Any
-        """Acknowledge the finished records, and have the others redelivered. Only an override makes this wait."""
+        # type: () -> Optional[Future[Any]]
+        """Acknowledge the finished records, and have the others redelivered. Return a Future of an override's call."""
         state = self.state
         self.state = ENDED
-        overrides = self._assignment.overrides
+        overrides = self.assignment.overrides
+        ending = None
         if state == REQUESTED:
             # An override may have yet to make the inherited call, which now raises.
             if self._call is not None and not self._call.cancel():
                 self._call.return_result()
         elif state == HANDLING and self.is_unfinished:
-            handled = self.handled if self.is_intact else 0
-            giving_back = overrides.call("give_back", self._topic, handled)
+            handled = max(0, self.records_before(self.handled) - self._acknowledged)
+            ending = overrides.call("give_back", self.topic, handled)
             # Whatever an override does, the next call must not acknowledge these records.
-            BaseConsumer.give_back(self._consumer, self._topic, handled)
-            yield giving_back
+            BaseConsumer.give_back(self._consumer, self.topic, handled)
         elif state == HANDLING and self._unacked:
-            yield overrides.call("acknowledge", self._topic)
+            if overrides.has("acknowledge"):
+                ending = overrides.call("acknowledge", self.topic)
+            else:
+                self._consumer.acknowledge(self.topic)
+        self._release_readers()
+        return ending
 
 
 def _values(records):
@@ -184,3 +300,14 @@ def _values(records):
 def _are_identical(first, second):
     # type: (List[Any], List[Any]) -> bool
     return len(first) == len(second) and all(map(operator.is_, first, second))
+
+
+def _indexes_in(delivered, items):
+    # type: (List[Any], List[Any]) -> Optional[List[int]]
+    """Return each item's index, or None unless the items are unmistakably delivered values in their order."""
+    counts = collections.Counter(map(id, delivered))
+    if any(counts[id(each)] != 1 for each in items):
+        return None
+    by_id = {id(each): index for index, each in enumerate(delivered)}
+    indexes = [by_id[id(each)] for each in items]
+    return indexes if indexes == sorted(set(indexes)) else None

@@ -78,7 +78,7 @@ def test_retries_do_not_repeat_on_error_for_a_later_record(cluster, logbook):
     loop = kiel.consume_until_closed(consumer, "t", failing_at(999, times=8))
     yield cluster.caught_up(GROUP, "t")
     yield [consumer.close(), loop]
-    assert rejected in ([1000], [1000, 1000])
+    assert rejected == [1000]
     logbook.expect("at offset 999")
 
 
@@ -90,7 +90,8 @@ def test_failed_batch_is_retried_whole(cluster, logbook):
     yield cluster.caught_up(GROUP, "t")
     yield [consumer.close(), loop]
     assert sum(handler.finished, []) == list(range(1000))
-    logbook.expect("t[0] at offset 200")
+    assert handler.calls.count(list(range(200, 300))) == 2
+    logbook.expect("a batch of 100 records (t[0] offsets 200 to 299)")
 
 
 @pytest.mark.parametrize("error", [StopIteration(), gen.TimeoutError(), kiel.ClosedError(), kiel.UsageError()])
@@ -125,7 +126,8 @@ def test_timeout_fails_only_its_own_loop(cluster, logbook, hang):
     assert isinstance((yield failure(loop)), kiel.HandlerTimeoutError)
     yield [consumer.close(), idle]
     assert (yield committed_offset(cluster)) == 500
-    logbook.expect("did not finish t[0] at offset 500")
+    [line] = logbook.expect("did not finish t[0] at offset 500")
+    assert "thread keeps the process from exiting" in line
 
 
 @on_loop()

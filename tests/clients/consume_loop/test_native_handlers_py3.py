@@ -52,3 +52,24 @@ async def test_handler_that_swallows_its_cancellation_is_not_acknowledged(cluste
     assert loop.cancelled()
     assert calls[-2:] == [50, "cancelled"]
     assert await committed_offset(cluster) == 50
+
+
+@async_test
+async def test_transaction_of_another_task_leaves_the_running_batch(cluster):
+    cluster.create_topic("u", 1)
+    cluster.produce("u", 0)
+    consumer = await member_of(cluster, topics=["t", "u"], autocommit=False)
+    calls = []
+
+    async def hang(values):
+        calls.append(values)
+        await asyncio.sleep(100)
+
+    loop = kiel.consume_until_closed(consumer, "t", hang, batch=True)
+    await until(lambda: calls)
+    async with kiel.Producer(cluster.brokers, transactional_id="copier") as producer:
+        assert await consumer.consume("u", timeout_ms=30000) == [0]
+        async with producer.transaction(consumer):
+            pass
+    assert [await consumer.committed(each) for each in "tu"] == [{0: None}, {0: 1}]
+    await asyncio.gather(consumer.close(), loop)

@@ -7,6 +7,7 @@ import kiel
 from tests.support.clients import GROUP, connected
 from tests.support.loop import on_loop
 from tests.support.loop_handlers import Handler, committed_offset, failing_at, shut_down, slow_from
+from tests.support.own_group import OwnOffsetsConsumer
 from tests.support.waiting import until
 
 
@@ -94,7 +95,7 @@ def test_only_an_unchanged_batch_is_divided(cluster, logbook, change, given_back
     yield [consumer.close(), loop]
     assert sorted(handler.finished) == list(range(1000))
     assert consumer.given_back == given_back
-    logbook.expect("the handler failed for t[0]")
+    logbook.expect("the handler failed for " + ("t[0] at offset 500" if given_back else "a batch of"))
 
 
 @on_loop()
@@ -133,3 +134,80 @@ def test_records_do_not_bypass_a_converting_override(cluster, logbook):
     yield consumer.close()
     assert not (yield committed_offset(cluster))
     logbook.expect("an override of consume_records()")
+
+
+@pytest.mark.parametrize("batch", [False, True])
+@on_loop()
+def test_own_group_does_not_commit_its_first_batch_before_it_is_handled(cluster, batch):
+    for handler in Handler(lambda _: concurrent.Future()), Handler():
+        consumer = yield connected(OwnOffsetsConsumer(cluster.brokers, GROUP, auto_offset_reset="earliest"))
+        consumer.assigned = {"t": [0]}
+        loop = kiel.consume_until_closed(consumer, "t", handler, batch=batch)
+        yield handler.reaching(list(range(1000)) if batch else 0)
+        yield [consumer.close(), loop]
+    assert handler.finished
+
+
+@on_loop()
+def test_own_group_commits_other_partitions_beside_a_failing_record(kiel_cluster, logbook):
+    kiel_cluster.create_topic("t", 2)
+    for partition in 0, 1:
+        kiel_cluster.produce_many("t", list(range(partition, 1000, 2)), partition=partition)
+    finished = []
+    for handler, count in (failing_at(10), 505), (Handler(), 495):
+        consumer = yield connected(OwnOffsetsConsumer(kiel_cluster.brokers, GROUP, auto_offset_reset="earliest"))
+        consumer.assigned = {"t": [0, 1]}
+        loop = kiel.consume_until_closed(consumer, "t", handler)
+        yield until(lambda handler=handler, count=count: len(handler.finished) >= count, 5)
+        yield shut_down(consumer, loop)
+        finished += handler.finished
+    assert sorted(finished) == list(range(1000))
+    logbook.expect("t[0] at offset 5")
+
+
+@on_loop()
+def test_failing_give_back_loses_no_record(cluster, logbook):
+    def give_back(topic, handled):
+        raise IOError("the audit log is unavailable")
+
+    consumer = yield member_with(cluster, list)
+    consumer.give_back = give_back
+    handler = failing_at(500, times=1)
+    loop = kiel.consume_until_closed(consumer, "t", handler)
+    yield cluster.caught_up(GROUP, "t")
+    yield [consumer.close(), loop]
+    assert handler.finished == list(range(1000))
+    logbook.expect("is unavailable")
+
+
+@pytest.mark.parametrize("is_overridden", [False, True])
+@on_loop()
+def test_loop_acknowledges_only_its_own_topic(cluster, is_overridden):
+    cluster.create_topic("u", 1)
+    cluster.produce("u", 0)
+    consumer = yield connected(kiel.ManagedConsumer(cluster.brokers, GROUP, ["t", "u"], auto_offset_reset="earliest"))
+    if is_overridden:
+        consumer.acknowledge = lambda topic=None: kiel.ManagedConsumer.acknowledge(consumer, topic)
+    assert (yield consumer.consume("u", timeout_ms=30000)) == [0]
+    loop = kiel.consume_until_closed(consumer, "t", str)
+    yield cluster.caught_up(GROUP, "t")
+    assert "u" not in consumer.acknowledged
+    yield [consumer.close(), loop]
+
+
+@on_loop()
+def test_filtering_subclass_gets_full_batches(cluster, logbook):
+    sizes = []
+
+    def keep_few(values):
+        sizes.append(len(values))
+        return [each for each in values if each % 100 == 99]
+
+    consumer = yield member_with(cluster, keep_few)
+    handler = failing_at(899)
+    loop = kiel.consume_until_closed(consumer, "t", handler)
+    yield until(lambda: handler.calls.count(899) == 3)
+    yield [consumer.close(), loop]
+    assert max(sizes) > 500
+    assert (yield committed_offset(cluster)) == 899
+    logbook.expect("t[0] at offset 899")

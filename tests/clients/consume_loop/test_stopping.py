@@ -116,3 +116,93 @@ def test_bound_applies_to_the_running_batch(cluster):
     yield handler.reaching(500)
     yield kiel.run_until_stopped(consumer, consumer.stop_at("t", {0: 505}), loop)
     assert handler.calls == list(range(505))
+
+
+@on_loop()
+def test_acknowledge_at_shutdown_does_not_commit_the_running_batch(cluster, logbook):
+    consumer = yield member_of(cluster, max_poll_records=500)
+    handler = slow_from([500], 100)
+    loop = kiel.consume_until_closed(consumer, "t", handler, batch=True)
+    yield handler.reaching(list(range(500, 1000)))
+    consumer.acknowledge("t")
+    yield [consumer.close(), loop]
+    assert (yield committed_offset(cluster)) == 500
+    logbook.expect("acknowledge(topic) has no effect")
+
+
+@on_loop()
+def test_handler_may_commit_its_own_batch(cluster):
+    @gen.coroutine
+    def store(values):
+        yield gen.sleep(0.01)
+        consumer.acknowledge("t")
+        yield consumer.commit_offsets()
+        yield consumer.close()
+
+    consumer = yield member_of(cluster, max_poll_records=500, autocommit=False)
+    yield kiel.consume_until_closed(consumer, "t", store, batch=True)
+    assert (yield committed_offset(cluster)) == 500
+
+
+@pytest.mark.parametrize("last", [500, 999])
+@on_loop()
+def test_unsubscribed_topic_waits_for_the_next_subscription(cluster, last):
+    consumer = yield consumer_of(cluster)
+    yield consumer.subscribe(["t"], start=consumer.BEGINNING)
+    handler = Handler(lambda value: gen.sleep(0.5) if value == 500 else None)
+    loop = kiel.consume_until_closed(consumer, "t", handler, start=consumer.BEGINNING)
+    yield handler.reaching(last)
+    yield consumer.unsubscribe()
+    cluster.produce("t", 1000)
+    yield gen.sleep(2)
+    yield consumer.subscribe(["t"], start=consumer.END)
+    yield consumer.wait_until_ready()
+    cluster.produce("t", 1001)
+    yield handler.reaching(1001)
+    yield [consumer.close(), loop]
+    assert handler.calls == list(range(last + 1)) + [1001]
+
+
+@on_loop(60)
+def test_event_loop_runs_freely_between_calls_that_wait_and_then_block(cluster):
+    @gen.coroutine
+    def step(value):
+        yield gen.sleep(0.001)
+        time.sleep(0.1)
+
+    consumer = yield consumer_of(cluster)
+    handler = Handler(step)
+    loop = kiel.consume_until_closed(consumer, "t", handler, start=consumer.BEGINNING)
+    yield handler.reaching(10)
+    before = len(handler.calls)
+    for _ in range(20):
+        yield gen.moment
+    assert len(handler.calls) <= before + 2
+    yield [consumer.close(), loop]
+
+
+@on_loop(120)
+def test_saturated_application_keeps_the_rate_of_its_handler(cluster):
+    consumer = yield consumer_of(cluster)
+    handler = slow_from(0, 0.001)
+
+    @gen.coroutine
+    def iterations_for_50_calls():
+        before = len(handler.finished)
+        count = 0
+        while len(handler.finished) < before + 50:
+            count += 1
+            time.sleep(0.012)
+            yield gen.moment
+        raise gen.Return(count)
+
+    @gen.coroutine
+    def call_directly():
+        for value in range(50):
+            yield handler(value)
+
+    directly, _ = yield [iterations_for_50_calls(), call_directly()]
+    loop = kiel.consume_until_closed(consumer, "t", handler, start=consumer.BEGINNING)
+    yield iterations_for_50_calls()
+    assert (yield iterations_for_50_calls()) < 1.6 * directly
+    yield [consumer.close(), loop]

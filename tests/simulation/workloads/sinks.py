@@ -1,4 +1,4 @@
-"""process() works through a backlog without waiting needlessly. There are no faults, so nothing excuses a delay."""
+"""Handlers work through a backlog without waiting needlessly. There are no faults, so nothing excuses a delay."""
 
 import asyncio
 import contextlib
@@ -9,6 +9,7 @@ import kiel
 from tests.simulation import situations
 from tests.simulation.history import record_id
 from tests.simulation.process import supervise
+from tests.simulation.workloads import handler_loops
 from tests.simulation.workloads.groups import consumer_settings
 
 BULK = "bulk"
@@ -33,6 +34,8 @@ async def run(world):
     applications = {"pausing": _pause_one_topic}
     for ordering in "key", "partition", "unordered":
         applications[ordering] = functools.partial(_store_batches, ordering, backlog)
+    for name, is_batch in ("record-loop", False), ("batch-loop", True):
+        applications[name] = functools.partial(handler_loops.run_beside_bad_records, is_batch, backlog)
     await asyncio.gather(*(supervise(world, name, main) for name, main in applications.items()))
 
 

@@ -3,17 +3,38 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any, Awaitable, Iterator
+import functools
+import types
+from typing import Any, Iterator
+
+from tornado.ioloop import IOLoop
 
 from kiel import futures
 
 
-async def await_each(steps: Iterator[Awaitable[Any]]) -> None:
-    """A batch's native coroutines share this task, so one that never waits costs no event-loop iteration."""
+def run_in_task(steps: Iterator[Any]) -> asyncio.Future[None]:
+    """Like ``steps.run``, but a step may also be a native coroutine, whose error ends the task.
+
+    The coroutines share the task, so one that never waits costs no event-loop iteration.
+    """
+    return asyncio.get_running_loop().create_task(_await_each(steps))
+
+
+async def _await_each(steps: Iterator[Any]) -> None:
     for step in steps:
-        await step
+        if type(step) is types.CoroutineType:
+            await step
+        elif not step.done():
+            # Others may be waiting for the application's Future, so this task's cancellation must not reach it.
+            ended: asyncio.Future[Any] = asyncio.Future()
+            IOLoop.current().add_future(step, functools.partial(futures.resolve, ended))
+            await ended
 
 
 def cancel_with_all_tasks(future: asyncio.Future[None]) -> None:
     """Have the end of ``asyncio.run()`` cancel `future`, or else a cancelled handler would be retried."""
-    futures.keep_quiet(asyncio.ensure_future(await_each(iter([future]))))
+
+    async def wait() -> None:
+        await future
+
+    futures.keep_quiet(asyncio.ensure_future(wait()))

@@ -1,0 +1,90 @@
+"""Distinguishes the code of a rebalance callback or a loop's handler from other code that runs while it awaits."""
+
+import sys
+import threading
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, List, Optional  # noqa: F401
+
+if sys.version_info >= (3, 7):
+    import contextvars
+
+    _current = contextvars.ContextVar("kiel.callback_scope", default=None)  # type: contextvars.ContextVar[object]
+
+    def current():
+        # type: () -> object
+        """Return the caller's innermost CallbackScope, or None."""
+        return _current.get()
+
+    class CallbackScope(object):
+        """Covers one call of a callback, and the coroutines that it starts."""
+
+        @property
+        def is_caller(self):
+            # type: () -> bool
+            return current() is self
+
+        def run(self, function, *arguments):
+            # type: (Callable[..., Any], *Any) -> Any
+            token = _current.set(self)
+            try:
+                return function(*arguments)
+            finally:
+                _current.reset(token)
+
+        def close(self):
+            # type: () -> None
+            """A context variable needs no cleanup."""
+
+else:
+    from tornado import stack_context
+
+    class _Entered(threading.local):
+        def __init__(self):
+            # type: () -> None
+            self.scopes = [None]  # type: List[Optional[CallbackScope]]
+
+    _entered = _Entered()
+
+    class _StackContext(stack_context.StackContext):
+        """The inherited constructor issues a DeprecationWarning about Tornado 6, which Python 2.7 cannot run."""
+
+        def __init__(self, scope):
+            # type: (CallbackScope) -> None
+            self.context_factory = lambda: scope
+            self.contexts = []  # type: List[CallbackScope]
+            self.active = True
+
+    def current():
+        # type: () -> object
+        return _entered.scopes[-1]
+
+    class CallbackScope(object):
+        """Tornado 5 enters a stack context again whenever a coroutine that started in it resumes."""
+
+        _deactivate = None  # type: Optional[Callable[[], None]]
+
+        @property
+        def is_caller(self):
+            # type: () -> bool
+            return current() is self
+
+        def run(self, function, *arguments):
+            # type: (Callable[..., Any], *Any) -> Any
+            with _StackContext(self) as deactivate:
+                self._deactivate = deactivate
+                return function(*arguments)
+
+        def close(self):
+            # type: () -> None
+            if self._deactivate is not None:
+                self._deactivate()
+                self._deactivate = None  # It refers to this scope.
+
+        def __enter__(self):
+            # type: () -> None
+            _entered.scopes.append(self)
+
+        def __exit__(self, *error):
+            # type: (*object) -> None
+            _entered.scopes.pop()

@@ -1,0 +1,38 @@
+"""How many records a loop without ``batch=True`` takes at a time."""
+
+# Each batch costs several event-loop iterations, which are slow in a busy application.
+TARGET_SECONDS = 0.5
+SHORT_SECONDS = 0.1
+
+# The rest of a batch is given back after this long, which limits what a crash repeats.
+MAX_SECONDS = 1.0
+
+MAX_RECORDS = 1000
+MAX_GROWTH = 4
+
+
+class BatchSize(object):
+    """Counts the records that kiel delivers, including those that an override omits."""
+
+    def __init__(self):
+        # type: () -> None
+        self.max_records = MAX_RECORDS
+        self._allowed = 1
+        self._per_second = 0.0
+
+    def limit(self, seconds):
+        # type: (float) -> int
+        """Return the size of a batch that should end within `seconds`."""
+        fitting = int(self._per_second * max(SHORT_SECONDS, min(seconds, TARGET_SECONDS)))
+        return max(1, min(fitting, self._allowed, self.max_records))
+
+    def finished(self, count, seconds):
+        # type: (int, float) -> None
+        if count:
+            self._per_second = count / max(seconds, 1e-6)
+            self._allowed = max(self._allowed, MAX_GROWTH * count)
+
+    def failed(self):
+        # type: () -> None
+        """The rest of a failed batch is deserialized again, so frequent failures call for smaller batches."""
+        self._allowed = max(1, min(self._allowed, self.max_records) // 2)

@@ -1,0 +1,222 @@
+"""Calls a loop's handler for a batch, within its time limit, and leaves the event loop time for other work."""
+
+import sys
+import types
+
+from tornado import gen
+
+from kiel import awaitable_results, callback_errors, clock, constants, futures
+from kiel.clients.consume_loop import steps
+from kiel.clients.consume_loop.batch_size import MAX_SECONDS, TARGET_SECONDS
+from kiel.clients.consume_loop.failures import describe
+from kiel.clients.consume_loop.loop_state import RUNNING
+from kiel.consuming.handler_scope import HandlerScope
+from kiel.exc import ConfigurationError, HandlerTimeoutError
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Iterator, List, Optional  # noqa: F401
+
+    from tornado.concurrent import Future  # noqa: F401
+    from tornado.ioloop import IOLoop  # noqa: F401
+
+    from kiel.clients.consume_loop.loop_batch import LoopBatch  # noqa: F401
+    from kiel.clients.consume_loop.loop_state import LoopState  # noqa: F401
+
+if sys.version_info >= (3,):
+    import asyncio
+
+    from kiel.clients.consume_loop.native import run_in_task
+
+    _run_calls = run_in_task
+else:
+    _run_calls = steps.run
+
+_COROUTINE = getattr(types, "CoroutineType", None)
+
+# A request, commit or shutdown takes many event-loop iterations, and must not wait for a blocking call in each. After
+# a slow call, the loop therefore pauses for a fraction of its duration.
+SLOW_SECONDS = 0.05
+PAUSE_FRACTION = 0.02
+MAX_PAUSE_SECONDS = 0.05
+
+# In a saturated application, every call that waits is slow, and every pause ends late. After such calls, late pauses
+# may take only this fraction of the time.
+LATE_FRACTION = 0.05
+
+TIMED_OUT = (
+    "the handler did not finish %s within %d ms; fix the handler, or raise handler_timeout_ms. "
+    "If it hangs in a thread, that thread keeps the process from exiting, unless the program calls os._exit()"
+)
+
+
+class HandlerCalls(object):
+    """Makes one attempt at a time. `fail` ends the loop with an error."""
+
+    def __init__(self, io_loop, handler, timeout_ms, state, fail):
+        # type: (IOLoop, Callable[[Any], object], Optional[float], LoopState, Callable[[Exception], object]) -> None
+        self._io_loop = io_loop
+        self._handler = handler
+        self._timeout_ms = timeout_ms
+        self._state = state
+        self._fail = fail
+        self._deadline = clock.Alarm(io_loop, self._time_out)
+        self._running = None  # type: Optional[Future[None]]
+        self._slice_began = 0.0
+        self._has_waited = False  # whether the event loop has run since the slice began
+        self._next_pause_at = 0.0
+
+    def start(self, batch):
+        # type: (LoopBatch) -> Future[None]
+        """Handle the batch's unfinished records until a call fails. Call ``end`` when the Future has ended."""
+        self._scope = HandlerScope(batch)
+        running = self._scope.run(_run_calls, self._call_each(batch))  # type: Future[None]
+        self._running = running
+        return running
+
+    def end(self):
+        # type: () -> None
+        self._running = None
+        self._deadline.set(None)
+        self._scope.end()
+
+    def abandon(self):
+        # type: () -> None
+        """Cancel a native coroutine, unless it is the caller."""
+        self._deadline.stop()
+        running = self._running
+        if sys.version_info >= (3,) and running is not None:
+            if running is not asyncio.current_task(running.get_loop()):
+                running.cancel()
+
+    def _call_each(self, batch):
+        # type: (LoopBatch) -> Iterator[Any]
+        """Yield each coroutine or Future to wait for."""
+        arguments = batch.items[batch.handled :]
+        step = 1
+        if batch.is_one_call:
+            step = len(arguments)
+            arguments = [[each for each in arguments if each is not None] or None]
+        began = clock.now()
+        if self._must_end(batch, began):
+            return
+        state = self._state
+        fetcher = batch.assignment.fetcher
+        changes = fetcher.changes
+        slice_end = self._begin_slice()
+        watched_slice = None
+        for argument in arguments:
+            try:
+                result = None if argument is None else self._handler(argument)
+            except gen.Return as end:
+                result = end.value
+            except StopIteration as error:
+                raise callback_errors.as_failure("the handler", error)
+            if type(result) is _COROUTINE:
+                if watched_slice != slice_end:
+                    # Only the event loop can tell whether a native coroutine waits.
+                    watched_slice = slice_end
+                    self._io_loop.add_callback(self._note_wait)
+                yield result
+            elif result is not None:
+                for future in self._await(batch, result):
+                    yield future
+            now = clock.now()
+            if now < slice_end and fetcher.changes == changes and state.phase == RUNNING:
+                batch.handled += step
+                continue
+            if self._deadline.is_due_by(now):
+                # The call has blocked the event loop, and so the alarm.
+                self._time_out()
+            batch.handled += step
+            self._deadline.set(None)
+            if not (batch.is_running and batch.is_unfinished):
+                return
+            pause = self.pause()
+            if pause is not None:
+                yield pause
+            elif not self._has_waited:
+                yield gen.sleep(0)
+            if self._must_end(batch, began):
+                return
+            changes = fetcher.changes
+            slice_end = self._begin_slice()
+
+    def _must_end(self, batch, began):
+        # type: (LoopBatch, float) -> bool
+        """Whether to give back the rest of the batch."""
+        if not batch.is_running or batch.is_outdated:
+            return True
+        if not batch.is_intact:
+            return False
+        if self._state.phase != RUNNING:
+            return True
+        # The consumer has just approved the first record, and a loop that gave it back might never make progress.
+        return batch.handled > 0 and (batch.is_withheld or clock.now() > began + MAX_SECONDS)
+
+    # -- the handler's result
+
+    def _await(self, batch, result):
+        # type: (LoopBatch, Any) -> Iterator[Future[Any]]
+        """Wait for all of the handler's work, so that no retry overlaps it. Then raise its first error."""
+        work = [result] if gen.is_future(result) else self._futures_of(batch, result)
+        for future in work:
+            if not future.done():
+                self._has_waited = True
+                yield futures.keep_quiet(future)
+        for future in work:
+            callback_errors.call("the handler", future.result)
+
+    def _futures_of(self, batch, result):
+        # type: (LoopBatch, Any) -> List[Future[Any]]
+        if awaitable_results.is_awaitable(result):
+            return [gen.convert_yielded(result)]
+        if isinstance(result, (list, tuple, dict)):
+            parts = result.values() if isinstance(result, dict) else result
+            work = [gen.convert_yielded(each) for each in parts if awaitable_results.is_awaitable(each)]
+            return [futures.keep_quiet(each) for each in work]
+        try:
+            awaitable_results.refuse_generator("the handler of topic %s" % batch.topic, result)
+        except ConfigurationError as error:
+            self._fail(error)
+        return []
+
+    # -- time
+
+    def _begin_slice(self):
+        # type: () -> float
+        """Return its end. The calls that begin within one slice share a deadline."""
+        self._slice_began = clock.now()
+        self._has_waited = False
+        end = self._slice_began + constants.SLICE_SECONDS
+        if self._timeout_ms is not None:
+            self._deadline.set(end + self._timeout_ms / 1000.0)
+        return float(end)
+
+    def _note_wait(self):
+        # type: () -> None
+        self._has_waited = True
+
+    def pause(self):
+        # type: () -> Optional[Future[Any]]
+        """Return a Future of the pause that the last slice calls for, or None."""
+        now = clock.now()
+        elapsed = now - self._slice_began
+        if elapsed < SLOW_SECONDS or (self._has_waited and now < self._next_pause_at):
+            return None
+        seconds = min(elapsed * PAUSE_FRACTION, MAX_PAUSE_SECONDS)
+
+        def ended(_):
+            # type: (object) -> None
+            late = clock.now() - now - seconds
+            self._next_pause_at = clock.now() + min(late / LATE_FRACTION, TARGET_SECONDS)
+
+        pause = gen.sleep(seconds)
+        pause.add_done_callback(ended)
+        return pause
+
+    def _time_out(self):
+        # type: () -> None
+        batch = self._scope.batch
+        assert batch is not None
+        where = describe(batch.topic, batch.offsets_of_call())
+        self._fail(HandlerTimeoutError(TIMED_OUT % (where, self._timeout_ms or 0)))

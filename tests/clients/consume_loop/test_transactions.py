@@ -1,0 +1,185 @@
+"""A transaction in a handler of consume_until_closed() commits exactly that call's input."""
+
+import pytest
+from tornado import concurrent, gen, locks, queues
+
+import kiel
+from tests.support.clients import GROUP, connected, member_of
+from tests.support.loop import on_loop
+from tests.support.loop_handlers import committed_offset
+from tests.support.waiting import failure, until
+
+
+@pytest.fixture
+def cluster(kiel_cluster):
+    kiel_cluster.create_topic("out", 1)
+    for topic, first in ("t", 0), ("u", 100):
+        kiel_cluster.create_topic(topic, 1)
+        kiel_cluster.produce_many(topic, list(range(first, first + 30)))
+    return kiel_cluster
+
+
+class Copier(object):
+    """Copies values to "out". The first transaction of each `flaky` value aborts."""
+
+    def __init__(self, cluster, consumer, flaky=()):
+        self.producer = kiel.Producer(cluster.brokers, transactional_id="copier")
+        self._consumer = consumer
+        self._flaky = set(flaky)
+        self._lock = locks.Lock()
+
+    @gen.coroutine
+    def __call__(self, argument, topics=None):
+        values = argument if isinstance(argument, list) else [argument]
+        with (yield self._lock.acquire()):
+            transaction = yield self.producer.transaction(self._consumer, topics=topics).begin()
+            yield transaction.produce_many("out", values)
+            if self._flaky.intersection(values):
+                self._flaky.difference_update(values)
+                yield transaction.abort()
+                raise IOError("a lookup timed out")
+            yield transaction.commit()
+
+
+@gen.coroutine
+def start(cluster, flaky=(), **options):
+    consumer = yield member_of(cluster, topics=["t", "u"], autocommit=False, **options)
+    copier = Copier(cluster, consumer, flaky)
+    yield copier.producer.connect()
+    raise gen.Return((consumer, copier))
+
+
+@pytest.mark.parametrize("batches", [(True, True), (False, True), (False, False)])
+@on_loop(120)
+def test_two_loops_copy_each_record_once(cluster, logbook, batches):
+    consumer, copier = yield start(cluster, [7, 22, 112, 129], max_poll_records=5)
+    loops = [kiel.consume_until_closed(consumer, topic, copier, batch=each) for topic, each in zip("tu", batches)]
+    yield cluster.caught_up(GROUP, ["t", "u"])
+    yield [consumer.close(), copier.producer.close()] + loops
+    assert sorted(cluster.values("out")) == list(range(30)) + list(range(100, 130))
+    logbook.expect("a lookup timed out")
+
+
+@on_loop(120)
+def test_transaction_commits_its_record_and_no_later_one(cluster, logbook):
+    consumer, copier = yield start(cluster, [12])
+    committed = []
+
+    @gen.coroutine
+    def forward(value):
+        if value in (10, 11, 12, 29):
+            yield copier(value)
+            committed.append((yield consumer.committed("t"))[0])
+
+    loop = kiel.consume_until_closed(consumer, "t", forward)
+    yield until(lambda: len(committed) == 4)
+    yield [consumer.close(), copier.producer.close(), loop]
+    assert (cluster.values("out"), committed) == ([10, 11, 12, 29], [11, 12, 13, 30])
+    logbook.expect("t[0] at offset 12")
+
+
+@pytest.mark.parametrize(
+    "change", [lambda values: [each for each in values if each % 3], lambda values: map(str, values)]
+)
+@on_loop(120)
+def test_changed_batches_are_copied_once(cluster, logbook, change):
+    class Subclass(kiel.ManagedConsumer):
+        @gen.coroutine
+        def consume(self, topic, start=None):
+            raise gen.Return(list(change((yield super(Subclass, self).consume(topic)))))
+
+    consumer = yield connected(Subclass(cluster.brokers, GROUP, ["t"], autocommit=False, auto_offset_reset="earliest"))
+    copier = Copier(cluster, consumer, change([13]))
+    yield copier.producer.connect()
+    loop = kiel.consume_until_closed(consumer, "t", copier)
+    yield cluster.caught_up(GROUP, "t")
+    yield [consumer.close(), copier.producer.close(), loop]
+    assert cluster.values("out") == list(change(range(30)))
+    logbook.expect("t[0] at offset 13")
+
+
+@on_loop(120)
+def test_error_after_the_commit_repeats_no_output(cluster, logbook):
+    consumer, copier = yield start(cluster)
+
+    @gen.coroutine
+    def forward(value):
+        yield copier(value)
+        assert value != 10
+
+    loop = kiel.consume_until_closed(consumer, "t", forward)
+    yield cluster.caught_up(GROUP, "t")
+    yield [consumer.close(), copier.producer.close(), loop]
+    assert cluster.values("out") == list(range(30))
+    logbook.expect("t[0] at offset 10 (attempt 1); not retrying")
+
+
+@on_loop(120)
+def test_transaction_of_earlier_calls_leaves_the_running_record(cluster):
+    consumer, copier = yield start(cluster)
+    transaction = copier.producer.transaction(consumer)
+    steps = {7: transaction.begin, 10: transaction.commit}
+    loop = kiel.consume_until_closed(consumer, "t", lambda value: value in steps and steps[value]())
+    yield until(lambda: consumer.acknowledged.get("t") == {0: 30})
+    yield [consumer.close(), copier.producer.close(), loop]
+    assert (yield committed_offset(cluster)) == 10
+
+
+@on_loop(120)
+def test_handler_leaves_the_batch_of_another_caller(cluster):
+    consumer, copier = yield start(cluster)
+    assert (yield consumer.consume("u", timeout_ms=30000))
+    loop = kiel.consume_until_closed(consumer, "t", copier, batch=True)
+    yield cluster.caught_up(GROUP, "t")
+    assert not (yield consumer.committed("u"))[0]
+    yield [consumer.close(), copier.producer.close(), loop]
+
+
+def feed_worker(consumer, topic):
+    """Return a Future of the first batch. The handler waits indefinitely."""
+    queue = queues.Queue()
+    kiel.consume_until_closed(consumer, topic, lambda values: [queue.put(values), concurrent.Future()], batch=True)
+    return queue.get()
+
+
+@on_loop(120)
+def test_worker_commits_the_only_running_batch(cluster):
+    consumer, copier = yield start(cluster)
+    yield copier((yield feed_worker(consumer, "t")))
+    assert (yield consumer.committed("t")) == {0: 30}
+    yield [consumer.close(), copier.producer.close()]
+
+
+@on_loop(120)
+def test_worker_must_name_one_of_several_running_batches(cluster):
+    consumer, copier = yield start(cluster)
+    values, _ = yield [feed_worker(consumer, "t"), feed_worker(consumer, "u")]
+    assert "topics=" in str((yield failure(copier(values))))
+    yield copier(values, topics=["t"])
+    assert (yield [consumer.committed("t"), consumer.committed("u")]) == [{0: 30}, {0: None}]
+    yield [consumer.close(), copier.producer.close()]
+    assert cluster.values("out") == values
+
+
+@on_loop(120)
+def test_second_running_batch_aborts_the_transaction_of_a_worker(cluster):
+    consumer, copier = yield start(cluster)
+    yield feed_worker(consumer, "t")
+    transaction = yield copier.producer.transaction(consumer).begin()
+    values = yield feed_worker(consumer, "u")
+    assert "topics=" in str((yield failure(transaction.commit())))
+    assert "was rewound" in str((yield failure(copier(values, topics=["u"]))))
+    yield [consumer.close(), copier.producer.close()]
+    assert cluster.values("out") == []
+
+
+@on_loop(120)
+def test_abandoned_call_commits_no_output(cluster):
+    consumer, copier = yield start(cluster)
+    copying = queues.Queue()
+    loop = kiel.consume_until_closed(consumer, "t", lambda value: [copying.put([copier(value)]), concurrent.Future()])
+    [running] = yield copying.get()
+    loop.cancel()
+    assert "will be redelivered" in str((yield failure(running)))
+    yield [consumer.close(), copier.producer.close()]
+    assert cluster.values("out") == []

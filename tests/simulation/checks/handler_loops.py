@@ -1,0 +1,28 @@
+"""Under consume_until_closed(), a record that always fails holds only its own partition."""
+
+import collections
+
+from tests.simulation.history import APPLIED, Violation
+
+# A kind of Condition, whose subject is a LoopRun
+BAD_RECORDS = "a loop has bad records"
+
+# `records` are the topic's Records, `bad` has ids, and `finished` the ids that the handler has finished, in order.
+LoopRun = collections.namedtuple("LoopRun", "process records bad finished")
+
+
+def bad_record_holds_only_its_partition(history):
+    for run in history.subjects(BAD_RECORDS, 0, history.now()):
+        for partition in sorted({each.partition for each in run.records}):
+            yield APPLIED
+            ids = [each.id for each in run.records if each.partition == partition]
+            first_bad = next((index for index, each in enumerate(ids) if each in run.bad), len(ids))
+            finished = [each for each in run.finished if each in ids]
+            text = f"{run.process} finished {len(finished)} records of partition {partition}, and {first_bad} were due"
+            if finished != ids[: len(finished)]:
+                yield Violation("loop lost, repeated or reordered a record", text)
+            elif len(finished) < first_bad:
+                yield Violation("bad record held healthy ones", text)
+
+
+CHECKS = (bad_record_holds_only_its_partition,)

@@ -1,0 +1,42 @@
+"""consume_until_closed() works through a backlog in which some records always fail, and others fail once."""
+
+import asyncio
+
+import kiel
+from tests.simulation.checks.handler_loops import BAD_RECORDS, LoopRun
+from tests.simulation.history import record_id
+from tests.simulation.process import InjectedFailure
+from tests.simulation.workloads.groups import consumer_settings
+
+# This is enough to narrow every batch, but not for one backoff per healthy record.
+RUN_SECONDS = 20
+BUFFERS = ({}, dict(prefetch_bytes=2**12, max_bytes=2**10))
+
+
+async def run_beside_bad_records(is_batch, backlog, process):
+    random = process.random
+    topic = backlog[0].topic
+    bad = {each.id for each in random.sample(backlog[: len(backlog) // 4], random.choice([1, 1, 2]))}
+    flaky = {each.id for each in random.sample(backlog, 3)}
+    run = LoopRun(process.name, backlog, bad, [])
+    process.world.history.mark(BAD_RECORDS, run)
+
+    async def handle(argument):
+        ids = argument if is_batch else [argument]
+        await asyncio.sleep(random.choice([0, 0, 0.01]))
+        is_failing = not (bad | flaky).isdisjoint(ids)
+        flaky.difference_update(ids)
+        if is_failing:
+            raise InjectedFailure("invalid")
+        run.finished.extend(ids)
+
+    settings = consumer_settings(process, deserializer=record_id, max_wait_time=500, **random.choice(BUFFERS))
+    consumer = await process.connect(kiel.ManagedConsumer, process.name, [topic], **settings)
+    await consumer.wait_until_ready()
+    # The simulation's shorter backoff would hide a loop that waits as a whole.
+    consumer.retry_backoff_ms = 100
+    consumer.retry_backoff_max_ms = 1000
+    loop = kiel.consume_until_closed(consumer, topic, handle, batch=is_batch)
+    await asyncio.sleep(RUN_SECONDS)
+    await consumer.close()
+    await loop
