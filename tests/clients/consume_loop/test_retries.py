@@ -82,11 +82,11 @@ def test_slow_failures_leave_time_for_other_partitions(kiel_cluster, logbook):
     consumer = yield member_of(kiel_cluster)
     store = Store(lambda value: value < 30000, seconds=0.01, failure_seconds=1)
     loop = kiel.consume_until_closed(consumer, "t", store)
-    yield until(lambda: store.values, 10)
+    yield until(lambda: len(store.values) >= 50, 15)
     del store.failed_at[:]
     yield until(lambda: len(store.values) == 300, 60)
     yield [consumer.close(), loop]
-    assert len(store.failed_at) <= 5
+    assert len(store.failed_at) <= 4
     logbook.expect("KeyError")
 
 
