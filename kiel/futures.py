@@ -2,6 +2,7 @@
 import collections
 import datetime
 import functools
+import itertools
 import types
 
 import six
@@ -250,12 +251,14 @@ class Bell(object):
     """
 
     def __init__(self):
-        self._waiting = []
+        # {Future: its number in the order of arrival}
+        self._waiting = {}
+        self._numbers = itertools.count()
 
     def ring(self):
         if self._waiting:
-            waiting, self._waiting = self._waiting, []
-            for future in waiting:
+            waiting, self._waiting = self._waiting, {}
+            for future in sorted(waiting, key=waiting.get):
                 resolve(future, True)
 
     def wait(self, seconds):
@@ -266,10 +269,9 @@ class Bell(object):
         def ended(_):
             if timer is not None:
                 loop.remove_timeout(timer)
-            if future in self._waiting:
-                self._waiting.remove(future)
+            self._waiting.pop(future, None)
 
         timer = None if seconds is None else loop.call_later(max(0, seconds), resolve, future, False)
         future.add_done_callback(ended)
-        self._waiting.append(future)
+        self._waiting[future] = next(self._numbers)
         return future

@@ -33,6 +33,7 @@ from kiel.cluster import coordinator
 from kiel.exc import BufferFullError, ConfigurationError, DeadlineError, KielError, UsageError
 from kiel.metrics.producer_counts import ProducerCounts
 from kiel.producing import batching, sender, transaction_requests
+from kiel.producing.flush_counter import FlushCounter
 from kiel.producing.intake import Intake
 from kiel.producing.outcomes import Outcomes, Tally
 from kiel.producing.partitioner import BUILT_IN, BrokerAvailability, StickyPartitioner, keyed
@@ -229,6 +230,7 @@ class Producer(Client):
         self._outcomes = Outcomes(self, RecordMetadata, self._sent_counts)
         self._intake = Intake(self, self._tasks, self._accumulator, self._turns, self._outcomes, by_key)
         self._add = self._intake.add
+        self._unread_collections = FlushCounter()
         self._intake.sender = self._sender = sender.Sender(
             self, self._tasks, self._accumulator, self._outcomes.settle, self._intake.tend, self.required_acks,
             int(min(self.ack_timeout, self.request_timeout_ms)), self._accumulator.numbering.is_needed, self._turns,
@@ -277,7 +279,7 @@ class Producer(Client):
     @property
     def unsent_count(self):
         """The number of records that are waiting for acknowledgement."""
-        return self._outcomes.unflushed + sum(six.itervalues(self._outcomes.flushed))
+        return self._outcomes.unsent.total
 
     def _before_first_metadata(self):
         self.cluster.auto_create, self.cluster.needed = self.allow_auto_create_topics, self._accumulator.topics
@@ -399,8 +401,7 @@ class Producer(Client):
         many = ProduceMany(self, check, self._intake, self._outcomes, self._take, serialized)
         reading = self._read_many(many, tally, topic, messages, key, partition)
         if not reading.done() and is_sized(messages):
-            self._collections[tally] = reading
-            reading.add_done_callback(lambda _: self._collections.pop(tally))
+            self._track_collection(tally, reading)
         future = many.result(tally, reading)
         future.add_done_callback(tally.result_ended)
         if transaction is not None:
@@ -408,6 +409,18 @@ class Producer(Client):
             # The commit reports any failure, so the caller need not await this.
             futures.keep_quiet(future)
         return future
+
+    def _track_collection(self, tally, reading):
+        """Make later flushes wait until produce_many() has read its collection."""
+        generation = self._unread_collections.generation
+
+        def finish(_):
+            del self._collections[tally]
+            self._unread_collections.reduce(generation, 1)
+
+        self._collections[tally] = reading
+        self._unread_collections.unflushed += 1
+        reading.add_done_callback(finish)
 
     @gen.coroutine
     def _read_many(self, many, tally, topic, messages, key, partition):
@@ -444,40 +457,32 @@ class Producer(Client):
 
     @futures.delegating
     def _flush(self, timeout_ms):
-        started, readings = clock.now(), self._pending_collections()
-        if readings:
+        deadline = None if timeout_ms is None else clock.now() + timeout_ms / 1000.0
+        if self._has_pending_collections():
             # Records that are already buffered must not linger meanwhile.
             self._end_generation()
-            self._sender.schedule()
-            read = futures.ended(readings)
-            try:
-                yield read if timeout_ms is None else futures.within(timeout_ms / 1000.0, read)
-            except gen.TimeoutError:
+            last = self._unread_collections.end_generation()
+            if not (yield self._unread_collections.wait(last, deadline)):
                 text = "%d records were not acknowledged within %d ms, and produce_many() has unread messages"
                 raise DeadlineError(text % (self.unsent_count, timeout_ms))
-        yield self._flush_records(timeout_ms, clock.now() - started)
+        awaited = self._outcomes.unsent.total
+        if not (yield self._flush_records(deadline)):
+            # This is an upper bound. An exact count would cost each timeout a step for every other flush.
+            number = min(awaited, self._outcomes.unsent.total)
+            raise DeadlineError("%d records were not acknowledged within %d ms" % (number, timeout_ms))
 
-    def _pending_collections(self):
-        return [reading for tally, reading in self._collections.items() if not (tally.is_over or reading.done())]
+    def _has_pending_collections(self):
+        return any(not (tally.is_over or reading.done()) for tally, reading in six.iteritems(self._collections))
 
     def _end_generation(self):
-        """Stop the records so far from lingering, and return their last generation."""
-        last = self._accumulator.flush()
-        self._outcomes.end_generation(last)
-        return last
-
-    def _flush_records(self, timeout_ms, elapsed=0.0):
-        """Wait for the records accepted so far; `elapsed` seconds of the timeout have already passed."""
-        last = self._end_generation()
+        """Send the records so far without lingering, and return their last generation."""
+        self._accumulator.flush()
         self._sender.schedule()
-        deadline = None if timeout_ms is None else clock.now() + timeout_ms / 1000.0 - elapsed
-        unsent = self._outcomes.flushed
-        while any(generation <= last for generation in unsent):
-            left = None if deadline is None else deadline - clock.now()
-            if left is not None and left <= 0:
-                number = sum(count for generation, count in six.iteritems(unsent) if generation <= last)
-                raise DeadlineError("%d records were not acknowledged within %d ms" % (number, timeout_ms))
-            yield self._outcomes.progress.wait(left)
+        return self._outcomes.unsent.end_generation()
+
+    def _flush_records(self, deadline):
+        """Return the ``FlushCounter.wait`` for the records accepted so far."""
+        return self._outcomes.unsent.wait(self._end_generation(), deadline)
 
     def close(self, timeout_ms=30000):
         """Abort any open transaction, flush, and release all sockets and tasks. Calling it again is safe.
@@ -516,7 +521,7 @@ class Producer(Client):
         if self.unsent_count and not self.closing:
             text = "%d unacknowledged records may be lost; await the producer's close() or flush() before exiting"
             log.warning(text, self.unsent_count)
-        if self._pending_collections() and not self.closing:
+        if self._has_pending_collections() and not self.closing:
             log.warning("unread messages of produce_many() may be lost; await it or close() before exiting")
 
     @gen.coroutine

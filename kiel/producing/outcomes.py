@@ -5,6 +5,7 @@ import sys
 from kiel import escaping, futures
 from kiel.exc import ProduceError, TransactionAbortedError, error_name, partition_name, text_of
 from kiel.log_once import INTERVAL_SECONDS, LogOnce
+from kiel.producing.flush_counter import FlushCounter
 
 log = escaping.logger(__name__)
 
@@ -18,25 +19,34 @@ if sys.version_info >= (3,):
 
 
 class Tally(object):
-    """Stands in for the Futures of all records of one produce_many; no more are taken when it ``is_over``."""
+    """Stands in for the Futures of all records of one produce_many; no more are taken when it ``is_over``.
 
-    __slots__ = ("taken", "acknowledged", "failed", "error", "is_over", "is_cancelled")
+    ``bell`` wakes the call.
+    """
+
+    __slots__ = ("taken", "acknowledged", "failed", "error", "is_over", "is_cancelled", "bell")
 
     def __init__(self):
         self.taken = self.acknowledged = self.failed = 0
         self.error, self.is_over, self.is_cancelled = None, False, False
+        self.bell = futures.Bell()
+
+    def acknowledge(self, count):
+        self.acknowledged += count
+        if self.acknowledged + self.failed == self.taken:
+            self.bell.ring()
 
     def result_ended(self, future):
         if future.cancelled():
             self.is_over = self.is_cancelled = True
+            self.bell.ring()
 
 
 class Outcomes(object):
-    """Counts unfinished records: ``unflushed`` since the last flush, and ``flushed`` by the accumulator's generation.
+    """``unsent`` is the FlushCounter of the unfinished records. Its generations are the accumulator's.
 
-    ``progress`` rings when records finish or the Intake's backlog advances. The functions in ``on_reported`` are
-    called after each report, since buffer space may be free; ``on_failure`` is None, or a function that is called with
-    the cause when some fail, and returns the one to report.
+    The functions in ``on_reported`` are called after each report, since buffer space may be free; ``on_failure`` is
+    None, or a function that is called with the cause when some fail, and returns the one to report.
 
     :param client: the producer
     :param metadata: the class of what the Future of an acknowledged record gives
@@ -44,10 +54,8 @@ class Outcomes(object):
     """
 
     def __init__(self, client, metadata, counts):
-        self.unflushed = 0
-        self.flushed = {}
-        self._last_flushed = -1
-        self.progress, self.on_reported, self.on_failure = futures.Bell(), [], None
+        self.unsent = FlushCounter()
+        self.on_reported, self.on_failure = [], None
         self._client, self._metadata, self._counts = client, metadata, counts
         # {(partition's name, failure): (when it may be logged again, records since)}, the oldest first
         # If the log goes to a topic that fails, each line would otherwise be the next failed record.
@@ -79,27 +87,26 @@ class Outcomes(object):
                     each, others = each.split(_FUTURES_PER_STEP)
                     self._ended.appendleft(others)
                 resolved += len(each.waiters)
-            self.reduce_unsent(each.generation, len(each.waiters))
             if each.error is not None:
                 self.reject(each.waiters, each.topic, each.partition, each.error, each.is_record_at_fault)
             else:
                 self._acknowledge(each)
+            self.unsent.reduce(each.generation, len(each.waiters))
         if self._ended:
             self._client.loop.add_callback(self._report)
         for listener in self.on_reported:
             listener()
-        self.progress.ring()
 
     def _acknowledge(self, outcome):
         waiters = outcome.waiters
         if waiters[0].__class__ is Tally and waiters.count(waiters[0]) == len(waiters):
-            waiters[0].acknowledged += len(waiters)
+            waiters[0].acknowledge(len(waiters))
             return
         timestamps = outcome.timestamps if outcome.append_time < 0 else [outcome.append_time] * len(waiters)
         offset = outcome.offset
         for waiter, timestamp in zip(waiters, timestamps):
             if waiter.__class__ is Tally:
-                waiter.acknowledged += 1
+                waiter.acknowledge(1)
             else:
                 # Calling the class would cost a burst of records 2% more instructions.
                 result = tuple.__new__(self._metadata, (outcome.topic, outcome.partition, offset, timestamp))
@@ -149,25 +156,12 @@ class Outcomes(object):
                 waiter.failed += 1
                 waiter.error = waiter.error or ProduceError(topic, partition, cause, was_sent=were_sent)
                 waiter.is_over = waiter.is_over or not is_record_at_fault
+                waiter.bell.ring()
             elif not waiter.done():
                 # One error each: a traceback grows on it wherever it is raised.
                 waiter.set_exception(ProduceError(topic, partition, cause, was_sent=were_sent))
                 # The failure is logged, so an unawaited Future need not log it again.
                 waiter.exception()
-
-    def reduce_unsent(self, generation, count):
-        if generation > self._last_flushed:
-            self.unflushed -= count
-            return
-        left = self.flushed.pop(generation, 0) - count
-        if left:
-            self.flushed[generation] = left
-
-    def end_generation(self, generation):
-        if self.unflushed:
-            self.flushed[generation] = self.unflushed
-        self.unflushed = 0
-        self._last_flushed = generation
 
     def report_all(self):
         """Report all remaining Outcomes immediately."""

@@ -68,13 +68,13 @@ class ProduceMany(object):
     @futures.public_coroutine
     def result(self, tally, reading):
         """The number of records, once the last one is acknowledged; `tally` stands in for their Futures."""
-        broken, progress = None, self._outcomes.progress
+        broken = None
         try:
             yield reading
         except Exception:  # the iterable is the application's: any error of its may come
             broken = sys.exc_info()
         while tally.acknowledged + tally.failed < tally.taken and not tally.is_cancelled:
-            yield progress.wait(self._client.delivery_timeout_ms / 1000.0)
+            yield tally.bell.wait(None)
         if tally.is_cancelled:
             return
         if broken is not None:
@@ -102,7 +102,10 @@ class ProduceMany(object):
                     return
             yield gen.moment
             while self._intake.has_backlog(topic) and not tally.is_over:
-                yield self._outcomes.progress.wait(self._client.delivery_timeout_ms / 1000.0)
+                line = self._intake.line_ahead(topic)
+                with self._intake.backlog_waiters.queued(line, tally.bell):
+                    while line and line is self._intake.line_ahead(topic) and not tally.is_over:
+                        yield tally.bell.wait(None)
 
     def _read_each(self, tally, topic, messages, partition, key_maker, end):
         """Take messages one at a time, until `end` or until one must wait. Return whether there may be more."""

@@ -1,0 +1,61 @@
+"""Queues the calls of produce_many() that cannot read on until one of the Intake's lines is empty."""
+
+import collections
+import contextlib
+import itertools
+
+from tornado.ioloop import IOLoop
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Dict, Iterator, Set, Sized  # noqa: F401
+
+    from kiel.futures import Bell  # noqa: F401
+
+
+class BacklogWaiters(object):
+    """Wakes the calls behind an empty line in order: one, then twice as many in each event-loop iteration.
+
+    It stops once a record waits in the line again. So the calls that wake in vain are proportional to those that
+    continue, and a busy event loop still serves a long queue in a few iterations.
+    """
+
+    def __init__(self):
+        # type: () -> None
+        # Lines are not hashable, so these hold their ids. Each queue is an ordered set.
+        self._queues = {}  # type: Dict[int, Dict[Bell, None]]
+        self._waking = set()  # type: Set[int]
+
+    @contextlib.contextmanager
+    def queued(self, line, bell):
+        # type: (Sized, Bell) -> Iterator[None]
+        """Keep a call's position behind `line`. Its `bell` rings when it may be able to continue."""
+        queue = self._queues.setdefault(id(line), collections.OrderedDict())
+        queue[bell] = None
+        try:
+            yield
+        finally:
+            del queue[bell]
+            if not queue:
+                del self._queues[id(line)]
+
+    def wake_if_empty(self, line):
+        # type: (Sized) -> None
+        if id(line) not in self._waking:
+            self._wake(line, 1)
+
+    def _wake(self, line, count):
+        # type: (Sized, int) -> None
+        queue = self._queues.get(id(line))
+        if line or queue is None:
+            self._waking.discard(id(line))
+            return
+        self._waking.add(id(line))
+        for bell in itertools.islice(queue, count):
+            bell.ring()
+        IOLoop.current().add_callback(self._wake, line, min(2 * count, len(queue)))
+
+    def wake_all(self):
+        # type: () -> None
+        for queue in self._queues.values():
+            for bell in queue:
+                bell.ring()

@@ -1,0 +1,76 @@
+"""Counts the work that flush() waits for, and wakes each call once its own part has finished."""
+
+from tornado import gen
+
+from kiel import clock, futures
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Dict, Generator, Optional  # noqa: F401
+
+
+class FlushCounter(object):
+    """Counts unfinished items by generation. Each flush ends a generation, and waits for it and all earlier ones.
+
+    ``generation`` is the current one, and ``unflushed`` is its count. Add a new item to that.
+    """
+
+    def __init__(self):
+        # type: () -> None
+        self.generation = 0
+        self.unflushed = 0
+        self._flushed = {}  # type: Dict[int, int]
+        self._flushed_total = 0
+        # All generations before this one have finished.
+        self._oldest = 0
+        self._bells = {}  # type: Dict[int, futures.Bell]
+
+    @property
+    def total(self):
+        # type: () -> int
+        return self.unflushed + self._flushed_total
+
+    def reduce(self, generation, count):
+        # type: (int, int) -> None
+        """Count finished items, or add items if `count` is negative."""
+        if generation == self.generation:
+            self.unflushed -= count
+            return
+        self._flushed_total -= count
+        left = self._flushed.pop(generation, 0) - count
+        if left:
+            self._flushed[generation] = left
+            self._oldest = min(self._oldest, generation)
+        else:
+            self._wake_finished()
+
+    def end_generation(self):
+        # type: () -> int
+        """Start a new generation, and return the one that has ended."""
+        last = self.generation
+        count = self.unflushed
+        self.generation += 1
+        self.unflushed = 0
+        self.reduce(last, -count)
+        return last
+
+    def wait(self, last, deadline):
+        # type: (int, Optional[float]) -> Generator[Any, Any, None]
+        """Return whether the generations up to `last` finish before `deadline`. Run it with ``futures.delegating``.
+
+        Only the call that ended a generation may wait for it.
+        """
+        while self._oldest <= last:
+            seconds = None if deadline is None else deadline - clock.now()
+            if seconds is not None and seconds <= 0:
+                raise gen.Return(False)
+            self._bells[last] = futures.Bell()
+            yield self._bells[last].wait(seconds)
+            del self._bells[last]
+        raise gen.Return(True)
+
+    def _wake_finished(self):
+        # type: () -> None
+        while self._oldest < self.generation and self._oldest not in self._flushed:
+            if self._oldest in self._bells:
+                self._bells[self._oldest].ring()
+            self._oldest += 1

@@ -1,0 +1,56 @@
+"""A call that waits for a Table costs no more among many than among few."""
+
+import asyncio
+import cProfile
+
+import pytest
+
+import kiel
+from tests.support.asyncio_loop import async_test
+
+
+def wait_for(table, partition, offset, **options):
+    return asyncio.ensure_future(table.wait_for(kiel.RecordMetadata(table.topic, partition, offset, 0), **options))
+
+
+async def on_change(key, old, new):
+    await asyncio.sleep(0)
+
+
+async def function_calls_per_wait(cluster, count, callback):
+    """Partition 0 has no records until partition 1 has had several updates."""
+    topic = "waits-%d" % count
+    cluster.create_topic(topic, 2)
+    async with kiel.Table(cluster.brokers, topic, on_change=callback) as table:
+        with cProfile.Profile(builtins=False) as profile:
+            waits = [wait_for(table, 0, offset) for offset in range(count)]
+            for offset in range(count // 5):
+                cluster.produce(topic, offset, "other", 1)
+                await wait_for(table, 1, offset)
+            assert not any(each.done() for each in waits)
+            cluster.produce_many(topic, range(count), key=str, partition=0)
+            await asyncio.gather(*waits)
+        assert len(table) == count + 1
+    return sum(each.callcount for each in profile.getstats() if "table" in each.code.co_filename) / count
+
+
+@pytest.mark.parametrize("callback", [None, on_change])
+@async_test
+async def test_cost_per_wait_does_not_grow(cluster, callback):
+    few, many = [await function_calls_per_wait(cluster, count, callback) for count in (10, 100)]
+    assert many < 1.5 * few
+
+
+@async_test
+async def test_waits_for_one_offset_end_independently(cluster):
+    async with kiel.Table(cluster.brokers, "events") as table:
+        later = wait_for(table, 0, 1, timeout_ms=10**7)
+        cancelled, kept = [wait_for(table, 0, 0, timeout_ms=10**7) for _ in range(2)]
+        with pytest.raises(kiel.DeadlineError):
+            await wait_for(table, 0, 0, timeout_ms=50)
+        cancelled.cancel()
+        cluster.produce("events", 1, "tea")
+        await kept
+        assert not later.done()
+    with pytest.raises(kiel.ClosedError):
+        await later
