@@ -38,6 +38,11 @@ class BacklogWaiters(object):
             if not queue:
                 del self._queues[id(line)]
 
+    def is_turn_of(self, line, bell):
+        # type: (Sized, Bell) -> bool
+        """Whether the line is empty, and no earlier call is still queued behind it."""
+        return not line and next(iter(self._queues[id(line)])) is bell
+
     def wake_if_empty(self, line):
         # type: (Sized) -> None
         if id(line) not in self._waking:
@@ -54,8 +59,10 @@ class BacklogWaiters(object):
             bell.ring()
         IOLoop.current().add_callback(self._wake, line, min(2 * count, len(queue)))
 
-    def wake_all(self):
-        # type: () -> None
-        for queue in self._queues.values():
-            for bell in queue:
+    def wake_all(self, *lines):
+        # type: (*Sized) -> None
+        """Wake the calls behind these lines together, which keeps their order if they move to another line."""
+        for line in lines:
+            for bell in self._queues.get(id(line), ()):
                 bell.ring()
+            self.wake_if_empty(line)

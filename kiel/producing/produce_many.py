@@ -88,6 +88,7 @@ class ProduceMany(object):
     def read(self, tally, topic, messages, partition, key_maker):
         """Pass all messages to the producer, without waiting for acknowledgements."""
         messages = with_first_checked(messages)
+        waiters = self._intake.backlog_waiters
         while not tally.is_over:
             self._check()
             # What is read in this half is put into batches in the other.
@@ -103,9 +104,11 @@ class ProduceMany(object):
             yield gen.moment
             while self._intake.has_backlog(topic) and not tally.is_over:
                 line = self._intake.line_ahead(topic)
-                with self._intake.backlog_waiters.queued(line, tally.bell):
-                    while line and line is self._intake.line_ahead(topic) and not tally.is_over:
+                with waiters.queued(line, tally.bell):
+                    while line is self._intake.line_ahead(topic) and not tally.is_over:
                         yield tally.bell.wait(None)
+                        if waiters.is_turn_of(line, tally.bell):
+                            break
 
     def _read_each(self, tally, topic, messages, partition, key_maker, end):
         """Take messages one at a time, until `end` or until one must wait. Return whether there may be more."""
