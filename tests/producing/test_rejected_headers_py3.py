@@ -5,6 +5,7 @@ import pytest
 import kiel
 from kiel.protocol import errors
 from tests.support.clients import consumer_of
+from tests.support.logs import numbers_in
 from tests.support.loop import on_loop
 from tests.support.scripted import Error
 from tests.support.transaction_helpers import connected_producer, scripted_cluster
@@ -41,3 +42,26 @@ def test_trace_headers_after_errors(spans, logbook, acks, errors_per_record, exp
         assert {record.value: bool(record.headers) for record in records} == expected
         yield [producer.close(), consumer.close()]
     logbook.allow(UNKNOWN)
+
+
+@pytest.mark.parametrize("is_old_again", [False, True])
+@on_loop()
+def test_format_of_recreated_topic_is_learned_again(spans, logbook, is_old_again):
+    refusal = Error(errors.named(OLD_FORMAT).code)
+    with scripted_cluster() as cluster:
+        producer = yield connected_producer(cluster, transactional_id=None)
+        cluster.brokers[0].on("produce", [refusal])
+        yield producer.produce("t", b"1")
+        cluster.delete("t")
+        cluster.create_topic("t", [[1]])
+        yield producer.cluster.refresh()
+        cluster.brokers[0].on("produce", [refusal] if is_old_again else [])
+        with spans.tracer.start_as_current_span("request"):
+            sent = producer.produce("t", b"2")
+        yield sent
+        consumer = yield consumer_of(cluster)
+        (record,) = yield consumer.consume_records("t", start=consumer.BEGINNING)
+        ((_, _, sequence, _),) = numbers_in(cluster.log("t", 0))
+        assert (sequence, bool(record.headers)) == ((-1, False) if is_old_again else (0, True))
+        yield [producer.close(), consumer.close()]
+    logbook.expect("topic t was recreated")
