@@ -298,7 +298,7 @@ class Batch(object):
     def takes(self, size, generation):
         # type: (int, int) -> bool
         """Whether a record of up to `size` bytes can be appended."""
-        return not self.is_full and self.generation == generation and size <= self.free_bytes
+        return not self.is_full and self.generation <= generation and size <= self.free_bytes
 
 
 class Queue(object):

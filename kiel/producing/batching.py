@@ -53,6 +53,9 @@ class Accumulator(object):
     PipelineWindow}. ``stranded`` is {topic that has lost its metadata: bytes of its batches}, and ``stranded_bytes`` is
     their sum. ``offline`` and ``offline_bytes`` are the same for the topics given to `set_offline`.
     ``waiting_for_space`` returns the PendingRecords that do not fit into the buffer.
+
+    A flushed batch accepts later records until it is sent. Otherwise, handlers that each flush would need one request
+    per record. Those records move to the batch's generation, which ``on_moved(generation, earlier, count)`` reports.
     """
 
     def __init__(
@@ -69,6 +72,7 @@ class Accumulator(object):
         self.offline_bytes = 0
         self.generation = 0
         self.waiting_for_space = list
+        self.on_moved = lambda generation, earlier, count: None
         self.lacks_leader, self.unconnected, self.is_buffer_full = set(), set(), False
         # {topic: {partition: Queue}}
         self._queues = {}
@@ -105,7 +109,7 @@ class Accumulator(object):
         batch = last = queue.waiting[-1] if queue.waiting else None
         # This repeats Batch.takes, because it runs for every record.
         if (
-            batch is None or batch.is_full or size > batch.free_bytes or batch.generation != generation
+            batch is None or batch.is_full or size > batch.free_bytes or batch.generation > generation
             or deadline > batch.max_deadline
         ):  # fmt: skip
             builder = self._new_builder(topic, partition)
@@ -124,8 +128,11 @@ class Accumulator(object):
             self.offline_bytes += cost
         if batch is not last:
             self._enqueue(queue, batch, total)
-        elif deadline > batch.deadline:
-            batch.deadline = deadline
+        else:
+            if deadline > batch.deadline:
+                batch.deadline = deadline
+            if generation != batch.generation:
+                self.on_moved(generation, batch.generation, 1)
         if free_bytes <= 0 or len(batch.waiters) >= self._batch_size:
             batch.is_full = True
         elif batch is last:
@@ -152,6 +159,8 @@ class Accumulator(object):
             add(timestamp, None, value)
         batch.waiters.extend([waiter] * (len(values) - 1))
         batch.timestamps.extend([timestamp] * (len(values) - 1))
+        if generation != batch.generation:
+            self.on_moved(generation, batch.generation, len(values) - 1)
         batch.free_bytes = batch.most_bytes - batch.builder.size
         if len(batch.waiters) >= self._batch_size or batch.free_bytes <= 0:
             batch.is_full = True

@@ -43,6 +43,12 @@ class FlushCounter(object):
         else:
             self._wake_finished()
 
+    def move(self, generation, earlier, count):
+        # type: (int, int, int) -> None
+        """Count items in an `earlier` generation instead of their own."""
+        self.reduce(earlier, -count)
+        self.reduce(generation, count)
+
     def end_generation(self):
         # type: () -> int
         """Start a new generation, and return the one that has ended."""

@@ -267,8 +267,10 @@ def test_a_batch_lingers_for_others():
 def test_a_flush_does_not_linger_and_waits_for_what_was_before_it():
     with one_topic() as cluster:
         producer = yield connected(cluster, linger_ms=60000)
+        cluster.brokers[0].on("produce", [Late(0.5)])
         before = [producer.produce("t", b"%d" % number) for number in range(10)]
         flushed = producer.flush()
+        yield until(lambda: cluster.seen("produce"))
         after = producer.produce("t", b"after")
         yield flushed
         assert all(future.done() for future in before) and not after.done()

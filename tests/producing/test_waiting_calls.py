@@ -8,7 +8,7 @@ from tornado import gen
 
 from kiel import exc, futures
 from kiel.protocol import errors
-from tests.support.logs import values_in
+from tests.support.logs import numbers_in, values_in
 from tests.support.loop import on_loop
 from tests.support.scripted import Error
 from tests.support.transaction_helpers import begin_transaction, connected_producer, scripted_cluster
@@ -85,6 +85,22 @@ def test_wakeups_per_call_do_not_grow(cluster, waits, call, buffer_bytes):
             assert producer.unsent_count == 0
             yield producer.close()
     assert per_call[1] < 1.5 * per_call[0]
+
+
+@pytest.mark.parametrize("call, records", [(produce_and_flush, 8), (produce_many_and_flush, 24)])
+@on_loop()
+def test_flushing_handlers_share_a_batch(cluster, call, records):
+    with cluster:
+        producer = yield producer_in_outage(cluster, linger_ms=20000)
+        calls = []
+        for _ in range(8):
+            calls += yield pile_up(producer, call, 1)
+        assert producer.unsent_count == records
+        cluster.move("t", 0, 1)
+        yield calls
+        assert [numbers[-1] for numbers in numbers_in(cluster.log("t", 0))] == [records]
+        assert producer.unsent_count == 0
+        yield producer.close()
 
 
 @on_loop()
