@@ -58,5 +58,8 @@ class SizeLimitedWriter(object):
 
     def _too_large(self, size):
         # type: (int) -> ZooKeeperError
-        text = "ZooKeeper node %s: %s take %d bytes; the limit is %d unless you raise jute.maxbuffer on the servers"
+        text = (
+            "ZooKeeper node %s: %s take %d bytes; the limit is %d. Pass `topics` with only the topics that the group "
+            "reads, or raise jute.maxbuffer on the servers"
+        )
         return ZooKeeperError(text % (self._path, self._what, size, MOST_BYTES))

@@ -21,6 +21,7 @@ def test_oversized_partition_list_raises_and_keeps_the_session_usable(zookeeper,
     error = yield failure(one.allocator.add_partitions({LONG_TOPIC: range(TOO_MANY)}))
     assert isinstance(error, ZooKeeperError)
     assert "/kiel/groups/%s/partitions" % group in str(error) and "jute.maxbuffer" in str(error)
+    assert "Pass `topics`" in str(error)
     # The write is not retried immediately, because each attempt drops the connection.
     session_id = one.allocator.link.session_id
     again = yield failure(one.allocator.add_partitions({LONG_TOPIC: range(TOO_MANY)}))
