@@ -18,7 +18,7 @@ class DeletionTracker(object):
 
     def lasting(self, missing, responses):
         # type: (Iterable[Hashable], int) -> Set[Hashable]
-        """Return the `missing` items that count as deleted. `responses` is the cluster's metadata response count."""
+        """Return the `missing` items that count as deleted. `responses` is the cluster's ``reliable_answers``."""
         now = clock.now()
         self._first = {each: self._first.get(each, (now, responses)) for each in missing}
         return {

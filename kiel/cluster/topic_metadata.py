@@ -33,6 +33,10 @@ MAX_LAG_SECONDS = 30.0
 # A step of this size takes a fraction of a millisecond.
 PARTITIONS_PER_STEP = 200
 
+_UNKNOWN_TOPIC = errors.named("UNKNOWN_TOPIC_OR_PARTITION").code
+_NO_LEADER = errors.named("LEADER_NOT_AVAILABLE").code
+_UNKNOWN_AFTER_OUTAGE = "the broker does not know the topic; it is still starting, or the topic was deleted"
+
 
 class TopicMetadataCache(object):
     """``known`` is {topic: {partition: Partition}}, and ``errors`` is {topic: error in the latest response}.
@@ -128,11 +132,22 @@ class TopicMetadataCache(object):
         self._recreated = set()
         return recreated
 
-    def miss(self, name):
-        # type: (str) -> None
-        """Record that a response listing all topics omitted this one."""
-        code = errors.named("UNKNOWN_TOPIC_OR_PARTITION").code
-        self._record_error(name, errors.exception(code, about="topic %s" % name, api=API))
+    def miss(self, name, may_be_starting=False):
+        # type: (str, bool) -> None
+        """Record that a broker does not know the topic. If it `may_be_starting`, the topic only loses its leaders."""
+        about = "topic %s" % name
+        if not (may_be_starting and name in self.known):
+            self._record_error(name, errors.exception(_UNKNOWN_TOPIC, about=about, api=API))
+        elif not self.is_missing(name):
+            self.errors[name] = errors.exception(_NO_LEADER, about=about, text=_UNKNOWN_AFTER_OUTAGE, api=API)
+            self.known[name] = {number: each._replace(leader=None) for number, each in self.known[name].items()}
+            self._allow_recreation(name)
+
+    def is_missing(self, name):
+        # type: (str) -> bool
+        """Whether the latest response did not know the topic, even if that broker may have been starting."""
+        error = self.errors.get(name)
+        return error is not None and (isinstance(error, UnknownTopicError) or error.text == _UNKNOWN_AFTER_OUTAGE)
 
     def are_complete(self, name):
         # type: (str) -> bool
@@ -144,9 +159,13 @@ class TopicMetadataCache(object):
         self.errors[name] = error
         if isinstance(error, UnknownTopicError) or not error.retriable:
             self.known.pop(name, None)
-            if name not in self.ids:
-                # Without an id, a topic that reappears may be a different one.
-                self._latest.pop(name, None)
+            self._allow_recreation(name)
+
+    def _allow_recreation(self, name):
+        # type: (str) -> None
+        """Without an id, a topic that reappears may be a different one."""
+        if name not in self.ids:
+            self._latest.pop(name, None)
 
     def _is_confirmed(self, name, claim, source, is_alone, seconds=0):
         # type: (str, Claim, str, bool, float) -> bool

@@ -450,7 +450,7 @@ class Fetcher(object):
             topic for topic in self.readers
             if topic not in cluster.topics and isinstance(cluster.topic_errors.get(topic), UnknownTopicError)
         }
-        for topic in self._absences.lasting(unknown, cluster.answers) - self.gone:
+        for topic in self._absences.lasting(unknown, cluster.reliable_answers) - self.gone:
             self.gone.add(topic)
             self.assignment.topic_deleted(topic, cluster.topic_errors[topic])
         for topic in list(self.readers):

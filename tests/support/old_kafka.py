@@ -24,10 +24,7 @@ class OldKafka(object):
 
     def __enter__(self):
         try:
-            path = os.path.join(self._server.directory, "server.properties")
-            with open(path, "w") as target:
-                target.write("".join("%s=%s\n" % item for item in sorted(self._settings().items())))
-            self._server.start(self.java("kafka.Kafka") + [path])
+            self.start()
             self._wait()
         except BaseException:
             self._server.close()
@@ -36,6 +33,13 @@ class OldKafka(object):
 
     def __exit__(self, *exc_info):
         self._server.close()
+
+    def start(self):
+        """Start the process with the current ``config``, also after ``shut_down``. This does not wait for it."""
+        path = os.path.join(self._server.directory, "server.properties")
+        with open(path, "w") as target:
+            target.write("".join("%s=%s\n" % item for item in sorted(self._settings().items())))
+        self._server.start(self.java("kafka.Kafka") + [path])
 
     def java(self, class_name):
         """The command that runs one of its classes."""
