@@ -36,6 +36,7 @@ NO_BROKER = -1
 SLOW_SECONDS = 10.0
 
 _UNSUPPORTED_VERSION = errors.named("UNSUPPORTED_VERSION").code
+_SERVER_ERROR = errors.named("UNKNOWN_SERVER_ERROR").code
 _COORDINATOR_ERRORS = frozenset(
     errors.named(name).code for name in ("COORDINATOR_LOAD_IN_PROGRESS", "COORDINATOR_NOT_AVAILABLE", "NOT_COORDINATOR")
 )
@@ -93,7 +94,8 @@ class CoordinatorRouter(object):
                 sent_at = clock.now()
                 response = yield self._attempt(broker_id, request, timeout_ms)
                 if not _codes(response) & _COORDINATOR_ERRORS:
-                    self._coordinators[group] = broker_id
+                    # Kafka 0.10.0 returns UNKNOWN_SERVER_ERROR after the group's offsets have moved (KAFKA-4362).
+                    self._coordinators[group] = NO_BROKER if _SERVER_ERROR in _codes(response) else broker_id
                     raise gen.Return(response)
                 client.cluster.refusals.observe(response, sent_at)
             except BrokerConnectionError as error:

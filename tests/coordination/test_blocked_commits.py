@@ -70,3 +70,27 @@ def test_close_does_not_await_an_unresponsive_zookeeper(kiel_cluster, kiel_zooke
     # The session becomes "silent" when the wait for ZooKeeper ends.
     assert states in (["connected"], ["doubtful"])
     logbook.allow("offset commit failed before partitions were revoked")
+
+
+@on_loop(90)
+def test_commit_outlasts_another_loops_blocking_batch(kiel_cluster, kiel_zookeeper, logbook):
+    kiel_cluster.create_topic("t", 1)
+    kiel_cluster.produce("t", 0)
+    consumer = kiel.GroupedConsumer(kiel_cluster.brokers, "g", kiel_zookeeper.hosts, auto_offset_reset="earliest")
+    try:
+        yield connected(consumer)
+        assert (yield consumer.consume("t", timeout_ms=30000)) == [0]
+        consumer.retry_backoff_ms = 600000
+        consumer.retry_backoff_max_ms = 600000
+        session = consumer.allocator.link.session
+        while session.is_certain(clock.now()):
+            time.sleep(0.05)
+        consumer.acknowledge("t")
+        while session.state == "connected":
+            yield gen.moment
+        # The other loop's handler starts before ZooKeeper's confirmation is processed.
+        time.sleep(session.timeout / 2)
+        yield until(lambda: consumer.committed("t"), 20, accept=lambda offsets: offsets == {0: 1})
+    finally:
+        yield consumer.close()
+    logbook.allow("cannot confirm its session in time")

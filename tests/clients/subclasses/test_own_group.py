@@ -269,6 +269,23 @@ def test_offset_fetch_response_has_topics_in_every_version(cluster, version):
     yield [reader.close(), consumer.close()]
 
 
+class Committer(Client):
+    def handle_offset_commit_response(self, response):
+        return response.topics[0].partitions[0].error_code
+
+
+@on_loop()
+def test_unknown_server_error_causes_a_coordinator_lookup(cluster):
+    client = yield connected(Committer(cluster.brokers))
+    cluster.track_requests()
+    cluster.push_errors("offset_commit", ["UNKNOWN_SERVER_ERROR"])
+    topics = [offset_commit.TopicRequest("t", [offset_commit.PartitionRequest(0, 1, "")])]
+    for code in -1, 0:
+        assert (yield client.send({1: offset_commit.OffsetCommitV0Request("g", topics)})) == {1: code}
+    assert len(cluster.requests("group_coordinator")) == 1
+    yield client.close()
+
+
 @pytest.mark.parametrize("offset", [None, -1])
 def test_commit_request_omits_unknown_positions(offset):
     partitions = [offset_commit.PartitionRequest(0, offset, "")]
