@@ -95,6 +95,7 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
         self._source = self._group = GroupContext(
             self, self._tasks, self._assignment, self._subscription, self._find_offsets
         )
+        self._group.logs_unnamed_deletions = self._protect_other_topics
         self._readiness = GroupReadiness(self)
         self._assignment.uncommitted = UncommittedOffsets()
         self._assignment.on_start.append(self._started)

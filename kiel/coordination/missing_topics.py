@@ -29,5 +29,5 @@ def watch(group):
             continue
         must_list = (cluster.spoken_by_all(MetadataRequest.key) or 0) < CAN_FORBID_CREATION
         seconds = LISTING_SECONDS if must_list else MISSING_SECONDS
-        if must_list or (yield cluster._has_any(missing)):  # noqa: SLF001 - it is not part of Cluster's public API
+        if must_list or (yield cluster.has_any(missing)):
             yield cluster.heal()

@@ -36,7 +36,11 @@ class UsedTopics(object):
 
     def _consumed(self):
         # type: () -> Set[str]
-        return {topic for topic, ended_at in self.read_at.items() if topic is not None and ended_at is not None}
+        calls = self._group.assignment.calls
+        # A call without a topic is also listed under the topic that it is delivering.
+        running = {topic for topic, call in calls.items() if call is not calls.get(None)}
+        ended = {topic for topic, ended_at in self.read_at.items() if ended_at is not None}
+        return {topic for topic in running | ended if topic is not None}
 
     def includes(self, topic):
         # type: (str) -> bool

@@ -1,7 +1,8 @@
-"""Before Kafka 0.11, `protect_other_topics` keeps a consumer from recreating a topic that it was not given."""
+"""Before Kafka 0.11, a consumer recreates no topic that its application has not named."""
 
+import contextlib
+import json
 import re
-import uuid
 
 import pytest
 from kazoo.client import KazooClient
@@ -13,6 +14,7 @@ from tests.support import admin
 from tests.support.clients import REAL_SESSION_MS
 from tests.support.loop import on_loop
 from tests.support.old_kafka import PARTITIONS, OldKafka
+from tests.support.old_topics import Topics
 from tests.support.waiting import until
 from tests.support.zookeeper import LONG_SESSION_MS
 
@@ -36,31 +38,8 @@ def topics(kafka, logbook):
     zookeeper.close()
 
 
-class Topics(object):
-    """Manages topics whose names start with ``prefix``."""
-
-    def __init__(self, kafka, zookeeper):
-        self.prefix = uuid.uuid4().hex
-        self._port = kafka.port
-        self._zookeeper = zookeeper
-
-    @gen.coroutine
-    def create(self, suffix):
-        name = self.prefix + suffix
-        yield until(lambda: len(admin.topics_of(self._port, name)[name]) == PARTITIONS, 60)
-        raise gen.Return(name)
-
-    def delete(self, name):
-        path = self._zookeeper.create("/admin/delete_topics/" + name, makepath=True)
-        return until(lambda: not self._zookeeper.exists(path), 60)
-
-    def exists(self, name):
-        return bool(self._zookeeper.exists("/brokers/topics/" + name))
-
-
 @gen.coroutine
 def grouped_consumer(kafka, group, zookeeper, **options):
-    options.setdefault("protect_other_topics", True)
     options.update(broker_version=kafka.version, zk_session_timeout_ms=LONG_SESSION_MS)
     consumer = kiel.GroupedConsumer(kafka.bootstrap, group, zookeeper.address, **options)
     yield consumer.connect()
@@ -77,7 +56,9 @@ def test_running_or_starting_member_drops_a_deleted_topic(kafka, topics, running
     yield until(lambda: {first, second} <= set(consumer.allocation), 60)
     yield consumer.end_offsets(first)
     yield topics.delete(first)
-    yield consumer.cluster.heal()
+    yield until(consumer.cluster.heal, 60, accept=lambda _: first not in consumer.cluster.topics)
+    with pytest.raises(kiel.UnknownTopicError):
+        yield consumer.end_offsets(first)
     yield until(lambda: topics.exists(first) or first not in consumer.allocator.shared, 60)
     yield consumer.close()
 
@@ -107,7 +88,7 @@ def test_group_leader_does_not_recreate_another_members_match(kafka, topics):
     if kafka.version == "0.8.2.2":
         pytest.skip("ManagedConsumer requires Kafka 0.9")
     own, match = yield [topics.create("orders"), topics.create("audit")]
-    options = {"broker_version": kafka.version, "session_timeout_ms": REAL_SESSION_MS, "protect_other_topics": True}
+    options = {"broker_version": kafka.version, "session_timeout_ms": REAL_SESSION_MS}
     leader = kiel.ManagedConsumer(kafka.bootstrap, own, [own], **options)
     follower = kiel.ManagedConsumer(kafka.bootstrap, own, re.compile(topics.prefix), **options)
     for member in leader, follower:
@@ -201,7 +182,7 @@ def test_loop_over_all_topics_survives_a_deletion(kafka, topics, running_zookeep
 @on_loop(180)
 def test_single_consumer_raises_for_a_deleted_match(kafka, topics):
     name = yield topics.create("views")
-    consumer = kiel.SingleConsumer(kafka.bootstrap, broker_version=kafka.version, protect_other_topics=True)
+    consumer = kiel.SingleConsumer(kafka.bootstrap, broker_version=kafka.version)
     yield consumer.connect()
     consumer.subscribe(re.compile(name))
     yield until(consumer.consume_records, accept=lambda _: consumer.offsets.get(name))
@@ -213,27 +194,23 @@ def test_single_consumer_raises_for_a_deleted_match(kafka, topics):
     yield consumer.close()
 
 
+@pytest.mark.release
 @on_loop(180)
-def test_member_without_the_setting_warns_only_of_another_applications_topic(kafka, topics, running_zookeeper, logbook):
-    own, other = yield [topics.create("orders"), topics.create("audit")]
-    consumer = yield grouped_consumer(kafka, own, running_zookeeper, protect_other_topics=False)
-    yield consumer.consume(own)
-    consumer.pause(own)
-    yield [topics.delete(own), topics.delete(other)]
-    yield until(consumer.cluster.heal, 60, accept=lambda _: topics.exists(own) and topics.exists(other))
-    yield until(lambda: any("protect_other_topics=True" in line for line in logbook.lines()), 30)
-    yield consumer.close()
-    assert len(logbook.expect("has not named, such as " + other)) == 1
-
-
-@on_loop(180)
-def test_member_without_the_setting_raises_a_deletion_from_a_call_for_any_topic(kafka, topics, running_zookeeper):
-    name = yield topics.create("views")
-    consumer = yield grouped_consumer(kafka, name, running_zookeeper, protect_other_topics=False)
-    yield consumer.wait_until_ready()
-    # Only a broker without auto-creation leaves the topic deleted.
-    error = kiel.UnknownTopicError(3, "UNKNOWN_TOPIC_OR_PARTITION", True)
-    internal_api.assignment(consumer).topic_deleted(name, error)
-    with pytest.raises(kiel.UnknownTopicError):
-        yield consumer.consume_records()
-    yield consumer.close()
+def test_member_keeps_a_forbidden_topic_in_the_partition_list(running_zookeeper):
+    config = {"authorizer.class.name": "kafka.security.auth.SimpleAclAuthorizer"}
+    config["allow.everyone.if.no.acl.found"] = "true"
+    acl = {"principal": "User:auditor", "permissionType": "Allow", "operation": "All", "host": "*"}
+    with OldKafka("0.9.0.1", running_zookeeper.address, config) as kafka:
+        consumer = yield grouped_consumer(kafka, "forbidden-%d" % kafka.port, running_zookeeper)
+        with contextlib.closing(KazooClient(kafka.zookeeper, LONG_SESSION_MS / 1000.0)) as zookeeper:
+            zookeeper.start()
+            acls = json.dumps({"version": 1, "acls": [acl]}).encode()
+            zookeeper.create("/kafka-acl/Topic/first", acls, makepath=True)
+            zookeeper.create("/kafka-acl-changes/acl_changes_", b"Topic:first", sequence=True)
+            zookeeper.stop()
+        yield until(lambda: "first" not in admin.topics_of(kafka.port), 60)
+        yield consumer.cluster.refresh()
+        yield until(lambda: isinstance(consumer.cluster.topic_errors.get("first"), kiel.AuthorizationError), 30)
+        yield consumer.cluster.refresh()
+        assert "first" in consumer.allocator.shared
+        yield consumer.close()

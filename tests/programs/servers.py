@@ -32,11 +32,11 @@ ALL_PARTITION_COUNTS = {**PARTITION_COUNTS, **SMALL_TOPICS}
 GROUP_CONFIGS = {GROUP: {"consumer.heartbeat.interval.ms": "5000"}}
 
 
-def simulate(main, seed=0, topics=(), brokers=1):
+def simulate(main, seed=0, topics=(), brokers=1, kafka="4"):
     """Return the result of ``await main(world)``. The cluster has `topics` in addition to the usual ones."""
     counts = {topic: ALL_PARTITION_COUNTS[topic] for topic in [*PARTITION_COUNTS, *topics]}
     settings = types.SimpleNamespace(
-        kafka="4", brokers=brokers, topics=counts, group_configs=GROUP_CONFIGS, socket_request_max_bytes=None
+        kafka=kafka, brokers=brokers, topics=counts, group_configs=GROUP_CONFIGS, socket_request_max_bytes=None
     )
     loop = VirtualLoop()
     network = Network(loop, random.Random(seed), latency=0.001, send_buffer_bytes=65536, faults_end_at=math.inf)

@@ -18,7 +18,7 @@ class SharedCluster:
         self.cluster = world.cluster
         self.fetched = set()
         self.received = []
-        self._members = []
+        self.members = []
         self._loops = []
         self.cluster.on_request.append(self._note_fetch)
         for topic in sorted(ALL_TOPICS):
@@ -44,7 +44,7 @@ class SharedCluster:
     async def member(self, *topics, **settings):
         """Return a ready member with a loop for each of `topics`."""
         consumer = kiel.GroupedConsumer(servers.BROKERS, servers.GROUP, servers.ZK_HOSTS, **settings)
-        self._members.append(consumer)
+        self.members.append(consumer)
         await consumer.connect()
         for topic in topics:
             self.read(consumer, topic)
@@ -60,12 +60,12 @@ class SharedCluster:
         return self._loops[-1]
 
     async def close(self):
-        for consumer in self._members:
+        for consumer in self.members:
             await consumer.close()
         await asyncio.gather(*[each for each in self._loops if not each.cancelled()])
 
 
-def run(scenario):
+def run(scenario, kafka="4"):
     async def main(world):
         current_process.set(Process(world, "application"))
         shared = SharedCluster(world)
@@ -74,4 +74,4 @@ def run(scenario):
         finally:
             await shared.close()
 
-    servers.simulate(main)
+    servers.simulate(main, kafka=kafka)

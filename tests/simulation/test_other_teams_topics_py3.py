@@ -1,0 +1,208 @@
+"""Before Kafka 0.11, a GroupedConsumer with no setting recreates no other team's topic, and its programs continue."""
+
+import asyncio
+import functools
+
+import pytest
+
+import kiel
+from kiel.cluster.topic_naming import ILLEGAL_NAME
+from kiel.testing.state.errors import InjectedError, codes
+from tests.programs import servers
+from tests.support import shared_cluster
+from tests.support.waiting import until
+
+run = functools.partial(shared_cluster.run, kafka="0.10")
+
+
+def watch_metadata(shared, auto_creates=True):
+    """Return a list that receives each later Metadata request's topic names. A listing has none."""
+    requests = []
+
+    def note(channel, call):
+        if call.api == "metadata":
+            requests.append([each.name for each in call.body.topics or ()])
+
+    shared.cluster.state.auto_create = int(auto_creates)
+    shared.cluster.on_request.append(note)
+    return requests
+
+
+async def deletion_and_aftermath(shared, consumer):
+    shared.cluster.delete_topic("clicks")
+    await consumer.cluster.heal()
+    await asyncio.sleep(40)
+    assert "clicks" not in shared.cluster.state.topics
+    assert "clicks" not in consumer.allocator.shared
+
+
+@pytest.mark.parametrize("topic", ["orders", None])
+@pytest.mark.parametrize("count", [1, 3])
+def test_deletion_costs_each_member_at_most_five_listings(topic, count, logbook):
+    async def scenario(shared):
+        members = [await shared.member(topic) for _ in range(count)]
+        await asyncio.sleep(5)
+        requests = watch_metadata(shared)
+        await deletion_and_aftermath(shared, members[0])
+        assert requests.count([]) <= 5 * count
+        assert ([ILLEGAL_NAME] in requests) == (topic is None)
+
+    run(scenario)
+    logbook.allow("topic clicks was deleted")
+
+
+@pytest.mark.parametrize("connects_in_outage", [False, True])
+def test_member_continues_through_a_restart(connects_in_outage, logbook):
+    async def scenario(shared):
+        consumer = await shared.member("orders")
+        state = shared.cluster.state
+        if connects_in_outage:
+            await consumer.close()
+        shared.cluster.stop_broker(state.brokers[0])
+        if connects_in_outage:
+            starting = asyncio.ensure_future(shared.member("orders", connect_in_background=True))
+        await asyncio.sleep(3)
+        topics = state.topics
+        state.topics = {}
+        shared.cluster.start_broker(state.brokers[0])
+        await asyncio.sleep(8)
+        assert set(shared.members[-1].allocator.shared) == set(topics)
+        state.topics = topics
+        if connects_in_outage:
+            await starting
+        shared.produce("orders", 1)
+        await until(lambda: shared.received == [1] * 4)
+
+    run(scenario)
+    logbook.expect("no broker could be reached")
+    logbook.allow("has been refused for")
+    if connects_in_outage:
+        logbook.allow("topic orders was not found")
+
+
+@pytest.mark.parametrize("batch_seconds", [0, 0.5, 5])
+@pytest.mark.parametrize("is_explicit", [False, True])
+def test_manual_commit_omits_a_deleted_topic(batch_seconds, is_explicit, logbook):
+    async def scenario(shared):
+        watch_metadata(shared)
+        consumer = await shared.member(autocommit=False, auto_offset_reset="earliest")
+        for _ in range(20):
+            records = await consumer.consume_records()
+            if records and records[0].topic == "clicks":
+                shared.cluster.delete_topic("clicks")
+                await asyncio.sleep(batch_seconds)
+            if records and is_explicit:
+                await consumer.commit_offsets({records[0].topic: {each.partition: each.offset + 1 for each in records}})
+            elif records:
+                consumer.acknowledge(records[0].topic)
+                await consumer.commit_offsets()
+        assert shared.committed == set(shared.cluster.state.topics) == shared_cluster.ALL_TOPICS - {"clicks"}
+
+    run(scenario)
+    logbook.expect("topic clicks was deleted")
+
+
+@pytest.mark.parametrize("was_allowed", [False, True])
+def test_forbidden_topic_keeps_its_assignment(was_allowed):
+    def hide(channel, call, response):
+        if call.api == "metadata" and call.client_id == "restricted":
+            response.topics = [each for each in response.topics if each.name != "clicks"]
+
+    def deny(call):
+        if call.api == "offset" and call.client_id == "restricted":
+            return InjectedError(codes.TOPIC_AUTHORIZATION_FAILED, {"clicks"})
+
+    async def scenario(shared):
+        first = await shared.member("orders")
+        listed = first.allocator.shared
+        if was_allowed:
+            second = await shared.member("orders", client_id="restricted")
+        shared.cluster.on_response.append(hide)
+        shared.cluster.error_sources.append(deny)
+        if not was_allowed:
+            second = await shared.member("orders", client_id="restricted")
+        await second.cluster.heal()
+        for _ in range(40):
+            await asyncio.sleep(1)
+            # Each change replaces this object.
+            assert first.allocator.shared is listed
+
+    run(scenario)
+
+
+def test_call_for_any_topic_raises_without_auto_creation():
+    async def scenario(shared):
+        requests = watch_metadata(shared, auto_creates=False)
+        consumer = await shared.member()
+        await consumer.consume_records()
+        for topic in "clicks", "views":
+            shared.cluster.delete_topic(topic)
+            with pytest.raises(kiel.UnknownTopicError, match=topic):
+                await consumer.consume_records(timeout_ms=10000)
+        assert requests.count([ILLEGAL_NAME]) == 1
+
+    run(scenario)
+
+
+def test_protect_other_topics_logs_a_deletion_even_without_auto_creation(logbook):
+    async def scenario(shared):
+        requests = watch_metadata(shared, auto_creates=False)
+        await deletion_and_aftermath(shared, await shared.member(None, protect_other_topics=True))
+        assert not any(requests)
+
+    run(scenario)
+    logbook.expect("topic clicks was deleted")
+
+
+LOOKUPS = {
+    "end_offsets": lambda consumer: consumer.end_offsets("clicks"),
+    "offsets_for_times": lambda consumer: consumer.offsets_for_times({"clicks": {0: 0}}),
+    "committed": lambda consumer: consumer.committed("clicks"),
+}
+
+
+@pytest.mark.parametrize("lookup", LOOKUPS)
+@pytest.mark.parametrize("is_starting", [False, True])
+def test_lookup_of_a_deleted_match_raises(lookup, is_starting):
+    async def scenario(shared):
+        watch_metadata(shared)
+        consumer = await shared.member("orders")
+        shared.cluster.delete_topic("clicks")
+        if is_starting:
+            await consumer.close()
+            consumer = kiel.GroupedConsumer(servers.BROKERS, servers.GROUP, servers.ZK_HOSTS)
+            shared.members.append(consumer)
+            await consumer.connect()
+        else:
+            await consumer.cluster.heal()
+        consumer.api_timeout_ms = 3000
+        with pytest.raises(kiel.UnknownTopicError):
+            await LOOKUPS[lookup](consumer)
+        assert "clicks" not in shared.cluster.state.topics
+
+    run(scenario)
+
+
+def test_recreated_match_is_found_again():
+    async def scenario(shared):
+        consumer = await shared.member("orders")
+        shared.cluster.delete_topic("clicks")
+        await consumer.cluster.heal()
+        await asyncio.sleep(10)
+        shared.cluster.create_topic("clicks")
+        await until(lambda: "clicks" in consumer.allocation, 20)
+
+    run(scenario)
+
+
+def test_topic_is_recreated_during_its_first_call():
+    async def scenario(shared):
+        watch_metadata(shared)
+        consumer = await shared.member()
+        call = consumer.consume("views", timeout_ms=10000)
+        await asyncio.sleep(0.1)
+        shared.cluster.delete_topic("views")
+        await until(lambda: "views" in shared.cluster.state.topics, 0.5)
+        call.cancel()
+
+    run(scenario)
