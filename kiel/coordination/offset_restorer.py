@@ -27,7 +27,7 @@ VANISHED = (
     "if a member has ever joined the group, so give workers with partitions= a group id of their own, and check the "
     "offsets of stopped workers. To delete offsets, stop the workers first"
 )
-VANISHED_AT_CLOSE = (
+NOT_RESTORED = (
     "group %s: the committed offsets of %s have vanished, so the next worker starts according to auto_offset_reset. "
     "Kafka expires even recent offsets if a member has ever joined the group, so give workers with partitions= a "
     "group id of their own. Unless you deleted these offsets or their topic, stop the workers and run "
@@ -44,10 +44,15 @@ class OffsetRestorer(object):
     @gen.coroutine
     def restore(self, tps):
         # type: (Set[TP]) -> Any
-        """Restore the offsets of those of `tps` that have none. Return {tp: KielError} for the failures."""
+        """Restore the offsets of those of `tps` that have none. Return {tp: KielError} for the failures.
+
+        Without a topic id, an offset is only logged. It may belong to a deleted topic of the same name.
+        """
         missing, failures = yield self._find_missing(tps)
-        if missing:
-            failures.update((yield self._commit(missing)))
+        identified = {tp for tp in missing if tp[0] in self._group.client.cluster.topic_ids}
+        self._log_unrestored(missing - identified)
+        if identified:
+            failures.update((yield self._commit(identified)))
         raise gen.Return(failures)
 
     @gen.coroutine
@@ -55,12 +60,17 @@ class OffsetRestorer(object):
         # type: (Set[TP]) -> Any
         """Like ``restore``, but only log the offsets. A job may delete its group before it closes its consumer."""
         missing, failures = yield self._find_missing(tps)
-        last = {tp: self._group.member.offset_to_restore(tp) for tp in missing}
+        self._log_unrestored(missing)
+        raise gen.Return(failures)
+
+    def _log_unrestored(self, tps):
+        # type: (Set[TP]) -> None
+        last = {tp: self._group.member.offset_to_restore(tp) for tp in tps}
         vanished = {tp: committed.offset for tp, committed in last.items() if committed is not None}
         if vanished:
             offsets = " ".join("--offsets %s:%d=%d" % (tp[0], tp[1], vanished[tp]) for tp in sorted(vanished))
-            log.warning(VANISHED_AT_CLOSE, self._group.name, describe(vanished), self._group.name, offsets)
-        raise gen.Return(failures)
+            name = self._group.name
+            self._log_once.warning(NOT_RESTORED, name, describe(vanished), name, offsets, key=offsets)
 
     @gen.coroutine
     def _find_missing(self, tps):

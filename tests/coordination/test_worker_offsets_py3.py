@@ -32,6 +32,11 @@ def worker_of(cluster, **options):
     return kiel.ManagedConsumer(cluster.brokers, "g", partitions={"t": [0]}, **options)
 
 
+def remove_topic_ids(cluster):
+    for api, highest in ("metadata", 9), ("fetch", 11), ("offset_commit", 8), ("offset_fetch", 7):
+        cluster.set_api_versions(api, 4, highest)
+
+
 async def stored(admin):
     return (await admin.committed("g", metadata=True)).get("t", {}).get(0)
 
@@ -107,8 +112,7 @@ async def test_offset_of_a_recreated_topic_is_not_restored(cluster, logbook, has
 
 @async_test
 async def test_offset_of_a_recreated_topic_without_an_id_is_not_restored(cluster, logbook):
-    for api, highest in ("metadata", 9), ("fetch", 11), ("offset_commit", 8), ("offset_fetch", 7):
-        cluster.set_api_versions(api, 4, highest)
+    remove_topic_ids(cluster)
     async with kiel.Admin(cluster.brokers) as admin:
         async with worker_of(cluster, autocommit=False) as worker:
             await commit_all(worker)
@@ -118,6 +122,40 @@ async def test_offset_of_a_recreated_topic_without_an_id_is_not_restored(cluster
             assert await gathered(worker, "t", 1, start=None) == [7]
         assert await stored(admin) is None
     logbook.allow("t[0]")
+
+
+@async_test
+async def test_vanished_offset_without_a_topic_id_is_only_reported(cluster, logbook):
+    remove_topic_ids(cluster)
+    async with worker_of(cluster, autocommit=False, offset_refresh_ms=2000) as worker:
+        await commit_all(worker)
+        cluster.delete_topic("t")
+        cluster.create_topic("t", 1)
+        cluster.produce_many("t", range(10, 15))
+        cluster.clear_requests()
+        await until(lambda: len(cluster.requests("offset_fetch")) >= 6)
+        assert not cluster.requests("offset_commit")
+        assert len(logbook.expect("--offsets t:0=3")) == 1
+    async with worker_of(cluster) as successor:
+        assert await gathered(successor, "t", 5, start=None) == [10, 11, 12, 13, 14]
+
+
+@async_test
+async def test_offsets_of_every_send_offsets_call_are_restored(cluster, logbook):
+    cluster.create_topic("u", 1)
+    cluster.produce_many("u", range(2))
+    options = dict(partitions={"t": [0], "u": [0]}, autocommit=False, offset_refresh_ms=2000)
+    async with kiel.Admin(cluster.brokers) as admin, kiel.Producer(cluster.brokers, transactional_id="x") as producer:
+        await admin.set_offsets("g", {"t": {0: 0}, "u": {0: 0}})
+        async with kiel.ManagedConsumer(cluster.brokers, "g", **options) as worker:
+            await worker.wait_until_ready()
+            async with producer.transaction() as transaction:
+                await transaction.send_offsets(worker, {"t": {0: 3}})
+                await transaction.send_offsets(worker, {"u": {0: 2}})
+            await admin.delete_groups("g", workers_stopped=True)
+            restored = await until(lambda: admin.committed("g"), accept=lambda found: len(found) == 2)
+    assert restored == {"t": {0: 3}, "u": {0: 2}}
+    logbook.expect("have vanished")
 
 
 @pytest.mark.parametrize("limit, has_tag", [(4096, True), (55, False)])
