@@ -65,12 +65,17 @@ class Trial(object):
     @gen.coroutine
     def _loop(self, consumer):
         while not consumer.closing:
-            values = yield consumer.consume(self.own)
+            try:
+                values = yield consumer.consume(self.own)
+            except kiel.ClosedError:
+                return
             self._received.update((consumer.group_name, value) for value in values)
 
     @gen.coroutine
     def check_delivery(self, value):
-        producer = yield connected(kiel.Producer(self.kafka.bootstrap))
+        # Detecting Kafka 0.9 can stall the broker's other clients.
+        version = "0.9" if self.kafka.version.startswith("0.9") else None
+        producer = yield connected(kiel.Producer(self.kafka.bootstrap, broker_version=version))
         yield producer.produce(self.own, value)
         yield producer.close()
         yield until(lambda: self._has_arrived(value), 120)
