@@ -57,19 +57,16 @@ class Ratio(Figure):
         super().__init__([our / their for our, their in zip(ours.samples, theirs.samples)])
         middle = (self.runs - 1) // 2
         self.median, self.ours, self.theirs = sorted(zip(self.samples, ours.samples, theirs.samples))[middle]
-        self._includes_one = self.low <= 1 <= self.high
-        self.is_inconclusive = self._includes_one and self.high > MAX_TIE_SPREAD * self.low
+        self.is_tie = self.low <= 1 <= self.high
+        self.is_inconclusive = self.is_tie and self.high > MAX_TIE_SPREAD * self.low
 
     def __str__(self) -> str:
         return super().__str__() + self._remark()
 
-    def without_range(self) -> str:
-        return self._format(self.median) + self._remark()
-
     def _remark(self) -> str:
         if self.is_inconclusive:
             return ", inconclusive"
-        return ", tie" if self._includes_one else ""
+        return ", tie" if self.is_tie else ""
 
     def _format(self, value: float) -> str:
         # "1.0" would hide whether the range includes 1.

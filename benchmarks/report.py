@@ -95,21 +95,18 @@ TABLES = {
     ],
 }  # fmt: skip
 
-# The README's figures: (subject, scenario, figure, unit)
+# The README's figures, all of them costs: (label, scenario, figure)
 HEADLINES = [
-    ("p99 event-loop lag while a web server consumes a backlog", "loop", "delay_p99_ms", "ms"),
-    ("JSON backlog, `yield consume()` on a GroupedConsumer", "yield-grouped", "rate", "records/s"),
-    ("CPU time per record, caught up at 500 records/s", "live-500", "cpu_us", "µs"),
+    ("p99 event-loop lag while a web server consumes a backlog (ms)", "loop", "delay_p99_ms"),
+    ("CPU time per record in a JSON backlog (µs)", "yield-grouped", "cpu_us"),
+    ("CPU time per record, caught up at 500 records/s (µs)", "live-500", "cpu_us"),
 ]
-HEADLINE_CLIENTS = {
-    AIOKAFKA: "aiokafka", YIELDING: "aiokafka with `sleep(0)` per batch",
-    CONFLUENT_AIO: "confluent-kafka (asyncio)", CONFLUENT: "confluent-kafka (blocking)",
-}  # fmt: skip
-# These follow the row of live-500: (label, figure)
-TUNED_HEADLINES = [
-    ("The same with `fetch_interval_ms=20` (µs)", "cpu_us"),
-    ("Median latency with `fetch_interval_ms=20` (ms)", "latency_ms"),
-]
+# {heading: {client: format of its figure}}
+HEADLINE_COLUMNS = {
+    "kiel": {KIEL: "%s"},
+    "aiokafka": {AIOKAFKA: "%s", YIELDING: "%s with `sleep(0)` per batch"},
+    "confluent-kafka": {CONFLUENT_AIO: "%s (asyncio)", CONFLUENT: "%s (blocking)"},
+}
 
 
 def machine():
@@ -139,10 +136,11 @@ def _provenance(machine):
 
 
 def _earlier_provenance(earlier: dict, current: dict) -> str:
-    """Omit the environment if only the date and kiel's version differ."""
-    if dict(earlier, date=current["date"], kiel=current["kiel"]) == current:
-        return "Measured on %s with kiel %s." % (earlier["date"], earlier["kiel"])
-    return _provenance(earlier)
+    """On the same machine, name only kiel and the packages whose version has changed."""
+    if dict(earlier, date=current["date"], kiel=current["kiel"], others=current["others"]) != current:
+        return _provenance(earlier)
+    changed = ["%s %s" % item for item in earlier["others"].items() if item not in current["others"].items()]
+    return "Measured on %s with %s." % (earlier["date"], ", ".join(["kiel " + earlier["kiel"], *changed]))
 
 
 def _markers(saved, name, footnotes):
@@ -150,6 +148,12 @@ def _markers(saved, name, footnotes):
     markers = ""
     if name in saved["earlier"]:
         markers += footnotes.marker(_earlier_provenance(saved["earlier"][name], saved["machine"]))
+    return markers + _run_markers(saved, name, footnotes)
+
+
+def _run_markers(saved: dict, name: str, footnotes: Footnotes) -> str:
+    """Return the markers of runs that were too short or missed their rate."""
+    markers = ""
     timed = [run for runs in saved["results"].get(name, {}).values() for run in runs if "rate" in run]
     if any(run.get("seconds", 0) < figures.RUN_SECONDS for run in timed):
         markers += footnotes.marker(SHORT_RUNS)
@@ -308,53 +312,45 @@ def write(saved, folder=DOCS):
         target.write("\n".join(rst(saved)))
 
 
-def _headline_rows(label: str, ratios: dict, footnotes: Footnotes) -> list:
-    """Return a row for each of {name: Ratio}. Only the first has the label."""
-    rows = []
-    for name, ratio in ratios.items():
-        ratio_cell = ratio.without_range() + _few_runs_marker(ratio, footnotes)
-        rows.append([label, figures.two_digits(ratio.ours), figures.two_digits(ratio.theirs), name, ratio_cell])
-        label = ""
-    return rows
+def _headline_cell(saved: dict, scenario: str, figure: str, formats: dict, footnotes: Footnotes) -> str:
+    kiels, found = _measured(saved, scenario, figure, formats)
+    cells = []
+    for template, ratio in _conclusive_ratios(kiels, found).items():
+        cell = template % figures.two_digits(found[template].median)
+        if ratio.is_tie and KIEL not in formats:
+            cell += " (tie)"
+        cells.append(cell + _few_runs_marker(found[template], footnotes))
+    return ", or ".join(cells)
 
 
-def _tuned_headlines(saved: dict, footnotes: Footnotes) -> list:
-    rows = []
-    for label, figure in TUNED_HEADLINES:
-        default, others = _measured(saved, "live-500", figure, {FETCH_INTERVAL: "tuned"})
-        if default and others:
-            ratios = _conclusive_ratios(others["tuned"], {"kiel's default": default})
-            rows += _headline_rows(label + _markers(saved, "live-500", footnotes), ratios, footnotes)
-    return rows
-
-
-def _fault_headlines(saved: dict, fault: str, label: str, footnotes: Footnotes) -> list:
-    ratios = {}
+def _dead_host_figures(saved: dict) -> dict:
+    """Return {client: Figure of its longest wait}, without the comparisons in which records failed."""
+    found = {}
     for row in (saved["suites"].get("broker_faults") or {}).get("rows", ()):
-        subject, _, baseline = row["label"].partition("; ")
-        if subject == fault + ", longest wait":
-            ratios[baseline] = _suite_ratio(row)
-    return _headline_rows(label + _markers(saved, "broker_faults", footnotes), ratios, footnotes)
+        subject, _, peer = row["label"].partition("; ")
+        if subject == "Dead host, longest wait" and peer in HEADLINE_COLUMNS:
+            found.update({KIEL: figures.of_suite(row["value"]), peer: figures.of_suite(row["baseline"])})
+    return found
 
 
 def _headlines(saved):
-    """Return the README's table of figures, and its footnotes."""
-    rows = [["", "kiel", "other", "compared with", "ratio"], ["---", "---:", "---:", "---", "---:"]]
-    footnotes = Footnotes()
-    for subject, scenario, figure, unit in HEADLINES:
-        kiels, others = _measured(saved, scenario, figure, HEADLINE_CLIENTS)
-        if kiels is None:
-            continue
-        label = "%s (%s)%s" % (subject, unit, _markers(saved, scenario, footnotes))
-        ratios = _conclusive_ratios(kiels, others)
-        if not ratios:
-            rows.append([label, figures.two_digits(kiels.median), "", "", ""])
-        rows += _headline_rows(label, ratios, footnotes)
-    rows += _tuned_headlines(saved, footnotes)
-    rows += _fault_headlines(saved, "Dead host", "Longest `produce()` when a broker's host dies (s)", footnotes)
-    rows += _fault_headlines(saved, "Dead host with fast_failover", "The same with `fast_failover=True` (s)", footnotes)
-    table = "\n".join("| %s |" % " | ".join(row) for row in rows)
-    return "\n\n%s\n\n" % "\n\n".join([table, *footnotes.notes()])
+    """Return the README's table, which has each client's median, and its footnotes."""
+    rows, footnotes = {}, Footnotes()
+    for label, scenario, figure in HEADLINES:
+        if figures.of_scenario(saved["results"], scenario, KIEL, figure):
+            label += _run_markers(saved, scenario, footnotes)
+            cells = [_headline_cell(saved, scenario, figure, each, footnotes) for each in HEADLINE_COLUMNS.values()]
+            rows[scenario] = [label, *cells]
+    waits = _dead_host_figures(saved)
+    if waits:
+        label = "Longest `produce()` when a broker's host dies (s)" + _few_runs_marker(waits[KIEL], footnotes)
+        cells = [figures.two_digits(waits[each].median) if each in waits else "" for each in HEADLINE_COLUMNS]
+        rows["broker_faults"] = [label, *cells]
+    heading = [["Lower is better", *HEADLINE_COLUMNS], ["---"] + ["---:"] * len(HEADLINE_COLUMNS)]
+    table = "\n".join("| %s |" % " | ".join(row) for row in [*heading, *rows.values()])
+    versions = sorted({_machine_of(saved, name)["kiel"] for name in rows})
+    caption = "The figures are medians, measured with kiel %s." % " and ".join(versions)
+    return "\n\n%s\n\n" % "\n\n".join([table, caption, *footnotes.notes()])
 
 
 def publish(path, folder=DOCS, readme=README):

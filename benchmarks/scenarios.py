@@ -19,6 +19,7 @@ The job that a process gets (benchmarks/measure.py) is made of JOB, the client's
 - ``idempotent``: whether the peers enable idempotence, as kiel always does; ``isolation_level``: the consumer's
 - ``live_rate``: the records per second that another process produces; ``settings``: for kiel's live or idle consumer
 - ``yields``: whether aiokafka's consume loop yields to the event loop after each batch
+- ``until_closed``: whether kiel's consume loop is ``consume_until_closed()``
 """
 import collections
 
@@ -59,7 +60,7 @@ JOB = {
     "value": "x" * 100, "handler_ms": 0, "at_once": 1000, "warm_up": 0.15, "grouped": False,
     "transactional_id": "benchmark", "transaction_size": None, "link": "plain", "json": False, "sampled": False,
     "idempotent": False, "isolation_level": "read_uncommitted", "package": "benchmarks.clients", "yields": False,
-    "live_rate": None, "settings": {},
+    "live_rate": None, "settings": {}, "until_closed": False,
 }  # fmt: skip
 
 
@@ -116,6 +117,12 @@ def _live(rate):
     clients = (KIEL, AIOKAFKA, CONFLUENT, DISPATCH, FETCH_INTERVAL, MIN_BYTES)
     job = dict(MEMBER, work="live", grouped=True, live_rate=rate, warm_up=0.25)
     return Scenario("live-%d" % rate, "{:,} records/s".format(rate), LIVE_ORDERS, clients, job)
+
+
+def _until_closed(name, title, scenario):
+    """The scenario with consume_until_closed() in place of kiel's hand-written loop."""
+    job = dict(scenario.job, until_closed=True)
+    return Scenario("until-closed-" + name, title, scenario.data, (KIEL, AIOKAFKA), job)
 
 
 def _service():
@@ -189,8 +196,9 @@ def _others():
 
 
 SERVICE, BULK = list(_service()), list(_consuming()) + list(_producing())
-CONSUME_LOOPS = [GROUPED_LOOP, MANAGED_LOOP]
+CONSUME_LOOPS = [GROUPED_LOOP, MANAGED_LOOP, _until_closed("backlog", "consume_until_closed()", GROUPED_LOOP)]
 LIVE = [_live(500), _live(5000)]
+LIVE += [_until_closed(each.name, each.title + ", consume_until_closed()", each) for each in LIVE]
 # The README's scenarios come first, because a time limit skips the end of the last round.
 SCENARIOS = collections.OrderedDict(
     (scenario.name, scenario) for scenario in CONSUME_LOOPS + [WEB] + LIVE + SERVICE + BULK + list(_others())
@@ -198,4 +206,5 @@ SCENARIOS = collections.OrderedDict(
 # These are the first to use some of the broker's code. A discarded run lets its JIT compiler catch up.
 NEEDS_WARM_BROKER = (
     "yield-grouped", "loop", "live-500", "service-produce", "service-txn", "tls-consume", "tls-produce",
+    "until-closed-backlog", "until-closed-live-500",
 )  # fmt: skip

@@ -226,20 +226,20 @@ Consume pydantic models [1]  18 µs     42 µs       0.42 (0.39–0.49)
 
 .. begin share_group
 
-====================================  ===================  =================  ===================
-\                                                    kiel           baseline                ratio
-====================================  ===================  =================  ===================
-limit 10: throughput [1]                  3,800 records/s    1,700 records/s        2.2 (1.8–2.4)
-limit 10: CPU time per record [1]                   51 µs              29 µs        1.7 (1.4–2.1)
-limit 10: CPU time floor [1]                        56 µs              47 µs  1.2 (0.68–1.3), tie
-limit 100: throughput [1]               100,000 records/s   17,000 records/s        6.1 (5.9–6.6)
-limit 100: CPU time per record [1]                 4.1 µs             5.4 µs     0.76 (0.72–0.88)
-limit 100: CPU time floor [1]                      2.7 µs             5.4 µs     0.51 (0.37–0.51)
-limit 500: throughput [1]               590,000 records/s  170,000 records/s        3.4 (2.8–4.1)
-limit 500: CPU time per record [1]                0.77 µs             1.4 µs     0.55 (0.48–0.67)
-limit 2,000: throughput [1]           1,300,000 records/s  420,000 records/s        3.2 (2.8–4.2)
-limit 2,000: CPU time per record [1]              0.52 µs             1.6 µs     0.32 (0.25–0.36)
-====================================  ===================  =================  ===================
+=========================================  ===================  =================  ================
+\                                                         kiel           baseline             ratio
+=========================================  ===================  =================  ================
+limit 10: throughput [1]                       3,800 records/s    1,700 records/s     2.2 (1.8–2.4)
+limit 10: CPU time per record [1]                        51 µs              29 µs     1.7 (1.4–2.1)
+limit 10: CPU time against the floor [1]                 51 µs              33 µs     1.6 (1.1–3.1)
+limit 100: throughput [1]                    100,000 records/s   17,000 records/s     6.1 (5.9–6.6)
+limit 100: CPU time per record [1]                      4.1 µs             5.4 µs  0.76 (0.72–0.88)
+limit 100: CPU time against the floor [1]               2.9 µs             1.8 µs     1.6 (1.5–2.0)
+limit 500: throughput [1]                    590,000 records/s  170,000 records/s     3.4 (2.8–4.1)
+limit 500: CPU time per record [1]                     0.77 µs             1.4 µs  0.55 (0.48–0.67)
+limit 2,000: throughput [1]                1,300,000 records/s  420,000 records/s     3.2 (2.8–4.2)
+limit 2,000: CPU time per record [1]                   0.52 µs             1.6 µs  0.32 (0.25–0.36)
+=========================================  ===================  =================  ================
 
 [1] Measured on 2027-01-01 with kiel 0.13.0.
 
@@ -287,6 +287,12 @@ Slow broker, median wait; confluent-kafka [1]                    4.8 s      18 s
 [2] Fewer than 5 runs were recorded, so this is an estimate.
 
 .. end broker_faults
+
+.. begin outage_recovery
+
+There is no result.
+
+.. end outage_recovery
 
 .. begin python27
 

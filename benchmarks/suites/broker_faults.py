@@ -37,7 +37,7 @@ Send = Callable[..., Awaitable[Any]]
 
 
 @contextlib.asynccontextmanager
-async def confluent_sender(brokers: List[str], topic: str) -> AsyncIterator[Send]:
+async def confluent_sender(brokers: List[str], topic: str, flushes: bool = False) -> AsyncIterator[Send]:
     producer = confluent_kafka.Producer({"bootstrap.servers": ",".join(brokers), "enable.idempotence": True})
 
     async def poll() -> None:
@@ -46,8 +46,16 @@ async def confluent_sender(brokers: List[str], topic: str) -> AsyncIterator[Send
             await asyncio.sleep(0.005)
 
     async def send(partition: int) -> None:
-        delivered = asyncio.get_running_loop().create_future()
-        producer.produce(topic, VALUE, partition=partition, on_delivery=lambda error, _: delivered.set_result(error))
+        loop = asyncio.get_running_loop()
+        delivered = loop.create_future()
+
+        def on_delivery(error: Any, _: Any) -> None:
+            loop.call_soon_threadsafe(delivered.set_result, error)
+
+        producer.produce(topic, VALUE, partition=partition, on_delivery=on_delivery)
+        if flushes:
+            # It blocks, and runs delivery callbacks in its thread.
+            await loop.run_in_executor(None, producer.flush)
         if await delivered is not None:
             raise confluent_kafka.KafkaException(delivered.result())
 

@@ -241,7 +241,7 @@ async def _compare(bench: ShareBenchmark, limit: int, rounds: int) -> List[Row]:
         {"label": "broker's ceiling", "value": ceiling, "unit": "records/s"},
     ]
     if floor:
-        rows.append(published_row("CPU time floor", "µs", "cpu_us", floor, theirs))
+        rows.append(published_row("CPU time against the floor", "µs", "cpu_us", ours, floor))
     return [dict(row, label=f"limit {limit:,}: {row['label']}") for row in rows]
 
 

@@ -46,7 +46,8 @@ def test_failed_scenario_keeps_the_other_results(tmpdir, monkeypatch, capsys):
     needs.kafka()
     monkeypatch.setitem(SCENARIOS, "consume-6", SCENARIOS["consume-6"]._replace(job={"work": "missing"}))
     path = str(tmpdir.join("results.json"))
-    working = ["yield-grouped", "yield-managed", "live-500", "service-io", "service-txn", "produce-many"]
+    working = ["yield-grouped", "yield-managed", "until-closed-backlog", "live-500", "until-closed-live-500"]
+    working += ["service-io", "service-txn", "produce-many"]
     options = ["--smoke", "--clients", "kiel", "--only", ",".join(["consume-6"] + working), "--save", path]
     assert main(options) == 1
     assert capsys.readouterr().out.endswith("no result: consume-6, kiel\n")
@@ -79,6 +80,16 @@ def test_broker_fault_rows_are_published(kafka, tmpdir):
     assert main(["--smoke", "--only", "broker_faults", "--save", path, "--port", str(kafka.port(1))]) == 0
     tables = "".join(report.rst(report.load(path)))
     assert tables.count("Dead host") == 3 and tables.count("Slow broker") == 4
+    assert "kiel failed" not in tables
+
+
+@pytest.mark.release
+@pytest.mark.timeout(600)
+def test_outage_recovery_rows_are_published(kafka, tmpdir):
+    path = str(tmpdir.join("results.json"))
+    assert main(["--smoke", "--only", "outage_recovery", "--save", path, "--port", str(kafka.port(1))]) == 0
+    tables = "".join(report.rst(report.load(path)))
+    assert tables.count("Produce and flush, 100 requests/s") == 2
     assert "kiel failed" not in tables
 
 
@@ -124,7 +135,7 @@ def test_publish_rewrites_the_readme_figures(tmpdir):
     results = dict(RESULTS, loop={"kiel": measured(1, delay_p99_ms=4), "aiokafka": [{"delay_p99_ms": 80}]})
     text, tables = publish(tmpdir, (MACHINE, results))
     assert text.startswith("Before") and text.endswith("After") and "stale" not in text
-    assert "(ms) | 4.0 | 80 | aiokafka | 0.050 [1] |\n\n[1] " + report.FEW_RUNS in text
+    assert "(ms) | 4.0 | 80 [1] |  |" in text and "[1] " + report.FEW_RUNS in text
     assert "Produce bursts of 1,000 8.0 4.0 confluent-kafka (blocking) 2.0 (2.0–2.0)" in tables
 
 
@@ -134,7 +145,7 @@ def test_tie_is_published_only_if_the_rounds_disagree(tmpdir):
     text, tables = publish(tmpdir, (MACHINE, {"yield-grouped": mixed, "yield-managed": overlapping}))
     assert "GroupedConsumer (records/s) 100 100 aiokafka 1.000 (0.83–1.2), tie Managed" in tables
     assert "ManagedConsumer (records/s) 110 100 aiokafka 1.1 (1.1–1.1) Grouped" in tables
-    assert "| 100 | 100 | aiokafka | 1.000, tie |" in text
+    assert "| 10,000 | 10,000 (tie) |" in text
     assert "[" not in text + tables
 
 
@@ -142,17 +153,16 @@ def rounds(metric, *values):
     return [{metric: value} for value in values]
 
 
-def test_readme_has_the_dead_host_and_both_sides_of_the_fetch_interval(tmpdir):
+def test_readme_has_one_figure_per_client_and_cost(tmpdir):
     clients = {"kiel": [dict(cpu_us=80, latency_ms=2)] * 5, "kiel-fetch-interval": [dict(cpu_us=20, latency_ms=12)] * 5}
     rows = [
         dict(label=fault + ", longest wait; aiokafka", unit="s", value=[seconds], baseline=[40])
         for fault, seconds in (("Dead host", 30), ("Dead host with fast_failover", 8), ("Slow broker", 12))
     ]
     readme, _ = publish(tmpdir, (MACHINE, {"live-500": clients}), suites={"broker_faults": {"rows": rows}})
-    assert "`fetch_interval_ms=20` (µs) | 20 | 80 | kiel's default | 0.25 |" in readme
-    assert "`fetch_interval_ms=20` (ms) | 12 | 2.0 | kiel's default | 6.0 |" in readme
-    assert "host dies (s) | 30 | 40 | aiokafka | 0.75 [1] |" in readme
-    assert "`fast_failover=True` (s) | 8.0 | 40 | aiokafka | 0.20 [1] |\n\n[1] " + report.FEW_RUNS in readme
+    assert readme.count("\n|") == 4
+    assert "500 records/s (µs) | 80 |  |  |" in readme
+    assert "host dies (s) [1] | 30 | 40 |  |" in readme
 
 
 def test_each_row_has_the_figures_of_its_median_round(tmpdir):
@@ -163,7 +173,7 @@ def test_each_row_has_the_figures_of_its_median_round(tmpdir):
         "kiel-fetch-interval": rounds("cpu_us", 1, 2, 9, 8, 20),
     }
     readme, tables = publish(tmpdir, (MACHINE, {"live-500": clients}))
-    assert "| 10 | 20 | aiokafka | 0.50 |\n|  | 50 | 25 | confluent-kafka (blocking) | 2.0 |" in readme
+    assert "| 30 | 60 | 10 (blocking) |" in readme
     assert "10 20 aiokafka 0.50 (0.25–0.83) \\ 50 25 confluent-kafka (blocking) 2.0 (1.2–4.0)" in tables
     assert "``fetch_interval_ms`` 8.0 40 0.20 (0.10–0.40)" in tables
 
@@ -175,7 +185,7 @@ def test_inconclusive_comparison_is_not_published(tmpdir):
     row = {"label": "noisy suite", "value": noisy, "baseline": [10] * 5, "unit": "s", "is_published": True}
     report.save(str(tmpdir.join("results.json")), MACHINE, {}, {"avro": {"rows": [row]}})
     readme, tables = publish(tmpdir, (MACHINE, {"live-500": clients}))
-    assert "(µs) | 10 | 5.0 | confluent-kafka" in readme
+    assert "(µs) | 10 |  | 5.0 (blocking)" in readme
     assert "(CPU µs/record) 10 5.0 confluent-kafka" in tables
     assert "inconclusive" not in readme + tables and "tie" not in readme + tables
 
@@ -200,6 +210,11 @@ def test_short_runs_cannot_be_published(option, capsys):
     with pytest.raises(SystemExit):
         main(["--publish", "--save", "unused.json", option])
     assert "requires runs of at least 2 seconds" in capsys.readouterr().err
+
+
+def test_older_rows_name_the_packages_that_have_changed(tmpdir):
+    _, tables = publish(tmpdir, (MACHINE, RESULTS), (dict(MACHINE, others={"aiokafka": "0.15.0"}), {}))
+    assert "[1] Measured on 2026-12-01 with kiel 1.0, aiokafka 0.14.0." in tables
 
 
 def test_older_rows_are_not_attributed_to_a_later_run(tmpdir):

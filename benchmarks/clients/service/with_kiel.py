@@ -1,14 +1,14 @@
 """The service scenarios with kiel."""
 
 import asyncio
-from typing import Any, Generator
+from typing import Any, Callable, Generator
 
 import orjson
 from tornado import gen
 
 import kiel
 from benchmarks.clients import service
-from benchmarks.meter import Meter
+from benchmarks.meter import CHUNK, Meter
 from benchmarks.orders import HEADERS
 
 
@@ -28,6 +28,37 @@ def _consume_loop(consumer: Any, topic: str, meter: Meter) -> Generator[Any, Any
             return
 
 
+async def _consume_until(enough: Any, consumer: Any, topic: str, handler: Callable[[Any], None]) -> None:
+    consuming = kiel.consume_until_closed(consumer, topic, handler)
+    await asyncio.wait([consuming, enough], return_when=asyncio.FIRST_COMPLETED)
+    await consumer.close()
+    await consuming
+
+
+async def _handle_backlog(consumer: Any, topic: str, meter: Meter) -> None:
+    enough = asyncio.get_running_loop().create_future()
+    count = 0
+
+    def handle(order: Any) -> None:
+        nonlocal count
+        order["id"]
+        count += 1
+        if count % CHUNK == 0 and not (enough.done() or meter.add(CHUNK)):
+            enough.set_result(None)
+
+    await _consume_until(enough, consumer, topic, handle)
+
+
+async def _handle_live(consumer: Any, topic: str, meter: Meter) -> None:
+    enough = asyncio.get_running_loop().create_future()
+
+    def handle(order: Any) -> None:
+        if not (enough.done() or meter.add_live([order])):
+            enough.set_result(None)
+
+    await _consume_until(enough, consumer, topic, handle)
+
+
 async def values(job: Any, meter: Meter) -> None:
     """A Tornado application's consume loop. All settings are defaults, except that it starts at the backlog."""
     consumer: Any
@@ -38,7 +69,8 @@ async def values(job: Any, meter: Meter) -> None:
     else:
         consumer = kiel.ManagedConsumer(job.brokers, job.group, job.topics, auto_offset_reset="earliest")
     async with consumer:
-        await _consume_loop(consumer, job.topics[0], meter)
+        read = _handle_backlog if job.until_closed else _consume_loop
+        await read(consumer, job.topics[0], meter)
 
 
 @gen.coroutine
@@ -51,7 +83,8 @@ def _live_loop(consumer: Any, topic: str, meter: Meter) -> Generator[Any, Any, N
 
 async def live(job: Any, meter: Meter) -> None:
     async with kiel.GroupedConsumer(job.brokers, job.group, [job.zookeeper], **job.settings) as consumer:
-        await _live_loop(consumer, job.topics[0], meter)
+        read = _handle_live if job.until_closed else _live_loop
+        await read(consumer, job.topics[0], meter)
 
 
 async def batches(job: Any, meter: Meter) -> None:
