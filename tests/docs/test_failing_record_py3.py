@@ -21,7 +21,7 @@ BAD_ORDER = {"item": "tea"}
 pytestmark = [pytest.mark.slow, pytest.mark.kafka]
 
 
-@pytest.mark.parametrize("kind, batch", [("zookeeper", False), ("managed", False)])
+@pytest.mark.parametrize("kind, batch", [("zookeeper", True), ("managed", False)])
 def test_procedure_skips_and_replays_only_the_bad_record(kafka, zookeeper, tmp_path, caplog, logbook, kind, batch):
     name = "failing-" + uuid.uuid4().hex
     kafka.create_topic(name, partitions=3)
