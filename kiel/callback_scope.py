@@ -32,6 +32,12 @@ if sys.version_info >= (3, 7):
             finally:
                 _current.reset(token)
 
+        def run_in_task(self, function, *arguments):
+            # type: (Callable[..., Any], *Any) -> Any
+            """Like ``run``, but also cover the rest of the calling task, which awaits the result."""
+            _current.set(self)
+            return function(*arguments)
+
         def close(self):
             # type: () -> None
             """A context variable needs no cleanup."""
@@ -74,6 +80,8 @@ else:
             with _StackContext(self) as deactivate:
                 self._deactivate = deactivate
                 return function(*arguments)
+
+        run_in_task = run
 
         def close(self):
             # type: () -> None

@@ -9,11 +9,11 @@ import collections
 import sys
 import weakref
 
-from kiel.consuming.handler_scope import current_call
+from kiel.consuming.handler_call import current_call
 
 if False:  # Python 2.7 has no typing module.
     from contextvars import ContextVar  # noqa: F401
-    from typing import Any, Dict, Iterable, Optional, Sequence, Set, Tuple  # noqa: F401
+    from typing import Any, Collection, Dict, Iterable, Optional, Sequence, Set, Tuple  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401
 
@@ -78,7 +78,7 @@ class BatchOwners(object):
         """The calling code requests a batch of `topic`, or of any topic if that is None."""
         call = current_call()
         if call is not None:
-            call.scope.topics.add(topic)
+            call.topics.add(topic)
         if _context is None or topic is None:
             self._latest.clear()
             return
@@ -101,11 +101,15 @@ class BatchOwners(object):
             if request is owner.requests.get(topic) or request.mark is owner.mark
         }
 
-    def consumed_by(self, owner):
-        # type: (TransactionOwner) -> Set[str]
-        """The topics that `owner` consumes itself, without those of the task that started it."""
-        requests = {topic: self._latest[topic] for topic in self._own(owner)}
-        return {topic for topic, each in requests.items() if each.mark is owner.mark or each.task == owner.task}
+    def input_of(self, owner, delivered):
+        # type: (TransactionOwner, Collection[str]) -> Set[str]
+        """The topics that `owner` requests in its transaction, and those of `delivered` that it requested before."""
+        found = set()
+        for topic in self._own(owner):
+            request = self._latest[topic]
+            if request.mark is owner.mark or (request.task == owner.task and topic in delivered):
+                found.add(topic)
+        return found
 
     def foreign(self, owner):
         # type: (TransactionOwner) -> Set[str]

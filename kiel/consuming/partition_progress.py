@@ -114,6 +114,11 @@ class PartitionProgress(object):
         # type: (int) -> None
         self.skipped.add(offset)
 
+    def forget_skips(self):
+        # type: () -> None
+        """Call `on_error` again after a rewind, because a transaction may have undone its work."""
+        self.skipped.clear()
+
     def forget_passed_skips(self):
         # type: () -> None
         if self.skipped and self.position is not None:

@@ -12,7 +12,6 @@ if False:  # Python 2.7 has no typing module.
     from kiel.consuming.assignment import Assignment  # noqa: F401
     from kiel.consuming.consumer_interface import LoopBatch  # noqa: F401
     from kiel.consuming.delivered_offsets import TransactionOwner  # noqa: F401
-    from kiel.consuming.handler_scope import HandlerCall  # noqa: F401
 
 
 class LoopInput(object):
@@ -22,15 +21,19 @@ class LoopInput(object):
         # type: (Assignment, Optional[TransactionOwner]) -> None
         self._assignment = assignment
         self._owner = owner
+        self._call = None if owner is None else owner.call
 
     @property
-    def _call(self):
-        # type: () -> Optional[HandlerCall]
-        """The call that began the transaction, unless it has ended or belongs to another consumer."""
-        call = None if self._owner is None else self._owner.call
-        if call is None or call.has_ended or call.batch.assignment is not self._assignment:
-            return None
-        return call
+    def _own_batch(self):
+        # type: () -> Optional[LoopBatch]
+        """The batch of the call that began the transaction, unless that has ended or belongs to another consumer."""
+        batch = None if self._call is None else self._call.batch
+        return batch if batch is not None and batch.assignment is self._assignment else None
+
+    @property
+    def _consumed_by_handler(self):
+        # type: () -> Set[Optional[str]]
+        return set() if self._call is None else self._call.topics
 
     def _batches(self, topics):
         # type: (Collection[str]) -> List[LoopBatch]
@@ -40,17 +43,28 @@ class LoopInput(object):
         # type: (Collection[str]) -> Set[str]
         """Return those of `topics` that the transaction leaves to others."""
         loops = set(self._assignment.loops)
-        call = self._call
-        if call is None:
-            consumed = set() if self._owner is None else self._assignment.uncommitted.owners.consumed_by(self._owner)
-            return loops if consumed - loops else set()
-        others = loops if None in call.scope.topics else set(topics).difference(call.scope.topics)
-        return others - {call.batch.topic} if call.batch.is_running else others
+        own = self._own_batch
+        if own is None:
+            return loops if loops and self._has_other_input() else set()
+        consumed = self._consumed_by_handler
+        others = loops if None in consumed else loops | set(topics).difference(consumed)
+        return others - {own.topic} if own.is_running else others
+
+    def _has_other_input(self):
+        # type: () -> bool
+        """Whether the owner consumes another topic for this transaction, and so is no worker of a loop."""
+        if self._owner is None:
+            return False
+        assignment = self._assignment
+        delivered = set(assignment.unacked)
+        if assignment.taken is not None:
+            delivered.update(topic for topic, _ in assignment.taken.gone.union(assignment.taken.first))
+        return bool(assignment.uncommitted.owners.input_of(self._owner, delivered).difference(assignment.loops))
 
     def check_unambiguous(self, group_name, topics):
         # type: (str, Collection[str]) -> None
         """Raise if the transaction would commit a running batch that may not be its input."""
-        if self._call is not None:
+        if self._own_batch is not None:
             return
         candidates = {topic for topic in topics if self._assignment.has_unacked(topic)}
         batches = self._batches(candidates)
@@ -71,13 +85,12 @@ class LoopInput(object):
     def acknowledge(self, topics):
         # type: (Collection[str]) -> None
         """Acknowledge the transaction's input, so that it commits those offsets."""
-        call = self._call
-        if call is not None and not call.batch.is_running and not call.scope.topics:
+        own = self._own_batch
+        if own is not None and not own.is_running and not self._consumed_by_handler:
             text = "the loop of topic %s stopped during this call of its handler, whose records will be redelivered"
-            raise KielError(text % call.batch.topic)
+            raise KielError(text % own.topic)
         for batch in self._batches(topics):
-            is_own = call is not None and call.batch is batch
-            if is_own or batch.is_one_call:
+            if batch is own or batch.is_one_call:
                 batch.acknowledge_running()
             else:
                 batch.acknowledge_finished()

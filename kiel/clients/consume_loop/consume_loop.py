@@ -194,7 +194,7 @@ class ConsumeLoop(object):
                 break
             for step in self._back_off_in_place(batch, error):
                 yield step
-            if not self._retries_in_place(batch):
+            if not self._retries_in_place(batch, error):
                 break
         if self._state.phase == RUNNING:
             for step in self._end_batch(batch, error, clock.now() - began):
@@ -212,27 +212,33 @@ class ConsumeLoop(object):
             calls.result()
         except callback_errors.ANY as raised:
             error = callback_errors.as_failure("the handler", raised)
+            batch.rewind_committed_call()
             self.failures.add_handler_error(error, batch.offsets_of_call())
             return error
         except BaseException as raised:
             self._end(_as_kiel_error("the handler", raised))
         return None
 
-    def _retries_in_place(self, batch):
-        # type: (LoopBatch) -> bool
-        """An override that has changed a batch may not return the same items again, for example if it deduplicates."""
-        if batch.is_intact or self._state.phase != RUNNING:
+    def _retries_in_place(self, batch, error):
+        # type: (LoopBatch, Exception) -> bool
+        """Giving back a converted batch would repeat its finished records.
+
+        A filtered batch gets one such retry, so that a transient failure does not repeat the override's side effects.
+        """
+        if batch.is_intact or self._state.phase != RUNNING or batch.is_outdated or batch.is_withheld:
             return False
-        return not (batch.is_outdated or batch.is_withheld or batch.is_call_acknowledged)
+        if not batch.is_divisible:
+            return True
+        return self.failures.attempts(batch.offsets_of_call()) == 1 and not requested_seconds(error)
 
     def _back_off_in_place(self, batch, error):
         # type: (LoopBatch, Exception) -> Steps
-        if not self._retries_in_place(batch):
+        if not self._retries_in_place(batch, error):
             return
         backoff = self._tasks.backoff(self.failures.attempts(batch.offsets_of_call()) - 1)
         due = clock.now() + max(backoff, requested_seconds(error))
         yield self._state.sleep(backoff)
-        while clock.now() < due and self._retries_in_place(batch):
+        while clock.now() < due and self._retries_in_place(batch, error):
             yield self._state.sleep(min(POLL_SECONDS, due - clock.now()))
 
     def _end_batch(self, batch, error, seconds):
@@ -266,7 +272,7 @@ class ConsumeLoop(object):
         if self._retries.taken:
             return
         if error is None:
-            self._size.finished(batch.records_before(batch.handled), seconds)
+            self._size.finished(batch, seconds)
         else:
             self._size.failed()
 

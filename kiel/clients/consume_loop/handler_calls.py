@@ -10,7 +10,7 @@ from kiel.clients.consume_loop import steps
 from kiel.clients.consume_loop.batch_size import MAX_SECONDS, TARGET_SECONDS
 from kiel.clients.consume_loop.failures import describe
 from kiel.clients.consume_loop.loop_state import RUNNING
-from kiel.consuming.handler_scope import HandlerScope
+from kiel.consuming.handler_call import HandlerCall
 from kiel.exc import ConfigurationError, HandlerTimeoutError
 
 if False:  # Python 2.7 has no typing module.
@@ -61,6 +61,7 @@ class HandlerCalls(object):
         self._fail = fail
         self._deadline = clock.Alarm(io_loop, self._time_out)
         self._running = None  # type: Optional[Future[None]]
+        self._call = None  # type: Optional[HandlerCall]
         self._slice_began = 0.0
         self._has_waited = False  # whether the event loop has run since the slice began
         self._next_pause_at = 0.0
@@ -68,16 +69,15 @@ class HandlerCalls(object):
     def start(self, batch):
         # type: (LoopBatch) -> Future[None]
         """Handle the batch's unfinished records until a call fails. Call ``end`` when the Future has ended."""
-        self._scope = HandlerScope(batch)
-        running = self._scope.run(_run_calls, self._call_each(batch))  # type: Future[None]
-        self._running = running
-        return running
+        self._batch = batch
+        self._running = _run_calls(self._call_each(batch))
+        return self._running
 
     def end(self):
         # type: () -> None
         self._running = None
         self._deadline.set(None)
-        self._scope.end()
+        self._end_call()
 
     def abandon(self):
         # type: () -> None
@@ -104,9 +104,10 @@ class HandlerCalls(object):
         changes = fetcher.changes
         slice_end = self._begin_slice()
         watched_slice = None
+        handler = self._call_in_scope if batch.handler_may_commit else self._handler
         for argument in arguments:
             try:
-                result = None if argument is None else self._handler(argument)
+                result = None if argument is None else handler(argument)
             except gen.Return as end:
                 result = end.value
             except StopIteration as error:
@@ -120,6 +121,8 @@ class HandlerCalls(object):
             elif result is not None:
                 for future in self._await(batch, result):
                     yield future
+            if self._call is not None:
+                self._end_call()
             now = clock.now()
             if now < slice_end and fetcher.changes == changes and state.phase == RUNNING:
                 batch.handled += step
@@ -141,17 +144,30 @@ class HandlerCalls(object):
             changes = fetcher.changes
             slice_end = self._begin_slice()
 
+    def _call_in_scope(self, argument):
+        # type: (object) -> object
+        self._call = HandlerCall(self._batch)
+        return self._call.run_in_task(self._handler, argument)
+
+    def _end_call(self):
+        # type: () -> None
+        if self._call is not None:
+            self._call.end()
+            self._call = None
+
     def _must_end(self, batch, began):
         # type: (LoopBatch, float) -> bool
         """Whether to give back the rest of the batch."""
         if not batch.is_running or batch.is_outdated:
             return True
+        is_overdue = clock.now() > began + MAX_SECONDS
         if not batch.is_intact:
-            return False
+            # The override would see the rest twice, and may have side effects.
+            return is_overdue and batch.is_divisible
         if self._state.phase != RUNNING:
             return True
         # The consumer has just approved the first record, and a loop that gave it back might never make progress.
-        return batch.handled > 0 and (batch.is_withheld or clock.now() > began + MAX_SECONDS)
+        return batch.handled > 0 and (is_overdue or batch.is_withheld)
 
     # -- the handler's result
 
@@ -216,7 +232,5 @@ class HandlerCalls(object):
 
     def _time_out(self):
         # type: () -> None
-        batch = self._scope.batch
-        assert batch is not None
-        where = describe(batch.topic, batch.offsets_of_call())
+        where = describe(self._batch.topic, self._batch.offsets_of_call())
         self._fail(HandlerTimeoutError(TIMED_OUT % (where, self._timeout_ms or 0)))

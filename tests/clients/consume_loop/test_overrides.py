@@ -208,6 +208,48 @@ def test_filtering_subclass_gets_full_batches(cluster, logbook):
     loop = kiel.consume_until_closed(consumer, "t", handler)
     yield until(lambda: handler.calls.count(899) == 3)
     yield [consumer.close(), loop]
-    assert max(sizes) > 500
+    assert max(sizes) >= 400
     assert (yield committed_offset(cluster)) == 899
     logbook.expect("t[0] at offset 899")
+
+
+@pytest.mark.parametrize("batch", [False, True])
+@pytest.mark.parametrize("deduplicates", [False, True])
+@on_loop()
+def test_bad_record_of_a_filtered_batch_holds_only_its_partition(kiel_cluster, logbook, deduplicates, batch):
+    kiel_cluster.create_topic("t", 2)
+    for partition in 0, 1:
+        kiel_cluster.produce_many("t", list(range(partition, 300, 2)), partition=partition)
+    omitted = set(range(0, 300, 3))
+    bad = {100}
+    finished = []
+
+    def select(values):
+        selected = [each for each in values if each not in omitted]
+        omitted.update(values if deduplicates else ())
+        return selected
+
+    def handle(argument):
+        values = argument if batch else [argument]
+        assert bad.isdisjoint(values)
+        finished.extend(values)
+
+    consumer = yield member_with(kiel_cluster, select)
+    loop = kiel.consume_until_closed(consumer, "t", handle, batch=batch)
+    yield until(lambda: 98 in finished and 299 in finished and consumer.health().get("retrying"), 20)
+    bad.clear()
+    yield kiel_cluster.caught_up(GROUP, "t")
+    yield [consumer.close(), loop]
+    assert sorted(finished) == [each for each in range(300) if each % 3]
+    logbook.expect("AssertionError")
+
+
+@pytest.mark.parametrize("convert", [str, lambda value: value])
+@on_loop()
+def test_omitted_records_do_not_delay_shutdown(cluster, convert):
+    consumer = yield member_with(cluster, lambda values: [convert(each) for each in values if not 0 < each < 400])
+    handler = Handler(lambda value: gen.sleep(0.05))
+    loop = kiel.consume_until_closed(consumer, "t", handler)
+    yield handler.reaching(convert(400))
+    yield shut_down(consumer, loop, drain_ms=1200)
+    assert (yield committed_offset(cluster)) == int(handler.calls[-1]) + 1

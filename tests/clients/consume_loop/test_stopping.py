@@ -119,7 +119,7 @@ def test_bound_applies_to_the_running_batch(cluster):
 
 
 @on_loop()
-def test_acknowledge_at_shutdown_does_not_commit_the_running_batch(cluster, logbook):
+def test_acknowledge_at_shutdown_does_not_commit_the_running_batch(cluster):
     consumer = yield member_of(cluster, max_poll_records=500)
     handler = slow_from([500], 100)
     loop = kiel.consume_until_closed(consumer, "t", handler, batch=True)
@@ -127,7 +127,19 @@ def test_acknowledge_at_shutdown_does_not_commit_the_running_batch(cluster, logb
     consumer.acknowledge("t")
     yield [consumer.close(), loop]
     assert (yield committed_offset(cluster)) == 500
-    logbook.expect("acknowledge(topic) has no effect")
+
+
+@pytest.mark.parametrize("succeeds", [False, True])
+@on_loop()
+def test_commit_of_other_code_takes_effect_when_the_call_succeeds(cluster, logbook, succeeds):
+    consumer = yield member_of(cluster, autocommit=False)
+    handler = slow_from([0], 1)
+    loop = kiel.consume_until_closed(consumer, "t", handler, batch=True)
+    yield handler.reaching(list(range(1000)))
+    consumer.acknowledge("t")
+    yield consumer.commit_offsets()
+    yield shut_down(consumer, loop) if succeeds else [consumer.close(), loop]
+    assert (yield committed_offset(cluster)) == (1000 if succeeds else None)
 
 
 @on_loop()

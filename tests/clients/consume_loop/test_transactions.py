@@ -6,7 +6,7 @@ from tornado import concurrent, gen, locks, queues
 import kiel
 from tests.support.clients import GROUP, connected, member_of
 from tests.support.loop import on_loop
-from tests.support.loop_handlers import committed_offset
+from tests.support.loop_handlers import committed_offset, failing_at
 from tests.support.waiting import failure, until
 
 
@@ -98,20 +98,52 @@ def test_changed_batches_are_copied_once(cluster, logbook, change):
     logbook.expect("t[0] at offset 13")
 
 
+@pytest.mark.parametrize("failing", [10, 29])
 @on_loop(120)
-def test_error_after_the_commit_repeats_no_output(cluster, logbook):
+def test_record_that_fails_after_its_transaction_is_retried(cluster, logbook, failing):
     consumer, copier = yield start(cluster)
+    store = failing_at(failing, times=1)
 
     @gen.coroutine
-    def forward(value):
-        yield copier(value)
-        assert value != 10
+    def handle(value):
+        yield copier([])
+        yield store(value)
 
-    loop = kiel.consume_until_closed(consumer, "t", forward)
+    loop = kiel.consume_until_closed(consumer, "t", handle)
+    yield until(lambda: 29 in store.finished)
+    yield [consumer.close(), copier.producer.close(), loop]
+    assert store.finished == list(range(30))
+    logbook.expect("t[0] at offset %d (attempt 1); retrying" % failing)
+
+
+@on_loop(120)
+def test_background_transaction_leaves_the_record_of_a_later_call(cluster):
+    consumer, copier = yield start(cluster)
+    checkpoints = []
+
+    @gen.coroutine
+    def checkpoint():
+        yield gen.sleep(0.1)
+        yield copier("checkpoint")
+
+    steps = {9: lambda: checkpoints.append(checkpoint()), 10: concurrent.Future}
+    loop = kiel.consume_until_closed(consumer, "t", lambda value: value in steps and steps[value]())
+    yield until(lambda: checkpoints)
+    yield checkpoints
+    yield [consumer.close(), copier.producer.close(), loop]
+    assert (yield committed_offset(cluster)) == 10
+
+
+@on_loop(120)
+def test_abort_repeats_on_error(cluster, logbook):
+    cluster.produce_many("t", [b"{", b"31"], serializer=bytes)
+    rejected = []
+    consumer, copier = yield start(cluster, [31], on_error=lambda record, error: rejected.append(record.offset))
+    loop = kiel.consume_until_closed(consumer, "t", lambda values: copier(values + [rejected.pop()]), batch=True)
     yield cluster.caught_up(GROUP, "t")
     yield [consumer.close(), copier.producer.close(), loop]
-    assert cluster.values("out") == list(range(30))
-    logbook.expect("t[0] at offset 10 (attempt 1); not retrying")
+    assert sorted(cluster.values("out")) == list(range(32))
+    logbook.expect("a lookup timed out")
 
 
 @on_loop(120)
@@ -145,6 +177,8 @@ def feed_worker(consumer, topic):
 @on_loop(120)
 def test_worker_commits_the_only_running_batch(cluster):
     consumer, copier = yield start(cluster)
+    assert (yield consumer.consume("u", timeout_ms=30000))
+    consumer.acknowledge("u")
     yield copier((yield feed_worker(consumer, "t")))
     assert (yield consumer.committed("t")) == {0: 30}
     yield [consumer.close(), copier.producer.close()]
