@@ -280,7 +280,7 @@ def _suite_table(saved, name):
     published = [row for row in (saved["suites"].get(name) or {}).get("rows", ()) if row.get("is_published")]
     rows, footnotes = [["\\", *_suite_headings(published)]], Footnotes()
     for row in published:
-        if "baseline" in row and _suite_ratio(row).is_inconclusive:
+        if "baseline" in row and _suite_ratio(row).is_inconclusive and not row.get("is_spread_expected"):
             continue
         label = row["label"] + _markers(saved, name, footnotes)
         if "note" in row:

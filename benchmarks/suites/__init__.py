@@ -5,7 +5,7 @@ Kafka broker, and `smoke` requests the smallest useful size. The function return
 ``value``, ``unit`` and, as an optional goal, ``at_least`` or ``at_most``. A row that is a comparison
 also has the other side's value as ``baseline``. A value or goal is a number, or a list with a number per round. A
 published row has lists, and the durations of its runs in ``seconds`` and ``baseline_seconds``. Its optional
-``note`` becomes a footnote.
+``note`` becomes a footnote. An inconclusive comparison is published only if it has ``is_spread_expected``.
 
 ``make bench`` runs the PUBLISHED suites, and the performance page shows their rows that have ``is_published``. The
 others take minutes, and run only when ``--only`` names them.

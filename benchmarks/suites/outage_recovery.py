@@ -162,6 +162,8 @@ def crash_leader(servers: KafkaServers, rate: int, flushes: bool) -> Dict[str, R
 def comparison_row(rate: int, flushes: bool, peer: str, rounds: List[Dict[str, Run]]) -> Dict[str, Any]:
     label = "%s, %d requests/s; %s" % ("Produce and flush" if flushes else "Awaited produce", rate, peer)
     row = published_row(label, "s", "recovery", [each["kiel"] for each in rounds], [each[peer] for each in rounds])
+    # The election falls anywhere within each client's retry backoff.
+    row["is_spread_expected"] = True
     notes = []
     for client in "kiel", peer:
         failed = sum(each[client]["failed"] for each in rounds)

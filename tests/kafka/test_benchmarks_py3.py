@@ -190,6 +190,13 @@ def test_inconclusive_comparison_is_not_published(tmpdir):
     assert "inconclusive" not in readme + tables and "tie" not in readme + tables
 
 
+def test_expected_spread_is_published(tmpdir):
+    row = dict(label="recovery", value=[1, 10, 30], baseline=[10] * 3, unit="s", is_published=True)
+    suite = {"rows": [dict(row, is_spread_expected=True)]}
+    _, tables = publish(tmpdir, (MACHINE, {}), suites={"outage_recovery": suite})
+    assert "recovery 10 s 10 s 1.000 (0.10–3.0), inconclusive" in tables
+
+
 @pytest.mark.parametrize("rate, is_marked", [(490, False), (400, True)])
 def test_live_run_that_missed_its_rate_has_a_footnote(tmpdir, rate, is_marked):
     runs = [{"rate": rate, "cpu_us": 400, "seconds": 2}]
