@@ -255,8 +255,6 @@ class GroupConsumer(ProcessOwner, Subscriber, BaseConsumer):
         is_automatic = step.is_running if offsets is None else step.is_caller
         if offsets is None:
             self._group.warn_if_commit_omits_batch()
-            for loop in self._assignment.loops.values():
-                loop.batch.note_commit(metadata)
         if offsets is None and is_automatic:
             self._assignment.report_cursors()
             tps = step.offsets()

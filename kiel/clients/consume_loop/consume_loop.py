@@ -98,8 +98,6 @@ class ConsumeLoop(object):
         self.batch = self._new_batch(0)
         self._request = futures.resolved([])  # the consumer's latest call
         self._awaits_subscription = False
-        # Such a consumer rebalances without waiting for the loop, and then resumes at its last commit.
-        self._has_own_group = self.batch.commits_in_call and self._assignment.overrides.has("allocation")
 
     def start(self, start):
         # type: (Start) -> None
@@ -174,7 +172,8 @@ class ConsumeLoop(object):
 
     def _consume_batch(self, start):
         # type: (Start) -> Steps
-        seconds = SHORT_SECONDS if self._has_own_group else self._retries.seconds_until_due()
+        # An override may change the batch, which then cannot end early, or rebalance without waiting for it.
+        seconds = SHORT_SECONDS if self.batch.is_overridden else self._retries.seconds_until_due()
         batch = self._new_batch(None if self._wants_batch else self._size.limit(seconds))
         self.batch = batch
         self._request = batch.request(start)
@@ -194,7 +193,7 @@ class ConsumeLoop(object):
                 break
             for step in self._back_off_in_place(batch, error):
                 yield step
-            if not self._retries_in_place(batch, error):
+            if not self._retries_in_place(batch):
                 break
         if self._state.phase == RUNNING:
             for step in self._end_batch(batch, error, clock.now() - began):
@@ -219,26 +218,21 @@ class ConsumeLoop(object):
             self._end(_as_kiel_error("the handler", raised))
         return None
 
-    def _retries_in_place(self, batch, error):
-        # type: (LoopBatch, Exception) -> bool
-        """Giving back a converted batch would repeat its finished records.
-
-        A filtered batch gets one such retry, so that a transient failure does not repeat the override's side effects.
-        """
-        if batch.is_intact or self._state.phase != RUNNING or batch.is_outdated or batch.is_withheld:
+    def _retries_in_place(self, batch):
+        # type: (LoopBatch) -> bool
+        """An override that has changed a batch may not return the same items again, for example if it deduplicates."""
+        if batch.is_intact or self._state.phase != RUNNING:
             return False
-        if not batch.is_divisible:
-            return True
-        return self.failures.attempts(batch.offsets_of_call()) == 1 and not requested_seconds(error)
+        return not (batch.is_outdated or batch.is_withheld)
 
     def _back_off_in_place(self, batch, error):
         # type: (LoopBatch, Exception) -> Steps
-        if not self._retries_in_place(batch, error):
+        if not self._retries_in_place(batch):
             return
         backoff = self._tasks.backoff(self.failures.attempts(batch.offsets_of_call()) - 1)
         due = clock.now() + max(backoff, requested_seconds(error))
         yield self._state.sleep(backoff)
-        while clock.now() < due and self._retries_in_place(batch, error):
+        while clock.now() < due and self._retries_in_place(batch):
             yield self._state.sleep(min(POLL_SECONDS, due - clock.now()))
 
     def _end_batch(self, batch, error, seconds):
@@ -253,7 +247,9 @@ class ConsumeLoop(object):
         if ending is not None:
             yield ending
             ending.result()
-        if batch.handled and self._has_own_group and self._state.phase == RUNNING:
+        has_own_group = batch.commits_in_call and self._assignment.overrides.has("allocation")
+        if batch.handled and has_own_group and self._state.phase == RUNNING:
+            # Such a consumer rebalances without waiting for the loop, and then resumes at its last commit.
             committing = self._commit_through_override()
             yield committing
             committing.result()
@@ -272,7 +268,7 @@ class ConsumeLoop(object):
         if self._retries.taken:
             return
         if error is None:
-            self._size.finished(batch, seconds)
+            self._size.finished(batch.records_before(batch.handled), batch.handled, seconds)
         else:
             self._size.failed()
 

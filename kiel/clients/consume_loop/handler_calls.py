@@ -160,14 +160,12 @@ class HandlerCalls(object):
         """Whether to give back the rest of the batch."""
         if not batch.is_running or batch.is_outdated:
             return True
-        is_overdue = clock.now() > began + MAX_SECONDS
         if not batch.is_intact:
-            # The override would see the rest twice, and may have side effects.
-            return is_overdue and batch.is_divisible
+            return False
         if self._state.phase != RUNNING:
             return True
         # The consumer has just approved the first record, and a loop that gave it back might never make progress.
-        return batch.handled > 0 and (is_overdue or batch.is_withheld)
+        return batch.handled > 0 and (batch.is_withheld or clock.now() > began + MAX_SECONDS)
 
     # -- the handler's result
 

@@ -13,7 +13,6 @@ from tornado.concurrent import Future
 
 from kiel import clock, futures
 from kiel.clients import internal_api
-from kiel.clients.consume_loop.filtered_batch import selection_of
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.group import GroupConsumer
 from kiel.consuming.delivery import as_records, as_values
@@ -22,9 +21,8 @@ from kiel.consuming.handover import BatchFuture
 from kiel.exc import ConfigurationError, UsageError
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, Iterator, List, Optional  # noqa: F401
+    from typing import Any, Callable, Iterator, List, Optional  # noqa: F401
 
-    from kiel.clients.consume_loop.filtered_batch import Selection  # noqa: F401
     from kiel.clients.consume_loop.retries import Retries  # noqa: F401
     from kiel.consuming.assignment import Unacked  # noqa: F401
     from kiel.consuming.consume_call import CallArguments  # noqa: F401
@@ -65,14 +63,13 @@ class LoopBatch(object):
         self.is_intact = True  # whether ``handled`` counts the records that kiel delivered
         self._call = None  # type: Optional[BatchFuture]
         self._delivered = []  # type: List[Any]  # a copy of the inherited call's result
-        self._selection = None  # type: Optional[Selection]  # if an override has only omitted records
+        self._indexes = None  # type: Optional[List[int]]  # of the items in it, if an override only omits records
         self._runs = ()  # type: Runs
         self._unacked = {}  # type: Unacked
         self._readers = []  # type: List[PartitionReader]  # those that retain its encoded records
         self._acknowledged = 0  # how many of the delivered records transactions have acknowledged
         self.has_committed_call = False  # whether a transaction has included a running call's input
-        self._is_acknowledgement_deferred = False
-        self._deferred_commit = None  # type: Optional[Dict[str, str]]  # the arguments of commit_offsets()
+        self._is_acknowledged_by_other = False
 
     # -- the call
 
@@ -144,8 +141,9 @@ class LoopBatch(object):
         # type: (Optional[List[Any]]) -> None
         """Start handling what the consumer's call has returned."""
         items = list(returned or ())
-        if self.is_overridden:
-            items = self._match_with_delivered(items)
+        if self.is_overridden and not _are_identical(items, self._delivered):
+            self.is_intact = False
+            self._indexes = _indexes_in(self._delivered, items)
         if self._method == "consume_records" and not self._wants_records:
             items = _values(items)
         elif self._method == "consume" and self._wants_records and items:
@@ -155,18 +153,6 @@ class LoopBatch(object):
             items = self._call.result()
         self.items = items
         self.state = HANDLING
-
-    def _match_with_delivered(self, items):
-        # type: (List[Any]) -> List[Any]
-        """Return the override's items, and the unfinished ones that it has returned before but omits now."""
-        unfinished = self._retries.unfinished_items.take(self._runs)
-        self.is_intact = _are_identical(items, self._delivered)
-        selection = None if self.is_intact else selection_of(self._delivered, items)
-        if selection is None:
-            return items
-        unfinished.update(selection)
-        self._selection = sorted(unfinished.items())
-        return [item for _, item in self._selection]
 
     # -- handling
 
@@ -179,7 +165,7 @@ class LoopBatch(object):
     def is_divisible(self):
         # type: () -> bool
         """Whether each item's record is known."""
-        return self.is_intact or self._selection is not None
+        return self.is_intact or self._indexes is not None
 
     def records_before(self, index):
         # type: (int) -> int
@@ -188,7 +174,7 @@ class LoopBatch(object):
             return index
         if index == len(self.items):
             return len(self._delivered)
-        return 0 if self._selection is None else self._selection[index][0]
+        return 0 if self._indexes is None else self._indexes[index]
 
     def offsets_of_call(self):
         # type: () -> CallOffsets
@@ -232,7 +218,12 @@ class LoopBatch(object):
     def handler_may_commit(self):
         # type: () -> bool
         """Whether it can acknowledge its own input, or use a transaction."""
-        return self.is_one_call or (self._group is not None and not self._group.autocommits)
+        return self.is_one_call or self._has_manual_commits
+
+    @property
+    def _has_manual_commits(self):
+        # type: () -> bool
+        return self._group is not None and not self._group.autocommits
 
     def allows_acknowledgement(self, is_named):
         # type: (bool) -> bool
@@ -251,15 +242,11 @@ class LoopBatch(object):
             )
             return False
         call = current_call()
-        self._is_acknowledgement_deferred = call is None or call.batch is not self
-        return not self._is_acknowledgement_deferred
-
-    def note_commit(self, metadata):
-        # type: (Optional[str]) -> None
-        """Other code than the handler may work for it, or shut it down. Its commit is repeated if the call succeeds."""
-        group = self._group
-        if self._is_acknowledgement_deferred and self.is_running and group is not None and not group.autocommits:
-            self._deferred_commit = {} if metadata is None else {"metadata": metadata}
+        if call is not None and call.batch is self:
+            return True
+        # The caller may be the handler's worker, which is about to commit. Otherwise the batch's end is soon enough.
+        self._is_acknowledged_by_other = self._has_manual_commits
+        return self._is_acknowledged_by_other
 
     def acknowledge_finished(self):
         # type: () -> None
@@ -290,11 +277,15 @@ class LoopBatch(object):
         if self.is_one_call or self._acknowledged <= self.records_before(self.handled):
             return
         for partition, offsets in self.offsets_of_call().items():
-            reader = self.assignment.reader((self.topic, partition))
-            # A seek, a revocation or an abort takes precedence.
-            if reader in self._readers and partition in self._unacked:
-                if reader.position == self._unacked[partition][0]:
-                    self.assignment.rewind((self.topic, partition), reader.progress.rewind_offset(offsets[0]))
+            self._rewind(partition, offsets[0])
+
+    def _rewind(self, partition, offset):
+        # type: (int, int) -> None
+        """Redeliver acknowledged records, unless a seek, a revocation or an abort has moved the partition."""
+        reader = self.assignment.reader((self.topic, partition))
+        if reader in self._readers and partition in self._unacked:
+            if reader.position == self._unacked[partition][0]:
+                self.assignment.rewind((self.topic, partition), reader.progress.rewind_offset(offset))
 
     # -- the end
 
@@ -305,7 +296,7 @@ class LoopBatch(object):
 
     def end(self):
         # type: () -> Optional[Future[Any]]
-        """Acknowledge the finished records, and have the others redelivered. Return a Future of any remaining work."""
+        """Acknowledge the finished records, and have the others redelivered. Return a Future of an override's call."""
         state = self.state
         self.state = ENDED
         overrides = self.assignment.overrides
@@ -319,25 +310,23 @@ class LoopBatch(object):
             ending = overrides.call("give_back", self.topic, handled)
             # Whatever an override does, the next call must not acknowledge these records.
             BaseConsumer.give_back(self._consumer, self.topic, handled)
-            if self._selection is not None:
-                self._retries.unfinished_items.keep(self._runs, self._selection[self.handled :])
+            if self._is_acknowledged_by_other:
+                self._undo_acknowledgement()
         elif state == HANDLING and self._unacked:
             if overrides.has("acknowledge"):
                 ending = overrides.call("acknowledge", self.topic)
             else:
                 self._consumer.acknowledge(self.topic)
-            if self._deferred_commit is not None:
-                ending = self._commit_after(ending, self._deferred_commit)
         self._release_readers()
         return ending
 
-    @gen.coroutine
-    def _commit_after(self, acknowledging, arguments):
-        # type: (Optional[Future[Any]], Dict[str, Any]) -> Any
-        assert isinstance(self._consumer, GroupConsumer)
-        if acknowledging is not None:
-            yield acknowledging
-        yield self.assignment.overrides.result_of("commit_offsets", self._consumer.commit_offsets(**arguments))
+    def _undo_acknowledgement(self):
+        # type: () -> None
+        """Other code has acknowledged a batch that the handler did not finish. Only its commit is final."""
+        uncommitted = self.assignment.uncommitted.first
+        for partition, offsets in self.offsets_of_call().items():
+            if (self.topic, partition) in uncommitted:
+                self._rewind(partition, max(offsets[0], uncommitted[self.topic, partition]))
 
 
 def _values(records):
@@ -348,3 +337,14 @@ def _values(records):
 def _are_identical(first, second):
     # type: (List[Any], List[Any]) -> bool
     return len(first) == len(second) and all(map(operator.is_, first, second))
+
+
+def _indexes_in(delivered, items):
+    # type: (List[Any], List[Any]) -> Optional[List[int]]
+    """Return each item's index, or None unless the items are unmistakably delivered values in their order."""
+    counts = collections.Counter(map(id, delivered))
+    if any(counts[id(each)] != 1 for each in items):
+        return None
+    by_id = {id(each): index for index, each in enumerate(delivered)}
+    indexes = [by_id[id(each)] for each in items]
+    return indexes if indexes == sorted(set(indexes)) else None

@@ -10,7 +10,6 @@ import itertools
 from kiel import clock
 from kiel.clients import internal_api
 from kiel.clients.consume_loop.batch_size import MAX_SECONDS
-from kiel.clients.consume_loop.filtered_batch import UnfinishedItems
 from kiel.consuming.partition_hold import PartitionHold
 from kiel.exc import Retry
 
@@ -52,7 +51,6 @@ class Retries(object):
         self._numbers = itertools.count()
         self._due = []  # type: List[PartitionReader]  # of the next retry
         self.taken = []  # type: List[PartitionReader]
-        self.unfinished_items = UnfinishedItems()
         self._failed_in_a_row = 0
         self._not_before = 0.0
         self._alarm = clock.Alarm(consumer.loop, self.release_next)

@@ -208,40 +208,28 @@ def test_filtering_subclass_gets_full_batches(cluster, logbook):
     loop = kiel.consume_until_closed(consumer, "t", handler)
     yield until(lambda: handler.calls.count(899) == 3)
     yield [consumer.close(), loop]
-    assert max(sizes) >= 400
+    assert max(sizes) >= 250
     assert (yield committed_offset(cluster)) == 899
     logbook.expect("t[0] at offset 899")
 
 
-@pytest.mark.parametrize("batch", [False, True])
-@pytest.mark.parametrize("deduplicates", [False, True])
+@pytest.mark.parametrize("is_slow", [False, True])
 @on_loop()
-def test_bad_record_of_a_filtered_batch_holds_only_its_partition(kiel_cluster, logbook, deduplicates, batch):
-    kiel_cluster.create_topic("t", 2)
-    for partition in 0, 1:
-        kiel_cluster.produce_many("t", list(range(partition, 300, 2)), partition=partition)
-    omitted = set(range(0, 300, 3))
-    bad = {100}
-    finished = []
+def test_deduplicated_batch_loses_no_record(cluster, logbook, is_slow):
+    seen = set(range(0, 1000, 3))
 
-    def select(values):
-        selected = [each for each in values if each not in omitted]
-        omitted.update(values if deduplicates else ())
-        return selected
+    def deduplicate(values):
+        new = [each for each in values if each not in seen]
+        seen.update(values)
+        return new
 
-    def handle(argument):
-        values = argument if batch else [argument]
-        assert bad.isdisjoint(values)
-        finished.extend(values)
-
-    consumer = yield member_with(kiel_cluster, select)
-    loop = kiel.consume_until_closed(consumer, "t", handle, batch=batch)
-    yield until(lambda: 98 in finished and 299 in finished and consumer.health().get("retrying"), 20)
-    bad.clear()
-    yield kiel_cluster.caught_up(GROUP, "t")
+    consumer = yield member_with(cluster, deduplicate)
+    handler = Handler(lambda value: gen.sleep(2) if value == 500 else None) if is_slow else failing_at(500, times=4)
+    loop = kiel.consume_until_closed(consumer, "t", handler)
+    yield cluster.caught_up(GROUP, "t")
     yield [consumer.close(), loop]
-    assert sorted(finished) == [each for each in range(300) if each % 3]
-    logbook.expect("AssertionError")
+    assert handler.finished == [each for each in range(1000) if each % 3]
+    logbook.allow("t[0] at offset 500")
 
 
 @pytest.mark.parametrize("convert", [str, lambda value: value])

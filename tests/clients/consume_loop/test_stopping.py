@@ -129,17 +129,18 @@ def test_acknowledge_at_shutdown_does_not_commit_the_running_batch(cluster):
     assert (yield committed_offset(cluster)) == 500
 
 
-@pytest.mark.parametrize("succeeds", [False, True])
+@pytest.mark.parametrize("commits", [False, True])
 @on_loop()
-def test_commit_of_other_code_takes_effect_when_the_call_succeeds(cluster, logbook, succeeds):
-    consumer = yield member_of(cluster, autocommit=False)
+def test_only_an_explicit_commit_of_other_code_includes_the_running_batch(cluster, commits):
+    consumer = yield member_of(cluster, autocommit=False, pre_rebalance_callback=lambda each, _: each.commit_offsets())
     handler = slow_from([0], 1)
     loop = kiel.consume_until_closed(consumer, "t", handler, batch=True)
     yield handler.reaching(list(range(1000)))
     consumer.acknowledge("t")
-    yield consumer.commit_offsets()
-    yield shut_down(consumer, loop) if succeeds else [consumer.close(), loop]
-    assert (yield committed_offset(cluster)) == (1000 if succeeds else None)
+    if commits:
+        yield consumer.commit_offsets(consumer.acknowledged)
+    yield [consumer.close(), loop]
+    assert (yield committed_offset(cluster)) == (1000 if commits else 0)
 
 
 @on_loop()
