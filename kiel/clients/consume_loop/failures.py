@@ -102,6 +102,7 @@ class Failures(object):
     def add_consumer_error(self, error):
         # type: (Exception) -> int
         """Log the error that is being handled, and return the number of attempts."""
+        self._assignment.failed_calls[self._topic] += 1
         self._add(None, [None], _cause(error))
         self._call_failed_at = clock.now()
         attempts = self.attempts({})
@@ -112,11 +113,11 @@ class Failures(object):
     def add_handler_error(self, error, offsets):
         # type: (Exception, CallOffsets) -> None
         """Log the error that is being handled."""
-        self._assignment.failed_calls[self._topic] += 1
         if not offsets:
             # An override has returned values that kiel did not deliver.
             self.add_consumer_error(error)
             return
+        self._assignment.failed_calls[self._topic] += 1
         cause = _cause(error)
         for partition in offsets:
             self._add(partition, offsets[partition], cause)
@@ -126,8 +127,9 @@ class Failures(object):
         else:
             action = REJECTED if isinstance(error, exc.Reject) else RETRYING
         is_alone = sum(len(each) for each in offsets.values()) == 1
-        text = "the handler failed for %s (attempt %d); %s: %s"
-        arguments = describe(self._topic, offsets), self.attempts(offsets), action, cause
+        group = "group %s: " % self._consumer.group_name if isinstance(self._consumer, GroupConsumer) else ""
+        text = "%sthe handler failed for %s (attempt %d); %s: %s"
+        arguments = group, describe(self._topic, offsets), self.attempts(offsets), action, cause
         self._log.log(logging.ERROR, text, *arguments, exc_info=True, key=(action, is_alone))
 
     def halve(self, partition):

@@ -48,7 +48,7 @@ def test_failing_record_is_retried_and_reported(cluster, logbook):
     assert "retrying" not in consumer.health()
     yield [consumer.close(), loop]
     assert handler.finished == list(range(1000))
-    assert len(logbook.expect("the handler failed for t[0] at offset 500")) == 1
+    assert len(logbook.expect("group g: the handler failed for t[0] at offset 500")) == 1
 
 
 @on_loop(120)
@@ -190,6 +190,7 @@ def test_loop_waits_for_a_denied_topic(cluster, logbook):
     handler = Handler()
     loop = kiel.consume_until_closed(consumer, "t", handler, start=consumer.BEGINNING)
     yield until(lambda: consumer.health().get("retrying", {}).get("t", {}).get("attempts") == 3)
+    assert consumer.metrics()["loops"]["failed_calls"] == {"t": 3}
     cluster.topic_error("t", 0)
     yield until(lambda: len(handler.finished) == 1000 and "retrying" not in consumer.health())
     yield [consumer.close(), loop]
