@@ -60,7 +60,7 @@ def test_procedure_skips_and_replays_only_the_bad_record(kafka, zookeeper, tmp_p
 
     asyncio.run(produce(2, orders(1, 1200) + [BAD_ORDER] + orders(1201, 1210), key=b"ann", headers=[("via", b"web")]))
     asyncio.run(produce(0, orders(1211, 1220)))
-    logged = re.escape(LOG_LINE).replace("9", r"\d+").replace("orders", name)
+    logged = re.sub("orders|billing", name, re.escape(LOG_LINE).replace("9", r"\d+"))
     asyncio.run(run_member(faulty_handler, lambda: len(handled) == 1210 and re.search(logged, caplog.text)))
     asyncio.run(produce(0, orders(1221, 1230)))  # another partition has lag during the reset
 
