@@ -469,7 +469,7 @@ class Producer(Client):
         if not (yield self._flush_records(deadline)):
             # This is an upper bound. An exact count would cost each timeout a step for every other flush.
             number = min(awaited, self._outcomes.unsent.total)
-            raise DeadlineError("%d records were not acknowledged within %d ms" % (number, timeout_ms))
+            raise DeadlineError("up to %d records were not acknowledged within %d ms" % (number, timeout_ms))
 
     def _has_pending_collections(self):
         return any(not (tally.is_over or reading.done()) for tally, reading in six.iteritems(self._collections))

@@ -11,12 +11,15 @@ if False:  # Python 2.7 has no typing module.
 
     from kiel.futures import Bell  # noqa: F401
 
+# produce() calls can refill the line within an iteration, so the first round may be the only one per response.
+FIRST_ROUND = 64
+
 
 class BacklogWaiters(object):
-    """Wakes the calls behind an empty line in order: one, then twice as many in each event-loop iteration.
+    """Wakes the calls behind an empty line in order: FIRST_ROUND, then twice as many in each event-loop iteration.
 
-    It stops once a record waits in the line again. So the calls that wake in vain are proportional to those that
-    continue, and a busy event loop still serves a long queue in a few iterations.
+    It stops once a record waits in the line again. So the number that wake in vain does not depend on the queue's
+    length, and a busy event loop still serves a long queue in a few iterations.
     """
 
     def __init__(self):
@@ -46,7 +49,7 @@ class BacklogWaiters(object):
     def wake_if_empty(self, line):
         # type: (Sized) -> None
         if id(line) not in self._waking:
-            self._wake(line, 1)
+            self._wake(line, FIRST_ROUND)
 
     def _wake(self, line, count):
         # type: (Sized, int) -> None

@@ -125,6 +125,7 @@ class Batch(object):
     ``is_overtaken`` means that a later batch was acknowledged. A batch with a ``search_range`` of (first offset, end
     offset) is searched for there instead of sent. size_limits.py explains ``is_oversized`` and ``disconnects``.
     ``omits_trace_headers`` means that the batch has only the headers that `needed` returns.
+    ``spans_flushes`` means that it accepts records of later generations.
     """
 
     __slots__ = (
@@ -159,6 +160,7 @@ class Batch(object):
         "disconnects",
         "max_deadline",
         "omits_trace_headers",
+        "spans_flushes",
     )
 
     def __init__(self, topic, partition, builder, generation, created, deadline, most_bytes=0):
@@ -173,6 +175,7 @@ class Batch(object):
         self.created = created
         self.deadline = deadline
         self.max_deadline = deadline
+        self.spans_flushes = False
         self.most_bytes = most_bytes
         self.free_bytes = 0
         self.is_full = False
@@ -298,7 +301,11 @@ class Batch(object):
     def takes(self, size, generation):
         # type: (int, int) -> bool
         """Whether a record of up to `size` bytes can be appended."""
-        return not self.is_full and self.generation <= generation and size <= self.free_bytes
+        return not self.is_full and size <= self.free_bytes and self.accepts_generation(generation)
+
+    def accepts_generation(self, generation):
+        # type: (int) -> bool
+        return self.generation <= generation if self.spans_flushes else self.generation == generation
 
 
 class Queue(object):

@@ -54,8 +54,9 @@ class Accumulator(object):
     their sum. ``offline`` and ``offline_bytes`` are the same for the topics given to `set_offline`.
     ``waiting_for_space`` returns the PendingRecords that do not fit into the buffer.
 
-    A flushed batch accepts later records until it is sent. Otherwise, handlers that each flush would need one request
-    per record. Those records move to the batch's generation, which ``on_moved(generation, earlier, count)`` reports.
+    With ``spans_flushes``, a flushed batch accepts later records until it is sent. Otherwise, handlers that each flush
+    need one request per record. Those records move to the batch's generation, which
+    ``on_moved(generation, earlier, count)`` reports.
     """
 
     def __init__(
@@ -72,6 +73,7 @@ class Accumulator(object):
         self.offline_bytes = 0
         self.generation = 0
         self.waiting_for_space = list
+        self.spans_flushes = False
         self.on_moved = lambda generation, earlier, count: None
         self.lacks_leader, self.unconnected, self.is_buffer_full = set(), set(), False
         # {topic: {partition: Queue}}
@@ -109,12 +111,13 @@ class Accumulator(object):
         batch = last = queue.waiting[-1] if queue.waiting else None
         # This repeats Batch.takes, because it runs for every record.
         if (
-            batch is None or batch.is_full or size > batch.free_bytes or batch.generation > generation
-            or deadline > batch.max_deadline
+            batch is None or batch.is_full or size > batch.free_bytes or deadline > batch.max_deadline
+            or (batch.generation != generation and not batch.accepts_generation(generation))
         ):  # fmt: skip
             builder = self._new_builder(topic, partition)
             batch = Batch(topic, partition, builder, generation, now, deadline, self._most_bytes(topic))
             batch.omits_trace_headers = builder.magic < 2 or not queue.supports_headers
+            batch.spans_flushes = self.spans_flushes
         if batch.omits_trace_headers:
             headers = needed(headers, waiter)
         total = batch.builder.append(timestamp, key, value, headers)

@@ -26,6 +26,9 @@ log = escaping.logger(__name__)
 # Kafka ignores it where there are no transactions, but checks that it is positive.
 _TRANSACTION_TIMEOUT_MS = 2 ** 31 - 1
 
+# From this version of Produce, a broker names a batch's invalid records (KIP-467). Before, all its records fail.
+_NAMES_INVALID_RECORDS = 8
+
 # Stands until there is another reason why a request has no answer.
 _NO_ANSWER = ProtocolError("the request ended without a response", "produce")
 
@@ -396,6 +399,9 @@ class Sender(object):
     def metadata_changed(self):
         """Batches have other leaders, or fail because their topic or partition is refused or isn't there."""
         cluster = self._client.cluster
+        if cluster.metadata_source is not None:
+            _, newest = cluster.metadata_source.versions.get(ProduceRequest.key, (0, 0))
+            self._accumulator.spans_flushes = newest >= _NAMES_INVALID_RECORDS
         for topic, partition, was_sent_to in self._accumulator.waiting_tps():
             error = cluster.topic_errors.get(topic)
             is_missing = partition not in cluster.topics.get(topic, (partition,))

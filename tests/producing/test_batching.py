@@ -125,8 +125,7 @@ def test_many_values_join_the_open_batch_at_once_as_far_as_it_has_room():
     assert box.room("t", 0, 0) == (4, 939)
     put(box, b"a")
     count, size = box.room("t", 0, 0)
-    assert count == 3 and 900 < size < 939 and box.room("t", 1, 0) == (4, 939)
-    assert box.room("t", 0, 1) == (count, size)
+    assert count == 3 and 900 < size < 939 and box.room("t", 1, 0) == box.room("t", 0, 1) == (4, 939)
     assert not box.extend("t", 0, 2000, [b"b", None], 200, "many", 0, 100, 0)
     assert box.extend("t", 0, 3000, [b"c"], 100, "many", 0, 100, 0)
     assert box.room("t", 0, 0) == (4, 939) and box.used_bytes == 400
@@ -166,7 +165,7 @@ def test_a_flush_ends_the_linger_of_what_was_there_before_it():
     box = accumulator(linger=60)
     put(box, b"a")
     assert box.flush() == 0
-    put(box, b"b", partition=2)
+    put(box, b"b")
     put(box, b"late, but asked for before the flush", partition=1, generation=0)
     sent = box.ready(0, leader_is(1))[1]
     assert [batch.waiters for batch in sent] == [[b"a"], [b"late, but asked for before the flush"]]
@@ -237,7 +236,7 @@ def test_a_batch_tells_whether_a_record_may_follow():
     batch = box.last_batch("t", 0)
     assert batch.takes(10, 0)
     assert not batch.takes(100000, 0)
-    assert batch.takes(10, 1) and not batch.takes(10, -1)
+    assert not batch.takes(10, 1)
     put(box, b"x")
     assert not batch.takes(10, 0)
 

@@ -7,10 +7,11 @@ import six
 from tornado import gen
 
 from kiel import exc, futures
+from kiel.producing import backlog_waiters
 from kiel.protocol import errors
 from tests.support.logs import numbers_in, values_in
 from tests.support.loop import on_loop
-from tests.support.scripted import Error
+from tests.support.scripted import KAFKA_2_0, Error
 from tests.support.transaction_helpers import begin_transaction, connected_producer, scripted_cluster
 from tests.support.waiting import failure, until
 
@@ -70,7 +71,8 @@ def pile_up(producer, call, count=8):
 @pytest.mark.parametrize("buffer_bytes", [SMALL_BUFFER, 2**24])
 @pytest.mark.parametrize("call", [produce_and_flush, produce_many, produce_many_and_flush])
 @on_loop(timeout=60)
-def test_wakeups_per_call_do_not_grow(cluster, waits, call, buffer_bytes):
+def test_wakeups_per_call_do_not_grow(cluster, waits, monkeypatch, call, buffer_bytes):
+    monkeypatch.setattr(backlog_waiters, "FIRST_ROUND", 1)
     per_call = []
     with cluster:
         for count in 10, 80:
@@ -100,6 +102,34 @@ def test_flushing_handlers_share_a_batch(cluster, call, records):
         yield calls
         assert [numbers[-1] for numbers in numbers_in(cluster.log("t", 0))] == [records]
         assert producer.unsent_count == 0
+        yield producer.close()
+
+
+@on_loop()
+def test_flush_ends_the_batch_if_an_invalid_record_would_fail_all_of_it():
+    with scripted_cluster(versions=KAFKA_2_0) as cluster:
+        producer = yield connected_producer(cluster, transactional_id=None)
+        yield [produce_and_flush(producer) for _ in range(3)]
+        assert len(cluster.log("t", 0).batches) == 3
+        yield producer.close()
+
+
+@on_loop()
+def test_small_calls_pass_together_when_the_backlog_is_briefly_gone(cluster):
+    def messages():
+        # This stands for produce() calls that fill the buffer again in the next iteration.
+        producer.loop.add_callback(lambda: refills.extend(producer.produce("t", VALUE * 6) for _ in range(2)))
+        refills_at_read.append(len(refills))
+        yield b"small"
+
+    refills = []
+    refills_at_read = []
+    with cluster:
+        producer = yield connected_producer(cluster, transactional_id=None, buffer_bytes=8000)
+        yield producer.produce("t", VALUE)
+        sent = [producer.produce("t", VALUE * 6) for _ in range(2)]
+        yield sent + [producer.produce_many("t", messages()) for _ in range(10)]
+        assert refills_at_read == [0] * 10
         yield producer.close()
 
 
@@ -135,7 +165,8 @@ def test_flush_timeout_affects_no_other_flush(cluster, call):
 
 
 @on_loop()
-def test_waiting_produce_many_calls_continue_in_order(cluster):
+def test_waiting_produce_many_calls_continue_in_order(cluster, monkeypatch):
+    monkeypatch.setattr(backlog_waiters, "FIRST_ROUND", 1)
     values = [b"%d" % number + VALUE for number in range(40)]
     with cluster:
         producer = yield producer_in_outage(cluster, buffer_bytes=SMALL_BUFFER)
