@@ -77,7 +77,12 @@ class UsedTopics(object):
         if subscription.awaits_metadata:
             return []
         named = filter(None, self.read_at)
-        return [topic for topic in named if subscription.covers(topic) and not subscription.follows(topic)]
+        missing = [topic for topic in named if subscription.covers(topic) and not subscription.follows(topic)]
+        if not missing or None not in self.read_at:
+            return missing
+        # Committing a deleted match is no reason to keep listing an old broker's topics.
+        only_matched = self._group.client.cluster.naming.avoided(missing)
+        return [topic for topic in missing if topic not in only_matched]
 
     def published(self):
         # type: () -> Union[List[str], bool]

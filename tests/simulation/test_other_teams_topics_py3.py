@@ -2,6 +2,7 @@
 
 import asyncio
 import functools
+import re
 
 import pytest
 
@@ -26,6 +27,18 @@ def watch_metadata(shared, auto_creates=True):
     shared.cluster.state.auto_create = int(auto_creates)
     shared.cluster.on_request.append(note)
     return requests
+
+
+def hide_from_offset_fetch(shared, name):
+    """Respond as Kafka 0.10.2 does for a forbidden topic."""
+
+    def hide(channel, call, response):
+        if call.api == "offset_fetch":
+            for topic in response.topics:
+                if topic.name == name:
+                    topic.partitions[0].error_code = codes.UNKNOWN_TOPIC_OR_PARTITION
+
+    shared.cluster.on_response.append(hide)
 
 
 async def deletion_and_aftermath(shared, consumer):
@@ -84,9 +97,10 @@ def test_member_continues_through_a_restart(connects_in_outage, logbook):
 @pytest.mark.parametrize("is_explicit", [False, True])
 def test_manual_commit_omits_a_deleted_topic(batch_seconds, is_explicit, logbook):
     async def scenario(shared):
-        watch_metadata(shared)
+        requests = watch_metadata(shared)
         consumer = await shared.member(autocommit=False, auto_offset_reset="earliest")
-        for _ in range(20):
+        requests.clear()
+        for _ in range(50):
             records = await consumer.consume_records()
             if records and records[0].topic == "clicks":
                 shared.cluster.delete_topic("clicks")
@@ -96,6 +110,7 @@ def test_manual_commit_omits_a_deleted_topic(batch_seconds, is_explicit, logbook
             elif records:
                 consumer.acknowledge(records[0].topic)
                 await consumer.commit_offsets()
+        assert requests.count([]) <= 5
         assert shared.committed == set(shared.cluster.state.topics) == shared_cluster.ALL_TOPICS - {"clicks"}
 
     run(scenario)
@@ -183,14 +198,81 @@ def test_lookup_of_a_deleted_match_raises(lookup, is_starting):
     run(scenario)
 
 
-def test_recreated_match_is_found_again():
+def test_first_lookup_long_after_the_deletion_raises():
     async def scenario(shared):
+        watch_metadata(shared)
         consumer = await shared.member("orders")
+        await deletion_and_aftermath(shared, consumer)
+        await asyncio.sleep(30)
+        await consumer.cluster.heal()
+        assert "clicks" not in consumer.cluster.topic_errors
+        with pytest.raises(kiel.UnknownTopicError):
+            await consumer.end_offsets("clicks")
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("topic, seconds", [("orders", 27), (None, 40)])
+def test_recreated_match_is_found_again(topic, seconds, logbook):
+    async def scenario(shared):
+        watch_metadata(shared)
+        consumer = await shared.member(topic)
         shared.cluster.delete_topic("clicks")
         await consumer.cluster.heal()
-        await asyncio.sleep(10)
+        await asyncio.sleep(seconds)
         shared.cluster.create_topic("clicks")
-        await until(lambda: "clicks" in consumer.allocation, 20)
+        await until(lambda: "clicks" in consumer.allocation, 4)
+
+    run(scenario)
+    logbook.allow("topic clicks was deleted")
+
+
+@pytest.mark.parametrize("outage_seconds", [3, 8])
+def test_topic_recreated_after_an_outage_is_read_from_its_beginning(outage_seconds, logbook):
+    async def scenario(shared):
+        cluster = shared.cluster
+        consumer = await shared.member(topics=["views"], auto_offset_reset="earliest")
+        assert await consumer.consume("views") == [0]
+        call = consumer.consume("views", timeout_ms=(outage_seconds + 10) * 1000)
+        cluster.stop_broker(cluster.state.brokers[0])
+        await asyncio.sleep(outage_seconds)
+        cluster.start_broker(cluster.state.brokers[0])
+        await asyncio.sleep(5)
+        cluster.delete_topic("views")
+        with pytest.raises(kiel.UnknownTopicError):
+            await call
+        await asyncio.sleep(8)
+        cluster.create_topic("views")
+        cluster.append("views", 0, [b"1", b"2"])
+        assert await consumer.consume("views", timeout_ms=10000) == [1, 2]
+
+    run(scenario)
+    logbook.expect("no broker could be reached")
+    logbook.allow("does not exist")
+
+
+def test_forbidden_illegal_name_does_not_show_that_auto_creation_is_off(logbook):
+    async def scenario(shared):
+        watch_metadata(shared)
+        consumer = await shared.member(None)
+        hide_from_offset_fetch(shared, ILLEGAL_NAME)
+        shared.deny(ILLEGAL_NAME, "metadata", code=codes.UNKNOWN_TOPIC_OR_PARTITION)
+        await deletion_and_aftermath(shared, consumer)
+
+    run(scenario)
+    logbook.expect("topic clicks was deleted")
+
+
+def test_revoked_permission_raises_from_a_call_for_any_topic():
+    async def scenario(shared):
+        watch_metadata(shared)
+        consumer = await shared.member()
+        await consumer.consume_records()
+        hide_from_offset_fetch(shared, "clicks")
+        # To every other request, the topic looks deleted.
+        shared.cluster.delete_topic("clicks")
+        with pytest.raises(kiel.UnknownTopicError):
+            await consumer.consume_records(timeout_ms=10000)
 
     run(scenario)
 
@@ -206,3 +288,23 @@ def test_topic_is_recreated_during_its_first_call():
         call.cancel()
 
     run(scenario)
+
+
+def test_group_leader_follows_a_deleted_match_without_recreating_it(logbook):
+    async def scenario(shared):
+        watch_metadata(shared)
+        options = {"auto_offset_reset": "earliest", "topics": re.compile("views|clicks|orders")}
+        async with kiel.ManagedConsumer(servers.BROKERS, servers.GROUP, **options) as consumer:
+            shared.read(consumer, None)
+            await asyncio.sleep(10)
+            shared.cluster.delete_topic("views")
+            shared.cluster.delete_topic("clicks")
+            await asyncio.sleep(40)
+            with pytest.raises(kiel.UnknownTopicError):
+                await consumer.end_offsets("clicks")
+            shared.cluster.create_topic("views")
+            await until(lambda: "views" in consumer.allocation, 10)
+
+    run(scenario)
+    logbook.allow("was deleted")
+    logbook.allow("does not exist")
