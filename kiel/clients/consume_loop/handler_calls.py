@@ -70,7 +70,10 @@ class HandlerCalls(object):
         # type: (LoopBatch) -> Future[None]
         """Handle the batch's unfinished records until a call fails. Call ``end`` when the Future has ended."""
         self._batch = batch
+        batch.work = []
         self._running = _run_calls(self._call_each(batch))
+        # On Python 2.7, the first call has already been made.
+        batch.work = batch.work or [self._running]
         return self._running
 
     def end(self):
@@ -173,6 +176,7 @@ class HandlerCalls(object):
         # type: (LoopBatch, Any) -> Iterator[Future[Any]]
         """Wait for all of the handler's work, so that no retry overlaps it. Then raise its first error."""
         work = [result] if gen.is_future(result) else self._futures_of(batch, result)
+        batch.work = work
         for future in work:
             if not future.done():
                 self._has_waited = True

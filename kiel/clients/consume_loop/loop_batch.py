@@ -70,6 +70,7 @@ class LoopBatch(object):
         self._acknowledged = 0  # how many of the delivered records transactions have acknowledged
         self.has_committed_call = False  # whether a transaction has included a running call's input
         self._is_acknowledged_by_other = False
+        self.work = []  # type: List[Future[Any]]  # the Futures that end with the latest call
 
     # -- the call
 
@@ -310,7 +311,8 @@ class LoopBatch(object):
             ending = overrides.call("give_back", self.topic, handled)
             # Whatever an override does, the next call must not acknowledge these records.
             BaseConsumer.give_back(self._consumer, self.topic, handled)
-            if self._is_acknowledged_by_other:
+            is_abandoned = any(each.cancelled() or not each.done() for each in self.work)
+            if self._is_acknowledged_by_other and is_abandoned:
                 self._undo_acknowledgement()
         elif state == HANDLING and self._unacked:
             if overrides.has("acknowledge"):

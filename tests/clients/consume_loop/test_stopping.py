@@ -3,13 +3,14 @@
 import time
 
 import pytest
-from tornado import gen
+from tornado import concurrent, gen
 
 import kiel
 from kiel import clock
 from tests.support.clients import consumer_of, member_of
 from tests.support.loop import on_loop
 from tests.support.loop_handlers import Handler, committed_offset, shut_down, slow_from
+from tests.support.waiting import until
 
 
 @pytest.mark.parametrize("seconds", [0.01, 0.3, 8])
@@ -141,6 +142,20 @@ def test_only_an_explicit_commit_of_other_code_includes_the_running_batch(cluste
         yield consumer.commit_offsets(consumer.acknowledged)
     yield [consumer.close(), loop]
     assert (yield committed_offset(cluster)) == (1000 if commits else 0)
+
+
+@on_loop()
+def test_acknowledgement_of_a_worker_stands_once_the_call_has_ended(cluster):
+    consumer = yield member_of(cluster, autocommit=False)
+    calls = []
+    work = concurrent.Future()
+    loop = kiel.consume_until_closed(consumer, "t", lambda values: calls.append(values) or work, batch=True)
+    yield until(lambda: calls)
+    consumer.acknowledge("t")
+    work.set_result(None)
+    loop.cancel()
+    assert consumer.acknowledged == {"t": {0: 1000}}
+    yield consumer.close()
 
 
 @on_loop()
