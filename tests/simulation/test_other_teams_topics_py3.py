@@ -227,8 +227,8 @@ def test_recreated_match_is_found_again(topic, seconds, logbook):
     logbook.allow("topic clicks was deleted")
 
 
-@pytest.mark.parametrize("outage_seconds", [3, 8])
-def test_topic_recreated_after_an_outage_is_read_from_its_beginning(outage_seconds, logbook):
+@pytest.mark.parametrize("outage_seconds, seconds_until_deletion", [(3, 5), (8, 5), (8, 0)])
+def test_topic_recreated_after_an_outage_is_read_from_its_beginning(outage_seconds, seconds_until_deletion, logbook):
     async def scenario(shared):
         cluster = shared.cluster
         consumer = await shared.member(topics=["views"], auto_offset_reset="earliest")
@@ -237,7 +237,7 @@ def test_topic_recreated_after_an_outage_is_read_from_its_beginning(outage_secon
         cluster.stop_broker(cluster.state.brokers[0])
         await asyncio.sleep(outage_seconds)
         cluster.start_broker(cluster.state.brokers[0])
-        await asyncio.sleep(5)
+        await asyncio.sleep(seconds_until_deletion)
         cluster.delete_topic("views")
         with pytest.raises(kiel.UnknownTopicError):
             await call
