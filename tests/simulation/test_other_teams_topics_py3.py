@@ -249,6 +249,7 @@ def test_topic_recreated_after_an_outage_is_read_from_its_beginning(outage_secon
     run(scenario)
     logbook.expect("no broker could be reached")
     logbook.allow("does not exist")
+    logbook.allow("offset commit failed before partitions were revoked")
 
 
 def test_forbidden_illegal_name_does_not_show_that_auto_creation_is_off(logbook):
