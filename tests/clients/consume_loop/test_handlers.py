@@ -83,6 +83,17 @@ def test_retries_do_not_repeat_on_error_for_a_later_record(cluster, logbook):
 
 
 @on_loop()
+def test_seek_in_on_error_keeps_the_preceding_records(cluster):
+    cluster.produce_many("t", [b"{", b"1001", b"1002"], serializer=bytes)
+    consumer = yield member_of(cluster, on_error=lambda record, error: consumer.seek("t", 0, 1002))
+    handler = Handler()
+    loop = kiel.consume_until_closed(consumer, "t", handler)
+    yield handler.reaching(1002)
+    yield [consumer.close(), loop]
+    assert handler.calls == list(range(1000)) + [1002]
+
+
+@on_loop()
 def test_failed_batch_is_retried_whole(cluster, logbook):
     consumer = yield member_of(cluster, max_poll_records=100)
     handler = failing_at(list(range(200, 300)), times=2)

@@ -28,6 +28,8 @@ TIMEOUTS_MS = (None, 0, 0, 1, 30, 400, 2500)
 TIMEOUT_SLACK_SECONDS = 1.25
 # A batch takes a few event-loop iterations to reach its handler.
 HANDLER_LOOP_SECONDS = 0.01
+# The last handler call of a batch begins at most a second after the consume() call has returned.
+PENDING_CALL_SECONDS = 1 + TIMEOUT_SLACK_SECONDS
 _LOOKUP_APIS = ("offset", "offset_fetch", "offset_for_leader_epoch")
 
 # What the application can tell of a value from consume()
@@ -312,7 +314,10 @@ class PollLoops:
         async def handle(record):
             self.world.history.reach(HANDLER_LOOP)
             self.busy_since = self.world.now()
-            self.note_record(events.DELIVERED, record, since=self.busy_since - HANDLER_LOOP_SECONDS)
+            # A partition is missing here only if it was moved while the loop's consume() call was pending.
+            was_moved = record.partition not in self.consumer._assignment.loops[topic].batch._unacked
+            age = PENDING_CALL_SECONDS if was_moved else HANDLER_LOOP_SECONDS
+            self.note_record(events.DELIVERED, record, since=self.busy_since - age)
             try:
                 await self._work(4)
             except BaseException:
