@@ -1,6 +1,6 @@
 .. begin machine
 
-Measured on 2027-01-01 with kiel 0.14.0 (compiled record codec); confluent-kafka 2.16.2, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.2, orjson 3.13.0, fastavro 1.15.0, pydantic 2.14.4; Python 3.11.17 (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores.
+Measured on 2027-01-02 with kiel 0.15.0 (compiled record codec); confluent-kafka 2.16.2, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.2, orjson 3.13.0, fastavro 1.16.0, pydantic 2.14.4; Python 3.11.17 (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores.
 
 .. end machine
 
@@ -25,48 +25,55 @@ Idle group member (CPU ms/s) [1]     ``fetch_interval_ms``    4.1      4.1  0.99
 Idle group member (CPU ms/s) [1]             ``min_bytes``     21      3.5          6.0 (5.1–6.9)
 ===================================  =====================  =====  =======  =====================
 
-[1] Measured on 2027-01-01 with kiel 0.13.0.
+[1] Measured on 2027-01-01 with kiel 0.13.0, fastavro 1.15.0.
 
 .. end tuning
 
 .. begin consume-loop
 
-===================================  =======  =======  ============  ================
-\                                       kiel    other  other client             ratio
-===================================  =======  =======  ============  ================
-GroupedConsumer (records/s) [1]      190,000  110,000      aiokafka     1.7 (1.5–2.0)
-ManagedConsumer (records/s) [1]      140,000   90,000      aiokafka   1.5 (1.020–2.1)
-GroupedConsumer (CPU µs/record) [1]      5.3      9.1      aiokafka  0.58 (0.50–0.66)
-ManagedConsumer (CPU µs/record) [1]      7.2       11      aiokafka  0.65 (0.48–0.98)
-===================================  =======  =======  ============  ================
+======================================  =======  =======  ============  ================
+\                                          kiel    other  other client             ratio
+======================================  =======  =======  ============  ================
+GroupedConsumer (records/s) [1]         190,000  110,000      aiokafka     1.7 (1.5–2.0)
+ManagedConsumer (records/s) [1]         140,000   90,000      aiokafka   1.5 (1.020–2.1)
+consume_until_closed() (records/s)      110,000   73,000      aiokafka     1.6 (1.5–1.7)
+GroupedConsumer (CPU µs/record) [1]         5.3      9.1      aiokafka  0.58 (0.50–0.66)
+ManagedConsumer (CPU µs/record) [1]         7.2       11      aiokafka  0.65 (0.48–0.98)
+consume_until_closed() (CPU µs/record)      8.7       14      aiokafka  0.63 (0.58–0.64)
+======================================  =======  =======  ============  ================
 
-[1] Measured on 2027-01-01 with kiel 0.13.0.
+[1] Measured on 2027-01-01 with kiel 0.13.0, fastavro 1.15.0.
 
 .. end consume-loop
 
 .. begin live
 
-===================================  ====  =====  ==========================  ======================
-\                                    kiel  other                other client                   ratio
-===================================  ====  =====  ==========================  ======================
-500 records/s (CPU µs/record) [1]     550    570                    aiokafka    0.97 (0.82–1.1), tie
-\                                     560    160  confluent-kafka (blocking)           3.4 (2.9–5.3)
-\                                     560    320                       floor           1.7 (1.6–2.1)
-5,000 records/s (CPU µs/record) [1]   110    120                    aiokafka  0.95 (0.91–1.035), tie
-\                                     110     52  confluent-kafka (blocking)           2.1 (2.0–2.5)
-\                                     110     75                       floor           1.5 (1.2–1.6)
-500 records/s (p50 ms) [1]           0.85   0.90                    aiokafka    0.95 (0.85–1.1), tie
-\                                    0.89   0.75  confluent-kafka (blocking)     1.2 (0.95–1.6), tie
-\                                    0.85   0.83                       floor   1.031 (0.91–1.5), tie
-5,000 records/s (p50 ms) [1]          3.0    2.6                    aiokafka     1.2 (0.95–1.3), tie
-\                                     3.2    2.0  confluent-kafka (blocking)     1.6 (0.89–2.3), tie
-\                                     1.8    1.7                       floor     1.1 (0.98–2.6), tie
-500 records/s (p99 ms) [1]            5.5    4.2  confluent-kafka (blocking)           1.3 (1.1–1.7)
-\                                     5.5    5.0                       floor     1.1 (0.36–1.6), tie
-5,000 records/s (p99 ms) [1]           15    8.2  confluent-kafka (blocking)           1.9 (1.5–2.5)
-===================================  ====  =====  ==========================  ======================
+=======================================================  ====  =====  ==========================  ======================
+\                                                        kiel  other                other client                   ratio
+=======================================================  ====  =====  ==========================  ======================
+500 records/s (CPU µs/record) [1]                         550    570                    aiokafka    0.97 (0.82–1.1), tie
+\                                                         560    160  confluent-kafka (blocking)           3.4 (2.9–5.3)
+\                                                         560    320                       floor           1.7 (1.6–2.1)
+5,000 records/s (CPU µs/record) [1]                       110    120                    aiokafka  0.95 (0.91–1.035), tie
+\                                                         110     52  confluent-kafka (blocking)           2.1 (2.0–2.5)
+\                                                         110     75                       floor           1.5 (1.2–1.6)
+500 records/s, consume_until_closed() (CPU µs/record)     870    880                    aiokafka    0.98 (0.96–1.2), tie
+5,000 records/s, consume_until_closed() (CPU µs/record)   130    120                    aiokafka         1.1 (1.017–1.1)
+500 records/s (p50 ms) [1]                               0.85   0.90                    aiokafka    0.95 (0.85–1.1), tie
+\                                                        0.89   0.75  confluent-kafka (blocking)     1.2 (0.95–1.6), tie
+\                                                        0.85   0.83                       floor   1.031 (0.91–1.5), tie
+5,000 records/s (p50 ms) [1]                              3.0    2.6                    aiokafka     1.2 (0.95–1.3), tie
+\                                                         3.2    2.0  confluent-kafka (blocking)     1.6 (0.89–2.3), tie
+\                                                         1.8    1.7                       floor     1.1 (0.98–2.6), tie
+500 records/s, consume_until_closed() (p50 ms)            1.3    1.1                    aiokafka     1.2 (0.97–1.6), tie
+5,000 records/s, consume_until_closed() (p50 ms)           11    8.1                    aiokafka           1.4 (1.1–1.4)
+500 records/s (p99 ms) [1]                                5.5    4.2  confluent-kafka (blocking)           1.3 (1.1–1.7)
+\                                                         5.5    5.0                       floor     1.1 (0.36–1.6), tie
+5,000 records/s (p99 ms) [1]                               15    8.2  confluent-kafka (blocking)           1.9 (1.5–2.5)
+5,000 records/s, consume_until_closed() (p99 ms)          9.1    7.6                    aiokafka         1.2 (1.047–1.6)
+=======================================================  ====  =====  ==========================  ======================
 
-[1] Measured on 2027-01-01 with kiel 0.13.0.
+[1] Measured on 2027-01-01 with kiel 0.13.0, fastavro 1.15.0.
 
 .. end live
 
@@ -75,35 +82,37 @@ ManagedConsumer (CPU µs/record) [1]      7.2       11      aiokafka  0.65 (0.48
 =========================================  ====  =====  ==========================  ======================
 \                                          kiel  other                other client                   ratio
 =========================================  ====  =====  ==========================  ======================
-Consume batches                              11     33                   kiel-pure        0.33 (0.27–0.36)
+Consume batches [1]                          11     33                   kiel-pure        0.33 (0.27–0.36)
 \                                           8.7     13                    aiokafka        0.65 (0.50–0.70)
 \                                            10     11   confluent-kafka (asyncio)    0.90 (0.84–1.2), tie
 \                                           8.7    8.8  confluent-kafka (blocking)  0.99 (0.97–1.047), tie
-Consume single records [1]                  7.1    9.9                    aiokafka        0.71 (0.49–0.86)
+Consume single records [2]                  7.1    9.9                    aiokafka        0.71 (0.49–0.86)
 \                                           7.1    160   confluent-kafka (asyncio)     0.043 (0.038–0.051)
 \                                           8.1    5.9  confluent-kafka (blocking)           1.4 (1.1–1.6)
-Run a handler per record [1]                 23     18                    aiokafka           1.3 (1.2–1.4)
+Run a handler per record [2]                 23     18                    aiokafka           1.3 (1.2–1.4)
 \                                            21     14   confluent-kafka (asyncio)           1.5 (1.3–1.6)
 \                                            21    6.2  confluent-kafka (blocking)           3.5 (2.6–4.0)
-Run 100 handlers that each await 1 ms [1]    41     34                    aiokafka           1.2 (1.1–1.4)
+Run 100 handlers that each await 1 ms [2]    41     34                    aiokafka           1.2 (1.1–1.4)
 \                                            41     31   confluent-kafka (asyncio)           1.3 (1.2–1.5)
-Produce bursts of 1,000 [1]                  12     24                   kiel-pure        0.48 (0.44–0.63)
+Produce bursts of 1,000 [2]                  12     24                   kiel-pure        0.48 (0.44–0.63)
 \                                           9.1     24                    aiokafka        0.38 (0.35–0.53)
 \                                            11     19   confluent-kafka (asyncio)        0.57 (0.52–0.72)
 \                                            11     41    confluent-kafka (thread)        0.28 (0.21–0.33)
 \                                            11    6.4  confluent-kafka (blocking)           1.8 (1.4–2.1)
-Produce from 50 tasks that each await [1]    17     37                    aiokafka        0.45 (0.31–0.59)
+Produce from 50 tasks that each await [2]    17     37                    aiokafka        0.45 (0.31–0.59)
 \                                            17     42    confluent-kafka (thread)        0.40 (0.32–0.42)
-Produce and await one at a time [1]         210    300                    aiokafka        0.69 (0.64–0.70)
+Produce and await one at a time [2]         210    300                    aiokafka        0.69 (0.64–0.70)
 \                                           220    440   confluent-kafka (asyncio)        0.50 (0.41–0.54)
 \                                           220    190    confluent-kafka (thread)     1.1 (0.78–1.5), tie
 \                                           210     90  confluent-kafka (blocking)           2.3 (1.9–2.8)
-Produce transactions of ten [1]             190    240                    aiokafka    0.78 (0.54–1.1), tie
+Produce transactions of ten [2]             190    240                    aiokafka    0.78 (0.54–1.1), tie
 \                                           190    250   confluent-kafka (asyncio)    0.77 (0.62–1.2), tie
 \                                           190    120  confluent-kafka (blocking)           1.6 (1.4–2.5)
 =========================================  ====  =====  ==========================  ======================
 
-[1] Measured on 2027-01-01 with kiel 0.13.0.
+[1] Measured on 2027-01-01 with kiel 0.14.0, fastavro 1.15.0.
+
+[2] Measured on 2027-01-01 with kiel 0.13.0, fastavro 1.15.0.
 
 .. end service-cpu
 
@@ -118,7 +127,7 @@ Consume [1]                                3,500,000    520,000                 
 \                                          4,200,000  1,200,000  confluent-kafka (blocking)          3.6 (2.5–5.3)
 \                                          3,100,000    100,000                kafka-python             30 (23–39)
 Consume 1 KiB values [1]                     880,000    880,000  confluent-kafka (blocking)  0.997 (0.54–1.9), tie
-Consume batches of one                     1,700,000     78,000                   kiel-pure             22 (16–32)
+Consume batches of one [2]                 1,700,000     78,000                   kiel-pure             22 (16–32)
 \                                          1,700,000    270,000                    aiokafka          6.3 (4.0–8.4)
 \                                          1,600,000    480,000  confluent-kafka (blocking)          3.2 (2.3–3.4)
 Consume transactions of one [1]            1,900,000    530,000  confluent-kafka (blocking)          3.6 (3.3–4.7)
@@ -140,7 +149,9 @@ Produce 1 kB values over a 20 ms link [1]     94,000     32,000                 
 Produce transactions of 10,000 [1]           580,000    370,000  confluent-kafka (blocking)          1.6 (1.3–2.0)
 =========================================  =========  =========  ==========================  =====================
 
-[1] Measured on 2027-01-01 with kiel 0.13.0.
+[1] Measured on 2027-01-01 with kiel 0.13.0, fastavro 1.15.0.
+
+[2] Measured on 2027-01-01 with kiel 0.14.0, fastavro 1.15.0.
 
 .. end bulk
 
@@ -167,7 +178,7 @@ Consume in a web server (HTTP response, p99) [1]    5.4     12                  
 \                                                   6.2     26   confluent-kafka (asyncio)       0.24 (0.12–0.27)
 =================================================  ====  =====  ==========================  =====================
 
-[1] Measured on 2027-01-01 with kiel 0.13.0.
+[1] Measured on 2027-01-01 with kiel 0.13.0, fastavro 1.15.0.
 
 .. end latency
 
@@ -193,7 +204,7 @@ Produce bursts, unsampled trace (CPU µs/record) [1]                       14 (1
 Produce bursts, sampled trace (CPU µs/record) [1]                        81 (72–120)
 ===================================================  ===============================  =====  ==========================  ================
 
-[1] Measured on 2027-01-01 with kiel 0.13.0.
+[1] Measured on 2027-01-01 with kiel 0.13.0, fastavro 1.15.0.
 
 .. end resources
 
@@ -205,7 +216,7 @@ Produce bursts, sampled trace (CPU µs/record) [1]                        81 (72
 Offset records, consuming 500 records/s from 6 partitions [1]  60 records/s  1.2 records/s  50 (49–50)
 =============================================================  ============  =============  ==========
 
-[1] Measured on 2027-01-01 with kiel 0.13.0.
+[1] Measured on 2027-01-01 with kiel 0.13.0, fastavro 1.15.0.
 
 .. end offset_records
 
@@ -220,7 +231,7 @@ Produce pydantic models [1]  31 µs     31 µs  1.003 (0.95–1.5), tie
 Consume pydantic models [1]  18 µs     42 µs       0.42 (0.39–0.49)
 ===========================  =====  ========  =====================
 
-[1] Measured on 2027-01-01 with kiel 0.13.0.
+[1] Measured on 2027-01-01 with kiel 0.13.0, fastavro 1.15.0.
 
 .. end avro
 
@@ -241,7 +252,7 @@ limit 2,000: throughput [1]                1,300,000 records/s  420,000 records/
 limit 2,000: CPU time per record [1]                   0.52 µs             1.6 µs  0.32 (0.25–0.36)
 =========================================  ===================  =================  ================
 
-[1] Measured on 2027-01-01 with kiel 0.13.0.
+[1] Measured on 2027-01-01 with kiel 0.13.0, fastavro 1.15.0.
 
 .. end share_group
 
@@ -264,7 +275,7 @@ WebSocket, 1,000 resuming pages: longest live delay [1]  410 ms    410 ms  1.011
 WebSocket, 1,000 new pages: longest live delay [1]       530 ms    550 ms   0.96 (0.70–1.2), tie
 =======================================================  ======  ========  =====================
 
-[1] Measured on 2027-01-01 with kiel 0.13.0.
+[1] Measured on 2027-01-01 with kiel 0.13.0, fastavro 1.15.0.
 
 .. end browser_streams
 
@@ -282,7 +293,7 @@ Slow broker, median wait; aiokafka [1]                           4.8 s     4.5 s
 Slow broker, median wait; confluent-kafka [1]                    4.8 s      18 s  0.27 [2]
 ===============================================================  =====  ========  ========
 
-[1] Measured on 2027-01-01 with kiel 0.13.0.
+[1] Measured on 2027-01-01 with kiel 0.13.0, fastavro 1.15.0.
 
 [2] Fewer than 5 runs were recorded, so this is an estimate.
 
@@ -290,23 +301,38 @@ Slow broker, median wait; confluent-kafka [1]                    4.8 s      18 s
 
 .. begin outage_recovery
 
-There is no result.
+==================================================  =======  ========  =========================
+\                                                      kiel  baseline                      ratio
+==================================================  =======  ========  =========================
+Awaited produce, 100 requests/s; aiokafka           0.053 s   0.059 s       0.89 (0.86–0.98) [1]
+Awaited produce, 100 requests/s; confluent-kafka    0.053 s   0.069 s       0.77 (0.64–0.99) [1]
+Produce and flush, 100 requests/s; aiokafka         0.097 s    0.12 s   0.80 (0.73–1.3), tie [1]
+Produce and flush, 100 requests/s; confluent-kafka  0.097 s    0.13 s       0.73 (0.73–0.83) [1]
+Awaited produce, 500 requests/s; aiokafka            0.16 s    0.86 s       0.19 (0.15–0.74) [1]
+Awaited produce, 500 requests/s; confluent-kafka      1.1 s     1.1 s  1.019 (0.84–1.1), tie [1]
+Produce and flush, 500 requests/s; aiokafka          0.89 s     2.0 s       0.44 (0.43–0.49) [1]
+Produce and flush, 500 requests/s; confluent-kafka    1.1 s     1.9 s   0.58 (0.49–1.1), tie [1]
+==================================================  =======  ========  =========================
+
+[1] Fewer than 5 runs were recorded, so this is an estimate.
 
 .. end outage_recovery
 
 .. begin python27
 
-========================================================  ========  ========  =====================
-\                                                             kiel  baseline                  ratio
-========================================================  ========  ========  =====================
-Kafka 0.9, snappy, batches of 1; kiel 0.9.3 [1]              78 µs     84 µs   0.93 (0.64–1.1), tie
-Kafka 0.9, snappy, batches of 100; kiel 0.9.3 [1]            52 µs     82 µs       0.64 (0.50–0.90)
-Kafka 0.9, snappy, live at 100 records/s; kiel 0.9.3 [1]  3,500 µs  2,100 µs          1.6 (1.4–1.8)
-Kafka 4.4.0, batches of 1; kafka-python [1]                  73 µs     72 µs  1.004 (0.61–1.4), tie
-Kafka 4.4.0, batches of 100; kafka-python [1]                32 µs     45 µs   0.71 (0.59–1.4), tie
-Kafka 4.4.0, live at 100 records/s; kafka-python [1]      2,900 µs  2,400 µs          1.2 (1.1–1.2)
-========================================================  ========  ========  =====================
+============================================================  ========  ========  =====================
+\                                                                 kiel  baseline                  ratio
+============================================================  ========  ========  =====================
+Kafka 0.9, snappy, batches of 1; kiel 0.9.3 [1] [2]              78 µs     84 µs   0.93 (0.64–1.1), tie
+Kafka 0.9, snappy, batches of 100; kiel 0.9.3 [1] [2]            52 µs     82 µs       0.64 (0.50–0.90)
+Kafka 0.9, snappy, live at 100 records/s; kiel 0.9.3 [1] [2]  3,500 µs  2,100 µs          1.6 (1.4–1.8)
+Kafka 4.4.0, batches of 1; kafka-python [1] [2]                  73 µs     72 µs  1.004 (0.61–1.4), tie
+Kafka 4.4.0, batches of 100; kafka-python [1] [2]                32 µs     45 µs   0.71 (0.59–1.4), tie
+Kafka 4.4.0, live at 100 records/s; kafka-python [1] [2]      2,900 µs  2,400 µs          1.2 (1.1–1.2)
+============================================================  ========  ========  =====================
 
-[1] The clients ran on Python 2.7.18 (no PGO), with tornado 5.1.1, kazoo 2.9.0, python-snappy 0.6.0, crc32c 2.2.post0, kafka-python 2.0.6.
+[1] Measured on 2027-01-01 with kiel 0.14.0, fastavro 1.15.0.
+
+[2] The clients ran on Python 2.7.18 (no PGO), with tornado 5.1.1, kazoo 2.9.0, python-snappy 0.6.0, crc32c 2.2.post0, kafka-python 2.0.6.
 
 .. end python27
