@@ -49,7 +49,7 @@ TIMED_OUT = (
 )
 
 
-class HandlerCalls(object):
+class HandlerRunner(object):
     """Makes one attempt at a time. `fail` ends the loop with an error."""
 
     def __init__(self, io_loop, handler, timeout_ms, state, fail):
@@ -70,10 +70,9 @@ class HandlerCalls(object):
         # type: (LoopBatch) -> Future[None]
         """Handle the batch's unfinished records until a call fails. Call ``end`` when the Future has ended."""
         self._batch = batch
-        batch.work = []
+        batch.acknowledgements.work = []
         self._running = _run_calls(self._call_each(batch))
-        # On Python 2.7, the first call has already been made.
-        batch.work = batch.work or [self._running]
+        batch.acknowledgements.attempt = self._running
         return self._running
 
     def end(self):
@@ -107,7 +106,9 @@ class HandlerCalls(object):
         changes = fetcher.changes
         slice_end = self._begin_slice()
         watched_slice = None
-        handler = self._call_in_scope if batch.handler_may_commit else self._handler
+        # Only these handlers can acknowledge their own input, or use a transaction.
+        needs_scope = batch.is_one_call or batch.has_manual_commits
+        handler = self._call_in_scope if needs_scope else self._handler
         for argument in arguments:
             try:
                 result = None if argument is None else handler(argument)
@@ -176,7 +177,7 @@ class HandlerCalls(object):
         # type: (LoopBatch, Any) -> Iterator[Future[Any]]
         """Wait for all of the handler's work, so that no retry overlaps it. Then raise its first error."""
         work = [result] if gen.is_future(result) else self._futures_of(batch, result)
-        batch.work = work
+        batch.acknowledgements.work = work
         for future in work:
             if not future.done():
                 self._has_waited = True

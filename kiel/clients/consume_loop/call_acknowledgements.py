@@ -1,0 +1,107 @@
+"""What may be acknowledged while a loop's handler runs: by the handler, by a transaction, or by other code."""
+
+import weakref
+
+from kiel.consuming.handler_call import current_call
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, List, Optional  # noqa: F401
+
+    from tornado.concurrent import Future  # noqa: F401
+
+    from kiel.clients.consume_loop.loop_batch import LoopBatch  # noqa: F401
+
+
+class CallAcknowledgements(object):
+    """The rules for one LoopBatch.
+
+    ``attempt`` ends with the current series of calls, and ``work`` has the Futures that its latest call returned.
+    """
+
+    def __init__(self, batch):
+        # type: (LoopBatch) -> None
+        # A reference cycle would keep the batch's records until the next garbage collection.
+        self._batch = weakref.proxy(batch)  # type: LoopBatch
+        self.attempt = None  # type: Optional[Future[None]]
+        self.work = []  # type: List[Future[Any]]
+        self.has_committed_call = False  # whether a transaction has included a running call's input
+        self._is_acknowledged_by_other = False
+
+    # -- acknowledge()
+
+    def allow(self, is_named):
+        # type: (bool) -> bool
+        """Return whether ``acknowledge()`` takes effect now. Only a batch handler knows that its batch is finished."""
+        batch = self._batch
+        if not batch.is_running:
+            # An override may make several calls for one batch, each of which acknowledges the previous one.
+            return batch.has_ended or batch.topic in batch.assignment.calls
+        if not is_named:
+            return False
+        if not batch.is_unfinished or batch.tracked.finished == batch.records_before(len(batch.items)):
+            return True
+        if not batch.is_one_call:
+            batch.assignment.overrides.warn_once(
+                "consume_until_closed() acknowledges the finished records itself, so acknowledge(topic) has no "
+                "effect; pass batch=True to acknowledge or commit the handler's own input"
+            )
+            return False
+        if self._is_called_by_handler():
+            return True
+        # The caller may be the handler's worker, which is about to commit. Otherwise the batch's end is soon enough.
+        self._is_acknowledged_by_other = batch.has_manual_commits
+        return self._is_acknowledged_by_other
+
+    def _is_called_by_handler(self):
+        # type: () -> bool
+        call = current_call()
+        return call is not None and call.batch is not None and call.batch.acknowledgements is self
+
+    def undo_if_abandoned(self):
+        # type: () -> None
+        """Redeliver a batch that other code has acknowledged, but the handler has not finished. A commit is final."""
+        if not self._is_acknowledged_by_other or self.attempt is None:
+            return
+        if all(each.done() and not each.cancelled() for each in self.work or [self.attempt]):
+            return
+        batch = self._batch
+        uncommitted = batch.assignment.batches.uncommitted.first
+        for partition, offsets in batch.offsets_of_call().items():
+            if (batch.topic, partition) in uncommitted:
+                batch.rewind(partition, max(offsets[0], uncommitted[batch.topic, partition]))
+
+    # -- transactions
+
+    def acknowledge_finished(self):
+        # type: () -> None
+        self._acknowledge_before(self._batch.handled)
+
+    def acknowledge_running(self):
+        # type: () -> None
+        """Also acknowledge the running call's input, because a transaction is committing its output."""
+        batch = self._batch
+        if batch.is_running:
+            self.has_committed_call = True
+            count = len(batch.items)
+            self._acknowledge_before(count if batch.is_one_call else min(batch.handled + 1, count))
+
+    def _acknowledge_before(self, index):
+        # type: (int) -> None
+        batch = self._batch
+        count = batch.records_before(index)
+        if not batch.is_running or count <= batch.tracked.finished:
+            return
+        if index == len(batch.items):
+            batch.assignment.batches.finish(batch.tracked, count)
+            batch.consumer.acknowledge(batch.topic)
+        else:
+            batch.assignment.acknowledge_first(batch.tracked, count)
+
+    def rewind_committed_call(self):
+        # type: () -> None
+        """Retry a record whose call fails after its transaction, which may not have been all of its work."""
+        batch = self._batch
+        if batch.is_one_call or batch.tracked.finished <= batch.records_before(batch.handled):
+            return
+        for partition, offsets in batch.offsets_of_call().items():
+            batch.rewind(partition, offsets[0])
