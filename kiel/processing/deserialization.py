@@ -20,7 +20,7 @@ from kiel.consuming.record_deserializer import (
 )
 from kiel.exc import DeserializationError
 from kiel.processing.context import ProcessingContext
-from kiel.processing.partition_state import PartitionHold, Task
+from kiel.processing.partition_state import Task, TaskHold
 from kiel.protocol.records import with_content
 
 if TYPE_CHECKING:
@@ -154,7 +154,7 @@ class Deserialization:
         status = HoldStatus(self._holds, task.tp, task.offset) if before is None else before.status
         status.offset = task.offset
         seconds = status.failed(cause, self._deserializer, (each.record for each in task.partition.tasks.values()))
-        self._tracker.hold(PartitionHold(task, status), tasks, now + seconds)
+        self._tracker.hold(TaskHold(task, status), tasks, now + seconds)
 
     def _release(self, task: Task) -> None:
         hold = task.partition.hold
