@@ -61,6 +61,9 @@ MAX_LINE_LENGTH = 88
 
 EXPIRED = 10
 
+# Other pages show only their constructor, and refer to this loop.
+GROUP_CONSTRUCTOR, CONNECT, GROUP_LOOP = blocks.python("docs/groups.rst")[0].partition("await consumer.connect()\n")
+
 pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 
 
@@ -116,7 +119,7 @@ def test_consumer_group_example_handles_each_record_once(application, code):
     assert application.has_handled_each_once()
 
 
-@with_blocks("docs/manual_assignment.rst", "while serving:", "set_offsets")
+@with_blocks("docs/manual_assignment.rst", "partitions=", "set_offsets")
 def test_manual_assignment_examples_handle_the_listed_partitions_and_copy_their_offsets(kiel_cluster, code):
     application = Application(kiel_cluster.brokers)
     kiel_cluster.create_topic("orders", 4)
@@ -124,8 +127,8 @@ def test_manual_assignment_examples_handle_the_listed_partitions_and_copy_their_
         kiel_cluster.produce("orders", {"number": number}, partition=partition)
 
     async def scenario():
-        loop, migration = code
-        for block in loop, migration, migration:
+        constructor, migration = code
+        for block in constructor + CONNECT + GROUP_LOOP, migration, migration:
             await application.run_block(block)
         async with kiel.Admin(kiel_cluster.brokers) as admin:
             return await admin.committed("billing-shards")
@@ -134,13 +137,13 @@ def test_manual_assignment_examples_handle_the_listed_partitions_and_copy_their_
     assert sorted(application.handled) == [0, 1, 2]
 
 
-@with_blocks("docs/subscriptions.rst", "while serving:")
+@with_blocks("docs/subscriptions.rst", "wait_until_ready")
 def test_subscribe_example_handles_each_record_of_the_added_topic_once(application, kiel_cluster, code):
     kiel_cluster.create_topic("refunds")
 
     async def scenario():
         async with application.producing("refunds"):
-            await application.run_block(code[0])
+            await application.run_block(GROUP_CONSTRUCTOR + CONNECT + code[0] + GROUP_LOOP.replace("orders", "refunds"))
 
     asyncio.run(scenario())
     assert application.has_handled_each_once()
@@ -187,9 +190,9 @@ def test_send_example_applies_backpressure(application, code):
     assert max(counts) == 10 and len({(each.partition, each.offset) for each in results}) == 100
 
 
-@with_blocks("docs/group_protocols.rst", "while serving:")
+@with_blocks("docs/group_protocols.rst", "group_protocol=")
 def test_auto_group_protocol_example_selects_kip_848(application, code, caplog):
-    test_consumer_group_example_handles_each_record_once(application, code)
+    test_consumer_group_example_handles_each_record_once(application, [code[0] + CONNECT + GROUP_LOOP])
     assert "using the consumer group protocol" in caplog.text
 
 

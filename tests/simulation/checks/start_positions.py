@@ -1,4 +1,4 @@
-"""Once a consumer group is ready for a topic, "latest" skips nothing: docs/guarantees.rst."""
+"""Once a consumer group is ready for a topic, "latest" skips nothing: docs/start_positions.rst."""
 
 import collections
 import math
