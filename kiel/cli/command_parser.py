@@ -5,7 +5,7 @@ import re
 import sys
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Iterable, List, NoReturn, Optional  # noqa: F401
+    from typing import Any, Dict, Iterable, List, NoReturn, Optional, Sequence  # noqa: F401
 
 # argparse passes only the formatted message to error(). These match the messages that quote a value.
 _QUOTED_VALUES = (
@@ -89,6 +89,18 @@ class CommandParser(argparse.ArgumentParser):
             hint = "; set KIEL_PASSWORD instead of --password" if "--password" in names else ""
             self.error("unrecognized arguments: %s%s" % (" ".join(names), hint))
         return parsed
+
+    def _match_arguments_partial(self, actions, arg_strings_pattern):
+        # type: (Sequence[argparse.Action], str) -> List[int]
+        """Let an optional argument follow an option, as in ``produce TOPIC --key id FILE``. Newer Pythons do this too.
+
+        The result has the number of words for each matched argument, and the pattern has an "O" for each option.
+        """
+        counts = super(CommandParser, self)._match_arguments_partial(actions, arg_strings_pattern)
+        if arg_strings_pattern.startswith("O", sum(counts)):
+            while counts and counts[-1] == 0:
+                counts.pop()
+        return counts
 
     def _get_option_tuples(self, option_string):
         # type: (str) -> Any
