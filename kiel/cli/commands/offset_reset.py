@@ -57,16 +57,23 @@ async def reset(args: argparse.Namespace, admin: Admin) -> None:
     if not committed and not warning:
         output.warn("group %s has no committed offsets yet" % args.group)
     before = {topic: {n: committed.get(topic, {}).get(n) for n in each} for topic, each in planned.items()}
+    old = _without_metadata(before)
+    new = _without_metadata(planned)
+    rows = [(topic, n, old[topic][n], offset) for topic, each in new.items() for n, offset in each.items()]
     if not args.dry_run:
+        if not args.yes:
+            for topic, partition, previous, offset in rows:
+                changes.show("%s[%d]" % (topic, partition), _offset_text(previous), _offset_text(offset))
         restorable = _restorable(args, admin, before)
         question = "Reset the offsets of group %s for %d partition(s) of %s?"
         command_runner.confirm(args, question % (args.group, sum(map(len, planned.values())), ", ".join(planned)))
         with reported(args.group, restorable, is_retried=True, storage=args.offset_storage):
             await admin.set_offsets(args.group, planned, workers_stopped=args.workers_stopped)
-    old = _without_metadata(before)
-    new = _without_metadata(planned)
-    rows = [(topic, n, old[topic][n], offset) for topic, each in new.items() for n, offset in each.items()]
     command_runner.present(args, new, ("TOPIC", "PARTITION", "BEFORE", "OFFSET"), rows)
+
+
+def _offset_text(offset: Optional[int]) -> str:
+    return "none" if offset is None else str(offset)
 
 
 async def _committed(
