@@ -2,7 +2,12 @@
 
 import contextlib
 
+import six
+
 from kiel import exc
+
+# The arguments of `pip install`, where the name is not enough. python-snappy 0.7 does not install on Python 2.7.
+_PIP_ARGUMENTS = {"python-snappy": '--prefer-binary "python-snappy<0.7"'} if six.PY2 else {}
 
 
 @contextlib.contextmanager
@@ -13,5 +18,5 @@ def required(package):
     except Exception as error:  # a library built for something else may fail in any way
         raise exc.MissingDependencyError(
             "the package %s is required (pip install %s) but failed to import: %s"
-            % (package, package, exc.text_of(error) or type(error).__name__)
+            % (package, _PIP_ARGUMENTS.get(package, package), exc.text_of(error) or type(error).__name__)
         )

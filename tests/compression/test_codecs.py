@@ -176,6 +176,8 @@ def test_a_library_that_is_missing_is_named(name, module, package, monkeypatch):
     codec = compression.number(name)
     monkeypatch.setitem(sys.modules, module, None)
     monkeypatch.setattr(lz4_blocks, "_library", None)
+    if six.PY2 and name == "snappy":
+        package = '--prefer-binary "python-snappy<0.7"'
     for call in (
         lambda: compression.check(codec),
         lambda: compression.compress(codec, b"plain"),
