@@ -6,7 +6,7 @@ import time
 import pytest
 from tornado import gen, locks
 
-from kiel import CooperativeStickyProtocol, GroupedConsumer, Producer
+from kiel import CooperativeStickyProtocol, GroupedConsumer, Producer, consume_until_closed
 from kiel.testing import EmbeddedCluster, EmbeddedZooKeeper
 from tests.support.clients import GROUP, connected, member_of
 from tests.support.loop import on_loop
@@ -259,6 +259,35 @@ def test_revocation_at_drain_limit_warns_with_record_count(logbook, kind):
         (text,) = logbook.expect("with %d unacknowledged records" % count)
         assert "max_poll_records" in text
         yield group.close()
+
+
+@pytest.mark.parametrize(
+    "batch, max_poll_records, advice",
+    [(False, 10, "call for one record"), (True, 1, "call for one record"), (True, 10, "smaller batches")],
+)
+@on_loop()
+def test_drain_warning_advises_a_loop_smaller_batches_only_if_they_help(logbook, batch, max_poll_records, advice):
+    calls = []
+    finished = locks.Event()
+
+    def handle(item):
+        calls.append(item)
+        # The loop's batches grow after the first call.
+        return finished.wait() if len(calls) > 1 else None
+
+    with group_of("eager") as group:
+        group.cluster.produce_many("a", range(30), partition=0)
+        first = yield group.join(rebalance_drain_ms=100, max_poll_records=max_poll_records)
+        loop = consume_until_closed(first, "a", handle, batch=batch)
+        yield until(lambda: len(calls) > 1)
+        second = yield group.join(["a"])
+        while not owned(second):
+            yield first.consume("b")
+        (text,) = logbook.expect("unacknowledged records")
+        assert advice in text
+        finished.set()
+        yield group.close()
+        yield loop
 
 
 @pytest.mark.parametrize("arguments, count", [((), 2), (("b",), 2), (("b", 1), 1)])
