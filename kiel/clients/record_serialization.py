@@ -12,6 +12,7 @@ import sys
 import six
 
 from kiel import awaitable_results, callback_errors, escaping, settings
+from kiel.exc import Retry
 from kiel.log_once import warn_of_mistake
 from kiel.producing.partitioner import encode_key
 from kiel.protocol.records import to_bytes
@@ -48,6 +49,9 @@ _LONG_NUMBER = b"0" * 20
 # Up to Python 3.11 json follows fewer levels than the 1,024 that orjson reads: 1,000, less the frames that are called
 # already. A shorter value has no more than 750.
 _MAY_BE_DEEP_BYTES = 1500 if sys.version_info < (3, 12) else sys.maxsize
+
+# The errors of json.loads for invalid input. Python 2.7 has no RecursionError.
+_INVALID_JSON = (ValueError, TypeError, getattr(six.moves.builtins, "RecursionError", RuntimeError))
 
 # bytes() turns an integer into that many zeros, a NumPy float into its memory, and rejects strings. On Python 2 it is
 # str(), which writes digits.
@@ -200,11 +204,16 @@ def read_with_json(value):
         found, end = _scan(text, 0)
         if end == len(text):
             return found
-    except (ValueError, StopIteration):
-        pass
+    except Exception:
+        pass  # json.loads repeats the work, and raises the error if it recurs.
     if six.PY2 and not isinstance(value, _TEXT):
         value = _decode_by_bom(value)
-    return json.loads(value)
+    try:
+        return json.loads(value)
+    except _INVALID_JSON:
+        raise
+    except Exception as error:
+        raise Retry("the JSON library failed with %r" % (error,))
 
 
 def _decode_by_bom(value):
@@ -232,6 +241,8 @@ def read_with_orjson(value):
             return found
         except (orjson.JSONDecodeError, orjson.JSONEncodeError):
             pass
+        except Exception as error:
+            warn_of_mistake(log, "orjson failed with %s; decoding the value with json instead", type(error).__name__)
     return read_with_json(value)
 
 

@@ -84,6 +84,8 @@ def pieces(data, start, end, limit, context=None):
             try:
                 piece = stream.decompress(data[start:following])
             except _library().ZstdError as error:
+                if "Allocation error" in str(error):  # the package exposes no error code
+                    raise MemoryError(str(error))
                 raise exc.ProtocolError("zstd: %s" % error)
             start = following
             total += len(piece)

@@ -24,7 +24,7 @@ from typing import (
 )
 
 from kiel import escaping, settings
-from kiel.exc import ConfigurationError, SchemaError, SchemaMismatchError
+from kiel.exc import ConfigurationError, Retry, SchemaError, SchemaMismatchError
 from kiel.schemas import json_comments, model_adapters, wire_format
 from kiel.schemas.lookup_cache import LookupCache
 from kiel.schemas.registry import IdLookup, Registry, ResolvedSchema, SchemaReference, SchemaSource, store_of
@@ -224,6 +224,8 @@ class RegistryFormat(Format[T]):
                 raise
             except model_adapters.UnresolvedValue as error:
                 raise self._mismatch(error, topic, is_key) from self._unresolved(error, encoded_id, subject)
+            except MemoryError:
+                raise out_of_memory(is_key) from None
             except Exception as error:
                 raise self._mismatch(error, topic, is_key) from None
 
@@ -286,6 +288,11 @@ def _compiling(what: str) -> Iterator[None]:
 
 def mismatch(error: Exception, target: str, is_key: bool) -> SchemaMismatchError:
     return SchemaMismatchError(f"the {PARTS[is_key]} does not match {target}: {model_adapters.explain(error)}")
+
+
+def out_of_memory(is_key: bool) -> Retry:
+    """Return the error that holds the record, which may be valid."""
+    return Retry(f"decoding the {PARTS[is_key]} failed with MemoryError")
 
 
 def json_source(kind: str, schema: Any, references: References) -> Optional[SchemaSource]:

@@ -23,6 +23,7 @@ from kiel.schemas.base_format import (
     Write,
     json_source,
     mismatch,
+    out_of_memory,
 )
 from kiel.schemas.model_introspection import child_of, layout_of
 from kiel.schemas.registry import Registry, ResolvedSchema
@@ -67,6 +68,8 @@ class Json(Format[T]):
         def decode(data: bytes, headers: Optional[Headers] = None) -> T:
             try:
                 return read(data)
+            except MemoryError:
+                raise out_of_memory(is_key) from None
             except Exception as error:
                 raise mismatch(error, f"model {self._model.name}", is_key) from None
 

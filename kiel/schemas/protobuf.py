@@ -11,7 +11,7 @@ from typing import Any, Callable, Dict, Iterable, List, Optional, Tuple, Type, U
 from kiel import libraries
 from kiel.exc import ConfigurationError
 from kiel.schemas import model_adapters, wire_format
-from kiel.schemas.base_format import Register, RegistryFormat, Strategy, T, Write
+from kiel.schemas.base_format import Register, RegistryFormat, Strategy, T, Write, out_of_memory
 from kiel.schemas.registry import Registry, ResolvedSchema, SchemaSource
 from kiel.schemas.wire_format import Headers
 
@@ -96,6 +96,8 @@ class Protobuf(RegistryFormat[T]):
             except (self._decode_error, UnicodeDecodeError) as error:
                 located = model_adapters.FieldError(str(error), *_invalid_field(self._class, payload))
                 raise self._mismatch(located, topic, is_key) from None
+            except MemoryError:
+                raise out_of_memory(is_key) from None
             except Exception as error:
                 raise self._mismatch(error, topic, is_key) from None
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Callable, Counter, Dict, FrozenSet, List,
 
 from kiel import clock, escaping, futures
 from kiel.coordination.error_pacing import ErrorPacing
-from kiel.exc import BrokerError, ConfigurationError, CorruptRecordError, DecompressionLimitError, ProtocolError
+from kiel.exc import BrokerError, ConfigurationError, DecompressionLimitError, ProtocolError, RecordError
 from kiel.log_once import INTERVAL_SECONDS, LogOnce
 from kiel.share.delivery_limit import DeliveryLimit
 from kiel.share.fetch_plan import STALLED_SECONDS, FetchPlan
@@ -264,9 +264,9 @@ class ShareFetcher:
                     each.acknowledge(RELEASE)
         self.receiver.receive(slices)
 
-    def _unreadable(self, error: CorruptRecordError) -> None:
+    def _unreadable(self, error: RecordError) -> None:
         if isinstance(error.cause, DecompressionLimitError) or not isinstance(error.cause, ProtocolError):
-            # A codec is missing or the limit is too low. Further fetches would use up valid records' deliveries.
+            # The fault is in this worker or its settings. Further fetches would use up valid records' deliveries.
             self.fatal_error = ConfigurationError("this ShareConsumer has stopped fetching: %s" % error)
         self._delay((error.topic, error.partition))
         self.reroute()

@@ -6,11 +6,11 @@ import struct
 from itertools import repeat
 from typing import TYPE_CHECKING, Any, Iterator, List, NamedTuple, Optional, Tuple, Union
 
-from kiel.consuming.partition import TIMESTAMP_TYPES, UNREADABLE
-from kiel.exc import CorruptRecordError
+from kiel.consuming.decoding_errors import INTERRUPTS, UNREADABLE, decoding_error
+from kiel.consuming.partition import TIMESTAMP_TYPES
+from kiel.exc import RecordError
 from kiel.protocol import records
 from kiel.share.lock_tracker import GAP, RELEASE, Acquisition
-from kiel.stored_errors import without_frames
 
 if TYPE_CHECKING:
     from kiel.protocol.primitives import Span
@@ -115,7 +115,7 @@ class ShareRecordDecoder:
         self._offset = acquisitions[0].first
         self._end = acquisitions[-1].last + 1
         self.slices: List[RecordSlice] = []
-        self.error: Optional[CorruptRecordError] = None
+        self.error: Optional[RecordError] = None
 
     def steps(self) -> Iterator[None]:
         span = self._span
@@ -139,7 +139,9 @@ class ShareRecordDecoder:
                 yield None
             # A truncated batch may still have records at the remaining offsets.
             self._advance(self._end, GAP if size == self.size else RELEASE)
-        except UNREADABLE as cause:
+        except INTERRUPTS:
+            raise
+        except BaseException as cause:
             self._fail(cause, self._end)
 
     def _read(self, batch: Union[records.Batch, records.MessageSet]) -> Iterator[None]:
@@ -183,6 +185,6 @@ class ShareRecordDecoder:
                 self._remaining.pop()
                 self._offset = self._remaining[-1].first if self._remaining else end
 
-    def _fail(self, cause: Exception, end: int) -> None:
-        self.error = CorruptRecordError(self.tp.topic, self.tp.partition, self._offset, without_frames(cause))
+    def _fail(self, cause: BaseException, end: int) -> None:
+        self.error = decoding_error(self.tp.topic, self.tp.partition, self._offset, cause)
         self._advance(end, RELEASE)

@@ -152,7 +152,11 @@ class ShareSessionHandler:
             yield gen.moment
             yield futures.in_slices(steps)
         finally:
-            self._finish()
+            try:
+                self._finish()
+            except Exception as error:
+                # As for an error in `read`: records that the receiver did not take must not stay locked.
+                self._fail(error)
             self._fetcher.wake()
 
     def _finish(self) -> None:

@@ -37,6 +37,27 @@ async def test_nested_model_round_trips_in_json_avro_and_json_schema(registry, d
         assert await decode(serde, await encode(serde, value)) == value
 
 
+@async_test
+async def test_memory_error_while_decoding_is_not_a_mismatch(registry, monkeypatch):
+    def exhaust(*arguments):
+        raise MemoryError()
+
+    class Order(msgspec.Struct):
+        id: int
+        __post_init__ = exhaust
+
+    schema = record("Order", id="int")
+    protobuf = Protobuf(registry, api_pb2.Mixin)
+    monkeypatch.setattr(wire_format, "skip_message_indexes", exhaust)
+    for serde, data in (
+        (Json(Order), b'{"id": 1}'),
+        (Avro(registry, schema, Order), await encode(Avro(registry, schema), {"id": 1})),
+        (protobuf, await encode(protobuf, api_pb2.Mixin(name="a"))),
+    ):
+        with pytest.raises(kiel.Retry, match="MemoryError"):
+            await decode(serde, data)
+
+
 @each_library
 @async_test
 async def test_class_name_selects_union_branch(registry, define):
