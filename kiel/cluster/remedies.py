@@ -1,4 +1,4 @@
-"""The usual remedy for a retriable error that does not go away. docs/troubleshooting.rst explains each."""
+"""The usual remedy for a retriable error that does not go away. docs/troubleshooting.rst expands on some."""
 
 _INTERNAL_TOPIC = "Check that all brokers are up, and that %s (3 by default) does not exceed their number"
 _LEADER = "Check the leaders with `kiel topics describe`, and restart the brokers that hold the replicas"

@@ -40,11 +40,12 @@ class Reader:
     """The reader's folder and three terminals. Unless `installs` is set, they use the tests' own environment."""
 
     def __init__(self, folder, installs):
-        self.shop = folder / "shop"
+        self._directory = folder
         self.cluster = process.Server("tutorial-cluster-")
         self.service = process.Server("tutorial-service-")
         self._installs = installs
-        self._shell_state = ["cd " + shlex.quote(str(folder)), "unset SHOP_BROKERS SHOP_SHUTDOWN_DELAY_MS"]
+        self._shell_state = ["cd " + shlex.quote(str(folder))]
+        self._shell_state.append("unset PAYMENTS_BROKERS SHOP_BROKERS SHOP_SHUTDOWN_DELAY_MS")
         if installs:
             self._shell_state += ["unset PYTHONPATH KIEL_PURE", "export CFLAGS=-O0"]  # compiles much faster
         else:
@@ -59,11 +60,11 @@ class Reader:
         steps[language](text)
 
     def _save(self, text):
-        (self.shop / blocks.file_name(text)).write_text(text)
+        (self._directory / blocks.file_name(text)).write_text(text)
 
     def _edit(self, text):
         header, body = text.split("\n", 1)
-        path = self.shop / header[len("--- ") :]
+        path = self._directory / header[len("--- ") :]
         for hunk in body.split("@@\n"):
             lines = hunk.splitlines(keepends=True)
             old = "".join(line[1:] for line in lines if line[0] != "+")
@@ -86,6 +87,8 @@ class Reader:
     def _enter(self, command, output):
         if command.startswith(INSTALL_COMMANDS) and not self._installs:
             return
+        if command.startswith("cd "):
+            self._directory /= command[len("cd ") :]
         if command.startswith(SHELL_STATE_COMMANDS):
             self._shell_state.append(command)
         elif command.startswith("python -m kiel.testing "):

@@ -1,7 +1,9 @@
 """Runs the Python blocks of the README and the manual, and checks that every block has a test."""
 
 import asyncio
+import contextlib
 import datetime
+import hashlib
 import os
 import shutil
 import ssl
@@ -13,8 +15,10 @@ import pytest
 
 import kiel
 from kiel import sasl
+from kiel.web.shutdown import is_shutting_down
 from tests.docs import blocks
 from tests.docs.application import Application, StopConsuming
+from tests.support import exchanges
 from tests.support.admin import wait_for_partitions
 from tests.support.certificates import STORE_PASSWORD, Authority
 from tests.support.clients import member_of
@@ -269,7 +273,7 @@ def test_give_back_example_redelivers_records_after_handler_error(application, c
 
     asyncio.run(scenario())
     assert application.has_handled_each_once()
-    assert "retrying the rest of the batch" in caplog.text
+    assert "retrying events[0] at offset %d\n" % application.handled[1] in caplog.text
 
 
 @with_blocks("docs/web.rst", "connect_in_background")
@@ -472,6 +476,49 @@ def test_pkcs12_and_token_provider_examples_run_without_errors(application, code
             assert [await names["tokens"]()] == issuer.tokens
 
     asyncio.run(scenario())
+
+
+@with_blocks("docs/security.rst", "RotatingScram")
+def test_rotating_mechanism_authenticates_with_the_current_password(application, code):
+    passwords = ["old"]
+
+    async def scenario():
+        names = await application.run_block(code[0], sasl=sasl, current_password=lambda: passwords[-1])
+        mechanism = names["RotatingScram"]()
+
+        def authenticate(stored):
+            return exchanges.run(mechanism.exchange("broker"), exchanges.ScramBroker(stored, hashlib.sha512))
+
+        await authenticate(b"old")
+        with pytest.raises(kiel.AuthenticationError):
+            await authenticate(b"new")
+        passwords.append("new")
+        await authenticate(b"new")
+
+    asyncio.run(scenario())
+
+
+@with_blocks("docs/integration.rst", "def lifespan")
+def test_lifespan_finishes_and_commits_the_running_record(application, kiel_cluster, code):
+    kiel_cluster.produce("orders", {"number": 0})
+    started = []
+
+    async def bill(order):
+        started.append(order)
+        await until(is_shutting_down)
+        await asyncio.sleep(0.05)
+        application.handle(order)
+
+    async def scenario():
+        consumer = kiel.ManagedConsumer(application.brokers, "billing", ["orders"], auto_offset_reset="earliest")
+        names = await application.run_block(code[0], contextlib=contextlib, consumer=consumer, bill=bill)
+        async with names["lifespan"](None):
+            await until(lambda: started)
+        async with kiel.Admin(application.brokers) as admin:
+            return await admin.committed("billing")
+
+    assert asyncio.run(scenario()) == {"orders": {0: 1}}
+    assert application.handled == [0]
 
 
 @with_blocks("docs/security.rst", "sasl.GSSAPI")

@@ -26,3 +26,16 @@ def test_readme_links_exist_and_include_the_manual():
     links = {ROOT / link for link in re.findall(r"\]\((?!https:)([^)]+)\)", blocks.page("README.md"))}
     assert [link for link in links if not link.exists()] == []
     assert ROOT / "docs/index.rst" in links
+
+
+def test_pages_that_the_source_and_changelog_name_exist():
+    paths = [*(ROOT / "kiel").rglob("*.py"), ROOT / "CHANGELOG.md"]
+    source = "".join(path.read_text(encoding="utf-8") for path in paths)
+    pages = re.findall(r"docs/(\w+)\.rst", source) + re.findall(r":doc:`(?:[^`<]*<)?(\w+)>?`", source)
+    assert pages
+    assert [page for page in pages if not (ROOT / "docs" / (page + ".rst")).exists()] == []
+
+
+def test_front_page_lists_at_most_35_pages():
+    contents = blocks.page("docs/index.rst").partition(".. toctree::")[2]
+    assert 0 < len(re.findall(r"(?m)^   \w", contents)) <= 35
