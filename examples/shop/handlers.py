@@ -1,53 +1,98 @@
 """Request handlers that accept an order and wait for its invoice."""
 
 import collections
+import datetime
+import re
 import uuid
+import weakref
 
-from tornado import gen, ioloop, locks, web
+from tornado import escape, gen, locks, web
 
 import kiel
+from rejects import MAX_LENGTH, is_text
+
+FORM = """<!doctype html>
+<html lang="en">
+<meta name="viewport" content="width=device-width">
+<title>Shop</title>
+<h1>Shop</h1>
+<form method="post" action="/orders">
+  <input type="hidden" name="id">
+  <label>Item <input name="item" maxlength="%d" required autofocus></label>
+  <button>Order</button>
+</form>
+<script>
+  // Each visit gets a new id, even by the Back button. Reloading a 503 keeps the id.
+  onpageshow = () => {
+    const numbers = crypto.getRandomValues(new Uint32Array(4));
+    document.forms[0].elements.id.value = numbers.join("-");
+  };
+</script>
+"""
+
+
+class OrderForm(web.RequestHandler):
+    def get(self):
+        self.write(FORM % MAX_LENGTH)
 
 
 class RecentInvoices(object):
     def __init__(self):
         self.by_id = collections.OrderedDict()
-        self.changed = locks.Condition()
+        # {order id: Condition}. An entry lasts while a request refers to it.
+        self.arrivals = weakref.WeakValueDictionary()
 
     def add(self, record):
         if record.value is None:  # a tombstone deletes its key
             self.by_id.pop(record.key, None)
-        else:
-            self.by_id[record.key] = record.value
+            return
+        self.by_id[record.key] = record.value
         if len(self.by_id) > 10000:
             self.by_id.popitem(last=False)
-        self.changed.notify_all()
+        arrival = self.arrivals.get(record.key)
+        if arrival is not None:
+            arrival.notify_all()
 
 
 class CreateOrder(web.RequestHandler):
     @gen.coroutine
     def post(self):
-        order = {"id": uuid.uuid4().hex, "item": self.get_body_argument("item")}
+        order_id = self.get_body_argument("id", None) or uuid.uuid4().hex
+        if not re.match(r"(?u)[\w-]{1,100}$", order_id):
+            raise web.HTTPError(400, reason="An id is 1 to 100 letters, digits, - or _")
+        order = {"id": order_id, "item": self.get_body_argument("item")}
+        if not is_text(order["item"]):
+            raise web.HTTPError(413, reason="The item is too long")
+        invoice = self.settings["invoices"].by_id.get(order_id)
+        if invoice is None:
+            yield self.send(order)
+        elif invoice["item"] != order["item"]:
+            raise web.HTTPError(409, reason="Another order has this id")
+        self.redirect("/invoices/" + escape.url_escape(order_id), status=303)
+
+    @gen.coroutine
+    def send(self, order):
         producer = self.settings["producer"]
         try:
             yield producer.try_produce("orders", order, key=order["id"])
-        except (kiel.BufferFullError, kiel.ProduceError):
+        except (kiel.BufferFullError, kiel.ProduceError) as error:
+            self.settings["order_error"] = str(error)  # for /health
             raise web.HTTPError(503)
-        self.redirect("/invoices/" + order["id"], status=303)
+        self.settings["order_error"] = None
 
 
 class WaitForInvoice(web.RequestHandler):
-    disconnected = False
-
     @gen.coroutine
     def get(self, order_id):
         invoices = self.settings["invoices"]
-        deadline = ioloop.IOLoop.current().time() + 8
-        while order_id not in invoices.by_id:
-            changed = yield invoices.changed.wait(deadline)
-            if self.disconnected or not changed:
-                self.set_status(204)  # the client polls again
-                return
-        self.write(invoices.by_id[order_id])
-
-    def on_connection_close(self):
-        self.disconnected = True
+        if order_id not in invoices.by_id:
+            arrival = invoices.arrivals.setdefault(order_id, locks.Condition())
+            yield arrival.wait(datetime.timedelta(seconds=8))
+        if order_id in invoices.by_id:
+            self.write(invoices.by_id[order_id])
+        elif "text/html" in self.request.headers.get("Accept", ""):
+            self.set_status(202)  # a browser would ignore 204
+            self.set_header("Refresh", "1")
+            self.write("Waiting for your invoice ...")
+        else:
+            self.set_status(204)  # the client polls again

@@ -53,9 +53,14 @@ class Health(web.RequestHandler):
         problems = []
         if lag is None:
             problems.append("Kafka does not report the end offsets")
-        if health["state"] != "connected":
-            problems.append("the ZooKeeper session is " + health["state"])
+        if health["state"] not in ("connected", "stable"):  # Grouped, ManagedConsumer
+            problems.append("the group membership is " + health["state"])
         if "retrying" in health:
             failure = health["retrying"]["orders"]
             problems.append("retrying for %d s" % (failure["retrying_ms"] / 1000))
+        producer_health = self.settings["producer"].health()
+        for each in health.get("refused", []) + producer_health.get("refused", []):
+            problems.append("Kafka refuses %(request)s requests: %(error)s" % each)
+        if self.settings.get("order_error"):  # "refused" has only retriable errors
+            problems.append("the last order failed: " + self.settings["order_error"])
         return {"lag": lag, "problems": problems}

@@ -53,6 +53,7 @@ def parse_options():
         "--broker-version", choices=["0.8.2", "0.9"], help="for Kafka before 0.10"
     )
     parser.add_argument("--database", default="orders.db", help="default: orders.db")
+    parser.add_argument("--host", default="127.0.0.1", help="default: 127.0.0.1")
     parser.add_argument("--port", type=int, default=8888, help="default: 8888")
     parser.add_argument("--processes", type=int, default=1, help="default: 1")
     options = parser.parse_args()
@@ -63,15 +64,17 @@ def parse_options():
     return options
 
 
-def listen(port):
+def listen(host, port):
     try:
-        sockets = netutil.bind_sockets(port, "127.0.0.1")
+        sockets = netutil.bind_sockets(port, host)
     except socket.error as error:
         if error.errno != errno.EADDRINUSE:
-            raise
-        sys.exit("Port %d is in use. Choose another with --port." % port)
-    address = "%s:%d" % sockets[0].getsockname()
-    print("Order from another terminal, and stop the shop with Ctrl-C:\n")
+            sys.exit("Cannot listen on %s:%d: %s" % (host, port, error))
+        option = "--port %d" % (port + 1)
+        advice = 'Choose another with %s, or make shop OPTIONS="%s"' % (option, option)
+        sys.exit("Port %d is in use. %s" % (port, advice))
+    address = "%s:%d" % sockets[0].getsockname()[:2]
+    print("Order at http://%s/ or with curl. Ctrl-C stops the shop.\n" % address)
     print("    curl -L -d item=book %s/orders" % address)
     print("    curl %s/health\n" % address)
     sys.stdout.flush()
@@ -81,7 +84,7 @@ def listen(port):
 def run_shop(options):
     logging.basicConfig(format="%(asctime)s %(levelname)s %(name)s: %(message)s")
     logging.getLogger("kiel").setLevel(logging.INFO)
-    sockets = listen(options.port)
+    sockets = listen(options.host, options.port)
     if options.brokers:
         shop = Shop(
             options.brokers, options.zookeeper, options.database, options.broker_version

@@ -1,11 +1,12 @@
 """Creates the shop's clients and routes, and starts its background loops."""
 
+import six
 from tornado import gen, web
 
 import kiel
 from archive import Archive
 from billing import Billing
-from handlers import CreateOrder, RecentInvoices, WaitForInvoice
+from handlers import CreateOrder, OrderForm, RecentInvoices, WaitForInvoice
 from health import EndOffsets, Health
 from rejects import Rejects
 
@@ -36,11 +37,14 @@ class Shop(object):
 
         self.billing = Billing(create_member, producer, rejects)
         self.archive = Archive(create_member, database, rejects)
-        self.reader = kiel.SingleConsumer(brokers, key_deserializer=str, **common)
+        self.reader = kiel.SingleConsumer(
+            brokers, key_deserializer=six.text_type, **common
+        )
         members = [self.billing.consumer, self.archive.consumer]
         self.clients = members + [self.reader, producer]
         self.end_offsets = EndOffsets()
         routes = [
+            ("/", OrderForm),
             ("/orders", CreateOrder),
             ("/invoices/(.+)", WaitForInvoice),
             ("/health", Health, dict(members=members, end_offsets=self.end_offsets)),

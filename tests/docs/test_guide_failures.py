@@ -5,6 +5,8 @@ import json
 import sqlite3
 
 import pytest
+import six
+from six.moves.urllib.parse import urlencode
 from tornado import concurrent, gen, httpclient, httpserver, testing
 
 import kiel
@@ -14,6 +16,7 @@ from tests.support.relay import Relay
 from tests.support.waiting import until
 
 ORDER = {"id": "1", "item": "tea"}
+CYRILLIC = six.u("\u0447\u0430\u0439").encode("utf-8")
 HEALTHY = {"lag": 0, "problems": []}
 
 pytestmark = [pytest.mark.slow, pytest.mark.embedded]
@@ -33,6 +36,9 @@ class Service(object):
     def fetch(self, path, **options):
         url = "http://127.0.0.1:%d%s" % (self._port, path)
         return httpclient.AsyncHTTPClient().fetch(url, raise_error=False, request_timeout=60, **options)
+
+    def order(self, **fields):
+        return self.fetch("/orders", method="POST", body=urlencode(fields))
 
     @gen.coroutine
     def status(self, path, **options):
@@ -87,6 +93,7 @@ def test_outage_fails_the_post_but_not_the_health_check(cluster, kiel_zookeeper,
     assert (yield service.status("/orders", method="POST", body="item=tea")) == 503
     assert (yield service.health())["archive"]["lag"] is None
     cluster.broker_up()
+    yield until(lambda: service.order(item="tea"), accept=lambda response: response.code == 200)
     yield service.until_healthy()
     yield service.stop()
     logbook.expect("503 POST /orders")
@@ -98,7 +105,8 @@ def test_outage_fails_the_post_but_not_the_health_check(cluster, kiel_zookeeper,
 @on_loop(90)
 def test_hung_handler_fails_its_loop_and_the_next_process_bills_the_order(cluster, kiel_zookeeper, logbook):
     cluster.produce("orders", ORDER)
-    hung = Service(cluster, kiel_zookeeper, ("bill, handler_timeout_ms=60000", "bill, handler_timeout_ms=500"))
+    timeout = "bill_all, batch=True, handler_timeout_ms=%d"
+    hung = Service(cluster, kiel_zookeeper, (timeout % 60000, timeout % 500))
     hung.shop.billing.bill = lambda order: concurrent.Future()
     yield hung.start()
     with pytest.raises(kiel.HandlerTimeoutError):
@@ -127,7 +135,8 @@ def test_failed_invoice_is_reported_and_retried_but_not_rejected(cluster, kiel_z
     yield service.until_healthy()
     yield service.stop()
     assert (len(cluster.values("invoices")), cluster.values("rejects")) == (2, [])
-    logbook.expect("the handler failed for orders[0] at offset 0")
+    logbook.expect("the handler failed for a batch of 2 records (orders[0] offsets 0 to 1)")
+    logbook.allow("the handler failed for orders[0] at offset 0")
     logbook.allow("TOPIC_AUTHORIZATION_FAILED")
 
 
@@ -178,3 +187,100 @@ def test_archive_stores_only_one_batch_while_commits_fail(cluster, kiel_zookeepe
     logbook.expect("the handler failed for")
     for text in "COORDINATOR_LOAD_IN_PROGRESS", "api_timeout_ms":
         logbook.allow(text)
+
+
+@pytest.mark.real_time
+@on_loop(90)
+def test_invoices_of_a_backlog_share_requests(cluster, kiel_zookeeper):
+    cluster.produce_many("orders", [dict(ORDER, id=str(number)) for number in range(200)])
+    service = Service(cluster, kiel_zookeeper)
+    yield service.start()
+    yield cluster.caught_up("billing", "orders")
+    requests = service.shop.billing.producer.metrics()["requests"].values()
+    yield service.stop()
+    assert [each["id"] for each in cluster.values("invoices")] == [str(number) for number in range(200)]
+    assert 0 < sum(each["produce"]["duration"]["count"] for each in requests if "produce" in each) <= 50
+
+
+@pytest.mark.real_time
+@on_loop(90)
+def test_unusual_orders_do_not_hold_their_partition(kiel_cluster, kiel_zookeeper):
+    for topic, limit in ("orders", 2000000), ("invoices", 1000000), ("rejects", 1000000):
+        kiel_cluster.create_topic(topic, partitions=1, configs={"max.message.bytes": limit})
+    long_item = b'{"id": "long", "item": "%s"}' % (CYRILLIC * 70000)
+    orders = [
+        long_item,
+        b"x" * 1100000,
+        b'{"id": "note", "item": "tea", "note": "%s"}' % (CYRILLIC * 70000),
+        b'{"id": "half", "item": "\\ud83c"}',
+        b'{"id": "\\ud83c", "item": "tea"}',
+        b'{"id": "last", "item": "tea"}',
+    ]
+    for order in orders:
+        kiel_cluster.produce("orders", order, serializer=bytes)
+    service = Service(kiel_cluster, kiel_zookeeper)
+    yield service.start()
+    yield [kiel_cluster.caught_up(group, "orders") for group in ("billing", "archive")]
+    yield service.stop()
+    billed = [each["id"] for each in kiel_cluster.values("invoices")]
+    rejected = set(kiel_cluster.values("rejects", bytes))
+    assert (billed[0], billed[-1]) == ("note", "last")
+    assert len(billed) + len(rejected) == len(orders)  # Python 2.7 can store half of an emoji.
+    rejected.remove(b"x" * 900000)
+    assert json.loads(long_item) in [json.loads(each) for each in rejected]
+
+
+@pytest.mark.real_time
+@on_loop(90)
+def test_retry_with_an_id_is_the_same_order_and_bad_requests_store_nothing(cluster, kiel_zookeeper, logbook):
+    service = Service(cluster, kiel_zookeeper)
+    yield service.start()
+    for _ in range(2):
+        response = yield service.order(id=CYRILLIC, item="tea")
+        while response.code == 204:
+            response = yield httpclient.AsyncHTTPClient().fetch(response.effective_url)
+        assert json.loads(response.body) == {"id": CYRILLIC.decode("utf-8"), "item": "tea", "total": 10}
+    assert (yield service.order(id=CYRILLIC, item="book")).code == 409
+    assert (yield service.order(item="x" * 1001)).code == 413
+    for order_id in "..", "a/b", "x" * 101:
+        assert (yield service.order(id=order_id, item="tea")).code == 400
+    yield service.stop()
+    assert len(cluster.values("orders")) == len(cluster.values("invoices")) == 1
+    logbook.expect("POST /orders")
+
+
+@pytest.mark.real_time
+@pytest.mark.parametrize(
+    "error, problem",
+    [("NOT_ENOUGH_REPLICAS", "Kafka refuses Produce"), ("TOPIC_AUTHORIZATION_FAILED", "the last order failed")],
+)
+@on_loop(90)
+def test_health_reports_refused_orders(cluster, kiel_zookeeper, logbook, monkeypatch, error, problem):
+    def is_reported(report):
+        return any(problem in each and error in each for each in report["billing"]["problems"])
+
+    monkeypatch.setattr("kiel.cluster.refusal_tracker.WARN_AFTER_SECONDS", 0)
+    service = Service(cluster, kiel_zookeeper)
+    yield service.start()
+    cluster.push_errors("produce", [error] * 1000)
+    refused = service.order(item="tea")
+    yield until(service.health, accept=is_reported)
+    cluster.clear_errors("produce")
+    yield refused
+    yield service.order(item="tea")
+    yield service.until_healthy()
+    yield service.stop()
+    logbook.expect(error)
+    logbook.allow("503 POST /orders")
+
+
+@pytest.mark.real_time
+@on_loop(90)
+def test_managed_consumers_are_healthy(cluster, kiel_zookeeper):
+    managed = "GroupedConsumer(brokers, group, zk_hosts,", "ManagedConsumer(brokers, group,"
+    service = Service(cluster, kiel_zookeeper, managed)
+    yield service.start()
+    yield service.order(item="tea")
+    yield until(lambda: cluster.values("invoices"))
+    yield service.until_healthy()
+    yield service.stop()

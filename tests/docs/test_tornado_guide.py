@@ -2,6 +2,7 @@
 
 import collections
 import contextlib
+import gc
 import json
 import os
 import re
@@ -11,7 +12,7 @@ import sys
 
 import pytest
 import six
-from tornado import gen, httpclient, httpserver, testing, web
+from tornado import gen, httpclient, httpserver, locks, testing, web
 
 import kiel
 from tests.docs import blocks
@@ -20,15 +21,9 @@ from tests.support.kafka import free_ports
 from tests.support.loop import on_loop
 from tests.support.waiting import until
 
-FILES = dict(shop_example.FILES, **blocks.files("docs/tornado.rst"))
+FILES = dict(shop_example.FILES, **{"guide.py": "\n".join(blocks.python("docs/tornado.rst"))})
 
 pytestmark = [pytest.mark.slow, pytest.mark.embedded, pytest.mark.real_time]
-
-
-def load(file_name):
-    names = {}
-    exec(FILES[file_name], names)
-    return names
 
 
 def is_listening(port):
@@ -95,7 +90,7 @@ def edit(program, name, old, new):
 def test_shop_answers_its_printed_command_and_exits_on_ctrl_c(program):
     port = yield shop_example.start(program, "serve.py")
     assert json.loads((yield fetch(port, "/orders", "item=book")).body)["total"] == 10
-    with pytest.raises(process.ProcessError, match="is in use. Choose another with --port"):
+    with pytest.raises(process.ProcessError, match='is in use. Choose another .* make shop OPTIONS="--port [0-9]+"'):
         process.run([sys.executable, shop_example.SERVE, "--port", str(port)])
     assert program.stop(signal.SIGINT) == 0
     assert not re.search("ERROR|Traceback", program.log())
@@ -117,7 +112,7 @@ def test_shop_exits_after_a_hung_insert(program):
 @each_style
 @on_loop(90)
 def test_application_that_keeps_ioloop_start_exits_on_ctrl_c(program):
-    edit(program, "serve.py", "ioloop.IOLoop.current().run_sync(main)", "from runner import run; run(main)")
+    edit(program, "serve.py", "ioloop.IOLoop.current().run_sync(main)", "from guide import run; run(main)")
     port = yield shop_example.start(program, "serve.py")
     yield fetch(port, "/orders", "item=book")
     assert program.stop(signal.SIGINT) == 0
@@ -187,33 +182,44 @@ def test_invoice_backlog_does_not_block_the_event_loop(kiel_cluster, kiel_zookee
     invoices = shop.application.settings["invoices"]
     try:
         # A waiter resumes only when the background loop yields to the event loop.
-        yield invoices.changed.wait()
+        arrival = invoices.arrivals["0"] = locks.Condition()
+        yield arrival.wait()
         assert len(invoices.by_id) < 1000
     finally:
         yield [client.close() for client in shop.clients] + loops
 
 
 @on_loop(90)
-def test_client_that_disconnects_gets_its_invoice_from_the_next_poll():
-    handlers = load("handlers.py")
-    invoices = handlers["RecentInvoices"]()
-    polls = []
+def test_invoice_wakes_only_its_own_polls_and_outlasts_a_disconnect():
+    names = shop_example.namespace(("seconds=8", "seconds=80"))
+    invoices = names["RecentInvoices"]()
+    record = collections.namedtuple("Record", "key value")
+    lookups = []
 
-    class ObservedPoll(handlers["WaitForInvoice"]):
-        def prepare(self):
-            polls.append(self)
+    class ObservedInvoices(dict):
+        def __contains__(self, key):
+            lookups.append(key)
+            return dict.__contains__(self, key)
 
+    def has_no_waiters():
+        gc.collect()
+        return not invoices.arrivals
+
+    invoices.by_id = ObservedInvoices()
     listener, port = testing.bind_unused_port()
-    server = httpserver.HTTPServer(web.Application([("/(.+)", ObservedPoll)], invoices=invoices))
+    server = httpserver.HTTPServer(web.Application([("/(.+)", names["WaitForInvoice"])], invoices=invoices))
     server.add_socket(listener)
     try:
+        polls = [fetch(port, "/8"), fetch(port, "/8")]
         with contextlib.closing(socket.create_connection(("127.0.0.1", port))) as client:
             client.sendall(b"GET /7 HTTP/1.1\r\nHost: shop\r\n\r\n")
-            yield until(lambda: polls)
-        yield until(lambda: polls[0].disconnected)
-        invoices.add(collections.namedtuple("Record", "key value")("7", {"id": "7"}))
+            yield until(lambda: len(lookups) == 3)
+        invoices.add(record("7", {"id": "7"}))
         assert json.loads((yield fetch(port, "/7")).body) == {"id": "7"}
-        assert polls[0].get_status() == 204
+        assert lookups.count("8") == 2
+        invoices.add(record("8", {"id": "8"}))
+        assert [json.loads(each.body) for each in (yield polls)] == [{"id": "8"}] * 2
+        yield until(has_no_waiters)
     finally:
         server.stop()
         yield server.close_all_connections()
@@ -221,7 +227,7 @@ def test_client_that_disconnects_gets_its_invoice_from_the_next_poll():
 
 @on_loop(90)
 def test_loop_continues_after_the_first_batch(kiel_cluster):
-    names = load("orders.py")
+    names = blocks.namespace("docs/tornado.rst")
     kiel_cluster.produce("orders", 1)
     consumer = kiel.ManagedConsumer(kiel_cluster.brokers, "billing", ["orders"], auto_offset_reset="earliest")
     yield consumer.connect()
@@ -232,3 +238,7 @@ def test_loop_continues_after_the_first_batch(kiel_cluster):
     yield until(lambda: 2 in shown)
     yield [consumer.close(), loop]
     assert shown == [1, 2]
+
+
+def test_readme_of_the_shop_links_each_file():
+    assert set(re.findall(r"\]\((\w+\.py)\)", blocks.page("examples/shop/README.md"))) == set(shop_example.FILES)

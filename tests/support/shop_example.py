@@ -17,13 +17,17 @@ MODULES = ["rejects", "billing", "archive", "handlers", "health", "shop"]
 
 def load(*replacements):
     """Return the Shop class, after making each (old, new) replacement in the shop's source."""
+    return namespace(*replacements)["Shop"]
+
+
+def namespace(*replacements):
     code = "\n".join(FILES[name + ".py"] for name in MODULES)
     for old, new in replacements:
         assert code.count(old) == 1
         code = code.replace(old, new)
     names = {}
     exec(re.sub("from (%s) import .*" % "|".join(MODULES), "", code), names)
-    return names["Shop"]
+    return names
 
 
 @gen.coroutine
