@@ -1,5 +1,6 @@
-"""Checks the deployment page against the tutorial's service and kiel's defaults. No image is built or deployed."""
+"""Checks the deployment page against the shop and kiel's defaults. No image is built or deployed."""
 
+import configparser
 import inspect
 import json
 import re
@@ -8,6 +9,7 @@ import pytest
 
 import kiel
 from tests.docs import blocks
+from tests.support import shop_example
 
 pytestmark = pytest.mark.slow
 
@@ -15,12 +17,10 @@ yaml = pytest.importorskip("yaml")
 
 PAGE = blocks.page("docs/deployment.rst")
 CODE = dict(blocks.with_languages("docs/deployment.rst"))
-FILES = blocks.files("docs/tutorial.rst")
-APP = FILES["app.py"]
-PORT = int(re.search(r"listen\((\d+)\)", APP)[1])
+SERVE = shop_example.FILES["serve.py"]
+FORCE_EXIT_SECONDS = int(re.search(r"time.sleep\((\d+)\)", SERVE)[1])
 POD = yaml.safe_load(CODE["yaml"])["spec"]["template"]["spec"]
 (CONTAINER,) = POD["containers"]
-ENVIRONMENT = {each["name"]: each["value"] for each in CONTAINER["env"]}
 
 
 def default(function, name):
@@ -35,35 +35,50 @@ def test_named_extras_exist():
     assert set(listed + installed) <= set(declared)
 
 
-def test_dockerfile_copies_and_starts_the_service():
+@pytest.fixture
+def parse(monkeypatch):
+    """Parses a command with the shop's own parser."""
+    names = {"__name__": "serve"}
+    exec(SERVE.replace("from shop import Shop", ""), names)
+
+    def parse(command):
+        assert command[1] == "serve.py"
+        monkeypatch.setattr("sys.argv", command[1:])
+        return names["parse_options"]()
+
+    return parse
+
+
+def test_image_and_manifest_use_the_options_port_and_routes_of_the_shop(parse):
     dockerfile = CODE["docker"]
-    assert set(re.search(r"COPY (.+) \./\n", dockerfile)[1].split()) == set(FILES) - {"test_billing.py"}
-    assert re.search(r"COPY (\S+) /src/kiel", dockerfile)[1] in blocks.page("docs/tutorial.rst").split()
-    assert json.loads(re.search(r"CMD (.+)", dockerfile)[1])[1:] == ["app.py"]
-    assert "EXPOSE %d\n" % PORT in dockerfile
+    options = parse(json.loads(re.search(r"ENTRYPOINT (.+)", dockerfile)[1]) + CONTAINER["args"])
+    assert options.brokers and options.host == "0.0.0.0"
+    assert "EXPOSE %d\n" % options.port in dockerfile
     assert '"%s"' % re.search(r"import ([\w.]+)", dockerfile)[1] in blocks.page("setup.py")
     assert "docker build -t %s " % CONTAINER["image"] in PAGE
-
-
-def test_manifest_uses_the_routes_port_and_environment_of_the_service():
-    route = re.search(r'\("(.+)", HealthHandler', APP)[1]
-    assert CONTAINER["ports"] == [{"containerPort": PORT}]
-    for probe, kind in ("startupProbe", "alive"), ("livenessProbe", "alive"), ("readinessProbe", "ready"):
+    assert CONTAINER["ports"] == [{"containerPort": options.port}]
+    for probe in "startupProbe", "livenessProbe":
         request = CONTAINER[probe]["httpGet"]
-        assert (re.fullmatch(route, request["path"])[1], request["port"]) == (kind, PORT)
-    assert set(ENVIRONMENT) == set(re.findall(r'environ\.get\("(\w+)"', APP))
+        assert request["port"] == options.port
+        assert '("%s", Health' % request["path"] in shop_example.FILES["shop.py"]
 
 
 def test_stated_periods_match_the_manifest_and_the_defaults():
-    delay = int(ENVIRONMENT["SHOP_SHUTDOWN_DELAY_MS"]) / 1000
-    timeout = default(kiel.run_until_stopped, "timeout_ms") / 1000
+    delay = int(CONTAINER["lifecycle"]["preStop"]["exec"]["command"][1])
+    steps = [delay, default(kiel.run_until_stopped, "timeout_ms") / 1000, FORCE_EXIT_SECONDS]
     grace = POD["terminationGracePeriodSeconds"]
-    assert [int(each) for each in re.findall(r"(?m)^``\w+`` +(\d+) s ", PAGE)] == [delay, timeout, grace]
-    readiness, startup = (
-        CONTAINER[name]["periodSeconds"] * CONTAINER[name]["failureThreshold"]
-        for name in ("readinessProbe", "startupProbe")
-    )
-    assert readiness < delay < timeout < grace
-    assert "allows %d seconds" % startup in PAGE
-    for name in "rebalance_drain_ms", "session_timeout_ms":
-        assert "``%s`` (%d s)" % (name, default(kiel.ManagedConsumer, name) / 1000) in PAGE
+    assert [int(each) for each in re.findall(r"(?m)^``\w+`` +(\d+) s ", PAGE)] == [*steps, grace]
+    assert sum(steps) < grace
+    startup = CONTAINER["startupProbe"]
+    assert "allows %d seconds" % (startup["periodSeconds"] * startup["failureThreshold"]) in PAGE
+    for name in "rebalance_drain_ms", "zk_session_timeout_ms":
+        assert "``%s`` (%d s)" % (name, default(kiel.GroupedConsumer, name) / 1000) in PAGE
+    assert "``session_timeout_ms`` (%d s)" % (default(kiel.ManagedConsumer, "session_timeout_ms") / 1000) in PAGE
+
+
+def test_supervisor_waits_for_the_whole_shutdown(parse):
+    config = configparser.ConfigParser()
+    config.read_string(CODE["ini"])
+    program = config["program:shop"]
+    assert parse(program["command"].split()).brokers
+    assert program.getint("stopwaitsecs") > default(kiel.run_until_stopped, "timeout_ms") / 1000 + FORCE_EXIT_SECONDS
