@@ -15,8 +15,8 @@ from tests.support.waiting import block_until
 pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 
 SETTINGS = """
-INSTALLED_APPS = ["shop"]
-DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.db"}}
+INSTALLED_APPS = ["sales"]
+DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "sales.db"}}
 DEFAULT_AUTO_FIELD = "django.db.models.AutoField"
 """
 
@@ -53,17 +53,17 @@ def test_management_command_stores_every_order_after_a_dropped_connection(kiel_c
     command = example("BaseCommand").replace("localhost:9092", kiel_cluster.bootstrap).replace("(10)", "(1)")
     with contextlib.closing(process.Server("kiel-django-")) as server:
         project = pathlib.Path(server.directory)
-        (project / "shop/management/commands").mkdir(parents=True)
-        (project / "shop/management/commands/consume_orders.py").write_text(command)
-        (project / "shop/__init__.py").touch()
-        (project / "shop/models.py").write_text(MODELS)
+        (project / "sales/management/commands").mkdir(parents=True)
+        (project / "sales/management/commands/consume_orders.py").write_text(command)
+        (project / "sales/__init__.py").touch()
+        (project / "sales/models.py").write_text(MODELS)
         (project / "settings.py").write_text(SETTINGS)
-        with contextlib.closing(sqlite3.connect(project / "shop.db", timeout=60)) as database:
-            database.execute("create table shop_order (id integer primary key, item text)")
+        with contextlib.closing(sqlite3.connect(project / "sales.db", timeout=60)) as database:
+            database.execute("create table sales_order (id integer primary key, item text)")
             python = "env", "PYTHONPATH=" + blocks.ROOT, sys.executable
             server.start([*python, "-m", "django", "consume_orders", "--settings=settings"])
             block_until(
-                lambda: database.execute("select count(*) from shop_order").fetchall() == [(5,)],
+                lambda: database.execute("select count(*) from sales_order").fetchall() == [(5,)],
                 interval=0.01,
                 describe=server.log,
             )
