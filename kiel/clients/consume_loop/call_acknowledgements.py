@@ -11,6 +11,20 @@ if False:  # Python 2.7 has no typing module.
 
     from kiel.clients.consume_loop.loop_batch import LoopBatch  # noqa: F401
 
+WITHOUT_TOPIC = (
+    "acknowledge() without a topic has no effect on the running call of consume_until_closed(); with batch=True, "
+    "the handler can call acknowledge(topic)"
+)
+WITHOUT_BATCH = (
+    "consume_until_closed() acknowledges the finished records itself, so acknowledge(topic) has no "
+    "effect; pass batch=True to acknowledge or commit the handler's own input"
+)
+OUTSIDE_HANDLER = (
+    "acknowledge(topic) was called outside the handler of consume_until_closed(), so it has no effect until the "
+    "handler returns; call it in the handler. Before Tornado 6.1, a handler that has yielded executor.submit() "
+    "counts as outside; yield IOLoop.run_in_executor() instead"
+)
+
 
 class CallAcknowledgements(object):
     """The rules for one LoopBatch.
@@ -37,20 +51,30 @@ class CallAcknowledgements(object):
             # An override may make several calls for one batch, each of which acknowledges the previous one.
             return batch.has_ended or batch.topic in batch.assignment.calls
         if not is_named:
+            if self._is_called_by_handler():
+                batch.assignment.overrides.warn_once(WITHOUT_TOPIC)
             return False
         if not batch.is_unfinished or batch.tracked.finished == batch.records_before(len(batch.items)):
             return True
         if not batch.is_one_call:
-            batch.assignment.overrides.warn_once(
-                "consume_until_closed() acknowledges the finished records itself, so acknowledge(topic) has no "
-                "effect; pass batch=True to acknowledge or commit the handler's own input"
-            )
+            batch.assignment.overrides.warn_once(WITHOUT_BATCH)
             return False
         if self._is_called_by_handler():
             return True
-        # The caller may be the handler's worker, which is about to commit. Otherwise the batch's end is soon enough.
-        self._is_acknowledged_by_other = batch.has_manual_commits
-        return self._is_acknowledged_by_other
+        self._is_acknowledged_by_other = True
+        # With manual commits, the caller may be the handler's worker, which is about to commit.
+        if batch.has_manual_commits or self.has_finished_call:
+            return True
+        batch.assignment.overrides.warn_once(OUTSIDE_HANDLER)
+        return False
+
+    @property
+    def has_finished_call(self):
+        # type: () -> bool
+        """Whether other code has acknowledged a call that has returned, even if the loop has yet to resume."""
+        if not self._is_acknowledged_by_other or not self.work:
+            return False
+        return all(_has_ended(each) and each.exception() is None for each in self.work)
 
     def _is_called_by_handler(self):
         # type: () -> bool
@@ -62,7 +86,7 @@ class CallAcknowledgements(object):
         """Redeliver a batch that other code has acknowledged, but the handler has not finished. A commit is final."""
         if not self._is_acknowledged_by_other or self.attempt is None:
             return
-        if all(each.done() and not each.cancelled() for each in self.work or [self.attempt]):
+        if all(_has_ended(each) for each in self.work or [self.attempt]):
             return
         batch = self._batch
         uncommitted = batch.assignment.batches.uncommitted.first
@@ -105,3 +129,8 @@ class CallAcknowledgements(object):
             return
         for partition, offsets in batch.offsets_of_call().items():
             batch.rewind(partition, offsets[0])
+
+
+def _has_ended(future):
+    # type: (Future[Any]) -> bool
+    return future.done() and not future.cancelled()
