@@ -121,6 +121,17 @@ class CallAcknowledgements(object):
         else:
             batch.assignment.acknowledge_first(batch.tracked, count)
 
+    def is_call_rewound(self):
+        # type: () -> bool
+        """Whether the running call's records are still assigned, and no partition has moved past its first one."""
+        batch = self._batch
+        are_rewound = []
+        for partition, offsets in batch.offsets_of_call().items():
+            reader = batch.assignment.reader((batch.topic, partition))
+            if reader is not None and reader.position is not None:
+                are_rewound.append(reader.position <= offsets[0])
+        return bool(are_rewound) and all(are_rewound)
+
     def rewind_committed_call(self):
         # type: () -> None
         """Retry a record whose call fails after its transaction, which may not have been all of its work."""

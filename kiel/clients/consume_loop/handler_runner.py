@@ -11,7 +11,7 @@ from kiel.clients.consume_loop.batch_size import MAX_SECONDS, TARGET_SECONDS
 from kiel.clients.consume_loop.failures import describe
 from kiel.clients.consume_loop.loop_state import RUNNING
 from kiel.consuming.handler_call import HandlerCall
-from kiel.exc import ConfigurationError, HandlerTimeoutError
+from kiel.exc import ConfigurationError, HandlerTimeoutError, KielError
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Iterator, List, Optional  # noqa: F401
@@ -47,6 +47,10 @@ TIMED_OUT = (
     "the handler did not finish %s within %d ms; fix the handler, or raise handler_timeout_ms. "
     "If it hangs in a thread, that thread keeps the process from exiting, unless the program calls os._exit()"
 )
+ABORTED = (
+    "the handler returned after its transaction had aborted; to reject or skip a record, catch the error within "
+    "that transaction, and commit it"
+)
 
 
 class HandlerRunner(object):
@@ -62,6 +66,7 @@ class HandlerRunner(object):
         self._deadline = clock.Alarm(io_loop, self._time_out)
         self._running = None  # type: Optional[Future[None]]
         self._call = None  # type: Optional[HandlerCall]
+        self._has_omitted_seek = False  # whether a call has begun a transaction after an abort, without a seek
         self._slice_began = 0.0
         self._has_waited = False  # whether the event loop has run since the slice began
         self._next_pause_at = 0.0
@@ -126,7 +131,7 @@ class HandlerRunner(object):
                 for future in self._await(batch, result):
                     yield future
             if self._call is not None:
-                self._end_call()
+                self._finish_call(self._call)
             now = clock.now()
             if now < slice_end and fetcher.changes == changes and state.phase == RUNNING:
                 batch.handled += step
@@ -150,8 +155,18 @@ class HandlerRunner(object):
 
     def _call_in_scope(self, argument):
         # type: (object) -> object
-        self._call = HandlerCall(self._batch)
+        # A seek past a record needs its offset.
+        self._call = HandlerCall(self._batch, may_seek=self._batch.wants_records and not self._has_omitted_seek)
         return self._call.run_in_task(self._handler, argument)
+
+    def _finish_call(self, call):
+        # type: (HandlerCall) -> None
+        """A call whose transaction aborted has failed, even though the handler has returned."""
+        if call.is_rewound:
+            if call.has_begun_after_abort:
+                self._has_omitted_seek = True
+            raise KielError(ABORTED)
+        self._end_call()
 
     def _end_call(self):
         # type: () -> None
