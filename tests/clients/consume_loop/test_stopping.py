@@ -120,7 +120,7 @@ def test_bound_applies_to_the_running_batch(cluster):
 
 
 @on_loop()
-def test_acknowledge_at_shutdown_does_not_commit_the_running_batch(cluster):
+def test_acknowledge_at_shutdown_does_not_commit_the_running_batch(cluster, logbook):
     consumer = yield member_of(cluster, max_poll_records=500)
     handler = slow_from([500], 100)
     loop = kiel.consume_until_closed(consumer, "t", handler, batch=True)
@@ -128,6 +128,7 @@ def test_acknowledge_at_shutdown_does_not_commit_the_running_batch(cluster):
     consumer.acknowledge("t")
     yield [consumer.close(), loop]
     assert (yield committed_offset(cluster)) == 500
+    logbook.expect("outside the handler")
 
 
 @pytest.mark.parametrize("commits", [False, True])

@@ -18,9 +18,9 @@ from tests.support.waiting import until
 @pytest.fixture(params=[True, False])
 def autocommit(request, logbook):
     """With autocommit, kiel warns that the acknowledgement waits for the handler."""
+    yield request.param
     if request.param:
         logbook.expect("outside the handler")
-    return request.param
 
 
 def start_member(cluster, autocommit):

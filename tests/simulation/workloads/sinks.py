@@ -9,7 +9,7 @@ import kiel
 from tests.simulation import situations
 from tests.simulation.history import record_id
 from tests.simulation.process import supervise
-from tests.simulation.workloads import handler_loops
+from tests.simulation.workloads import handler_loops, loop_transactions
 from tests.simulation.workloads.groups import consumer_settings
 
 BULK = "bulk"
@@ -36,6 +36,8 @@ async def run(world):
         applications[ordering] = functools.partial(_store_batches, ordering, backlog)
     for name, is_batch in ("record-loop", False), ("batch-loop", True):
         applications[name] = functools.partial(handler_loops.run_beside_bad_records, is_batch, backlog)
+    if world.settings.kafka != "2.4":  # It cannot fence the group members of a transaction.
+        applications["transaction-loop"] = functools.partial(loop_transactions.run, backlog)
     await asyncio.gather(*(supervise(world, name, main) for name, main in applications.items()))
 
 
