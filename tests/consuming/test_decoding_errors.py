@@ -5,7 +5,7 @@ import zlib
 
 import pytest
 
-from kiel import compression, exc
+from kiel import compression, exc, log_once
 from kiel.clients import record_serialization
 from kiel.compression import lz4_blocks
 from kiel.protocol import records
@@ -103,6 +103,7 @@ def test_json_library_error_requests_a_retry(monkeypatch, error):
 
 
 def test_json_decodes_the_value_after_an_orjson_error(monkeypatch, logbook):
+    monkeypatch.setattr(log_once, "_reported_mistakes", set())
     fail_once(monkeypatch, pytest.importorskip("orjson"), "loads", SystemError("broken"))
     assert record_serialization.read_with_orjson(b"1") == 1
     logbook.expect("orjson failed with SystemError")

@@ -129,3 +129,23 @@ async def test_share_records_survive_an_error_in_decoding_keys(kiel_cluster, mon
         logbook.expect("for keys")
     else:
         assert isinstance(errors[0], MemoryError)
+
+
+@pytest.mark.parametrize("reports", [False, True])
+@pytest.mark.parametrize("hashes_before_error", [0, 4, 5])
+@async_test
+async def test_table_resumes_at_the_record_that_it_could_not_store(
+    kiel_cluster, monkeypatch, logbook, reports, hashes_before_error
+):
+    class Key(bytes):
+        pass
+
+    changes = []
+    on_change = (lambda key, old, new: changes.append(new)) if reports else None
+    kiel_cluster.create_topic("orders")
+    async with kiel.Table(kiel_cluster.brokers, "orders", key_deserializer=Key, on_change=on_change) as table:
+        fail_once(monkeypatch, Key, "__hash__", MemoryError(), hashes_before_error)
+        kiel_cluster.produce_many("orders", range(5), key=str)
+        await until(lambda: len(table) == 5)
+    assert changes == (list(range(5)) if reports else [])
+    logbook.expect("while it retries: MemoryError")

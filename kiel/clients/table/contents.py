@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import collections
 import itertools
-from typing import Any, Callable, Deque, Dict, Generic, Iterator, List, Optional, Tuple, TypeVar
+from typing import Any, Callable, Deque, Dict, Generic, Iterable, Iterator, List, Optional, Tuple, TypeVar
 
 from kiel.exc import ConfigurationError
 from kiel.protocol.records import Record
@@ -62,7 +62,7 @@ class Contents(Generic[K, V]):
         self._moved: Dict[K, Dict[int, Tuple[int, Optional[V]]]] = {}  # {key: {partition: (origin, value)}}
         self._tombstones: Deque[Tuple[float, K, int]] = collections.deque()  # (time applied, key, origin)
 
-    def apply(self, records: List[Record], now: float, changes: Optional[List[Change[K, V]]] = None) -> None:
+    def apply(self, records: Iterable[Record], now: float, changes: Optional[List[Change[K, V]]] = None) -> None:
         """Store the records, and append the changes to `changes` unless that is None."""
         values = self.values
         origins = self._origins
@@ -84,6 +84,8 @@ class Contents(Generic[K, V]):
                 if decodes_keys:
                     key = key.decode()
                 previous = origins.setdefault(key, origin)
+            except MemoryError:
+                raise
             except Exception as error:  # the application's keys may raise anything
                 self._reject_key(record, error)
                 continue
