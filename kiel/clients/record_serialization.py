@@ -212,8 +212,14 @@ def read_with_json(value):
         return json.loads(value)
     except _INVALID_JSON:
         raise
-    except Exception as error:
-        raise Retry("the JSON library failed with %r" % (error,))
+    except Exception:
+        raise Retry("the JSON library failed with %s" % _current_error())
+
+
+def _current_error():
+    # type: () -> str
+    """Name the error that is being handled. A variable for it would slow down every successful call too."""
+    return type(sys.exc_info()[1]).__name__
 
 
 def _decode_by_bom(value):
@@ -241,8 +247,8 @@ def read_with_orjson(value):
             return found
         except (orjson.JSONDecodeError, orjson.JSONEncodeError):
             pass
-        except Exception as error:
-            warn_of_mistake(log, "orjson failed with %s; decoding the value with json instead", type(error).__name__)
+        except Exception:
+            warn_of_mistake(log, "orjson failed with %s; decoding the value with json instead", _current_error())
     return read_with_json(value)
 
 
