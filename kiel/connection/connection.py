@@ -14,7 +14,7 @@ from tornado import gen, ioloop, iostream
 from tornado.concurrent import Future, future_add_done_callback
 
 from kiel import clock, constants, escaping, futures
-from kiel.connection import address_map, broker_proxy, handshake, reaching, tls
+from kiel.connection import address_map, broker_proxy, client_id, handshake, reaching, tls
 from kiel.connection.pending_requests import PendingRequest, PendingRequests
 from kiel.connection.stream import LARGE_BYTES, BrokerStream, ProxyStream, ReadBuffer, TLSBrokerStream, detach
 from kiel.exc import (
@@ -103,6 +103,7 @@ class Connection(object):
         self.on_request = None
         self.renewal = None
         self.is_getting_token = False  # from the client's own SASL mechanism
+        self.has_shown_topics = False  # so its broker is not starting; see cluster/offset_fetch_guard.py
         self.peer, self.others = None, []
         self._loop = ioloop.IOLoop.current()
         self._via = ""  # for error messages, if address_map redirects this connection
@@ -133,7 +134,7 @@ class Connection(object):
     @property
     def is_old(self):
         """Whether the broker has no ApiVersions request."""
-        return self.state == "ready" and self.versions in (releases.KAFKA_0_8_2, releases.KAFKA_0_9)
+        return "ready" in self.since and self.versions in (releases.KAFKA_0_8_2, releases.KAFKA_0_9)
 
     @property
     def round_trip(self):
@@ -196,6 +197,7 @@ class Connection(object):
             self._move("secured")
             self._stream.start_reading(ReadBuffer(self._conversation), self._came, self._hung_up)
             self.versions = yield futures.within(deadline - clock.now(), self._unless_it_fails(probe(self)))
+            self._conversation.set_client_id(client_id.for_broker(self.settings.client_id, self.versions))
             self._move("agreed")
             if self.settings.sasl is not None:
                 yield futures.within(deadline - clock.now(), self._unless_it_fails(self._authenticate()))

@@ -47,10 +47,7 @@ class Conversation(object):
     is_strict = False
 
     def __init__(self, client_id, max_frame_bytes=constants.MAX_FRAME_BYTES, first_correlation_id=0):
-        client_pieces = []
-        _write_client_id(client_pieces, client_id)
-        # The end of a request header: without tagged fields, and with none of them.
-        self._header_ends = b"".join(client_pieces), b"".join(client_pieces + [b"\0"])
+        self.set_client_id(client_id)
         self._max_frame_bytes = max_frame_bytes
         self._most_at_once = 4 + min(max_frame_bytes, LONG_BYTES - 1)
         self._next_id = first_correlation_id
@@ -63,6 +60,13 @@ class Conversation(object):
         self._frame_bytes = None  # None while a length is being read
         self._broken = None
         self._is_receiving = False
+
+    def set_client_id(self, client_id):
+        """Use this id in all later requests."""
+        client_pieces = []
+        _write_client_id(client_pieces, client_id)
+        # The end of a request header: without tagged fields, and with none of them.
+        self._header_ends = b"".join(client_pieces), b"".join(client_pieces + [b"\0"])
 
     @property
     def pending(self):

@@ -7,7 +7,7 @@ import pytest
 from tornado import gen
 
 import kiel
-from kiel.connection import Settings, attempts, broker_version
+from kiel.connection import Connection, Settings, attempts, broker_version
 from kiel.log_once import LogOnce
 from kiel.protocol import releases
 from kiel.protocol.heartbeat import HeartbeatRequest
@@ -142,3 +142,23 @@ def test_doctor_uses_the_setting_or_names_it(source, tmpdir, monkeypatch):
         assert document["ok"], text
         assert bool(broker.seen("api_versions")) == (source is None)
     assert ("Pass --broker-version 0.9" in text) == (source is None)
+
+
+@on_loop()
+def test_disconnect_just_after_the_handshake_does_not_lock_out_an_old_broker(monkeypatch):
+    open_connection = Connection.open
+
+    @gen.coroutine
+    def open_and_disconnect(connection, *arguments):
+        yield open_connection(connection, *arguments)
+        connection.close()
+
+    with kafka_0_9() as broker:
+        broker.on("api_versions", HangUp())
+        opener = attempts.Attempts(Settings(broker_version="0.8.2"))
+        with monkeypatch.context() as patch:
+            patch.setattr(Connection, "open", open_and_disconnect)
+            yield opener.connect(broker.host, broker.port)
+        connection = yield opener.connect(broker.host, broker.port)
+        assert connection.versions == releases.KAFKA_0_8_2
+        connection.close()
