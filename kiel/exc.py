@@ -151,7 +151,7 @@ class NoBrokersError(KielError):
     ``cause`` is one of those errors, a non-retriable one if there is any.
     """
 
-    def __init__(self, message, cause=None):
+    def __init__(self, message="no broker could be reached", cause=None):
         super(NoBrokersError, self).__init__(message)
         self.cause = cause
 
