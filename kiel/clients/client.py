@@ -499,7 +499,7 @@ class Client(object):
             if answer.request.routed_version is not None:
                 self._tasks.spawn(self._coordinator_router.send(answer, timeout_ms))
             elif connection is not None:
-                connection.send(answer.request, timeout_ms, answer)
+                answer.send_on(connection, timeout_ms)
             else:
                 opening = self.cluster.connection(answer.broker_id, lane)
                 opening.add_done_callback(functools.partial(answer.send_when_open, timeout_ms))

@@ -9,6 +9,7 @@ import itertools
 from tornado import gen, locks
 
 from kiel import clock, escaping
+from kiel.cluster import offset_fetch_guard
 from kiel.cluster.coordinator import QUESTION
 from kiel.exc import BrokerConnectionError, ClosedError, KielError
 from kiel.log_once import INTERVAL_SECONDS, LogOnce
@@ -112,7 +113,7 @@ class CoordinatorRouter(object):
         connection = yield self._client.cluster.connection(broker_id, LANE)
         oldest, _ = connection.versions.get(request.key, request.versions)
         request.routed_version = max(oldest, self.lowest_version)
-        response = yield connection.send(request, timeout_ms)
+        response = yield offset_fetch_guard.send(self._client.cluster, connection, request, timeout_ms)
         if request.routed_version == 0 and _UNSUPPORTED_VERSION in _codes(response):
             # Kafka 3 advertises version 0 even in KRaft mode.
             self.lowest_version = 1

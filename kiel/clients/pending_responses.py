@@ -7,6 +7,7 @@ from tornado import gen
 from tornado.concurrent import Future, future_set_exc_info
 
 from kiel import awaitable_results, callback_errors, clock, futures
+from kiel.cluster import offset_fetch_guard
 from kiel.exc import BrokerConnectionError, ClosedError, KielError, ProtocolError, UsageError
 from kiel.metrics.latency_histograms import REQUEST
 
@@ -109,7 +110,23 @@ class PendingResponse(object):
         if error is not None:
             self.set_exception(error)
         else:
-            opening.result().send(self.request, timeout_ms, self)
+            self.send_on(opening.result(), timeout_ms)
+
+    def send_on(self, connection, timeout_ms):
+        # type: (Connection, Optional[float]) -> None
+        if self.request.api == offset_fetch_guard.API and offset_fetch_guard.applies(connection, self.request):
+            sending = offset_fetch_guard.send(self._dispatch.client.cluster, connection, self.request, timeout_ms)
+            sending.add_done_callback(self._set_outcome)
+        else:
+            connection.send(self.request, timeout_ms, self)
+
+    def _set_outcome(self, sending):
+        # type: (Future[Response]) -> None
+        error = sending.exception()
+        if error is not None:
+            self.set_exception(error)
+        else:
+            self.set_result(sending.result())
 
     def ignore_broker_id(self):
         # type: () -> None

@@ -3,10 +3,12 @@
 from tornado import gen
 
 from kiel import escaping
+from kiel.cluster import offset_fetch_guard
 from kiel.coordination.latest_policy import PARTITIONS_PER_REQUEST
 from kiel.coordination.partition_lists import chunks, describe
 from kiel.exc import KielError
 from kiel.groups.protocol import by_topic
+from kiel.protocol import errors
 from kiel.protocol.describe_quorum import DescribeQuorumRequest
 from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
 from kiel.protocol.share_fetch import ShareFetchRequest
@@ -25,6 +27,8 @@ LANE = "zookeeper offsets"
 
 # A check gives up after this many brokers have failed.
 MAX_BROKERS = 2
+
+_NOT_COORDINATOR = errors.named("NOT_COORDINATOR").code
 
 _WARNING = (
     'group %s has offsets for %s only in ZooKeeper, which offset_storage="kafka" ignores, so it skips %d records and '
@@ -96,11 +100,12 @@ class ZookeeperOffsetWarning(object):
             try:
                 # The client's send() would show a failure to response handlers and health checks.
                 connection = yield self._cluster.connection(broker_id, LANE)
-                response = yield connection.send(request)
+                response = yield offset_fetch_guard.send(self._cluster, connection, request)
+                offsets = _offsets(response)
             except KielError as error:
                 log.info("group %s: cannot check for offsets in ZooKeeper: %s", self._group.name, error)
             else:
-                raise gen.Return(_offsets(response))
+                raise gen.Return(offsets)
             finally:
                 self._cluster.disconnect(broker_id, LANE)
         raise gen.Return({})
@@ -109,6 +114,8 @@ class ZookeeperOffsetWarning(object):
 def _offsets(response):
     # type: (OffsetFetchResponse) -> Dict[TP, int]
     """ZooKeeper stores no commit metadata. A server that returns some has answered with an ordinary commit."""
+    if any(each.error_code == _NOT_COORDINATOR for topic in response.topics for each in topic.partitions):
+        raise errors.exception(_NOT_COORDINATOR, text="the broker does not know the topics yet")
     return {
         (topic.name, each.partition_index): each.committed_offset
         for topic in response.topics

@@ -109,6 +109,7 @@ def test_member_keeps_position_while_topic_is_temporarily_unknown(logbook, reset
         yield consumer.determine_offsets("t")
         append_values(cluster, 0, 1, 2, 3)
         yield check_member_resumes(cluster, consumer, GROUP)
+        logbook.allow("If the topic was recreated")
         logbook.allow("topic t does not exist")
 
 
@@ -136,6 +137,7 @@ def test_zookeeper_member_keeps_position_while_topic_is_temporarily_unknown(zook
         append_values(cluster, 0, 1, 2, 3)
         consumer = yield grouped_member_of(cluster, zookeeper, group, topics)
         yield check_member_resumes(cluster, consumer, group)
+        logbook.allow("If the topic was recreated")
         logbook.allow("topic t does not exist")
 
 

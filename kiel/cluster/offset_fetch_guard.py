@@ -1,0 +1,77 @@
+"""Keeps a starting broker's "unknown topic" from being read as "no committed offset".
+
+OffsetFetch returns UNKNOWN_TOPIC_OR_PARTITION for these causes:
+
+================================= ===================== ====================
+Cause                             Offsets in ZooKeeper  Offsets in Kafka
+================================= ===================== ====================
+There is no committed offset      every version         never
+The topic does not exist          every version         Kafka 0.8.2
+The broker knows no topics yet    every version         Kafka 0.8.2
+================================= ===================== ====================
+
+In the last case, later brokers return NOT_COORDINATOR, which every reader retries. kiel substitutes that error.
+"""
+
+from tornado import gen
+
+from kiel import futures
+from kiel.protocol import errors, releases
+from kiel.protocol.metadata import MetadataRequest, MetadataRequestTopic
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Optional  # noqa: F401
+
+    from kiel.cluster.cluster import Cluster  # noqa: F401
+    from kiel.connection import Connection  # noqa: F401
+    from kiel.protocol.offset_fetch import OffsetFetchResponse  # noqa: F401
+    from kiel.protocol.schema import Request  # noqa: F401
+
+API = "offset_fetch"
+
+_UNKNOWN = errors.named("UNKNOWN_TOPIC_OR_PARTITION").code
+_NOT_COORDINATOR = errors.named("NOT_COORDINATOR").code
+
+
+def applies(connection, request):
+    # type: (Connection, Request) -> bool
+    """Whether the response to this request could hide committed offsets."""
+    if request.api != API or connection.has_shown_topics:
+        return False
+    return request.last_version() == 0 or connection.versions == releases.KAFKA_0_8_2
+
+
+def send(cluster, connection, request, timeout_ms=None):
+    # type: (Cluster, Connection, Request, Optional[float]) -> Any
+    """Like ``connection.send``, for a request that may be an OffsetFetch."""
+    if applies(connection, request):
+        return _send_after_metadata(cluster, connection, request, timeout_ms)
+    return connection.send(request, timeout_ms)
+
+
+@gen.coroutine
+def _send_after_metadata(cluster, connection, request, timeout_ms):
+    # type: (Cluster, Connection, Request, Optional[float]) -> Any
+    """A broker handles a connection's requests in order. It could finish starting before a later Metadata request."""
+    groups = request.groups or [request]
+    topics = [MetadataRequestTopic(name=topic.name) for group in groups for topic in group.topics or ()]
+    lookup = MetadataRequest(topics=topics, allow_auto_topic_creation=False)
+    lookup.may_list_all = True
+    looking_up = futures.keep_quiet(connection.send(lookup, timeout_ms))
+    response = yield connection.send(request, timeout_ms)
+    metadata = yield looking_up
+    if any(topic.partitions for topic in metadata.topics):
+        connection.has_shown_topics = True
+    elif not metadata.brokers or any(topic.name in cluster.topics for topic in topics):
+        # A starting Kafka 2.8 lists itself. If the topics were deleted instead, the refresh ends the retries.
+        cluster.heal()
+        _mark_retriable(response)
+    raise gen.Return(response)
+
+
+def _mark_retriable(response):
+    # type: (OffsetFetchResponse) -> None
+    for topic in response.topics:
+        for partition in topic.partitions:
+            if partition.error_code == _UNKNOWN:
+                partition.error_code = _NOT_COORDINATOR
