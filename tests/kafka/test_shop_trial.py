@@ -1,7 +1,8 @@
-"""Two processes of examples/shop, under load, are replaced while the database refuses one order or all of them."""
+"""Two processes of examples/shop, under load, go through a kill -9, or a deploy while the database refuses orders."""
 
 import collections
 import contextlib
+import json
 import sqlite3
 import time
 
@@ -9,17 +10,18 @@ import pytest
 from tornado import gen, httpclient, ioloop
 
 import kiel
-from tests.support import needs, process, shop_example
+from tests.support import admin, needs, process, shop_example
 from tests.support.kafka import KafkaServers
 from tests.support.loop import on_loop
+from tests.support.old_kafka import OldKafka
 from tests.support.waiting import until
 from tests.support.zookeeper import ZooKeeperServer
 
-# Billing awaits one produce request per order, which limits the rate on a busy machine.
 ORDERS_PER_TICK = 5
 TICK_SECONDS = 0.05
 PARTITIONS = 6
 ORDERS_PER_STEP = 500
+BROWSERS_PER_SECOND = 50
 
 # The shop's insert is idempotent, so "writes" records what its table would hide.
 SCHEMA = """
@@ -50,10 +52,10 @@ def count_faults(numbers, total):
 class Trial(object):
     """Order N goes to partition N % PARTITIONS."""
 
-    def __init__(self, brokers, zookeeper, database):
+    def __init__(self, brokers, zookeeper, database, *options):
         self._brokers = brokers
         self._database = database
-        self._options = ["--brokers", brokers[0], "--zookeeper", zookeeper, "--database", database]
+        self._options = ["--brokers", brokers[0], "--zookeeper", zookeeper, "--database", database] + list(options)
         self._is_producing = True
         self.shops = []
         self.sent_at = []
@@ -64,22 +66,28 @@ class Trial(object):
         with contextlib.closing(sqlite3.connect(self._database, timeout=60)) as db, db:
             return db.execute(statement, values).fetchall()
 
+    def close(self):
+        print(self.logs())  # pytest shows them if the test failed
+        for shop in self.shops:
+            shop.close()
+
     def logs(self):
         return "\n".join(shop.log() for shop in self.shops)
 
     @gen.coroutine
     def start(self):
-        yield [self._start_shop(), self._start_shop()]
+        yield [self.start_shop(), self.start_shop()]
         self._producing = self._produce()
         yield self.until_archived(range(ORDERS_PER_STEP))
 
     @gen.coroutine
-    def _start_shop(self):
+    def start_shop(self):
         shop = process.Server("kiel-shop-")
         self.shops.append(shop)
         port = yield shop_example.start(shop, shop_example.SERVE, *self._options)
         yield httpclient.AsyncHTTPClient().fetch("http://127.0.0.1:%d/health" % port)
         yield until(lambda: "group archive: this member is now assigned" in shop.log(), describe=self.logs)
+        raise gen.Return(port)
 
     @gen.coroutine
     def _stop_shop(self, shop):
@@ -88,7 +96,7 @@ class Trial(object):
     @gen.coroutine
     def deploy(self):
         for old in self.shops[-2:]:
-            yield self._start_shop()
+            yield self.start_shop()
             yield self._stop_shop(old)
 
     @gen.coroutine
@@ -153,6 +161,67 @@ class Trial(object):
         raise gen.Return(text % (total, max(delays), billing_stall, len(backlog), catch_up))
 
 
+class Browsers(object):
+    """They arrive on schedule at one of ``ports``, follow the redirect, and retry a failed order with its id."""
+
+    def __init__(self, ports):
+        self.ports = ports
+        self.is_arriving = True
+        self.total = 0
+        self.waiting = set()
+        self.most_waiting = 0
+        self._http = httpclient.AsyncHTTPClient(force_instance=True, max_clients=900)
+
+    @gen.coroutine
+    def arrive(self):
+        began = time.time()
+        orders = []
+        while self.is_arriving:
+            while self.total <= (time.time() - began) * BROWSERS_PER_SECOND:
+                self.waiting.add(self.total)
+                orders.append(self._order(self.total))
+                self.total += 1
+            self.most_waiting = max(self.most_waiting, len(self.waiting))
+            yield gen.sleep(1.0 / BROWSERS_PER_SECOND)
+        yield orders
+        self._http.close()
+
+    @gen.coroutine
+    def _order(self, number):
+        while number in self.waiting:
+            url = "http://127.0.0.1:%d/orders" % self.ports[number % len(self.ports)]
+            try:
+                response = yield self._http.fetch(url, method="POST", body="item=tea&id=%d" % number)
+                while response.code == 204:
+                    response = yield self._http.fetch(response.effective_url)
+            except (IOError, httpclient.HTTPError) as error:
+                assert getattr(error, "code", 599) in (503, 599)
+                yield gen.sleep(0.5)
+                continue
+            assert json.loads(response.body) == {"id": str(number), "item": "tea", "total": 10}
+            self.waiting.remove(number)
+
+    def until_caught_up(self):
+        """Wait for five seconds of orders, and then until only the last second's browsers are waiting."""
+        total = self.total + 5 * BROWSERS_PER_SECOND
+
+        def has_caught_up():
+            return self.total >= total and all(each >= self.total - BROWSERS_PER_SECOND for each in self.waiting)
+
+        return until(has_caught_up, 90, describe=lambda: "%d browsers are waiting" % len(self.waiting))
+
+
+@pytest.fixture
+def old_trial(tmpdir):
+    with ZooKeeperServer() as zookeeper:
+        with OldKafka("0.9.0.1", zookeeper.address, {"num.partitions": PARTITIONS}) as kafka:
+            for topic in "orders", "invoices", "rejects":
+                admin.topics_of(kafka.port, topic)  # This creates it.
+            trial = Trial(kafka.bootstrap, zookeeper.address, str(tmpdir.join("orders.db")), "--broker-version=0.9")
+            yield trial
+            trial.close()
+
+
 @pytest.fixture
 def trial(tmpdir):
     """The shop's topic and group names are fixed, so it gets its own servers."""
@@ -163,9 +232,36 @@ def trial(tmpdir):
             kafka.create_topic(topic)
         trial = Trial(kafka.bootstrap, zookeeper.address, str(tmpdir.join("orders.db")))
         yield trial
-        print(trial.logs())  # pytest shows them if the test failed
-        for shop in trial.shops:
-            shop.close()
+        trial.close()
+
+
+@pytest.fixture(params=["trial", "old_trial"], ids=["current-kafka", "old-kafka"])
+def each_trial(request):
+    return request.getfixturevalue(request.param)
+
+
+@on_loop(timeout=380)
+def test_browsers_catch_up_after_a_kill(each_trial, record_property):
+    trial = each_trial
+    browsers = Browsers((yield [trial.start_shop(), trial.start_shop()]))
+    arriving = browsers.arrive()
+    yield browsers.until_caught_up()
+    trial.shops[0].kill()
+    killed_at = time.time()
+    del browsers.ports[0]
+    # Its partitions wait for its session to expire. The other process must then catch up alone.
+    yield browsers.until_caught_up()
+    recovery = time.time() - killed_at
+    browsers.ports.append((yield trial.start_shop()))
+    yield browsers.until_caught_up()
+    browsers.is_arriving = False
+    yield arriving
+    assert not browsers.waiting
+    assert browsers.most_waiting > BROWSERS_PER_SECOND
+    yield trial.until_archived(range(browsers.total))
+    assert trial.sql("SELECT COUNT(*) FROM orders") == [(browsers.total,)]
+    text = "Shop with a kill -9: %d orders, at most %d browsers waiting, caught up %.1f s after the kill"
+    record_property("figures", text % (browsers.total, browsers.most_waiting, recovery))
 
 
 @on_loop(timeout=380)
