@@ -7,6 +7,7 @@ import json
 import os
 import platform
 import re
+import statistics
 import sys
 import textwrap
 import time
@@ -121,8 +122,12 @@ def machine():
 
 
 def about(machine):
+    return "kiel %s, %s" % (machine["kiel"], _environment(machine))
+
+
+def _environment(machine: dict) -> str:
     others = ", ".join("%s %s" % item for item in machine["others"].items())
-    text = "kiel %(kiel)s (%(records)s record codec); {}; Python %(python)s ({}); Kafka %(kafka)s; %(cores)d cores"
+    text = "%(records)s record codec; {}; Python %(python)s ({}); Kafka %(kafka)s; %(cores)d cores"
     return (text % machine).format(others, machine.get("build", "build not recorded"))
 
 
@@ -131,24 +136,19 @@ def _machine_of(saved, name):
     return saved["earlier"].get(name, saved["machine"])
 
 
-def _provenance(machine):
-    return "Measured on %s with %s." % (machine["date"], about(machine))
+def _provenance(saved: dict, name: str) -> str:
+    """In the latest run's environment, name only kiel and the packages whose version has changed."""
+    own, latest = _machine_of(saved, name), saved["machine"]
+    if dict(own, date=latest["date"], kiel=latest["kiel"], others=latest["others"]) != latest:
+        return "Measured on %s with %s." % (own["date"], about(own))
+    changed = ["%s %s" % item for item in own["others"].items() if item not in latest["others"].items()]
+    return "Measured on %s with %s." % (own["date"], ", ".join(["kiel " + own["kiel"], *changed]))
 
 
-def _earlier_provenance(earlier: dict, current: dict) -> str:
-    """On the same machine, name only kiel and the packages whose version has changed."""
-    if dict(earlier, date=current["date"], kiel=current["kiel"], others=current["others"]) != current:
-        return _provenance(earlier)
-    changed = ["%s %s" % item for item in earlier["others"].items() if item not in current["others"].items()]
-    return "Measured on %s with %s." % (earlier["date"], ", ".join(["kiel " + earlier["kiel"], *changed]))
-
-
-def _markers(saved, name, footnotes):
-    """Return the footnote markers that apply to all figures of a scenario or suite."""
-    markers = ""
-    if name in saved["earlier"]:
-        markers += footnotes.marker(_earlier_provenance(saved["earlier"][name], saved["machine"]))
-    return markers + _run_markers(saved, name, footnotes)
+def _table_footnotes(saved: dict, chosen: list) -> Footnotes:
+    """The caption names the run that measured most of the table, so only rows from other runs get a marker."""
+    runs = [_provenance(saved, scenario) for scenario, _, _ in chosen if scenario in saved["results"]]
+    return Footnotes(statistics.mode(runs) if runs else "")
 
 
 def _run_markers(saved: dict, name: str, footnotes: Footnotes) -> str:
@@ -244,12 +244,13 @@ def _conclusive_ratios(kiels: figures.Figure, others: dict) -> dict:
 
 
 def _label(saved, scenario, unit, footnotes):
-    return SCENARIOS[scenario].title + (" (%s)" % unit if unit else "") + _markers(saved, scenario, footnotes)
+    markers = footnotes.marker(_provenance(saved, scenario)) + _run_markers(saved, scenario, footnotes)
+    return SCENARIOS[scenario].title + (" (%s)" % unit if unit else "") + markers
 
 
 def _comparison_table(saved, chosen):
     """Return an entry of TABLES. Each other client has a row, because a column for each would not fit the page."""
-    rows, footnotes = [["\\", "kiel", "other", "other client", "ratio"]], Footnotes()
+    rows, footnotes = [["\\", "kiel", "other", "other client", "ratio"]], _table_footnotes(saved, chosen)
     for scenario, figure, unit in chosen:
         kiels, others = _measured(saved, scenario, figure, PUBLISHED_CLIENTS)
         if kiels is None:
@@ -264,7 +265,7 @@ def _comparison_table(saved, chosen):
 
 
 def _tuning_table(saved):
-    rows, footnotes = [["\\", "setting", "tuned", "default", "ratio"]], Footnotes()
+    rows, footnotes = [["\\", "setting", "tuned", "default", "ratio"]], _table_footnotes(saved, TUNING_ROWS)
     for scenario, figure, unit in TUNING_ROWS:
         default, by_setting = _measured(saved, scenario, figure, TUNED_CLIENTS)
         if default is None:
@@ -278,20 +279,20 @@ def _tuning_table(saved):
 
 def _suite_table(saved, name):
     published = [row for row in (saved["suites"].get(name) or {}).get("rows", ()) if row.get("is_published")]
-    rows, footnotes = [["\\", *_suite_headings(published)]], Footnotes()
+    rows, footnotes = [["\\", *_suite_headings(published)]], Footnotes(_provenance(saved, name))
     for row in published:
         if "baseline" in row and _suite_ratio(row).is_inconclusive and not row.get("is_spread_expected"):
             continue
-        label = row["label"] + _markers(saved, name, footnotes)
+        label = row["label"]
         if "note" in row:
             label += footnotes.marker(row["note"])
-        rows.append([label, *_suite_cells(row, footnotes)])
+        rows.append([label, *_suite_cells(row, footnotes), "", ""][:len(rows[0])])
     return _rst_table(rows, footnotes)
 
 
 def rst(saved):
     """Yield the parts of measured.inc. docs/performance.rst includes each by its markers."""
-    parts = {"machine": _provenance(saved["machine"]), "tuning": _tuning_table(saved)}
+    parts = {"machine": "Environment: %s." % _environment(saved["machine"]), "tuning": _tuning_table(saved)}
     parts.update((name, _comparison_table(saved, chosen)) for name, chosen in TABLES.items())
     parts.update((name, _suite_table(saved, name)) for name in suites.PUBLISHED)
     for name, part in parts.items():
@@ -303,7 +304,7 @@ def _rst_table(rows, footnotes):
     if not lines:
         return "There is no result."
     rule = "  ".join("=" * max(len(row[at]) for row in rows) for at in range(len(rows[0])))
-    return "\n\n".join(["\n".join([rule, heading, rule, *lines, rule]), *footnotes.notes()])
+    return "\n\n".join(["\n".join([rule, heading, rule, *lines, rule]), footnotes.caption, *footnotes.notes()])
 
 
 def write(saved, folder=DOCS):

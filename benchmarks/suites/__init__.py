@@ -15,7 +15,16 @@ import pkgutil
 from typing import Any, Dict, List
 
 NAMES = [module.name for module in pkgutil.iter_modules(__path__) if not module.name.startswith("_")]
-PUBLISHED = ["offset_records", "avro", "share_group", "browser_streams", "broker_faults", "outage_recovery", "python27"]
+PUBLISHED = [
+    "offset_records",
+    "avro",
+    "share_group",
+    "browser_streams",
+    "broker_faults",
+    "outage_recovery",
+    "python27",
+    "shop",
+]
 
 # {metric: value}, including "seconds"
 Run = Dict[str, float]

@@ -52,6 +52,11 @@ def _installed(*arguments: str) -> str:
     return str(cache.entry("python27-" + cache.digest(PYTHON, *arguments), install))
 
 
+def import_path(source: str) -> str:
+    """Return the PYTHONPATH for the kiel in directory `source`."""
+    return os.pathsep.join([source, _installed("six", "javaproperties", *PINNED)])
+
+
 def _environment_note() -> str:
     program = "import platform, sysconfig; print(platform.python_version()); print(sysconfig.get_config_vars())"
     version, configuration = subprocess.check_output([PYTHON, "-c", program], text=True).split("\n", 1)
@@ -61,7 +66,7 @@ def _environment_note() -> str:
 
 def _run(client: str, job: Dict[str, Any]) -> Run:
     source = _installed("--no-deps", "kiel==0.9.3") if client == "kiel 0.9.3" else cache.ROOT
-    path = os.pathsep.join([source, _installed("six", "javaproperties", *PINNED)])
+    path = import_path(source)
     command = [PYTHON, CONSUMER, json.dumps(dict(job, client=client))]
     output = subprocess.check_output(command, env=dict(os.environ, PYTHONPATH=path), timeout=RUN_LIMIT_SECONDS)
     run: Run = json.loads(output)

@@ -105,6 +105,18 @@ def test_python27_rows_are_published(kafka, tmpdir):
     assert "[1] The clients ran on Python 2.7" in tables
 
 
+@pytest.mark.release
+@pytest.mark.timeout(600)
+def test_shop_rows_are_published(kafka, tmpdir):
+    if not shutil.which(python27.PYTHON) or subprocess.call([python27.PYTHON, "--version"]):
+        needs.missing("Python 2.7 was not found; set KIEL_PYTHON27")
+    path = str(tmpdir.join("results.json"))
+    assert main(["--smoke", "--only", "shop", "--save", path, "--port", str(kafka.port(1))]) == 0
+    tables = "".join(report.rst(report.load(path)))
+    for label in "CPU time per order", "Highest arrival rate", "Catch-up, ", "Catch-up on Python 2.7":
+        assert label in tables
+
+
 def test_avro_and_share_group_rows_are_published(kafka, tmpdir):
     path = str(tmpdir.join("results.json"))
     assert main(["--smoke", "--only", "avro,share_group", "--save", path, "--port", str(kafka.port(1))]) == 0
@@ -219,18 +231,29 @@ def test_short_runs_cannot_be_published(option, capsys):
     assert "requires runs of at least 2 seconds" in capsys.readouterr().err
 
 
+def test_each_table_states_its_version_once(tmpdir):
+    rerun = {"partitions-10": RESULTS["partitions-10"]}
+    _, tables = publish(tmpdir, (MACHINE, RESULTS), (dict(MACHINE, kiel="1.1"), rerun))
+    parts = {part.split()[0]: part for part in tables.split(".. begin ")[1:]}
+    assert "kiel" not in parts["machine"]
+    assert parts["bulk"].count("kiel 1.0") == 1 and "[" not in parts["bulk"]
+    assert "= Measured on 2026-12-01 with kiel 1.0." in parts["resources"]
+    assert "10 partitions (records/s) [2]" in parts["resources"] and parts["resources"].count("[2]") == 2
+    assert "[2] Measured on 2026-12-01 with kiel 1.1." in parts["resources"]
+
+
 def test_older_rows_name_the_packages_that_have_changed(tmpdir):
     _, tables = publish(tmpdir, (MACHINE, RESULTS), (dict(MACHINE, others={"aiokafka": "0.15.0"}), {}))
-    assert "[1] Measured on 2026-12-01 with kiel 1.0, aiokafka 0.14.0." in tables
+    assert "= Measured on 2026-12-01 with kiel 1.0, aiokafka 0.14.0." in tables
 
 
 def test_older_rows_are_not_attributed_to_a_later_run(tmpdir):
     later = dict(MACHINE, date="2026-12-02", python="3.14.0", build="PGO")
     reruns = [(later, {name: {"kiel": measured(100000)}}) for name in ("service-batches", "service-produce")]
     _, tables = publish(tmpdir, (MACHINE, RESULTS), *reruns)
-    new, old = tables.split("Measured on 2026-12-02")[1].split("[1] Measured on 2026-12-01", 1)
-    assert "Python 3.14.0 (PGO)" in new and "Python 3.13.0 (build not recorded)" in old
-    assert "Consume [1] 2,000,000" in tables
+    parts = {part.split()[0]: part for part in tables.split(".. begin ")[1:]}
+    assert "Python 3.14.0 (PGO)" in parts["machine"] and "Measured on 2026-12-02" in parts["service-cpu"]
+    assert "Measured on 2026-12-01" in parts["bulk"] and "Python 3.13.0 (build not recorded)" in parts["bulk"]
     # The rerun also removed this row's older confluent-kafka figure.
     assert "Produce bursts of 1,000 10 (9.0–12) =" in tables
 

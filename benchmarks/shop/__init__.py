@@ -1,0 +1,1 @@
+"""The services and the load of ``suites/shop.py``."""

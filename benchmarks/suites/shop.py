@@ -1,0 +1,180 @@
+"""The whole of examples/shop under a fixed arrival rate, against the same handlers on aiokafka."""
+
+import asyncio
+import contextlib
+import math
+import pathlib
+import re
+import resource
+import socket
+import statistics
+import sys
+import uuid
+from typing import Any, Dict, Iterator, List
+
+from benchmarks.figures import RUNS
+from benchmarks.shop.browsers import Browsers
+from benchmarks.suites import Run, published_row, python27
+from tests.support import admin, cache, kafka, process
+from tests.support.waiting import block_until
+from tests.support.zookeeper import ZooKeeperServer
+
+TITLE = "The shop"
+DESCRIPTION = "Browsers order at a fixed rate, and wait for their invoices. The baseline is the same shop on aiokafka."
+
+PARTITIONS = 4
+LIVE_RATES = 30, 100
+LIVE_SECONDS = 4
+PAUSE_SECONDS = 10
+PAUSE_RATE = 100
+PYTHON27_PAUSE_RATE = 50
+CATCH_UP_GOAL_SECONDS = 5
+CATCH_UP_LIMIT_SECONDS = 30
+# A service keeps up if an order waits no longer than this, or no more orders wait than arrive in this time.
+BACKLOG_SECONDS = 0.25
+SEARCH_RATES = 50.0, 3200.0
+SEARCH_STEPS = 6
+STEP_SECONDS = 3
+# A pause or a search takes too long for more rounds.
+LONG_ROUNDS = 3
+OPEN_FILES = 10000
+
+TOPICS_AND_GROUPS = re.compile(r'(?<!settings\[)"(orders|invoices|rejects|billing|archive)"')
+
+
+@contextlib.contextmanager
+def service(command: List[str], broker_port: int, zookeeper: str) -> Iterator[Browsers]:
+    """Run a copy of the shop that has its own topics and groups."""
+    prefix = "bench-shop-%s-" % uuid.uuid4().hex[:8]
+    (port,) = kafka.free_ports(1)
+
+    def is_listening() -> bool:
+        if not server.running:
+            raise RuntimeError("%s exited:\n%s" % (command[-1], server.log()))
+        with socket.socket() as client:
+            return client.connect_ex(("127.0.0.1", port)) == 0
+
+    with contextlib.ExitStack() as cleanup:
+        for topic in prefix + "orders", prefix + "invoices":
+            admin.create_topic(broker_port, topic, PARTITIONS, 1, {})
+            cleanup.callback(admin.delete_topic, broker_port, topic)
+            admin.wait_for_partitions([broker_port], topic, PARTITIONS)
+        server = cleanup.enter_context(contextlib.closing(process.Server("kiel-bench-shop-")))
+        for folder in "examples", "benchmarks":
+            for source in pathlib.Path(cache.ROOT, folder, "shop").glob("*.py"):
+                code = TOPICS_AND_GROUPS.sub(r'"%s\1"' % prefix, source.read_text())
+                pathlib.Path(server.directory, source.name).write_text(code)
+        server.start([*command, str(port), "127.0.0.1:%d" % broker_port, zookeeper])
+        block_until(is_listening, describe=server.log)
+        browsers = Browsers(port)
+        cleanup.callback(browsers.disconnect)
+        try:
+            yield browsers
+        except Exception:
+            print(server.log(), file=sys.stderr)
+            raise
+
+
+async def live(browsers: Browsers, rate: float, seconds: float, delay: float = 0) -> Run:
+    await asyncio.sleep(delay)
+    before = float((await browsers.request(b"GET /cpu")).body)
+    elapsed, latencies = await browsers.arrive(rate, lambda now: now >= seconds)
+    cpu = float((await browsers.request(b"GET /cpu")).body) - before
+    return {"seconds": elapsed, "cpu_ms": 1000 * cpu / len(latencies), "p50_ms": 1000 * statistics.median(latencies)}
+
+
+async def catch_up(browsers: Browsers, rate: float, pause: float) -> Run:
+    def has_caught_up(now: float) -> bool:
+        if now > pause + CATCH_UP_LIMIT_SECONDS:
+            raise TimeoutError("%d browsers still wait %d s after the pause" % (browsers.waiting, now - pause))
+        return now > pause and browsers.waiting <= rate * BACKLOG_SECONDS
+
+    await browsers.request(b"POST /pause", b"seconds=%f" % pause)
+    elapsed, latencies = await browsers.arrive(rate, has_caught_up)
+    browsers.disconnect()
+    if max(latencies) < pause / 2:
+        raise RuntimeError("billing did not pause")
+    return {"seconds": elapsed, "catch_up": elapsed - pause}
+
+
+async def keeps_up(browsers: Browsers, rate: float, seconds: float) -> bool:
+    """A step ends early once a second's orders are waiting."""
+    elapsed, latencies = await browsers.arrive(rate, lambda now: now >= seconds or browsers.waiting > rate)
+    browsers.disconnect()
+    last_third = latencies[2 * len(latencies) // 3 :]
+    return elapsed >= seconds and statistics.median(last_third) <= BACKLOG_SECONDS
+
+
+async def highest_rate(browsers: Browsers, scale: float) -> Run:
+    seconds = STEP_SECONDS * scale
+    low, high = [rate * scale for rate in SEARCH_RATES]
+    for _ in range(SEARCH_STEPS):
+        rate = math.sqrt(low * high)
+        if await keeps_up(browsers, rate, seconds):
+            low = rate
+        else:
+            high = rate
+    if low == SEARCH_RATES[0] * scale and not await keeps_up(browsers, low, seconds):
+        raise TimeoutError("the service cannot keep up with %d orders/s; use an idle machine" % low)
+    return {"seconds": seconds, "rate": low}
+
+
+def comparison(label: str, unit: str, metric: str, rounds: List[Any]) -> Dict[str, Any]:
+    return published_row(label, unit, metric, [ours for ours, _ in rounds], [theirs for _, theirs in rounds])
+
+
+async def live_rows(shop: Browsers, peer: Browsers, rate: int, count: int, seconds: float) -> List[Dict[str, Any]]:
+    """Both services run at once, so they meet the same noise. Their orders alternate."""
+    rounds = []
+    for _ in range(count):
+        rounds.append(await asyncio.gather(live(shop, rate, seconds), live(peer, rate, seconds, 0.5 / rate)))
+    cpu = comparison("CPU time per order, %d orders/s" % rate, "ms", "cpu_ms", rounds)
+    cpu["at_most"] = [0.8 * each for each in cpu["baseline"]]
+    return [cpu, comparison("Order to invoice (p50), %d orders/s" % rate, "ms", "p50_ms", rounds)]
+
+
+async def compare(port: int, zookeeper: str, count: int, scale: float) -> List[Dict[str, Any]]:
+    with contextlib.ExitStack() as running:
+        shop = running.enter_context(service([sys.executable, "with_kiel.py"], port, zookeeper))
+        peer = running.enter_context(service([sys.executable, "with_aiokafka.py"], port, zookeeper))
+        await live_rows(shop, peer, max(LIVE_RATES), 3, LIVE_SECONDS * scale)  # This warms up the broker too.
+        rows = []
+        for rate in LIVE_RATES:
+            rows += await live_rows(shop, peer, rate, count, LIVE_SECONDS * scale)
+        pauses = []
+        searches = []
+        for _ in range(min(count, LONG_ROUNDS)):
+            pauses.append([await catch_up(each, PAUSE_RATE * scale, PAUSE_SECONDS * scale) for each in (shop, peer)])
+            searches.append([await highest_rate(each, scale) for each in (shop, peer)])
+    highest = comparison("Highest arrival rate", "orders/s", "rate", searches)
+    recovery = comparison("Catch-up, %d orders/s" % PAUSE_RATE, "s", "catch_up", pauses)
+    return [*rows, dict(highest, at_least=highest["baseline"]), dict(recovery, at_most=CATCH_UP_GOAL_SECONDS)]
+
+
+async def on_python27(port: int, zookeeper: str, count: int, scale: float) -> Dict[str, Any]:
+    """aiokafka requires Python 3, so this row has no baseline."""
+    command = ["env", "PYTHONPATH=" + python27.import_path(cache.ROOT), python27.PYTHON, "with_kiel.py"]
+    with service(command, port, zookeeper) as shop:
+        await live(shop, PYTHON27_PAUSE_RATE, LIVE_SECONDS * scale)
+        rounds = range(min(count, LONG_ROUNDS))
+        runs = [await catch_up(shop, PYTHON27_PAUSE_RATE * scale, PAUSE_SECONDS * scale) for _ in rounds]
+    return {
+        "label": "Catch-up on Python 2.7, %d orders/s" % PYTHON27_PAUSE_RATE,
+        "unit": "s",
+        "is_published": True,
+        "value": [run["catch_up"] for run in runs],
+        "seconds": [run["seconds"] for run in runs],
+        "at_most": CATCH_UP_GOAL_SECONDS,
+    }
+
+
+def measure(port: int, smoke: bool) -> List[Dict[str, Any]]:
+    # Each waiting browser has a socket, here and in the service.
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(OPEN_FILES, hard)), hard))
+    # A smoke test scales the durations down, and the rates that a service must sustain.
+    count, scale = (1, 0.1) if smoke else (RUNS, 1.0)
+    with ZooKeeperServer() as zookeeper:
+        # This comes first, so that a missing interpreter fails early.
+        python27_row = asyncio.run(on_python27(port, zookeeper.address, count, scale))
+        return [*asyncio.run(compare(port, zookeeper.address, count, scale)), python27_row]
