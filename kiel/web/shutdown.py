@@ -38,7 +38,8 @@ async def run_until_stopped(
     :param server: a Tornado HTTPServer; pass None or omit it if there is none
     :param parts: connected clients, Tables, TopicStreams, Futures and coroutines. A Future or coroutine that finishes
         starts the shutdown, and its error is raised afterwards
-    :param timeout_ms: the time limit for the whole shutdown, including `delay_ms`
+    :param timeout_ms: the time limit for the whole shutdown, including `delay_ms`. Keep it below the time after which
+        your supervisor kills the process
     :param delay_ms: how long to keep serving while readiness fails, so that load balancers can remove this process
     :param drain_ms: how long to wait for unfinished records, at most 80% of the time that `timeout_ms` leaves
         consumers. That is the default for ``consume_until_closed()``. A group member's own ``consume()`` loop gets 3 s

@@ -65,6 +65,7 @@ def test_loop_over_idle_topics_does_not_commit_a_queued_batch_early(cluster, log
     yield kiel.run_until_stopped(consumer, read())
     assert not (yield committed(cluster))["a"].get(0)
     (warning,) = logbook.expect(GAVE_UP)
+    assert "timeout_ms must stay below the time after which your supervisor kills the process" in warning
     assert all(remedy in warning for remedy in ("acknowledge(topic)", "max_poll_records", "drain_ms"))
 
 
