@@ -15,7 +15,7 @@ STOP_SIGNALS = {getattr(signal, name): name for name in ("SIGINT", "SIGTERM", "S
 
 def install_restarting(number, handler):
     # type: (int, Callable[..., None]) -> None
-    """Install a handler on Python 2.7, so that a blocking call, such as a database query, does not fail with EINTR."""
+    """Install a handler that does not make a blocking call, such as a database query, fail with EINTR."""
     signal.signal(number, handler)
     if hasattr(signal, "siginterrupt"):  # not on Windows
         signal.siginterrupt(number, False)

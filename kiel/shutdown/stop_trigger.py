@@ -9,6 +9,7 @@ from tornado.concurrent import Future
 from kiel import clock, signals
 from kiel.loop_affinity import original_parent_id
 from kiel.shutdown.child_signals import ChildSignals
+from kiel.shutdown.sigterm_repeats import SigtermRepeats
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, List  # noqa: F401
@@ -20,7 +21,8 @@ PARENT_POLL_SECONDS = 1.0
 class StopTrigger(object):
     """A context manager that returns a Future of the reason to stop: a signal, a finished task or the parent's exit.
 
-    From then until the block ends, a signal ends the process immediately. Afterwards, Python's default handlers apply.
+    From then until the block ends, a signal ends the process immediately, unless it only repeats a SIGTERM.
+    Afterwards, Python's default handlers apply.
     """
 
     def __init__(self, tasks, reset_child_signals=False):
@@ -29,6 +31,7 @@ class StopTrigger(object):
         self._signal_loop = getattr(loop, "asyncio_loop", loop)  # type: Any
         self._tasks = tasks
         self._child_signals = ChildSignals(reset_child_signals)
+        self._sigterm_repeats = SigtermRepeats()
         self._parent_id = original_parent_id()
         self._parent_poll = clock.Alarm(loop, self._check_parent)
         self._reason = Future()  # type: Future[str]
@@ -47,13 +50,16 @@ class StopTrigger(object):
 
     def __exit__(self, *exc_info):
         # type: (*object) -> None
-        self._stop_watching()
+        self._parent_poll.stop()
+        self._sigterm_repeats.stop()
+        for number in signals.STOP_SIGNALS:
+            signals.remove_handler(self._signal_loop, number)
         signal.signal(signal.SIGINT, signal.default_int_handler)
         self._child_signals.stop()
 
     def _on_signal(self, number):
         # type: (int) -> None
-        self._trigger("received %s" % signals.STOP_SIGNALS[number])
+        self._trigger("received %s" % signals.STOP_SIGNALS[number], is_sigterm=number == signal.SIGTERM)
 
     def _check_parent(self):
         # type: () -> None
@@ -62,18 +68,17 @@ class StopTrigger(object):
         else:
             self._trigger("the parent process exited")
 
-    def _trigger(self, reason):
-        # type: (str) -> None
+    def _trigger(self, reason, is_sigterm=False):
+        # type: (str, bool) -> None
         if self._reason.done():
             return
-        self._stop_watching()
+        self._parent_poll.stop()
+        for number in signals.STOP_SIGNALS:
+            if is_sigterm and number == signal.SIGTERM:
+                self._sigterm_repeats.start()
+            else:
+                signals.remove_handler(self._signal_loop, number)
         # Python's own KeyboardInterrupt would have asyncio.run wait for clients that are being closed.
         signal.signal(signal.SIGINT, signal.SIG_DFL)
         self._child_signals.note_installed()
         self._reason.set_result(reason)
-
-    def _stop_watching(self):
-        # type: () -> None
-        self._parent_poll.stop()
-        for number in signals.STOP_SIGNALS:
-            signals.remove_handler(self._signal_loop, number)

@@ -38,7 +38,7 @@ JOB_POLL_SECONDS = 0.0005
 # Windows reports socket events asynchronously, so there the loop waits before every skip.
 IS_WINDOWS = os.name == "nt"
 # These threads only observe the test. pytest-timeout uses one on Windows, which has no SIGALRM.
-OBSERVERS = ("kiel-watchdog", "pytest_timeout")
+OBSERVERS = ("kiel-watchdog", "kiel-sigterm", "pytest_timeout")
 CLUSTER_THREAD = "kiel-testing"
 # These modules run a program, such as ldconfig, and wait for it, in whichever test first needs its output.
 SYSTEM_QUERIES = {"ctypes.util", "platform", "uuid"}

@@ -17,7 +17,7 @@ from tornado.testing import bind_unused_port
 
 import kiel
 from kiel import clock
-from kiel.shutdown import graceful_shutdown
+from kiel.shutdown import graceful_shutdown, sigterm_repeats
 from kiel.shutdown.active_requests import ActiveRequests
 from kiel.web import HealthHandler, RecordsLostError, shutdown
 from tests.support import commands
@@ -127,6 +127,8 @@ def test_second_signal_exits_immediately(kiel_cluster, brokers, tmp_path, signal
             await until(lambda: "holding a request" in application.log(), interval=0.01)
             application.process.send_signal(signal_number)
             await until(lambda: "shutting down with 1 requests" in application.log(), interval=0.01)
+            if signal_number == signal.SIGTERM:
+                await asyncio.sleep(sigterm_repeats.REPEAT_SECONDS)
             application.process.send_signal(signal_number)
             await until(lambda: application.process.poll() is not None)
             assert application.process.returncode == -signal_number

@@ -1,0 +1,88 @@
+"""Makes one stop command count as one SIGTERM.
+
+A supervisor may signal a whole process group, in which a launcher such as ``uv run`` forwards its own copy. Some stop
+scripts repeat the signal until the process has exited.
+"""
+
+import os
+import signal
+import threading
+
+from kiel import clock, signals
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Optional  # noqa: F401
+
+# A SIGTERM within this time of the previous one belongs to the same stop command.
+REPEAT_SECONDS = 0.5
+
+
+class SigtermRepeats(object):
+    """Ignores the repeats of a SIGTERM. A later one ends the process.
+
+    Python runs no signal handler while the main thread is blocked in C code, such as a database driver. A thread
+    therefore restores the operating system's default action once the repeats have ended.
+    """
+
+    def __init__(self):
+        # type: () -> None
+        self._process_id = os.getpid()
+        self._ignore_until = 0.0
+        self._is_default_restored = False
+        self._stopped = threading.Event()
+        self._thread = None  # type: Optional[threading.Thread]
+
+    def start(self):
+        # type: () -> None
+        """Replace the handler that has just received SIGTERM. Do not remove that first: a repeat is most likely now."""
+        self._ignore_until = clock.now() + REPEAT_SECONDS
+        signals.install_restarting(signal.SIGTERM, self._on_sigterm)
+        thread = threading.Thread(target=self._restore_after_repeats, name="kiel-sigterm")
+        thread.daemon = True
+        try:
+            thread.start()
+        except (RuntimeError, threading.ThreadError):
+            # A process at its thread limit must still shut down. The handler covers all but blocked C code.
+            return
+        self._thread = thread
+
+    def stop(self):
+        # type: () -> None
+        """End the thread. The caller then installs the next handler."""
+        if self._thread is not None and os.getpid() == self._process_id:
+            self._stopped.set()
+            self._thread.join()
+
+    def _on_sigterm(self, *_):
+        # type: (*object) -> None
+        now = clock.now()
+        if self._is_default_restored:
+            # The signal arrived before that, so it was a repeat. Python could not run this handler sooner.
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+        elif now < self._ignore_until and os.getpid() == self._process_id:
+            self._ignore_until = now + REPEAT_SECONDS
+        else:
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+            os.kill(os.getpid(), signal.SIGTERM)
+
+    def _restore_after_repeats(self):
+        # type: () -> None
+        while clock.now() < self._ignore_until:
+            if self._stopped.wait(self._ignore_until - clock.now()):
+                return
+        # The application may have installed a handler of its own.
+        if signal.getsignal(signal.SIGTERM) == self._on_sigterm:
+            self._is_default_restored = _restore_default_action()
+
+
+def _restore_default_action():
+    # type: () -> bool
+    """Use Python's C API, because ``signal.signal`` refuses other threads. Return False if this Python lacks it."""
+    try:
+        import ctypes
+
+        set_handler = ctypes.pythonapi.PyOS_setsig
+    except (ImportError, AttributeError):
+        return False
+    set_handler(int(signal.SIGTERM), ctypes.c_void_p(int(signal.SIG_DFL)))
+    return True

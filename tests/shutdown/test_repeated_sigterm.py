@@ -1,0 +1,95 @@
+"""One stop command is one SIGTERM, however often it is delivered."""
+
+import os
+import signal
+import subprocess
+import sys
+
+import pytest
+
+from tests.support.group_trial import ROOT
+from tests.support.waiting import block_until
+
+pytestmark = pytest.mark.skipif(os.name == "nt", reason="Windows delivers no SIGTERM")
+
+# The producer's close() blocks the event loop during the shutdown. Only the scenario moves kiel's clock.
+APPLICATION = """
+import ctypes, functools, operator, os, signal, kiel
+from tornado import ioloop
+
+now = [0.0]
+kiel.clock.now = lambda: now[0]
+
+def sigterm_after(seconds):
+    now[0] += seconds
+    os.kill(os.getpid(), signal.SIGTERM)
+
+def block_in_c():
+    libc = ctypes.CDLL(None)
+    mutex = ctypes.create_string_buffer(256)
+    libc.pthread_mutex_init(mutex, None)
+    libc.pthread_mutex_lock(mutex)
+    now[0] += 1
+    # No Python code, and so no signal handler, runs between these two calls.
+    steps = functools.partial(libc.write, 1, b"blocked\\n", 8), functools.partial(libc.pthread_mutex_lock, mutex)
+    list(map(operator.methodcaller("__call__"), steps))
+
+class Producer(kiel.Producer):
+    def close(self, **options):
+        SCENARIO
+        return super(Producer, self).close(**options)
+
+loop = ioloop.IOLoop.current()
+
+def main():
+    loop.call_later(0.01, lambda: loop.add_callback(sigterm_after, 0))
+    return kiel.run_until_stopped(Producer("127.0.0.1:9092"))
+
+loop.run_sync(main)
+assert signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
+"""
+
+
+@pytest.fixture
+def start():
+    started = []
+
+    def start_application(scenario):
+        command = [sys.executable, "-c", APPLICATION.replace("SCENARIO", scenario)]
+        started.append(subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE))
+        return started[-1]
+
+    yield start_application
+    for application in started:
+        if application.poll() is None:
+            application.kill()
+        application.communicate()
+
+
+def test_each_repeat_counts_from_the_previous_one(start):
+    assert start("for seconds in 0, 0.4, 0.4, 0.4: sigterm_after(seconds)").wait() == 0
+
+
+def test_later_sigterm_ends_the_process(start):
+    assert start("sigterm_after(0.6)").wait() == -signal.SIGTERM
+
+
+def test_ctrl_c_is_no_repeat(start):
+    assert start("os.kill(os.getpid(), signal.SIGINT)").wait() == -signal.SIGINT
+
+
+def test_sigterm_to_a_new_child_is_no_repeat(start):
+    scenario = "os.fork() or sigterm_after(0) or os._exit(0); assert os.wait()[1] == signal.SIGTERM"
+    assert start(scenario).wait() == 0
+
+
+def test_later_sigterm_ends_a_process_that_is_blocked_in_c_code(start):
+    application = start("block_in_c()")
+    assert application.stdout.readline() == b"blocked\n"
+
+    def is_terminated():
+        application.terminate()
+        return application.poll() is not None
+
+    block_until(is_terminated)
+    assert application.returncode == -signal.SIGTERM
