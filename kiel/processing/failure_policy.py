@@ -27,6 +27,10 @@ log = escaping.logger(__name__)
 # process() ends after a write is refused this often. A new ACL or topic config takes a moment to reach every broker.
 MAX_REFUSALS = 3
 
+# A key counts as failing once its record's failure handling has taken this long. If it did at once, other keys would
+# overtake a busy key with occasional rejections further than the commit metadata can list.
+STALL_SECONDS = 1.0
+
 _STEP = "failure handling (dead-letter topic, retry topic or on_failure)"
 
 # The task that runs the current `on_failure` callback
@@ -62,6 +66,13 @@ class FailurePolicy:
         job = asyncio.ensure_future(self._handle(task, error, delay))
         self._in_flight[job] = task
         job.add_done_callback(self._in_flight.pop)
+        is_callback = delay is None and callable(self._on_failure)
+        timer = self._context.loop.call_later(STALL_SECONDS, self._stalled, task, is_callback)
+        job.add_done_callback(lambda _: timer.cancel())
+
+    def _stalled(self, task: Task, is_callback: bool) -> None:
+        self._tracker.stalled(task, is_callback)
+        self._context.start_soon()
 
     def _end_with(self, task: Task, error: BaseException) -> None:
         self._tracker.reset_attempts(task)
