@@ -57,7 +57,7 @@ class TopicStream:
     """
 
     # The latest end offset lookup, sent at _ends_requested_at
-    _ends: asyncio.Future[Dict[TP, Any]]
+    _ends: Optional[asyncio.Future[Dict[TP, Any]]] = None
 
     @settings.hints_required
     def __init__(
@@ -339,9 +339,14 @@ class TopicStream:
         finally:
             self._waiting -= 1
 
-    def _end_offsets(self, since: float) -> asyncio.Future[Dict[TP, Any]]:
-        """Return a Future of high watermarks that were requested after `since`. Waiting browsers share the request."""
+    def _end_offsets(self, since: float) -> Optional[asyncio.Future[Dict[TP, Any]]]:
+        """Return a Future of high watermarks that were requested after `since`. Waiting browsers share the request.
+
+        Return None while an earlier lookup is still retrying, so that lookups do not pile up during an outage.
+        """
         if self._ends_requested_at <= since:
+            if self._ends is not None and not self._ends.done():
+                return None
             consumer = self._consumer
             partitions = consumer.cluster.topics.get(self.topic) or self.window.offsets
             wanted = {(self.topic, partition): consumer.END for partition in partitions}
@@ -355,10 +360,12 @@ class TopicStream:
         consumer = self._consumer
         topic = self.topic
         ahead = self.window.ahead(seen)
-        lookup = self._end_offsets(began)
+        lookup = None
+        ends: Dict[TP, Any] = {}
         deadline = began + MAX_BEHIND_SECONDS
         while ahead and not consumer.closing:
-            error = lookup.exception() if lookup.done() else None
+            lookup = lookup or self._end_offsets(began)
+            error = lookup.exception() if lookup and lookup.done() else None
             if error is not None or clock.now() >= deadline:
                 self._warn_of_reconnect(error or "timed out catching up")
                 return None
@@ -370,7 +377,8 @@ class TopicStream:
                 passed = [partition for partition, offset in ahead.items() if positions.get(partition, 0) >= offset]
                 self.window.begin({each: seen[each] for each in passed if each not in self.window.offsets})
                 seen = self.window.at_most(seen, passed)
-            ends = lookup.result() if lookup.done() and lookup.exception() is None else {}
+            if lookup and lookup.done() and lookup.exception() is None:
+                ends = lookup.result()
             ahead = {
                 partition: offset
                 for partition, offset in self.window.ahead(seen).items()
