@@ -7,6 +7,7 @@ from tornado.concurrent import Future
 
 from kiel import clock, futures, loop_affinity
 from kiel.clients import internal_api
+from kiel.consuming.standalone_assignment import StandaloneAssignment
 from kiel.coordination.assigned_topics import AssignedTopics
 from kiel.coordination.error_pacing import AGAIN_SECONDS
 from kiel.coordination.subscription import Subscription
@@ -135,6 +136,11 @@ class Readiness(object):
         self.was_ready = self.was_ready or found is None
         return found
 
+    def requested_topics(self):
+        # type: () -> Set[str]
+        """Return the topics that the application wants to read, including those that could not start."""
+        return self._used(self._awaited_topics())
+
     def _pending(self, scope):
         # type: (Scope) -> Optional[str]
         raise NotImplementedError
@@ -260,6 +266,14 @@ class Readiness(object):
 
 class PositionReadiness(Readiness):
     """A consumer that keeps its own positions."""
+
+    def requested_topics(self):
+        # type: () -> Set[str]
+        topics = super(PositionReadiness, self).requested_topics()
+        source = internal_api.partition_source(self._consumer)
+        if isinstance(source, StandaloneAssignment):
+            return topics.union(source.called_topics())
+        return topics
 
     def _topics(self):
         # type: () -> Set[str]

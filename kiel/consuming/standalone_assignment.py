@@ -89,6 +89,11 @@ class StandaloneAssignment(PartitionSource):
                 found[topic] = self.choose(topic, set(cluster.topics[topic]).union(found.get(topic, ())))
         return found
 
+    def called_topics(self):
+        # type: () -> Set[str]
+        """Return the topics that calls have named, even if they could not start."""
+        return {topic for topic in self._starts if topic is not None}
+
     def has_started(self, topic):
         # type: (str) -> bool
         return topic in self.since

@@ -18,6 +18,7 @@ from kiel.clients.managed import ManagedConsumer
 from kiel.clients.producer import Producer
 from kiel.clients.share import ShareConsumer
 from kiel.clients.table import Table
+from kiel.clients.topic_access import TopicAccess
 from kiel.consuming.partition import PartitionReader
 from kiel.exc import ConfigurationError, UsageError, ZooKeeperError
 from kiel.processing.partition_state import RUNNING, WAITING
@@ -73,6 +74,7 @@ class StallTracker:
 
 _broker_checks: MutableMapping[Client, BrokerCheck] = weakref.WeakKeyDictionary()
 _stall_trackers: MutableMapping[Client, StallTracker] = weakref.WeakKeyDictionary()
+_topic_access: MutableMapping[Client, TopicAccess] = weakref.WeakKeyDictionary()
 
 
 def problems(client: Checked, stuck_ms: float = STUCK_MS) -> List[Problem]:
@@ -165,6 +167,9 @@ def _connection_problems(client: Client) -> List[Problem]:
 
 def _start_up_problems(consumer: Union[BaseConsumer, ShareConsumer]) -> List[Problem]:
     """Apply the condition of wait_until_ready() until it has held once, so that a rebalance fails no probe."""
+    denial = _topic_access.setdefault(consumer, TopicAccess()).problem(consumer)
+    if denial is not None:
+        return [Problem(denial)]
     readiness = internal_api.readiness(consumer)
     pending = None if readiness.was_ready else readiness.pending()
     return [] if pending is None else [Problem("starting: waiting for %s" % pending)]
@@ -355,8 +360,8 @@ class HealthHandler(web.RequestHandler):
 
     "alive" fails when a restart may help, for example when a partition has been stalled for `stuck_ms`. "ready" also
     fails while a client is disconnected, a consumer is not a member of its group, a producer's buffer is full, or
-    the process is shutting down. At start-up it fails until ``wait_until_ready()`` would return. A later rebalance
-    fails neither.
+    the process is shutting down. At start-up it fails until ``wait_until_ready()`` would return, and while a consumer
+    is denied all of its topics. A later rebalance fails neither.
 
     `details` adds the ``health()`` of group consumers and Tables, whose error messages may quote record contents.
     """

@@ -1,0 +1,95 @@
+"""The part of the readiness probe that stops a rollout with wrong ACLs."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from typing import Dict, Optional, Set, Union
+
+from kiel import clock, escaping, futures
+from kiel.clients import internal_api
+from kiel.clients.consumer import BaseConsumer
+from kiel.clients.group import GroupConsumer
+from kiel.clients.share import ShareConsumer
+from kiel.cluster.cluster import Cluster
+from kiel.exc import AuthorizationError, KielError
+from kiel.protocol import errors
+from kiel.protocol.list_offsets import LATEST, ListOffsetsPartition, ListOffsetsTopic, OffsetRequest
+
+log = escaping.logger(__name__)
+
+# Only the application's next call repeats a denied fetch. A service that consumes in its request handlers makes none
+# while it is not ready, so the denial must expire.
+DENIAL_SECONDS = 60.0
+
+_DENIED = errors.named("TOPIC_AUTHORIZATION_FAILED").code
+
+Consumer = Union[BaseConsumer, ShareConsumer]
+
+
+class TopicAccess:
+    """Detects a consumer that has been denied all of its topics from the start.
+
+    A permission that is revoked later does not count, because all processes would fail their probes at once.
+
+    A GroupedConsumer without `topics` lists the cluster's topics, and a listing omits a denied topic like a missing
+    one. The check then asks a broker. It never waits: a later probe gets the result.
+    """
+
+    def __init__(self) -> None:
+        self._described: Set[str] = set()  # the topics whose metadata a probe has seen
+        self._unlisted: Dict[str, bool] = {}  # {topic that the listing omits: whether it is denied}
+        self._is_asking = False
+
+    def problem(self, consumer: Consumer) -> Optional[str]:
+        """Return why the consumer is not ready, or None."""
+        if isinstance(consumer, BaseConsumer) and internal_api.assignment(consumer).fetcher.has_fetched:
+            return None
+        readiness = internal_api.readiness(consumer)
+        missing = _missing_topics(consumer)
+        topics = readiness.requested_topics() | missing
+        self._described = {each for each in topics if each in self._described or each in consumer.cluster.topics}
+        others = {each for each in topics if not self._is_denied(consumer, each)}
+        unlisted = {each for each in missing - self._described if self._unlisted.get(each, True)}
+        if not topics or not others <= unlisted:
+            return None
+        if others and not self._is_asking:
+            self._is_asking = True
+            internal_api.tasks(consumer).spawn(asyncio.ensure_future(self._ask(consumer.cluster, others)))
+        if others.issubset(self._unlisted):
+            return "not authorized to read any of its topics (%s); check the ACLs" % ", ".join(sorted(topics))
+        return None if readiness.was_ready else "starting: waiting for the metadata of its topics"
+
+    def _is_denied(self, consumer: Consumer, topic: str) -> bool:
+        """Whether the consumer's own requests show a denial."""
+        if topic not in self._described:
+            return isinstance(consumer.cluster.topic_errors.get(topic), AuthorizationError)
+        if isinstance(consumer, ShareConsumer):
+            # Its start-up condition already includes a successful fetch.
+            return False
+        denied_at: float = internal_api.assignment(consumer).fetcher.denied_at.get(topic, -math.inf)
+        return bool(clock.now() < denied_at + DENIAL_SECONDS)
+
+    async def _ask(self, cluster: Cluster, names: Set[str]) -> None:
+        """Use ListOffsets, because Metadata could create the topics before Kafka 0.11."""
+        first = [ListOffsetsPartition(partition_index=0, timestamp=LATEST)]
+        topics = [ListOffsetsTopic(name=name, partitions=first) for name in sorted(names)]
+        denied: Set[str] = set()
+        try:
+            # An old broker without topics lists no brokers either.
+            if cluster.brokers:
+                connection = await futures.shielded(cluster.connection(cluster.by_readiness()[0]))
+                response = await connection.send(OffsetRequest(replica_id=-1, topics=topics))
+                for topic in response.topics:
+                    denied.update(topic.name for each in topic.partitions if each.error_code == _DENIED)
+            self._unlisted = {name: name in denied for name in names}
+        except KielError as error:
+            log.debug("cannot check the permissions of missing topics; the next probe retries: %s", error)
+        finally:
+            self._is_asking = False
+
+
+def _missing_topics(consumer: Consumer) -> Set[str]:
+    if isinstance(consumer, GroupConsumer):
+        return set(internal_api.group_context(consumer).used.missing())
+    return set()
