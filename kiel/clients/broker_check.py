@@ -2,6 +2,7 @@
 
 from kiel import clock
 from kiel.clients import internal_api
+from kiel.exc import AuthenticationError
 from kiel.metrics.latency_histograms import REQUEST
 
 if False:  # Python 2.7 has no typing module.
@@ -14,6 +15,18 @@ if False:  # Python 2.7 has no typing module.
 # Probes make an idle client contact a broker at this interval. It is not ready if no response arrives in the timeout.
 BROKER_CHECK_SECONDS = 5.0
 BROKER_TIMEOUT_SECONDS = 10.0
+
+AUTHENTICATION_FAILED = "authentication with the brokers failed; check the credentials"
+
+
+def outage_reason(client):
+    # type: (Client) -> str
+    """Return why no broker responds. Probes may be public, so this includes no address or user name."""
+    failure = client.cluster.failure
+    # A retriable failure, such as an expired token, is the cause of a NoBrokersError.
+    if isinstance(failure, AuthenticationError) or isinstance(getattr(failure, "cause", None), AuthenticationError):
+        return AUTHENTICATION_FAILED
+    return "no broker is reachable"
 
 
 class BrokerCheck(object):

@@ -10,7 +10,7 @@ from tornado import web
 from kiel import clock, settings
 from kiel.clients import internal_api
 from kiel.clients.blocking import BlockingProducer
-from kiel.clients.broker_check import BrokerCheck
+from kiel.clients.broker_check import AUTHENTICATION_FAILED, BrokerCheck, outage_reason
 from kiel.clients.client import Client
 from kiel.clients.consumer import BaseConsumer
 from kiel.clients.group import GroupConsumer
@@ -126,7 +126,7 @@ def _unavailability(client: Client, stuck_ms: float) -> List[Problem]:
     if not _broker_checks.setdefault(client, BrokerCheck()).is_reachable(client):
         # The outage must not count as a stall once it is over.
         _stall_trackers.pop(client, None)
-        return [Problem("no broker is reachable")]
+        return [Problem(outage_reason(client))]
     return []
 
 
@@ -176,6 +176,8 @@ def _start_up_problems(consumer: Union[BaseConsumer, ShareConsumer]) -> List[Pro
 
 
 def _blocking_problems(health: Dict[str, Any]) -> List[Problem]:
+    if health["error"] == AUTHENTICATION_FAILED:
+        return [Problem(AUTHENTICATION_FAILED)]
     if health["state"] in BLOCKING_PROBLEMS:
         return [BLOCKING_PROBLEMS[health["state"]]]
     return [BUFFER_FULL] if health["is_buffer_full"] else []
