@@ -45,7 +45,7 @@ class Reader:
         self.service = process.Server("tutorial-service-")
         self._installs = installs
         self._shell_state = ["cd " + shlex.quote(str(folder))]
-        self._shell_state.append("unset PAYMENTS_BROKERS SHOP_BROKERS SHOP_SHUTDOWN_DELAY_MS")
+        self._shell_state.append("unset PAYMENTS_BROKERS CHECKOUT_BROKERS CHECKOUT_SHUTDOWN_DELAY_MS")
         if installs:
             self._shell_state += ["unset PYTHONPATH KIEL_PURE", "export CFLAGS=-O0"]  # compiles much faster
         else:
