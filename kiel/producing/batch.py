@@ -6,6 +6,7 @@ import itertools
 from kiel.exc import UnsupportedVersionError
 from kiel.protocol import records
 from kiel.protocol.primitives import Span
+from kiel.protocol.records import chosen
 from kiel.serde_interface import Deferred
 
 if False:  # Python 2.7 has no typing module.
@@ -23,12 +24,16 @@ if False:  # Python 2.7 has no typing module.
     # A record's timestamp, key, value and headers
     Content = Tuple[int, Optional[bytes], Optional[bytes], Headers]
 
-RECORDS_PER_STEP = 500
+# Decoding and encoding this many takes about a millisecond without the extension.
+RECORDS_PER_STEP = 200
 
 NO_SEQUENCE = -1
 
 # Batches sampled to estimate a queue's size. It may hold thousands, and is measured for every new batch.
 _SAMPLED_BATCHES = 8
+
+# The fields of a batch header that decoding its records requires
+_Header = collections.namedtuple("_Header", "count base_offset last_offset base_timestamp max_timestamp timestamp_type")
 
 
 class Identity(collections.namedtuple("Identity", ("producer_id", "epoch"))):
@@ -118,14 +123,16 @@ class Batch(object):
     ``counted_bytes`` is how much the sticky partitioner has accounted for.
 
     ``deadline`` is that of the newest record, so that no record expires early. The batch accepts no record whose
-    deadline is after ``max_deadline``.
+    deadline is after ``max_deadline``. ``is_aged`` means that this has closed it, so that it may merge with the next
+    (batch_merging.py). ``absorbed`` has (index of its first record, batch) for each one that ``builder`` still lacks.
 
     ``result`` is the latest attempt's Result until it takes effect, and ``is_pipelined`` is whether that attempt
     followed an in-flight batch. ``in_doubt`` means that some attempt may have been appended, or may still be.
     ``is_overtaken`` means that a later batch was acknowledged. A batch with a ``search_range`` of (first offset, end
     offset) is searched for there instead of sent. size_limits.py explains ``is_oversized`` and ``disconnects``.
     ``omits_trace_headers`` means that the batch has only the headers that `needed` returns.
-    ``spans_flushes`` means that it accepts records of later generations.
+    ``spans_flushes`` means that it accepts records of later generations. batch_completion.py explains
+    ``shares_sequence``.
     """
 
     __slots__ = (
@@ -161,6 +168,9 @@ class Batch(object):
         "max_deadline",
         "omits_trace_headers",
         "spans_flushes",
+        "is_aged",
+        "absorbed",
+        "shares_sequence",
     )
 
     def __init__(self, topic, partition, builder, generation, created, deadline, most_bytes=0):
@@ -179,6 +189,8 @@ class Batch(object):
         self.most_bytes = most_bytes
         self.free_bytes = 0
         self.is_full = False
+        self.is_aged = False
+        self.absorbed = ()  # type: Tuple[Tuple[int, Batch], ...]
         self.sent_bytes = 0
         self.counted_bytes = 0
         self.sent_at = None  # type: Union[float, MaybeNone]
@@ -189,6 +201,7 @@ class Batch(object):
         self.identity = NO_IDENTITY
         self.sequence = NO_SEQUENCE
         self.in_doubt = False
+        self.shares_sequence = False
         self.was_sent = False
         self.is_pipelined = False
         self.is_overtaken = False
@@ -211,7 +224,31 @@ class Batch(object):
     def is_pinned(self):
         # type: () -> bool
         """Whether a new sequence number could duplicate or reorder the batch. It succeeds under its own, or fails."""
-        return self.is_overtaken or self.in_doubt and self.sequence != NO_SEQUENCE
+        return self.is_overtaken or self.shares_sequence or self.in_doubt and self.sequence != NO_SEQUENCE
+
+    def absorb(self, later):
+        # type: (Batch) -> None
+        """Take over the records of the partition's next batch. Run `encode_absorbed` before `prepare` or `build`."""
+        self.absorbed += ((len(self.waiters), later),)
+        self.waiters += later.waiters
+        self.timestamps += later.timestamps
+        self.cost += later.cost
+        self.deadline = max(self.deadline, later.deadline)
+        self.omits_trace_headers = self.omits_trace_headers and later.omits_trace_headers
+        # This ends its turn in the sticky partitioner.
+        later.is_full = True
+
+    def encode_absorbed(self):
+        # type: () -> Iterator[None]
+        """Append the absorbed records to the builder in short steps. After an error, another call resumes the work."""
+        while self.absorbed:
+            start, later = self.absorbed[0]
+            remaining = itertools.islice(read(later), self.builder.count - start, None)
+            for number, record in enumerate(remaining):
+                if number % RECORDS_PER_STEP == 0:
+                    yield
+                self.builder.append(*record)
+            self.absorbed = self.absorbed[1:]
 
     def prepare(self, magic=2):
         # type: (int) -> Iterator[None]
@@ -257,7 +294,11 @@ class Batch(object):
     def regroup(self, groups):
         # type: (Iterable[Sequence[int]]) -> Iterator[Optional[List[Builder]]]
         """Create one builder per group of record indexes, in short steps. The last step yields the list."""
-        content = read(self)
+        content = []  # type: List[Content]
+        for record in read(self):
+            content.append(record)
+            if len(content) % RECORDS_PER_STEP == 0:
+                yield None
         builders = []  # type: List[Builder]
         for indexes in groups:
             builders.append(self.builder.like(self.builder.magic))
@@ -293,6 +334,7 @@ class Batch(object):
     def build(self, is_transactional=False):
         # type: (bool) -> bytes
         """Return the encoded batch."""
+        assert not self.absorbed
         identity = self.identity
         data = self.builder.build(identity.producer_id, identity.epoch, self.sequence, is_transactional)
         self.sent_bytes = len(data)
@@ -315,7 +357,7 @@ class Queue(object):
     ``confirmed`` is its (identity, broker id), or None after a failure. A request that got no response may still
     reach the broker before ``delayed_until``. ``is_replaced`` means that the topic or cluster was replaced, and the
     queue starts over once nothing is in flight. ``supports_headers`` is false once the broker has reported an old
-    message format.
+    message format. ``accepted_bytes`` is the uncompressed size of the largest acknowledged batch.
     """
 
     __slots__ = (
@@ -332,6 +374,7 @@ class Queue(object):
         "confirmed",
         "confirmed_at",
         "end_offset",
+        "accepted_bytes",
         "delayed_until",
         "is_replaced",
     )
@@ -352,6 +395,7 @@ class Queue(object):
         self.confirmed = None  # type: Optional[Tuple[Identity, Optional[int]]]
         self.confirmed_at = 0.0
         self.end_offset = 0
+        self.accepted_bytes = 0
         self.delayed_until = 0.0
 
     @property
@@ -415,14 +459,21 @@ def split_indexes(count, number):
 
 
 def read(batch):
-    # type: (Batch) -> List[Content]
-    """Decode a batch into [(timestamp, key, value, headers)], even if its message format has no timestamps."""
-    data = batch.builder.build()
-    content = []  # type: List[Content]
-    for each in records.batches(Span(data, 0, len(data))):
-        for columns in each.columns():
-            if columns is not None:
-                headers = columns.headers or [None] * len(columns.values)
-                timestamps = batch.timestamps[len(content) :]
-                content.extend(zip(timestamps, columns.keys, columns.values, headers))
-    return content
+    # type: (Batch) -> Iterator[Content]
+    """Decode a batch lazily into (timestamp, key, value, headers), even if its message format has no timestamps."""
+    timestamps = iter(batch.timestamps)
+    for columns in _columns(batch.builder):
+        headers = columns.headers or [None] * len(columns.values)
+        for record in zip(itertools.islice(timestamps, len(headers)), columns.keys, columns.values, headers):
+            yield record
+
+
+def _columns(builder):
+    # type: (Builder) -> Iterable[Any]
+    """Decode a builder's records without building the batch, which would compress all of them in one step."""
+    data = builder.encoded()
+    if isinstance(builder, records.BatchBuilder):
+        header = _Header(builder.count, 0, builder.count - 1, builder.base_timestamp, builder.max_timestamp, 0)
+        return chosen.decode(header, data, 0, len(data), RECORDS_PER_STEP)
+    message_sets = records.batches(Span(data, 0, len(data)))
+    return (columns for each in message_sets for columns in each.columns(RECORDS_PER_STEP) if columns is not None)

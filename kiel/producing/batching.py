@@ -17,7 +17,7 @@ from kiel.exc import (
     ProtocolError,
     UnsupportedVersionError,
 )
-from kiel.producing import batch_completion, pipelining, size_limits
+from kiel.producing import batch_completion, batch_merging, invalid_records, pipelining, size_limits
 from kiel.producing.batch import Batch, Queue, needed
 from kiel.protocol import errors, records
 
@@ -25,7 +25,7 @@ from kiel.protocol import errors, records
 NEVER = float("inf")
 
 # A batch accepts records for this part of the delivery timeout. Its records expire together, so this limits how late
-# the first one fails. A request carries one batch per partition, so a broker that takes longer builds a backlog.
+# the first one fails. Behind a broker that takes longer, batches merge (batch_merging.py).
 MAX_OPEN_FRACTION = 0.1
 
 _NO_LEADER = errors.named("LEADER_NOT_AVAILABLE").code
@@ -83,6 +83,8 @@ class Accumulator(object):
         # The queues whose next batch need not wait for a response; the longest waiting first.
         self._sendable = collections.OrderedDict() if six.PY2 else {}
         self._in_flight = {}
+        # {broker id: when it last acknowledged a batch}
+        self._acknowledged_at = {}
         self._next_due = self._next_deadline = NEVER
         self._delivery_timeout = delivery_timeout
 
@@ -206,7 +208,9 @@ class Accumulator(object):
         batch.max_deadline += open_seconds if open_seconds > self._linger else self._linger
         if queue.waiting:
             # Nothing may join it any more, or it would overtake what is in the new one.
-            queue.waiting[-1].is_full = True
+            last = queue.waiting[-1]
+            last.is_aged = not last.is_full and batch.deadline > last.max_deadline
+            last.is_full = True
         queue.waiting.append(batch)
         if batch.deadline < self._next_deadline:
             self._next_deadline = batch.deadline
@@ -275,8 +279,11 @@ class Accumulator(object):
             if broker_id not in requests and (broker_id in self.unconnected or not connection(broker_id)):
                 self.unconnected.add(broker_id)
                 continue
+            if batch.is_aged:
+                self._merge(queue, broker_id, now)
+            size = batch_merging.merged_bytes(batch) if batch.absorbed else batch.builder.size
             # The request may have exceeded socket.request.max.bytes, so each disconnect halves the limit.
-            size, limit = batch.builder.size, self._max_request_bytes >> batch.disconnects
+            limit = self._max_request_bytes >> batch.disconnects
             if broker_id in requests:
                 size, limit = size + sizes[broker_id][0], min(limit, sizes[broker_id][1])
                 if size > limit:
@@ -291,7 +298,29 @@ class Accumulator(object):
         return requests
 
     def _leaders_of_full_batches(self, leader):
-        return {leader(queue.topic, queue.partition) for queue in self._sendable if queue.waiting[0].is_full}
+        """Return the leaders that have a full batch. For a queueing broker, one that can still merge is not full."""
+        found = set()
+        for queue in self._sendable:
+            broker_id = leader(queue.topic, queue.partition)
+            batch = queue.waiting[0]
+            if batch.is_aged and self.windows[broker_id].is_queueing:
+                batch = batch_merging.mergeable(queue, self._batch_size, self._most_bytes(queue.topic), NEVER)[-1]
+            if batch.is_full:
+                found.add(broker_id)
+        return found
+
+    def _merge(self, queue, broker_id, now):
+        """Make the first waiting batch absorb the records that only its age has kept out of it."""
+        batch = queue.waiting[0]
+        max_bytes = self._most_bytes(queue.topic)
+        acknowledged_at = self._acknowledged_at.get(broker_id, -NEVER)
+        response_at = now + self.windows[broker_id].round_trip
+        for later in batch_merging.choose(queue, self._batch_size, max_bytes, acknowledged_at, response_at)[1:]:
+            del queue.waiting[1]
+            batch.absorb(later)
+            if later.generation != batch.generation:
+                self.on_moved(later.generation, batch.generation, len(later.waiters))
+        batch.is_aged = False
 
     def _due(self, queue, batch):
         """Return when a batch may be sent: immediately, after its linger and pacing, or after its retry backoff."""
@@ -354,9 +383,9 @@ class Accumulator(object):
         """The broker has room for another request."""
         self._in_flight[broker_id] -= 1
 
-    def answered(self, batch, answer, now):
-        """Return the Outcomes that follow from a batch's PartitionProduceResponse."""
-        return self.complete(batch, batch_completion.read_result(batch, answer), now)
+    def answered(self, batch, answer, now, version=invalid_records.NAMED_FROM_VERSION):
+        """Return the Outcomes that follow from a batch's PartitionProduceResponse. Only errors depend on `version`."""
+        return self.complete(batch, batch_completion.read_result(batch, answer, version), now)
 
     def unanswered(self, batch, error, now):
         """Return the Outcomes that follow when a batch's request fails without a response."""
@@ -387,8 +416,10 @@ class Accumulator(object):
         """Return the Outcomes that follow from an in-flight batch's Result. They may be those of other batches."""
         if batch.sent_bytes and (self._limits or result.kind == batch_completion.TOO_LARGE):
             self._update_size_limit(batch, result.kind, now)
-        if batch.sent_bytes > self._accepted_bytes and result.kind == batch_completion.ACKNOWLEDGED:
-            self._accepted_bytes = batch.sent_bytes
+        if result.kind == batch_completion.ACKNOWLEDGED:
+            self._acknowledged_at[batch.broker_id] = now
+            if batch.sent_bytes > self._accepted_bytes:
+                self._accepted_bytes = batch.sent_bytes
         queue = self._queues[batch.topic][batch.partition]
         outcomes = self._completion.complete(queue, batch, result, now)
         self._update(queue)

@@ -23,6 +23,9 @@ _MIN_SERVICE_SECONDS = 0.004
 # be the network's, and holding batches would then double each wait.
 _SLOW_SECONDS = 1.0
 
+# A request has waited for its predecessor if its round trip is this many times as long.
+_QUEUEING_FACTOR = 1.05
+
 # Partial batches are paced once this many are in flight, so that sparse traffic never waits.
 _PACED_FROM = 2
 
@@ -63,6 +66,9 @@ class PipelineWindow(object):
     does better to keep collecting records. A nearby or busy broker gets a ``size`` of 1. While the broker ``is_slow``,
     partial batches also wait for the requests of other partitions, and then share one request.
 
+    ``is_queueing`` means that a slow broker's overlapping requests took ever longer, so that more of them do not help.
+    On a congested link they take equally long, and do help. ``round_trip`` is that of the last request.
+
     :param round_trip: seconds that a request without replication took, such as the handshake
     :param max_in_flight: the maximum number of in-flight requests per broker
     """
@@ -73,6 +79,9 @@ class PipelineWindow(object):
         self._smoothed = round_trip
         self.size = 1
         self.is_slow = False
+        self.is_queueing = False
+        self.round_trip = 0.0
+        self._responded_at = 0.0
         self._max_batches = min(max_in_flight, MAX_IN_FLIGHT)
 
     def update(self, round_trip):
@@ -84,6 +93,18 @@ class PipelineWindow(object):
         self._network = min(self._network, round_trip)
         self._smoothed += (round_trip - self._smoothed) * _SMOOTHING
         self.size = 1 + int(self._network / max(self._smoothed - self._network, _MIN_SERVICE_SECONDS))
+
+    def detect_queueing(self, sent_at, now, delivery_timeout):
+        # type: (float, float, float) -> None
+        """Compare a request with its predecessor, after `update`. A request that was sent alone shows nothing."""
+        round_trip = now - sent_at
+        if not self.is_slow:
+            self.is_queueing = False
+        elif sent_at < self._responded_at:
+            # Round trips stop growing once the pipeline is full.
+            self.is_queueing = round_trip > min(self.round_trip * _QUEUEING_FACTOR, delivery_timeout)
+        self.round_trip = round_trip
+        self._responded_at = now
 
     def next_send_at(self, in_flight):
         # type: (List[Batch]) -> float

@@ -26,9 +26,6 @@ log = escaping.logger(__name__)
 # Kafka ignores it where there are no transactions, but checks that it is positive.
 _TRANSACTION_TIMEOUT_MS = 2 ** 31 - 1
 
-# From this version of Produce, a broker names a batch's invalid records (KIP-467). Before, all its records fail.
-_NAMES_INVALID_RECORDS = 8
-
 # Stands until there is another reason why a request has no answer.
 _NO_ANSWER = ProtocolError("the request ended without a response", "produce")
 
@@ -66,6 +63,8 @@ class Sender(object):
         self._stalled = StalledConnections(client)
         self._counts = counts
         self._acks, self._ack_timeout_ms = acks, ack_timeout_ms
+        # Without a response, a shared batch that the broker rejects cannot be split and sent again.
+        accumulator.spans_flushes = acks != 0
         self._is_idempotence_wanted = is_idempotence_wanted
         self.is_over, self.transactions, self.dropping, self.oldest_magic = False, None, None, None
         self.topics_to_recheck = list
@@ -302,6 +301,9 @@ class Sender(object):
                 batches.remove(batch)
                 self._tasks.spawn(self._search_log(batch))
                 continue
+            if batch.absorbed:
+                for _ in batch.encode_absorbed():
+                    yield
             if batch.sequence == NO_SEQUENCE and self._accumulator.rejects_headers(batch):
                 for _ in batch.drop_trace_headers():
                     yield
@@ -350,7 +352,7 @@ class Sender(object):
         self._accumulator.request_ended(broker_id)
         now, leaders = clock.now(), {}
         self._availability.answered(broker_id, now)
-        self._update_window(broker_id, connection, now - sent_at)
+        self._update_window(broker_id, connection, sent_at, now)
         pending, outcomes = {}, []
         for batch in batches:
             pending[batch.topic, batch.partition] = batch
@@ -361,9 +363,12 @@ class Sender(object):
                     continue
                 if self._acks == 0:
                     self._note_check(broker_id, batch, answer)
-                if answer.error_code and errors.lookup(answer.error_code).reaction == errors.REFRESH_METADATA:
+                if not answer.error_code:
+                    outcomes += self._accumulator.answered(batch, answer, now)
+                    continue
+                if errors.lookup(answer.error_code).reaction == errors.REFRESH_METADATA:
                     leaders[topic.name, answer.index] = answer.current_leader
-                outcomes += self._accumulator.answered(batch, answer, now)
+                outcomes += self._accumulator.answered(batch, answer, now, connection.version_for(response.request))
         for tp in pending:
             missing = ProtocolError("the response omits %s" % pending[tp].partition_name, "produce")
             outcomes += self._accumulator.unanswered(pending[tp], missing, now)
@@ -380,12 +385,14 @@ class Sender(object):
         if any(cluster.leader(*tp) in (broker_id, None) for tp in leaders):
             self._client.heal_cluster = True
 
-    def _update_window(self, broker_id, connection, round_trip):
+    def _update_window(self, broker_id, connection, sent_at, now):
         windows = self._accumulator.windows
         if self._measured.get(broker_id) is not connection:
             self._measured[broker_id] = connection
             windows[broker_id] = PipelineWindow(connection.round_trip, self._client.max_in_flight_requests)
-        windows[broker_id].update(round_trip)
+        window = windows[broker_id]
+        window.update(now - sent_at)
+        window.detect_queueing(sent_at, now, self._client.delivery_timeout_ms / 1000.0)
 
     def _note_check(self, broker_id, batch, answer):
         """Record a successful leader check. Hide its offset, because acks=0 reports none."""
@@ -399,9 +406,6 @@ class Sender(object):
     def metadata_changed(self):
         """Batches have other leaders, or fail because their topic or partition is refused or isn't there."""
         cluster = self._client.cluster
-        if cluster.metadata_source is not None:
-            _, newest = cluster.metadata_source.versions.get(ProduceRequest.key, (0, 0))
-            self._accumulator.spans_flushes = newest >= _NAMES_INVALID_RECORDS
         for topic, partition, was_sent_to in self._accumulator.waiting_tps():
             error = cluster.topic_errors.get(topic)
             is_missing = partition not in cluster.topics.get(topic, (partition,))

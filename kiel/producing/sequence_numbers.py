@@ -32,6 +32,8 @@ class SequenceNumbers(object):
     ``lacks_identity`` is whether a batch has needed a producer id since ``begin_round``.
     """
 
+    can_bump_epoch = True
+
     def __init__(self, is_on=True, is_needed=False):
         # type: (bool, bool) -> None
         self.is_on = is_on
@@ -62,7 +64,7 @@ class SequenceNumbers(object):
         assert queue.identity is not None
         batch.identity = queue.identity
         batch.sequence = queue.sequence
-        queue.sequence = (queue.sequence + batch.builder.count) & _MASK
+        queue.sequence = (queue.sequence + len(batch.waiters)) & _MASK
         return True
 
     def _is_current(self, queue):
@@ -169,6 +171,8 @@ class TransactionalSequenceNumbers(SequenceNumbers):
     ``partitions`` is None if the leaders add them (KIP-890). While ``is_held``, the previous transaction may still be
     completing, and every partition counts as unknown. The topics in ``recreated`` need a new epoch.
     """
+
+    can_bump_epoch = False
 
     def __init__(self):
         # type: () -> None

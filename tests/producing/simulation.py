@@ -9,7 +9,7 @@ from kiel.producing.batch import Identity, split_indexes
 from kiel.producing.sequence_numbers import SequenceNumbers, TransactionalSequenceNumbers
 from kiel.protocol.chunked_decoder import finish
 from kiel.protocol.produce import BatchIndexAndErrorMessage
-from tests.producing.test_batching import HUNG_UP, accumulator, answer, put
+from tests.producing.test_batching import HUNG_UP, accumulator, answer, content, put
 
 PARTITIONS = (0, 1)
 BROKERS = (1, 2)
@@ -80,6 +80,7 @@ class Simulation(object):
         self.now = 0.0
         settings.setdefault("numbering", self.sequences())
         self.accumulator = accumulator(batch_size=3, backoff=lambda attempt: 0.002, **settings)
+        self.accumulator.spans_flushes = True
         for broker in BROKERS:
             window = pipelining.PipelineWindow(0.01)
             self.accumulator.windows[broker] = window
@@ -90,6 +91,8 @@ class Simulation(object):
         self.failed = {}
         self.acknowledged = [[] for _ in PARTITIONS]
         self.peak_in_flight = 0
+        self.merged = 0
+        self._validates = True
         self.identity = self.accumulator.numbering.identity
         self._faults = [getattr(self, name) for name in faults]
         # Per broker: unread requests and unread responses of the open connection
@@ -166,7 +169,9 @@ class Simulation(object):
             return False
         result = batch_completion.Result(batch_completion.FAILED, HUNG_UP, None)
         if batch.waiters:
-            batch.build()
+            self.merged += len(batch.absorbed)
+            finish(batch.encode_absorbed())
+            assert content(batch)[1] == batch.waiters
             groups = split_indexes(batch.builder.count, self.accumulator.parts(batch))
             if len(groups) == 1:
                 return True
@@ -224,9 +229,9 @@ class Simulation(object):
             return answer("NOT_LEADER_OR_FOLLOWER")
         if not is_after_append:
             return answer(error)
-        if sum(map(len, batch.values)) > MAX_MESSAGE_BYTES:
+        if self._validates and sum(map(len, batch.values)) > MAX_MESSAGE_BYTES:
             return answer("MESSAGE_TOO_LARGE")
-        if invalid:
+        if self._validates and invalid:
             return answer("INVALID_RECORD", record_errors=[BatchIndexAndErrorMessage(batch_index=at) for at in invalid])
         response = log.append(batch)
         return answer(error) if error and not response.error_code else response
@@ -262,6 +267,10 @@ class Simulation(object):
 
     def bad_records(self):
         self.produce(self.rng.choice([OVERSIZED, INVALID, LARGE]))
+
+    def toggle_validation(self):
+        """Change the topic's configs, so that the broker can reject the retry of a batch that it has appended."""
+        self._validates = not self._validates
 
     def expire(self):
         """Advance the clock by a part of the delivery timeout, so that only the oldest batches expire."""

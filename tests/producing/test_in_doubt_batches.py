@@ -4,13 +4,12 @@ import pytest
 
 from kiel.exc import BrokerError, UncertainError
 from kiel.producing.batch import Identity
-from kiel.producing.sequence_numbers import SequenceNumbers
+from kiel.producing.sequence_numbers import SequenceNumbers, TransactionalSequenceNumbers
 from kiel.protocol.leaders import LeaderIdAndEpoch
 from kiel.protocol.produce import BatchIndexAndErrorMessage
 from tests.producing.test_batching import HUNG_UP, accumulator, answer, answered, content, hung_up, only_batch, put
 
 REJECTIONS = [
-    "MESSAGE_TOO_LARGE",
     "INVALID_RECORD",
     "TOPIC_AUTHORIZATION_FAILED",
     "OUT_OF_ORDER_SEQUENCE_NUMBER",
@@ -44,11 +43,60 @@ def test_rejected_retry_of_in_doubt_batch_fails_whole_batch_as_uncertain(doubt, 
         hung_up(acc, only_batch(acc))
     else:
         answered(acc, only_batch(acc), doubt)
-    record_errors = [BatchIndexAndErrorMessage(batch_index=0)] if name == "INVALID_RECORD" else []
-    (outcome,) = answered(acc, only_batch(acc, now=1), name, record_errors=record_errors)
+    (outcome,) = answered(acc, only_batch(acc, now=1), name)
     assert outcome.waiters == [b"a", b"b"]
     assert isinstance(outcome.error, UncertainError) and outcome.error.cause.name == name
     assert next_batch_identity(acc) == (7, 1, 0)
+
+
+def split_in_doubt(acc):
+    """Return the first half of an in-doubt batch that the broker has rejected as too large."""
+    put(acc, b"a", b"b", b"c", b"d")
+    hung_up(acc, only_batch(acc))
+    assert answered(acc, only_batch(acc, now=1), "MESSAGE_TOO_LARGE") == []
+    first = only_batch(acc, now=1)
+    assert content(first) == ((7, 0, 0), [b"a", b"b"])
+    return first
+
+
+def uncertain_values(outcomes):
+    return [value for each in outcomes if isinstance(each.error, UncertainError) for value in each.waiters]
+
+
+def test_valid_records_of_in_doubt_batch_are_retried_under_its_sequence_number():
+    acc = accumulator()
+    put(acc, b"invalid", b"valid")
+    hung_up(acc, only_batch(acc))
+    named = [BatchIndexAndErrorMessage(batch_index=0)]
+    outcomes = answered(acc, only_batch(acc, now=1), "INVALID_RECORD", record_errors=named)
+    assert uncertain_values(outcomes) == [b"invalid"]
+    assert content(only_batch(acc, now=1)) == ((7, 0, 0), [b"valid"])
+
+
+def test_acknowledged_part_frees_the_others_for_the_next_epoch():
+    acc = accumulator()
+    answered(acc, split_in_doubt(acc), "NONE", offset=0)
+    assert content(only_batch(acc, now=1)) == ((7, 1, 0), [b"c", b"d"])
+
+
+@pytest.mark.parametrize("name", ["OUT_OF_ORDER_SEQUENCE_NUMBER", "DUPLICATE_SEQUENCE_NUMBER", "UNKNOWN_SERVER_ERROR"])
+def test_all_parts_fail_as_uncertain_if_their_sequence_number_may_be_taken(name):
+    acc = accumulator()
+    assert uncertain_values(answered(acc, split_in_doubt(acc), name)) == [b"a", b"b", b"c", b"d"]
+    assert acc.used_bytes == 0 and next_batch_identity(acc) == (7, 1, 0)
+
+
+def test_part_that_is_itself_in_doubt_is_not_split_again():
+    acc = accumulator()
+    hung_up(acc, split_in_doubt(acc))
+    assert uncertain_values(answered(acc, only_batch(acc, now=2), "MESSAGE_TOO_LARGE")) == [b"a", b"b", b"c", b"d"]
+
+
+def test_in_doubt_batch_of_a_transaction_is_not_split():
+    acc = accumulator(numbering=TransactionalSequenceNumbers())
+    put(acc, b"a", b"b")
+    hung_up(acc, only_batch(acc))
+    assert uncertain_values(answered(acc, only_batch(acc, now=1), "MESSAGE_TOO_LARGE")) == [b"a", b"b"]
 
 
 @pytest.mark.parametrize("name", ["unsent", "NOT_ENOUGH_REPLICAS", "UNKNOWN_TOPIC_OR_PARTITION"])

@@ -18,6 +18,7 @@ SCENARIOS = {
     "transient faults": (TRANSIENT, False),
     "splitting": (["bad_records"], False),
     "splitting with transient faults": (TRANSIENT + ["bad_records"] * 2, True),
+    "splitting of appended batches": (["bad_records", "disconnect", "time_out", "toggle_validation"], True),
     "idle producer expires": (["lose_idle_state", "reject", "reject"], False),
     "idle producer expires and its leader changes": (["lose_idle_state", "reject", "move_leader"], True),
     "busy producer expires": (["lose_state", "reject", "bad_records", "other_producer"], True),
@@ -78,6 +79,11 @@ def test_acknowledged_records_are_in_the_log_under_any_fault(simulation, seeds):
         print("seed %d" % seed)
         ended = simulation(seed, SCENARIOS["everything"][0] + ["lose_state", "disconnect", "reject"] * 3).run()
         assert sorted(sum(ended.acknowledged, list(ended.failed))) == ended.produced
+
+
+@pytest.mark.parametrize("simulation", [Simulation, TransactionSimulation])
+def test_faults_meet_merged_batches(simulation):
+    assert sum(simulation(seed, TRANSIENT).run().merged for seed in range(4)) > 0
 
 
 def test_leader_changes_need_no_log_search(seeds):

@@ -105,12 +105,14 @@ def test_flushing_handlers_share_a_batch(cluster, call, records):
         yield producer.close()
 
 
+@pytest.mark.parametrize("acks, batches", [("all", 1), (1, 1), (0, 3)])
 @on_loop()
-def test_flush_ends_the_batch_if_an_invalid_record_would_fail_all_of_it():
+def test_flushes_share_a_batch_on_an_old_broker_unless_it_sends_no_response(acks, batches):
     with scripted_cluster(versions=KAFKA_2_0) as cluster:
-        producer = yield connected_producer(cluster, transactional_id=None)
+        producer = yield connected_producer(cluster, transactional_id=None, required_acks=acks)
         yield [produce_and_flush(producer) for _ in range(3)]
-        assert len(cluster.log("t", 0).batches) == 3
+        yield until(lambda: cluster.log("t", 0).end == 3)
+        assert len(cluster.log("t", 0).batches) == batches
         yield producer.close()
 
 

@@ -1,0 +1,75 @@
+"""Decides which waiting batches of a partition are sent as one. Callers pass the time in seconds.
+
+A batch's records expire together, so a batch closes at a tenth of the delivery timeout. But a request carries one batch
+per partition, and a broker that needs longer than that for a request would fall ever further behind. Batches that only
+their age has closed therefore merge when they are sent.
+
+A merged batch expires with its newest record, which postpones the deadlines of the others. That must not prolong the
+wait for a broker that has failed, so a batch is absorbed only if the broker has acknowledged records since it opened.
+"""
+
+import itertools
+
+if False:  # Python 2.7 has no typing module.
+    from typing import List  # noqa: F401
+
+    from kiel.producing.batch import Batch, Queue  # noqa: F401
+
+# In another batch, a record's offset delta, timestamp delta and length grow by at most this much.
+_DELTA_BYTES = 14
+
+# The Java client's default batch size, which a topic's max.message.bytes is unlikely to be below
+_SAFE_BYTES = 16384
+
+
+def choose(queue, max_records, max_bytes, acknowledged_at, response_at):
+    # type: (Queue, int, int, float, float) -> List[Batch]
+    """Return the batches to send now as one; see `mergeable`. Their response is expected at `response_at`.
+
+    A batch above the topic's unknown max.message.bytes stops a pipeline for several round trips. A pipelined batch
+    therefore stays within a size that the partition has accepted, unless it would then expire before its response.
+    """
+    if queue.in_flight:
+        safe_bytes = min(max_bytes, max(queue.accepted_bytes, _SAFE_BYTES))
+        found = mergeable(queue, max_records, safe_bytes, acknowledged_at)
+        if response_at <= found[-1].deadline:
+            return found
+    return mergeable(queue, max_records, max_bytes, acknowledged_at)
+
+
+def mergeable(queue, max_records, max_bytes, acknowledged_at):
+    # type: (Queue, int, int, float) -> List[Batch]
+    """Return the queue's first waiting batch, and those that it can absorb.
+
+    `acknowledged_at` is when the partition's leader last acknowledged a batch of any partition.
+    """
+    first = queue.waiting[0]
+    found = [first]
+    is_healthy = queue.confirmed is not None and first.failure is None
+    if not (is_healthy and first.spans_flushes):
+        return found
+    count = first.builder.count
+    size = first.builder.size
+    for later in itertools.islice(queue.waiting, 1, None):
+        if not found[-1].is_aged or later.created > acknowledged_at:
+            break
+        if later.builder.magic != first.builder.magic or not first.accepts_generation(later.generation):
+            break
+        count += later.builder.count
+        size += _absorbed_bytes(later)
+        if count > max_records or size > max_bytes:
+            break
+        found.append(later)
+    return found
+
+
+def merged_bytes(batch):
+    # type: (Batch) -> int
+    """Return an upper bound of the batch's uncompressed size, once it has encoded the batches that it absorbed."""
+    return batch.builder.size + sum(_absorbed_bytes(later) for _, later in batch.absorbed)
+
+
+def _absorbed_bytes(batch):
+    # type: (Batch) -> int
+    builder = batch.builder
+    return builder.size + (builder.count * _DELTA_BYTES if builder.magic == 2 else 0)

@@ -1,0 +1,63 @@
+"""Finds the records that made a broker reject their batch, so that the others can be retried.
+
+From Kafka 2.4, the response names them (KIP-467). An older broker returns one error for the whole batch:
+
+=========================================== ===============================================================
+Cause                                       Error
+=========================================== ===============================================================
+No key, for a compacted topic               CORRUPT_MESSAGE; INVALID_RECORD if only the request is that old
+A timestamp outside the topic's range       INVALID_TIMESTAMP
+Headers, for a message format before 0.11   UNKNOWN_SERVER_ERROR, also from Kafka 2.4
+=========================================== ===============================================================
+"""
+
+from kiel.producing.batch import NO_SEQUENCE, read
+from kiel.protocol import errors
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Dict, Optional  # noqa: F401
+
+    from kiel.exc import BrokerError  # noqa: F401
+    from kiel.producing.batch import Batch  # noqa: F401
+
+# The first version of Produce whose response names the invalid records
+NAMED_FROM_VERSION = 8
+
+MISSING_KEY = "missing key"
+TIMESTAMP = "timestamp"
+HEADERS = "headers"
+
+_HEADERS_HINT = (
+    "%s; the record has headers, so the likely cause is a topic whose message.format.version is older than 0.11. "
+    "Raise that version, or send no headers (dead letters, retry records and traced records have them)"
+)
+
+
+def possible_cause(batch, error, version):
+    # type: (Batch, BrokerError, int) -> Optional[str]
+    """Return what may be wrong with some records, if this `version` of Produce returned `error` and named none."""
+    if error.name == "INVALID_TIMESTAMP":
+        return TIMESTAMP
+    if error.name == "UNKNOWN_SERVER_ERROR" and batch.sequence == NO_SEQUENCE:
+        return HEADERS
+    if version >= NAMED_FROM_VERSION:
+        return None
+    if error.name == "INVALID_RECORD":
+        return MISSING_KEY
+    # Damage in transit has the same error, but does not repeat.
+    is_repeated = getattr(batch.failure, "code", None) == error.code
+    return MISSING_KEY if error.name == "CORRUPT_MESSAGE" and is_repeated else None
+
+
+def find(batch, cause, error):
+    # type: (Batch, str, BrokerError) -> Dict[int, BrokerError]
+    """Return {index: error} for the records that `cause` is known to apply to."""
+    if cause == MISSING_KEY:
+        return {index: error for index, (_, key, _, _) in enumerate(read(batch)) if key is None}
+    if cause == HEADERS:
+        error = errors.exception(error.code, about=batch.partition_name, text=_HEADERS_HINT % error.text)
+        return {index: error for index, (_, _, _, headers) in enumerate(read(batch)) if headers}
+    # The topic's range and the broker's clock are unknown, so only the broker can tell two timestamps apart.
+    if min(batch.timestamps) != max(batch.timestamps):
+        return {}
+    return dict.fromkeys(range(batch.builder.count), error)
