@@ -2,7 +2,7 @@
 import collections
 import sys
 
-from kiel import escaping, futures
+from kiel import clock, escaping, futures
 from kiel.exc import ProduceError, TransactionAbortedError, error_name, partition_name, text_of
 from kiel.log_once import INTERVAL_SECONDS, LogOnce
 from kiel.producing.flush_counter import FlushCounter
@@ -11,6 +11,8 @@ log = escaping.logger(__name__)
 
 # So many Futures take half a millisecond, with what waits for them.
 _FUTURES_PER_STEP = 500
+
+_MORE_FAILED = "%s: %d more records failed: %s"
 
 # Futures cannot be cancelled on Python 2.7.
 _ALREADY_DONE = ()
@@ -60,6 +62,7 @@ class Outcomes(object):
         # {(partition's name, failure): (when it may be logged again, records since)}, the oldest first
         # If the log goes to a topic that fails, each line would otherwise be the next failed record.
         self._log_once = LogOnce(log, INTERVAL_SECONDS)
+        self._count_alarm = clock.Alarm(lambda: client.loop, self._log_due_counts)
         # Outcomes of records whose Futures don't know of it yet.
         self._ended = collections.deque()
 
@@ -139,14 +142,29 @@ class Outcomes(object):
         key = partition_name(topic, partition), text_of(cause)
         more = self._log_once.admit(key, count)
         if more is None:
+            self._schedule_counts()
             return
         since = ", plus %d since the last warning" % more if more else ""
         log.warning("%s: %d records %s%s: %s", key[0], count, what, since, key[1])
 
+    def _schedule_counts(self):
+        # A BlockingProducer's records can fail before its producer has an event loop.
+        if not (self._count_alarm.is_set or self._client.closing or self._client.loop is None):
+            self._count_alarm.set_in(INTERVAL_SECONDS)
+
+    def _log_due_counts(self):
+        """Log the counts that no further failure has reported, so that they do not wait for close()."""
+        for key, more in self._log_once.take_suppressed():
+            if self._log_once.admit(key, more) is None:
+                self._schedule_counts()
+            else:
+                log.warning(_MORE_FAILED, key[0], more, key[1])
+
     def log_suppressed(self):
-        """Log what was only counted so far."""
+        """Log what was only counted so far, because the producer closes."""
+        self._count_alarm.stop()
         for (name, failure), more in self._log_once.take_suppressed():
-            log.warning("%s: %d more records failed: %s", name, more, failure)
+            log.warning(_MORE_FAILED, name, more, failure)
 
     def reject(self, waiters, topic, partition, cause, is_record_at_fault, were_sent=True):
         if self.on_failure is not None:
