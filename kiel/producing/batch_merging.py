@@ -15,6 +15,9 @@ if False:  # Python 2.7 has no typing module.
 
     from kiel.producing.batch import Batch, Queue  # noqa: F401
 
+# A batch accepts records for this part of the delivery timeout, which limits how late its first one fails.
+MAX_OPEN_FRACTION = 0.1
+
 # In another batch, a record's offset delta, timestamp delta and length grow by at most this much.
 _DELTA_BYTES = 14
 

@@ -19,19 +19,26 @@ from kiel.exc import (
 )
 from kiel.producing import batch_completion, batch_merging, invalid_records, pipelining, size_limits
 from kiel.producing.batch import Batch, Queue, needed
+from kiel.producing.batch_merging import MAX_OPEN_FRACTION
 from kiel.protocol import errors, records
 
 # When nothing is due.
 NEVER = float("inf")
 
-# A batch accepts records for this part of the delivery timeout. Its records expire together, so this limits how late
-# the first one fails. Behind a broker that takes longer, batches merge (batch_merging.py).
-MAX_OPEN_FRACTION = 0.1
-
 _NO_LEADER = errors.named("LEADER_NOT_AVAILABLE").code
 
 # After these a batch may be in the log or not; whatever else ends a request did so before it was sent.
 _UNANSWERED = (BrokerConnectionError, ProtocolError, NoBrokersError, DeadlineError)
+
+
+class PartlyAppended(Exception):
+    """``Accumulator.extend`` appended only its first ``count`` records, because of the error ``cause``."""
+
+    def __init__(self, count, cause):
+        # type: (int, Exception) -> None
+        super(PartlyAppended, self).__init__(count, cause)
+        self.count = count
+        self.cause = cause
 
 
 class Accumulator(object):
@@ -152,24 +159,34 @@ class Accumulator(object):
     def extend(self, topic, partition, timestamp, values, cost, waiter, now, deadline, generation):
         """Add records that are nothing but values as `append` does, all to one batch; `cost` is the sum of their sizes.
 
-        No more than `room` has said: else the batch is larger than it should be.
+        No more than `room` has said: else the batch is larger than it should be. Raises only PartlyAppended.
         """
-        needs_wakeup = self.append(
-            waiter, topic, partition, timestamp, None, values[0], None, cost, cost, generation, deadline, now
-        )
+        try:
+            needs_wakeup = self.append(
+                waiter, topic, partition, timestamp, None, values[0], None, cost, cost, generation, deadline, now
+            )
+        except Exception as error:  # the leader takes no batch of this codec, or memory is exhausted
+            raise PartlyAppended(0, error)
         queue = self._queues[topic][partition]
         batch = queue.waiting[-1]
         add = batch.builder.append
-        for value in itertools.islice(values, 1, None):
-            add(timestamp, None, value)
-        batch.waiters.extend([waiter] * (len(values) - 1))
-        batch.timestamps.extend([timestamp] * (len(values) - 1))
+        failure = None
+        try:
+            for value in itertools.islice(values, 1, None):
+                add(timestamp, None, value)
+        except Exception as error:
+            failure = error
+        added = batch.builder.count - len(batch.waiters)
+        batch.waiters.extend([waiter] * added)
+        batch.timestamps.extend([timestamp] * added)
         if generation != batch.generation:
-            self.on_moved(generation, batch.generation, len(values) - 1)
+            self.on_moved(generation, batch.generation, added)
         batch.free_bytes = batch.most_bytes - batch.builder.size
         if len(batch.waiters) >= self._batch_size or batch.free_bytes <= 0:
             batch.is_full = True
         self._update(queue)
+        if failure is not None:
+            raise PartlyAppended(1 + added, failure)
         return needs_wakeup or batch.is_full
 
     def unacknowledged(self, topic, partition):

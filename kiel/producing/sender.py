@@ -221,7 +221,7 @@ class Sender(object):
         """It couldn't be sent. Whatever went wrong, nobody is left waiting."""
         if not isinstance(error, KielError):
             self._tasks.log_error(error)
-            error = _NO_ANSWER
+            error = ProtocolError("cannot build or write the request: %r" % error, "produce")
         self._end_without_response(id(request), error)
 
     def _sent(self, request, sending):
@@ -340,7 +340,12 @@ class Sender(object):
 
     @gen.coroutine
     def _search_log(self, batch):
-        result = yield written_batch_search.search(self._client, batch)
+        try:
+            result = yield written_batch_search.search(self._client, batch)
+        except Exception as error:  # Without a result, the batch would block its partition for good.
+            self._tasks.log_error(error)
+            failure = ProtocolError("cannot search the log of %s: %r" % (batch.partition_name, error), "fetch")
+            result = batch_completion.Result(batch_completion.RETRIABLE, failure, None)
         self._settle(self._accumulator.complete(batch, result, clock.now()))
         self.schedule()
 

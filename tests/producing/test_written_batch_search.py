@@ -5,6 +5,7 @@ from tornado import gen
 from tornado.concurrent import Future
 
 from kiel import DeadlineError, TransactionAbortedError, UncertainError
+from kiel.producing import written_batch_search
 from kiel.producing.written_batch_search import FETCH_BYTES
 from kiel.protocol import records
 from kiel.protocol.fetch import FetchResponse
@@ -50,6 +51,23 @@ def test_log_search_recovers_offsets_of_batches_with_lost_responses(response):
         futures = yield lose_responses(cluster, producer, foreign=b"x" * (FETCH_BYTES - 100))
         assert [each.offset for each in (yield futures + [producer.produce("t", b"d")])] == [2, 3, 4, 5]
         assert values_in(cluster.log("t"))[2:] == VALUES + [b"d"]
+        yield producer.close()
+
+
+@pytest.mark.parametrize("error", [AttributeError, MemoryError])
+@on_loop()
+def test_search_is_repeated_after_an_unexpected_error(error, monkeypatch, logbook):
+    class BrokenOnce(object):
+        def batches(self, span):
+            monkeypatch.setattr(written_batch_search, "records", records)
+            raise error("planted")
+
+    monkeypatch.setattr(written_batch_search, "records", BrokenOnce())
+    with one_topic() as cluster:
+        producer = yield connected(cluster, batch_size=1)
+        futures = yield lose_responses(cluster, producer)
+        assert [each.offset for each in (yield futures)] == [2, 3, 4]
+        logbook.expect("planted")
         yield producer.close()
 
 
