@@ -5,6 +5,8 @@ state for the producer accepts any sequence number instead. A partition therefor
 leader has acknowledged one under the current producer id and epoch, and again after a failure or an idle period.
 """
 
+from kiel.producing.batch_merging import MAX_OPEN_FRACTION
+
 if False:  # Python 2.7 has no typing module.
     from typing import List  # noqa: F401
 
@@ -98,6 +100,9 @@ class PipelineWindow(object):
         # type: (float, float, float) -> None
         """Compare a request with its predecessor, after `update`. A request that was sent alone shows nothing."""
         round_trip = now - sent_at
+        if self.is_queueing and round_trip > 2 * self._network + MAX_OPEN_FRACTION * delivery_timeout:
+            # Batches still close faster than the broker takes them, so pipelining would rebuild its queue.
+            self.is_slow = True
         if not self.is_slow:
             self.is_queueing = False
         elif sent_at < self._responded_at:
