@@ -20,8 +20,8 @@ WITHOUT_BATCH = (
     "effect; pass batch=True to acknowledge or commit the handler's own input"
 )
 OUTSIDE_HANDLER = (
-    "acknowledge(topic) was called outside the handler of consume_until_closed(), so it has no effect until the "
-    "handler returns; call it in the handler. Before Tornado 6.1, a handler that has yielded executor.submit() "
+    "acknowledge(topic) was called outside the handler of topic %s, so it has no effect until the handler returns; "
+    "remove the call, or move it into the handler. Before Tornado 6.1, a handler that has yielded executor.submit() "
     "counts as outside; yield IOLoop.run_in_executor() instead"
 )
 
@@ -65,7 +65,7 @@ class CallAcknowledgements(object):
         # With manual commits, the caller may be the handler's worker, which is about to commit.
         if batch.has_manual_commits or self.has_finished_call:
             return True
-        batch.assignment.overrides.warn_once(OUTSIDE_HANDLER)
+        batch.assignment.overrides.warn_once(OUTSIDE_HANDLER % batch.topic)
         return False
 
     @property
@@ -120,17 +120,6 @@ class CallAcknowledgements(object):
             batch.consumer.acknowledge(batch.topic)
         else:
             batch.assignment.acknowledge_first(batch.tracked, count)
-
-    def is_call_rewound(self):
-        # type: () -> bool
-        """Whether the running call's records are still assigned, and no partition has moved past its first one."""
-        batch = self._batch
-        are_rewound = []
-        for partition, offsets in batch.offsets_of_call().items():
-            reader = batch.assignment.reader((batch.topic, partition))
-            if reader is not None and reader.position is not None:
-                are_rewound.append(reader.position <= offsets[0])
-        return bool(are_rewound) and all(are_rewound)
 
     def rewind_committed_call(self):
         # type: () -> None

@@ -14,7 +14,7 @@ from kiel.consuming.handler_call import HandlerCall
 from kiel.exc import ConfigurationError, HandlerTimeoutError, KielError
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Iterator, List, Optional  # noqa: F401
+    from typing import Any, Callable, Dict, Iterator, List, Optional  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401
     from tornado.ioloop import IOLoop  # noqa: F401
@@ -48,8 +48,12 @@ TIMED_OUT = (
     "If it hangs in a thread, that thread keeps the process from exiting, unless the program calls os._exit()"
 )
 ABORTED = (
-    "the handler returned after its transaction had aborted; to reject or skip a record, catch the error within "
-    "that transaction, and commit it"
+    "the handler returned after its transaction had aborted. Let it raise the error, so that the log shows the cause. "
+    "To reject a record, commit its dead letter in the first transaction, or seek past it"
+)
+OUTPUT_ONLY = (
+    "the handler's first transaction aborted, so its second one committed output without the input; check for a "
+    "duplicate. To retry, raise the error. To reject a record, do so within the first transaction"
 )
 
 
@@ -66,7 +70,7 @@ class HandlerRunner(object):
         self._deadline = clock.Alarm(io_loop, self._time_out)
         self._running = None  # type: Optional[Future[None]]
         self._call = None  # type: Optional[HandlerCall]
-        self._has_omitted_seek = False  # whether a call has begun a transaction after an abort, without a seek
+        self._with_output = {}  # type: Dict[int, int]  # shared by every HandlerCall
         self._slice_began = 0.0
         self._has_waited = False  # whether the event loop has run since the slice began
         self._next_pause_at = 0.0
@@ -131,7 +135,9 @@ class HandlerRunner(object):
                 for future in self._await(batch, result):
                     yield future
             if self._call is not None:
-                self._finish_call(self._call)
+                if self._call.is_rewound:
+                    raise KielError(OUTPUT_ONLY if self._call.has_committed_after_abort else ABORTED)
+                self._end_call()
             now = clock.now()
             if now < slice_end and fetcher.changes == changes and state.phase == RUNNING:
                 batch.handled += step
@@ -155,18 +161,8 @@ class HandlerRunner(object):
 
     def _call_in_scope(self, argument):
         # type: (object) -> object
-        # A seek past a record needs its offset.
-        self._call = HandlerCall(self._batch, may_seek=self._batch.wants_records and not self._has_omitted_seek)
+        self._call = HandlerCall(self._batch, self._with_output)
         return self._call.run_in_task(self._handler, argument)
-
-    def _finish_call(self, call):
-        # type: (HandlerCall) -> None
-        """A call whose transaction aborted has failed, even though the handler has returned."""
-        if call.is_rewound:
-            if call.has_begun_after_abort:
-                self._has_omitted_seek = True
-            raise KielError(ABORTED)
-        self._end_call()
 
     def _end_call(self):
         # type: () -> None
