@@ -28,7 +28,7 @@ def servers(version, running_zookeeper, logbook):
             zookeeper.start()
             yield kafka, zookeeper
             zookeeper.stop()
-    for text in "no broker could be reached", "its partitions are stalled", "has been refused for":
+    for text in "no broker could be reached", "its partitions are stalled", "has been refused for", "was not found":
         logbook.allow(text)
 
 
