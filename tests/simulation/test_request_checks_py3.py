@@ -4,7 +4,7 @@ import dataclasses
 
 import pytest
 
-from tests.simulation.checks import check, fencing, requests
+from tests.simulation.checks import check, failures, fencing, requests
 from tests.simulation.history import ACKNOWLEDGED, FAILED, FAULT, FENCED, UNCERTAIN, Condition, History, Record
 from tests.simulation.request_trace import Batch, Request
 from tests.simulation.settings import choose
@@ -78,6 +78,25 @@ def test_batch_in_doubt_keeps_its_sequence_or_fails_as_uncertain(retry, outcome,
     trace = [produce(1, 0, is_answered=False), produce(2, 0, **retry)]
     records = [Record(0, "app", TOPIC, outcome=outcome)]
     assert kinds(requests.batches_in_doubt_keep_their_sequence, trace, records=records) == expected
+
+
+@pytest.mark.parametrize("sequence, is_answered, violations", [(0, True, 0), (0, False, 1), (1, True, 2)])
+def test_only_an_acknowledged_part_under_the_same_sequence_removes_doubt(sequence, is_answered, violations):
+    whole = request("produce", 1, batches=(Batch(TOPIC, 0, (7, 0), 0, (0, 1), None),), is_answered=False)
+    trace = [whole, produce(2, 0, sequence=sequence, is_answered=is_answered), produce(3, 1, producer=(7, 1))]
+    records = [Record(each, "app", TOPIC, outcome=ACKNOWLEDGED) for each in range(2)]
+    found = kinds(requests.batches_in_doubt_keep_their_sequence, trace, records=records)
+    assert found == ["batch in doubt renumbered"] * violations
+
+
+@pytest.mark.parametrize("acknowledged_at, timeouts, is_late", [(1.1, 2, False), (0.9, 2, True), (1.1, 4, True)])
+def test_record_may_take_two_timeouts_only_while_the_broker_acknowledges(acknowledged_at, timeouts, is_late):
+    finished_at = 1 + timeouts * choose(1).producer["delivery_timeout_ms"] / 1000
+    records = [
+        Record(0, "app", TOPIC, outcome=ACKNOWLEDGED, finished_at=acknowledged_at),
+        Record(1, "app", TOPIC, partition=0, outcome=UNCERTAIN, produced_at=1, finished_at=finished_at),
+    ]
+    assert kinds(failures.records_finish_in_time, [produce(0.5, 0)], records=records) == ["late outcome"] * is_late
 
 
 @pytest.mark.parametrize("producer, is_valid", [((7, 1), True), ((7, 0), False), ((8, 0), False)])

@@ -2,6 +2,7 @@
 
 import math
 
+from tests.simulation import request_trace
 from tests.simulation.checks.exemptions import AFTERMATH_SECONDS, faults_during, has_id_from_before
 from tests.simulation.history import (
     ACKNOWLEDGED,
@@ -202,6 +203,22 @@ def _is_late(history, record, due):
     return record.finished_at > due + cpu_seconds + TOLERANCE_SECONDS
 
 
+def _may_have_merged(history, record, due):
+    """Whether the record's producer may have received an acknowledgement while the record waited, before `due`.
+
+    Manual: "Batches merge only while the broker acknowledges records".
+    """
+    for request, batch in request_trace.batches(history):
+        is_acknowledged = request.is_answered and batch.offset is not None
+        if request.process != record.producer or not is_acknowledged or request.handled_at > due:
+            continue
+        others = [history.records[each] for each in batch.record_ids]
+        was_earlier = any(each.outcome == ACKNOWLEDGED and each.finished_at < record.produced_at for each in others)
+        if not was_earlier and record.id not in batch.record_ids:
+            return True
+    return False
+
+
 def records_finish_in_time(history):
     """Records of produce_many() finish together, so only those with their own result have a deadline."""
     timeout = history.settings.producer["delivery_timeout_ms"] / 1000
@@ -209,10 +226,13 @@ def records_finish_in_time(history):
     limit = timeout + timeout / 10 + 2 * history.settings.producer["linger_ms"] / 1000
     for record in history.records:
         elapsed = record.finished_at - record.produced_at
+        due = record.produced_at + limit
         yield APPLIED
         if record.outcome == PENDING:
             yield Violation("unresolved Future", f"{record} has no outcome")
-        elif record.partition is not None and _is_late(history, record, record.produced_at + limit):
+        elif record.partition is not None and _is_late(history, record, due):
+            if _may_have_merged(history, record, due) and not _is_late(history, record, due + limit):
+                continue
             yield Violation("late outcome", f"{record} took {elapsed:.3f} s, with a delivery timeout of {timeout} s")
 
 

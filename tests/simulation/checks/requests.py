@@ -115,17 +115,29 @@ def _record_batches(history):
     return [] if history.jobs or not history.settings.is_idempotent else request_trace.batches(history)
 
 
+def _shares_sequence(part, whole):
+    return part[:4] == whole[:4] and set(part.record_ids) < set(whole.record_ids)
+
+
 def batches_in_doubt_keep_their_sequence(history):
-    """A batch that was stored or got no response is retried unchanged, and never fails definitely."""
+    """A batch that was stored or got no response is retried unchanged, and never fails definitely.
+
+    A part of it may take its sequence number. If that is acknowledged, the batch and its successors were never stored.
+    """
     in_doubt = {}
     for request, batch in _record_batches(history):
-        earlier = {in_doubt[each] for each in batch.record_ids if each in in_doubt}
+        earlier = [in_doubt[each] for each in batch.record_ids if each in in_doubt]
         if earlier:
             yield APPLIED
-            if earlier != {batch[:5]}:
+            if not all(batch[:5] == each[:5] or _shares_sequence(batch, each) for each in earlier):
                 yield Violation("batch in doubt renumbered", _describe(request, batch))
+        is_acknowledged = batch.offset is not None and request.is_answered
+        if is_acknowledged and any(_shares_sequence(batch, each) for each in in_doubt.values()):
+            for record_id, each in list(in_doubt.items()):
+                if each[:3] == batch[:3] and each.sequence >= batch.sequence:
+                    del in_doubt[record_id]
         if batch.offset is not None or not request.is_answered:
-            in_doubt.update(dict.fromkeys(batch.record_ids, batch[:5]))
+            in_doubt.update(dict.fromkeys(batch.record_ids, batch))
     for record in (history.records[each] for each in in_doubt):
         if record.outcome == FAILED and not record.is_transactional:
             yield Violation("batch in doubt failed definitely", f"{record} failed with {record.cause}")
