@@ -3,11 +3,13 @@
 import collections
 import contextlib
 import json
+import re
+import socket
 import sqlite3
 import time
 
 import pytest
-from tornado import gen, httpclient, ioloop
+from tornado import gen, httpclient, ioloop, iostream
 
 import kiel
 from tests.support import admin, needs, process, shop_example
@@ -22,6 +24,7 @@ TICK_SECONDS = 0.05
 PARTITIONS = 6
 ORDERS_PER_STEP = 500
 BROWSERS_PER_SECOND = 50
+REQUEST = b"%s HTTP/1.1\r\nHost: shop\r\nContent-Type: application/x-www-form-urlencoded\r\nContent-Length: %d\r\n\r\n"
 
 # The shop's insert is idempotent, so "writes" records what its table would hide.
 SCHEMA = """
@@ -170,7 +173,7 @@ class Browsers(object):
         self.total = 0
         self.waiting = set()
         self.most_waiting = 0
-        self._http = httpclient.AsyncHTTPClient(force_instance=True, max_clients=900)
+        self._idle = collections.defaultdict(list)  # {port: connections}
 
     @gen.coroutine
     def arrive(self):
@@ -184,22 +187,39 @@ class Browsers(object):
             self.most_waiting = max(self.most_waiting, len(self.waiting))
             yield gen.sleep(1.0 / BROWSERS_PER_SECOND)
         yield orders
-        self._http.close()
+        for streams in self._idle.values():
+            for stream in streams:
+                stream.close()
+
+    @gen.coroutine
+    def _request(self, port, line, body=b""):
+        """Tornado's client has no keep-alive, and would need about as much CPU time as the shop."""
+        if self._idle[port]:
+            stream = self._idle[port].pop()
+        else:
+            stream = yield iostream.IOStream(socket.socket()).connect(("127.0.0.1", port))
+        stream.write(REQUEST % (line, len(body)) + body)
+        head = yield stream.read_until(b"\r\n\r\n")
+        headers = dict(re.findall(b"(.+?): (.+)\r\n", head))
+        length = int(headers.get(b"Content-Length", 0))
+        content = (yield stream.read_bytes(length)) if length else b""
+        self._idle[port].append(stream)
+        raise gen.Return((int(head.split()[1]), headers.get(b"Location"), content))
 
     @gen.coroutine
     def _order(self, number):
-        while number in self.waiting:
-            url = "http://127.0.0.1:%d/orders" % self.ports[number % len(self.ports)]
+        status = None
+        while status in (None, 503):
+            port = self.ports[number % len(self.ports)]
             try:
-                response = yield self._http.fetch(url, method="POST", body="item=tea&id=%d" % number)
-                while response.code == 204:
-                    response = yield self._http.fetch(response.effective_url)
-            except (IOError, httpclient.HTTPError) as error:
-                assert getattr(error, "code", 599) in (503, 599)
-                yield gen.sleep(0.5)
-                continue
-            assert json.loads(response.body) == {"id": str(number), "item": "tea", "total": 10}
-            self.waiting.remove(number)
+                status, location, content = yield self._request(port, b"POST /orders", b"item=tea&id=%d" % number)
+                while status in (303, 204):
+                    status, _, content = yield self._request(port, b"GET " + location)
+            except IOError:
+                assert port not in self.ports, "only the killed process may drop a connection"
+                status = None
+        assert json.loads(content) == {"id": str(number), "item": "tea", "total": 10}
+        self.waiting.remove(number)
 
     def until_caught_up(self):
         """Wait for five seconds of orders, and then until only the last second's browsers are waiting."""
