@@ -93,3 +93,27 @@ def test_later_sigterm_ends_a_process_that_is_blocked_in_c_code(start):
 
     block_until(is_terminated)
     assert application.returncode == -signal.SIGTERM
+
+
+COMMAND = """
+import asyncio, signal, kiel
+from kiel.cli.commands.signals import until_stopped
+
+kiel.clock.now = lambda: 0.0
+
+async def work():
+    signal.raise_signal(signal.SIGTERM)
+    try:
+        await asyncio.Future()
+    finally:
+        signal.raise_signal(signal.SIGTERM)
+        await asyncio.sleep(0.05)
+        print("closed")
+
+assert asyncio.run(until_stopped(work())) == 128 + signal.SIGTERM
+"""
+
+
+@pytest.mark.skipif(sys.version_info < (3,), reason="these commands need Python 3")
+def test_repeat_does_not_interrupt_the_shutdown_of_a_command():
+    assert subprocess.check_output([sys.executable, "-c", COMMAND], cwd=ROOT) == b"closed\n"

@@ -7,6 +7,7 @@ import signal
 from typing import Any, Coroutine, List, Optional
 
 from kiel import signals
+from kiel.shutdown.sigterm_repeats import SigtermRepeats
 
 
 async def until_stopped(work: Coroutine[Any, Any, Optional[int]]) -> Optional[int]:
@@ -14,17 +15,20 @@ async def until_stopped(work: Coroutine[Any, Any, Optional[int]]) -> Optional[in
     loop = asyncio.get_running_loop()
     task = asyncio.ensure_future(work)
     received: List[int] = []
+    repeats = SigtermRepeats()
     # A script's background jobs ignore SIGINT. Keep ignored signals ignored.
     watched = [each for each in signals.STOP_SIGNALS if signal.getsignal(each) is not signal.SIG_IGN]
 
     def stop(number: int) -> None:
+        if received:
+            return
         received.append(number)
-        unwatch()
-        task.cancel()
-
-    def unwatch() -> None:
         for each in watched:
-            signals.remove_handler(loop, each)
+            if each == number == signal.SIGTERM:
+                repeats.start()
+            else:
+                signals.remove_handler(loop, each)
+        task.cancel()
 
     for each in watched:
         signals.add_handler(loop, each, stop)
@@ -35,4 +39,6 @@ async def until_stopped(work: Coroutine[Any, Any, Optional[int]]) -> Optional[in
             raise
         return 128 + received[0]
     finally:
-        unwatch()
+        repeats.stop()
+        for each in watched:
+            signals.remove_handler(loop, each)
