@@ -25,19 +25,19 @@ _DELTA_BYTES = 14
 _SAFE_BYTES = 16384
 
 
-def choose(queue, max_records, max_bytes, acknowledged_at, response_at):
-    # type: (Queue, int, int, float, float) -> List[Batch]
-    """Return the batches to send now as one; see `mergeable`. Their response is expected at `response_at`.
+def limit_growth(batches, accepted_bytes, response_at):
+    # type: (List[Batch], int, float) -> List[Batch]
+    """Return the first of the `mergeable` batches, for a partition that can pipeline the others.
 
-    A batch above the topic's unknown max.message.bytes stops a pipeline for several round trips. A pipelined batch
-    therefore stays within a size that the partition has accepted, unless it would then expire before its response.
+    A batch above the topic's unknown max.message.bytes stops a pipeline for several round trips. It therefore exceeds
+    the partition's `accepted_bytes` only as far as it must to outlast its response, expected at `response_at`.
     """
-    if queue.in_flight:
-        safe_bytes = min(max_bytes, max(queue.accepted_bytes, _SAFE_BYTES))
-        found = mergeable(queue, max_records, safe_bytes, acknowledged_at)
-        if response_at <= found[-1].deadline:
-            return found
-    return mergeable(queue, max_records, max_bytes, acknowledged_at)
+    size = batches[0].builder.size
+    for count in range(1, len(batches)):
+        size += _absorbed_bytes(batches[count])
+        if size > max(accepted_bytes, _SAFE_BYTES) and response_at < batches[count - 1].deadline:
+            return batches[:count]
+    return batches
 
 
 def mergeable(queue, max_records, max_bytes, acknowledged_at):

@@ -329,10 +329,13 @@ class Accumulator(object):
     def _merge(self, queue, broker_id, now):
         """Make the first waiting batch absorb the records that only its age has kept out of it."""
         batch = queue.waiting[0]
-        max_bytes = self._most_bytes(queue.topic)
+        window = self.windows[broker_id]
         acknowledged_at = self._acknowledged_at.get(broker_id, -NEVER)
-        response_at = now + self.windows[broker_id].round_trip
-        for later in batch_merging.choose(queue, self._batch_size, max_bytes, acknowledged_at, response_at)[1:]:
+        batches = batch_merging.mergeable(queue, self._batch_size, self._most_bytes(queue.topic), acknowledged_at)
+        can_pipeline = self._max_in_flight > 1 and self.numbering.continues(queue)
+        if can_pipeline and not window.is_queueing:
+            batches = batch_merging.limit_growth(batches, queue.accepted_bytes, now + window.round_trip)
+        for later in batches[1:]:
             del queue.waiting[1]
             batch.absorb(later)
             if later.generation != batch.generation:

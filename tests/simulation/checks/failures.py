@@ -212,7 +212,7 @@ def _may_have_merged(history, record, due):
         is_acknowledged = request.is_answered and batch.offset is not None
         if request.process != record.producer or not is_acknowledged or request.handled_at > due:
             continue
-        others = [history.records[each] for each in batch.record_ids]
+        others = [history.records[each] for each in batch.record_ids if each is not None]
         was_earlier = any(each.outcome == ACKNOWLEDGED and each.finished_at < record.produced_at for each in others)
         if not was_earlier and record.id not in batch.record_ids:
             return True
