@@ -1,18 +1,27 @@
-"""Under consume_until_closed(), a record that always fails holds only its own partition."""
+"""Under consume_until_closed(), a bad record holds only its own partition, and a rate limit does not shrink batches."""
 
 import collections
 
 from tests.simulation.history import APPLIED, Violation
 
-# A kind of Condition, whose subject is a LoopRun
+# Kinds of Condition, whose subject is a LoopRun
 BAD_RECORDS = "a loop has bad records"
+RATE_LIMIT = "the sink of a loop has a rate limit"
 
 # `records` are the topic's Records, `bad` has ids, and `finished` the ids that the handler has finished, in order.
 LoopRun = collections.namedtuple("LoopRun", "process records bad finished")
 
 
 def bad_record_holds_only_its_partition(history):
-    for run in history.subjects(BAD_RECORDS, 0, history.now()):
+    yield from _check_finished(history, BAD_RECORDS, "bad record held healthy ones")
+
+
+def loop_keeps_up_with_rate_limit(history):
+    yield from _check_finished(history, RATE_LIMIT, "loop fell behind a rate-limited sink")
+
+
+def _check_finished(history, condition, unfinished):
+    for run in history.subjects(condition, 0, history.now()):
         for partition in sorted({each.partition for each in run.records}):
             yield APPLIED
             ids = [each.id for each in run.records if each.partition == partition]
@@ -22,7 +31,7 @@ def bad_record_holds_only_its_partition(history):
             if finished != ids[: len(finished)]:
                 yield Violation("loop lost, repeated or reordered a record", text)
             elif len(finished) < first_bad:
-                yield Violation("bad record held healthy ones", text)
+                yield Violation(unfinished, text)
 
 
-CHECKS = (bad_record_holds_only_its_partition,)
+CHECKS = (bad_record_holds_only_its_partition, loop_keeps_up_with_rate_limit)

@@ -1,9 +1,10 @@
-"""consume_until_closed() works through a backlog in which some records always fail, and others fail once."""
+"""consume_until_closed() works through a backlog in which some records always fail, or whose sink has a rate limit."""
 
 import asyncio
+import math
 
 import kiel
-from tests.simulation.checks.handler_loops import BAD_RECORDS, LoopRun
+from tests.simulation.checks.handler_loops import BAD_RECORDS, RATE_LIMIT, LoopRun
 from tests.simulation.history import record_id
 from tests.simulation.process import InjectedFailure
 from tests.simulation.workloads.groups import consumer_settings
@@ -11,6 +12,10 @@ from tests.simulation.workloads.groups import consumer_settings
 # This is enough to narrow every batch, but not for one backoff per healthy record.
 RUN_SECONDS = 20
 BUFFERS = ({}, dict(prefetch_bytes=2**12, max_bytes=2**10))
+
+
+class Throttled(kiel.Retry, InjectedFailure):
+    """A Retry whose traceback is expected in the log."""
 
 
 async def run_beside_bad_records(is_batch, backlog, process):
@@ -30,7 +35,31 @@ async def run_beside_bad_records(is_batch, backlog, process):
             raise InjectedFailure("invalid")
         run.finished.extend(ids)
 
-    settings = consumer_settings(process, deserializer=record_id, max_wait_time=500, **random.choice(BUFFERS))
+    await _run_loop(process, topic, handle, is_batch, **random.choice(BUFFERS))
+
+
+async def run_with_rate_limit(backlog, process):
+    """The sink accepts one call a second, so full batches need a quarter of the run."""
+    history = process.world.history
+    run = LoopRun(process.name, backlog, set(), [])
+    history.mark(RATE_LIMIT, run)
+    raises_retry = process.random.choice([False, True])
+    accepts_at = 0
+
+    def handle(ids):
+        nonlocal accepts_at
+        wait = accepts_at - history.now()
+        if wait > 0:
+            raise Throttled(after_ms=math.ceil(wait * 1000)) if raises_retry else InjectedFailure("too many requests")
+        accepts_at = history.now() + 1
+        run.finished.extend(ids)
+
+    sizes = dict(max_poll_records=4 * len(backlog) // RUN_SECONDS, max_bytes=2**20, prefetch_bytes=2**23)
+    await _run_loop(process, backlog[0].topic, handle, True, **sizes)
+
+
+async def _run_loop(process, topic, handle, is_batch, **options):
+    settings = consumer_settings(process, deserializer=record_id, max_wait_time=500, **options)
     consumer = await process.connect(kiel.ManagedConsumer, process.name, [topic], **settings)
     await consumer.wait_until_ready()
     # The simulation's shorter backoff would hide a loop that waits as a whole.

@@ -1,0 +1,75 @@
+"""A batch loop keeps up with a limited or recovering sink while records keep arriving."""
+
+import math
+
+import pytest
+from tornado import gen
+
+import kiel
+from kiel import clock
+from tests.support.clients import consumer_of
+from tests.support.loop import on_loop
+from tests.support.waiting import until
+
+PARTITIONS = 12
+TICKS = 30
+
+
+class Sink(object):
+    """Its values are [partition, offset, arrival time]. Times are in seconds."""
+
+    def __init__(self, interval=0, has_retry_after=False, outage=0, largest=500, duration=0.02):
+        self._interval = interval
+        self._has_retry_after = has_retry_after
+        self._largest = largest
+        self._duration = duration
+        self._outage_end = clock.now() + outage
+        self._accepts_at = self._outage_end
+        self.offsets = [[] for _ in range(PARTITIONS)]
+        self.longest_delay = 0
+
+    @gen.coroutine
+    def __call__(self, values):
+        wait = self._accepts_at - clock.now()
+        if wait > 0 and self._has_retry_after:
+            raise kiel.Retry("refused", after_ms=math.ceil(wait) * 1000)
+        if wait > 0 or len(values) > self._largest:
+            raise IOError("refused")
+        self._accepts_at = clock.now() + self._interval
+        yield gen.sleep(self._duration)
+        for partition, offset, arrival in values:
+            self.offsets[partition].append(offset)
+            self.longest_delay = max(self.longest_delay, clock.now() - max(arrival, self._outage_end))
+
+
+# name: (the sink, seconds between arrivals, records per arrival, longest delay)
+SINKS = {
+    "one call a second": (dict(interval=1), 0.25, 8, 3),
+    "one call a second, with Retry": (dict(interval=1, has_retry_after=True), 0.25, 8, 3),
+    "one call in 5 s, with Retry": (dict(interval=5, has_retry_after=True), 0.5, 8, 9),
+    "outage": (dict(outage=20, duration=1), 1, 8, 5),
+    "at most 20 records": (dict(largest=20), 0.25, 100, 10),
+}
+
+
+@pytest.mark.parametrize("name", sorted(SINKS))
+@on_loop(120)
+def test_loop_keeps_up(kiel_cluster, logbook, name):
+    options, tick_seconds, count, longest_delay = SINKS[name]
+    kiel_cluster.create_topic("t", PARTITIONS)
+    settings = dict(retry_backoff_ms=100, retry_backoff_max_ms=1000, max_wait_time=500, max_poll_records=500)
+    consumer = yield consumer_of(kiel_cluster, **settings)
+    sink = Sink(**options)
+    loop = kiel.consume_until_closed(consumer, "t", sink, batch=True, start=consumer.BEGINNING)
+    sent = [0] * PARTITIONS
+    for tick in range(TICKS):
+        partition = tick % PARTITIONS
+        values = [[partition, sent[partition] + each, clock.now()] for each in range(count)]
+        kiel_cluster.produce_many("t", values, partition=partition)
+        sent[partition] += count
+        yield gen.sleep(tick_seconds)
+    yield until(lambda: sum(map(len, sink.offsets)) >= sum(sent), longest_delay)
+    yield [consumer.close(), loop]
+    assert sink.offsets == [list(range(each)) for each in sent]
+    assert sink.longest_delay < longest_delay
+    logbook.expect("refused")
