@@ -61,7 +61,7 @@ class LatestPolicy(object):
         self._group = group
         self._cluster = group.client.cluster
         self._connected_at = _now()
-        self._met_starting_broker = self._cluster.is_from_starting_broker
+        self.met_starting_broker = self._cluster.is_from_starting_broker  # so every topic looks new
         self.group_starts = {}  # type: Dict[str, GroupStart]
         self._growth = {}  # type: Dict[str, Tuple[int, float]]  # {topic: (partition count, when that was first seen)}
 
@@ -177,14 +177,6 @@ class LatestPolicy(object):
         if was_running and _now() - pattern_start < FIRST_USE_MS:
             return Lookup(pattern_start, LATEST, None)
         return None
-
-    def after_starting_broker(self, lookup):
-        # type: (Lookup) -> Lookup
-        """A starting broker has hidden whether a topic is new. Where timestamps allow it, that delay skips nothing."""
-        is_delayed = self._met_starting_broker and _now() - self._connected_at < SETTLING_MS
-        if is_delayed and lookup.since == LATEST:
-            return lookup._replace(since=self._connected_at)
-        return lookup
 
     def has_had_owner(self, tp):
         # type: (TP) -> bool

@@ -53,7 +53,10 @@ class OffsetRequest(Request):
     """`replica_id` is -1 for a consumer. With `isolation_level` 1 LATEST is the last stable offset.
 
     `timeout_ms` bounds the time that the broker may wait for tiered storage.
+    With ``by_segment``, a timestamp finds the first offset of the last log segment that has not changed since then.
     """
+
+    by_segment = False
 
     api, key, versions, flexible_from = "offset", 2, (0, 10), 6
     kafka = "0.8"
@@ -68,9 +71,12 @@ class OffsetRequest(Request):
 
     def least_version(self):
         """Version 0 knows the ends of a partition, and of times only where its segments begin."""
-        if any(each.timestamp >= 0 for topic in self.topics for each in topic.partitions):
+        if not self.by_segment and any(each.timestamp >= 0 for topic in self.topics for each in topic.partitions):
             return 1, "0.10.1"
         return super(OffsetRequest, self).least_version()
+
+    def last_version(self):
+        return 0 if self.by_segment else super(OffsetRequest, self).last_version()
 
     def for_version(self, version):
         if version >= 2 or not self.isolation_level:

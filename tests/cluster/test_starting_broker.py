@@ -8,7 +8,6 @@ from tornado import gen
 
 import kiel
 from kiel.cluster.cluster import STARTING_SECONDS
-from kiel.coordination.subscription import Subscription
 from kiel.protocol import records
 from kiel.protocol.metadata import MetadataResponse
 from tests.support.batches import batch
@@ -16,7 +15,7 @@ from tests.support.clients import connected, consumer_of, member_of
 from tests.support.group_scripts import Bearing
 from tests.support.loop import on_loop
 from tests.support.old_scripted import BEFORE_0_10, begin_starting, finish_starting
-from tests.support.scripted import KAFKA_0_10, KAFKA_2_0, ScriptedCluster
+from tests.support.scripted import KAFKA_0_10, KAFKA_2_0, Error, ScriptedCluster
 from tests.support.waiting import until
 
 
@@ -100,48 +99,77 @@ def test_producer_recreates_its_topic_right_after_an_outage(logbook):
         yield producer.close()
 
 
+def answer_segment_lookups(broker, starts):
+    """Version 0 of ListOffsets returns the `starts` of the segments that precede a timestamp. The first try fails."""
+    failures = [Error(6)]
+
+    def answer(call):
+        if call.body.topics[0].partitions[0].timestamp < 0:
+            return None
+        if failures:
+            return failures.pop()
+        response = broker.usual(call)
+        response.topics[0].partitions[0].old_style_offsets = starts
+        return response
+
+    broker.on("offset", answer)
+
+
 @pytest.mark.parametrize("topics", [["t"], re.compile("t")], ids=["list", "pattern"])
+@pytest.mark.parametrize(
+    "old_segments, expected",
+    [([0], [2]), ([], [1, 2]), ([1], [1, 2])],
+    ids=["old topic", "new topic", "broker's clock is behind"],
+)
 @on_loop(60)
-def test_new_group_that_meets_a_starting_broker_replays_nothing(topics):
+def test_new_group_that_meets_a_starting_broker_skips_only_old_partitions(topics, old_segments, expected, logbook):
     with ScriptedCluster(1, BEFORE_0_10) as kafka:
+        (broker,) = kafka.brokers
+        answer_segment_lookups(broker, old_segments)
+        begin_starting(broker)
+        options = {"auto_offset_reset": "latest", "broker_version": "0.9", "metadata_max_age_ms": 1000}
+        consumer = yield member_of(kafka, topics=topics, **options)
         kafka.topics = {"t": {0: 1}}
         kafka.put_messages("t", 0, [b"1"])
-        begin_starting(kafka.brokers[0])
-        consumer = yield member_of(kafka, topics=topics, auto_offset_reset="latest", broker_version="0.9")
-        finish_starting(kafka.brokers[0])
-        yield consumer.wait_until_ready()
+        finish_starting(broker)
+        app = Bearing(consumer, "t")
+        yield until(lambda: kafka.seen("fetch"))
         kafka.put_messages("t", 0, [b"2"])
-        assert (yield until(lambda: consumer.consume("t"))) == [2]
-        yield consumer.close()
+        yield until(lambda: 2 in app.values)
+        yield app.stop()
+    assert app.values == expected
+    if 1 not in expected:
+        logbook.expect("skips 1 records")
 
 
+@pytest.mark.parametrize("has_group", [True, False])
 @on_loop(60)
-def test_timestamps_find_the_records_since_connecting_to_a_starting_broker():
+def test_record_that_waited_for_a_starting_broker_is_delivered(has_group, logbook):
     with ScriptedCluster(1, KAFKA_2_0) as kafka:
         kafka.topics = {"t": {0: 1}}
         kafka.append("t", 0, batch([b"1"]))
         begin_starting(kafka.brokers[0])
-        consumer = yield member_of(kafka, topics=re.compile("t"), auto_offset_reset="latest")
-        recent = records.builder(2)
-        recent.append(int(time.time() * 1000) + 1, None, b"2", None)
-        kafka.append("t", 0, recent.build())
+        queued_at = int(time.time() * 1000) - 1
+        if has_group:
+            consumer = yield member_of(kafka, auto_offset_reset="latest")
+        else:
+            consumer = yield consumer_of(kafka, deserializer=int)
+            consumer.subscribe(["t"])
+        yield consumer.cluster.refresh()
+        queued = records.builder(2)
+        queued.append(queued_at, None, b"2", None)
+        kafka.append("t", 0, queued.build())
         finish_starting(kafka.brokers[0])
         assert (yield until(lambda: consumer.consume("t"))) == [2]
         yield consumer.close()
+    logbook.allow("skips 1 records")
 
 
-@pytest.mark.parametrize("version, is_new", [("0.8.2", True), ("0.9", False)])
+@pytest.mark.parametrize("version, is_starting", [("0.8.2", False), ("0.9", True)])
 @on_loop()
-def test_response_without_brokers_shows_an_empty_cluster_only_on_kafka_0_8(version, is_new):
+def test_response_without_brokers_shows_an_empty_cluster_only_on_kafka_0_8(version, is_starting):
     with ScriptedCluster(1, BEFORE_0_10) as kafka:
-        kafka.topics = {"t": {0: 1}}
         begin_starting(kafka.brokers[0])
         consumer = yield consumer_of(kafka, broker_version=version)
-        subscription = Subscription(re.compile("t"))
-        subscription.follow(consumer.cluster)
-        for _ in range(2):
-            yield consumer.cluster.refresh()
-            subscription.update(consumer.cluster)
-            assert subscription.is_new("t", 0) == is_new
-            finish_starting(kafka.brokers[0])
+        assert consumer.cluster.is_from_starting_broker == is_starting
         yield consumer.close()

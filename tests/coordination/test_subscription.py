@@ -14,7 +14,6 @@ class Metadata(object):
         self.topic_ids = {topic: topic_id for topic, (topic_id, _) in topics.items() if topic_id is not None}
         self.topic_errors = {topic: errors.exception(3) for topic in "tu" if topic not in topics}
         self.has_listed_all = True
-        self.is_from_starting_broker = False
 
 
 def apply_metadata(subscription, *responses):

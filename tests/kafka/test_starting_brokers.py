@@ -8,6 +8,7 @@ from kazoo.client import KazooClient
 from tornado import gen
 
 import kiel
+from kiel.consuming.new_partition_offsets import CLOCK_SKEW_MS
 from tests.support import admin
 from tests.support.clients import connected
 from tests.support.group_scripts import Bearing
@@ -30,6 +31,7 @@ def servers(version, running_zookeeper, logbook):
             zookeeper.stop()
     for text in "no broker could be reached", "its partitions are stalled", "has been refused for", "was not found":
         logbook.allow(text)
+    logbook.allow("the partitions are new to the group")
 
 
 @gen.coroutine
@@ -76,6 +78,8 @@ def test_handover_skips_nothing_and_a_new_group_replays_nothing(version, servers
     yield restart_without_controller(kafka, zookeeper)
     yield [app.stop() for app in leaving]
     yield all_own(staying, PARTITIONS)
+    # A new group takes more recent records for new ones.
+    yield gen.sleep(CLOCK_SKEW_MS / 1000.0)
     new = yield member("new")
     yield until(lambda: all(app.consumer.coordinator_id is None for app in staying), 30)
     zookeeper.delete("/controller")

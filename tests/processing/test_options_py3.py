@@ -105,9 +105,7 @@ def test_pattern_subscription_excludes_retry_and_dlq_topics_unless_named():
         subscription = Subscription(re.compile(pattern))
         if names is not None:
             subscription.exclude(names.is_excluded)
-        cluster = SimpleNamespace(topics=dict.fromkeys(topics, ()), topic_ids={}, has_listed_all=True)
-        cluster.is_from_starting_broker = False
-        subscription.update(cluster)
+        subscription.update(SimpleNamespace(topics=dict.fromkeys(topics, ()), topic_ids={}, has_listed_all=True))
         return subscription.topics
 
     assert set(topics) - set(subscribed(".*orders")) == {"retry.b.orders.1s"}

@@ -15,7 +15,6 @@ def test_metadata_is_refreshed_for_an_unavailable_match(name, refreshes):
     error = errors.exception(errors.named(name).code)
     cluster = SimpleNamespace(topics={"orders-1": [0]}, topic_ids={}, topic_errors={"orders-2": error})
     cluster.recently_deleted = list
-    cluster.is_from_starting_broker = False
     cluster.refusals = SimpleNamespace(is_in_use=lambda topic: True)
     cluster.naming = SimpleNamespace(avoided=lambda topics: set())
     consumer = SimpleNamespace(cluster=cluster, closing=False)
