@@ -64,6 +64,13 @@ class RecreatedTopicWarning(object):
             name = self._group.name
             log.warning(_WARNING, name, topic, partition, offset, name, topic, self._reset_options())
 
+    def note_reset(self, tp):
+        # type: (TP) -> None
+        """A lookup has positioned the partition, so its later offsets belong to the new topic."""
+        missing = self._missing.get(tp[0])
+        if missing is not None:
+            missing.offsets.pop(tp[1], None)
+
     def _reset_options(self):
         # type: () -> str
         if self._group.offsets.are_in_zookeeper:

@@ -35,12 +35,12 @@ def read_two_records(kafka, connect):
 
 
 @gen.coroutine
-def recreate(kafka, logbook):
+def recreate(kafka, logbook, values=(b"11", b"12", b"13")):
     kafka.delete("t")
     yield gen.sleep(4 * DELETED_AFTER_SECONDS)
     logbook.allow("does not exist")
     kafka.topics = {"t": {0: 1}}
-    kafka.put_messages("t", 0, [b"11", b"12", b"13"])
+    kafka.put_messages("t", 0, values)
 
 
 @pytest.mark.parametrize(
@@ -79,5 +79,21 @@ def test_one_stale_response_causes_no_warning(logbook):
         yield app.consumer.cluster.refresh()
         append(kafka, 0, 3)
         yield until(lambda: app.values == [1, 2, 3])
+        yield app.stop()
+    assert not any("old offset" in line for line in logbook.lines())
+
+
+@on_loop(60)
+def test_reaching_the_old_offset_in_the_new_topic_causes_no_warning(logbook):
+    with ScriptedCluster(1) as kafka:
+        app = yield read_two_records(kafka, member_of)
+        yield recreate(kafka, logbook, [b"11", b"12"])
+        kafka.group(GROUP).commit({("t", 0): (-1, "", -1)})
+        yield until(lambda: app.values == [1, 2, 11, 12])
+        fetches = len(kafka.seen("offset_fetch"))
+        kafka.brokers[0].on("heartbeat", [Error(27)])
+        yield until(lambda: len(kafka.seen("offset_fetch")) > fetches)
+        append(kafka, 0, 13)
+        yield until(lambda: app.values == [1, 2, 11, 12, 13])
         yield app.stop()
     assert not any("old offset" in line for line in logbook.lines())
