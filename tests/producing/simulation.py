@@ -268,9 +268,17 @@ class Simulation(object):
     def bad_records(self):
         self.produce(self.rng.choice([OVERSIZED, INVALID, LARGE]))
 
-    def toggle_validation(self):
-        """Change the topic's configs, so that the broker can reject the retry of a batch that it has appended."""
-        self._validates = not self._validates
+    def tighten_validation(self):
+        """Append batches with bad records and lose the responses. The topic's new configs then reject their retries."""
+        self.bad_records()
+        self.send()
+        self.write()
+        self._validates = False
+        while any(self._requests.values()):
+            self.serve()
+        self._validates = True
+        for broker in BROKERS:
+            self.disconnect(broker)
 
     def expire(self):
         """Advance the clock by a part of the delivery timeout, so that only the oldest batches expire."""

@@ -18,7 +18,7 @@ SCENARIOS = {
     "transient faults": (TRANSIENT, False),
     "splitting": (["bad_records"], False),
     "splitting with transient faults": (TRANSIENT + ["bad_records"] * 2, True),
-    "splitting of appended batches": (["bad_records", "disconnect", "time_out", "toggle_validation"], True),
+    "splitting of appended batches": (["bad_records", "disconnect", "tighten_validation"], True),
     "idle producer expires": (["lose_idle_state", "reject", "reject"], False),
     "idle producer expires and its leader changes": (["lose_idle_state", "reject", "move_leader"], True),
     "busy producer expires": (["lose_state", "reject", "bad_records", "other_producer"], True),
