@@ -8,7 +8,7 @@ from tests.docs import blocks
 from tests.support.cache import ROOT
 
 ALL_TOPICS = re.compile(r"\b(acknowledge|give_back)\(\)|acknowledge=True")
-DESCRIPTIONS = ("acknowledge() is ignored",)
+DESCRIPTIONS = ("acknowledge() is ignored", "acknowledge() without a topic has no effect")
 
 
 def paths(pattern):
