@@ -14,6 +14,7 @@ from kiel.consuming.assignment import Assignment
 from kiel.consuming.consume_call import PartitionSource
 from kiel.consuming.fetcher import Fetcher
 from kiel.consuming.stop_condition import StopCondition
+from kiel.consuming.topic_offsets import TopicOffsets
 from kiel.settings import Setting
 
 _V = TypeVar("_V", default=Any)
@@ -98,4 +99,5 @@ class BaseConsumer(OffsetLookup, Generic[_V, _K]):
     _fetcher: Fetcher
     _readiness: Readiness
     _source: PartitionSource
+    def _topic_offsets(self, topic: str) -> TopicOffsets: ...
     def _consume_until(self, topic: str, until: StopCondition, max_records: int) -> Future[Any]: ...

@@ -1,5 +1,6 @@
 from asyncio import Future
 from collections.abc import Mapping
+from contextlib import AbstractContextManager
 from typing import Any
 
 from kiel.clients.argument_types import Time
@@ -17,6 +18,11 @@ class OffsetLookup(Client):
     # Internal: what kiel's subclasses and internal_api.py use
     @property
     def _reads_committed(self) -> bool: ...
+    def _interrupted_by_close(self) -> AbstractContextManager[None]: ...
     def _find_offsets(
-        self, wanted: Mapping[TP, int], in_part: bool = False, uncommitted: bool = False
+        self,
+        wanted: Mapping[TP, int],
+        in_part: bool = False,
+        uncommitted: bool = False,
+        caller: Future[Any] | None = None,
     ) -> Future[dict[TP, OffsetAndTimestamp]]: ...

@@ -13,7 +13,7 @@ T = TypeVar("T")
 class SharedLookup(Generic[T]):
     """Runs one `look_up` at a time.
 
-    Cancelling a client's offset lookup does not end its retries. With one lookup per caller, they would pile up during
+    Cancelling a metadata lookup does not end its retries. With one lookup per caller, they would pile up during
     an outage.
     """
 

@@ -10,11 +10,12 @@ from typing import Any, Dict, Iterable, Optional
 
 from kiel import clock, escaping
 from kiel.clients.single import SingleConsumer
+from kiel.clients.table.shared_lookup import SharedLookup
 from kiel.exc import BrokerError, KielError, UnsupportedVersionError
 from kiel.log_once import LogOnce
 from kiel.protocol import errors
 from kiel.protocol.describe_configs import DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse
-from kiel.protocol.list_offsets import EARLIEST
+from kiel.protocol.list_offsets import EARLIEST, LATEST
 
 log = escaping.logger(__name__)
 
@@ -38,6 +39,7 @@ class TopicLookups(SingleConsumer):
         super().__init__(brokers, **options)
         self.tombstone_seconds = DEFAULT_RETENTION_SECONDS
         self._topic = topic
+        self._partition_lookup = SharedLookup(self._topic_offsets(topic).partitions)
         self._configs_due_at = -math.inf
         self._log_once = LogOnce(log)
 
@@ -48,11 +50,18 @@ class TopicLookups(SingleConsumer):
 
     async def high_watermarks(self) -> Dict[int, int]:
         """Look them up, together with current metadata. ListOffsets has no topic id to show a recreated topic."""
-        ends: Dict[int, int] = await self.end_offsets(self._topic)
-        return ends
+        self.check_usable()
+        with self._interrupted_by_close():
+            ends = await self._list_offsets(await self._partition_lookup.result(), LATEST)
+        return {partition: end for partition, end in sorted(ends.items()) if end >= 0}
 
     async def log_start_offsets(self, partitions: Iterable[int]) -> Dict[int, int]:
-        found = await self._find_offsets({(self._topic, each): EARLIEST for each in partitions})
+        return await self._list_offsets(partitions, EARLIEST)
+
+    async def _list_offsets(self, partitions: Iterable[int], timestamp: int) -> Dict[int, int]:
+        """Callers do not share this step, because an earlier request may be waiting for a dead former leader."""
+        wanted = {(self._topic, each): timestamp for each in partitions}
+        found = await self._find_offsets(wanted, caller=asyncio.current_task())
         return {partition: result.offset for (_, partition), result in found.items()}
 
     async def confirm_topic_id(self) -> None:
