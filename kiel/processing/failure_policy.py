@@ -30,6 +30,8 @@ MAX_REFUSALS = 3
 # A key counts as failing once its record's failure handling has taken this long. If it did at once, other keys would
 # overtake a busy key with occasional rejections further than the commit metadata can list.
 STALL_SECONDS = 1.0
+# A working `on_failure` can take seconds, for example to send an email.
+CALLBACK_STALL_SECONDS = 10.0
 
 _STEP = "failure handling (dead-letter topic, retry topic or on_failure)"
 
@@ -67,7 +69,8 @@ class FailurePolicy:
         self._in_flight[job] = task
         job.add_done_callback(self._in_flight.pop)
         is_callback = delay is None and callable(self._on_failure)
-        timer = self._context.loop.call_later(STALL_SECONDS, self._stalled, task, is_callback)
+        seconds = CALLBACK_STALL_SECONDS if is_callback else STALL_SECONDS
+        timer = self._context.loop.call_later(seconds, self._stalled, task, is_callback)
         job.add_done_callback(lambda _: timer.cancel())
 
     def _stalled(self, task: Task, is_callback: bool) -> None:

@@ -6,6 +6,7 @@ import pytest
 
 import kiel
 from kiel.processing import context
+from kiel.processing.failure_policy import CALLBACK_STALL_SECONDS
 from kiel.testing import EmbeddedCluster
 from tests.support.asyncio_loop import async_test
 from tests.support.processing_helpers import member, total_committed
@@ -80,7 +81,7 @@ async def test_stalled_on_failure_holds_only_its_key_and_stays_bounded(cluster, 
     async with member(cluster.brokers) as consumer:
         accepted = reject_odd(consumer, on_failure=on_failure)
         await until(lambda: calls)
-        await asyncio.sleep(5)
+        await asyncio.sleep(CALLBACK_STALL_SECONDS + 4)
         assert len(calls) <= BUFFER
         if key is one_invalid_key:
             assert len(accepted) == RECORDS // 2
@@ -89,17 +90,18 @@ async def test_stalled_on_failure_holds_only_its_key_and_stays_bounded(cluster, 
     assert calls == list(range(1, RECORDS, 2))
 
 
+@pytest.mark.parametrize("seconds, calls", [(0.1, 20), (2, 3)])
 @async_test
-async def test_busy_key_is_overtaken_no_further_for_its_rejections(cluster):
+async def test_busy_key_is_overtaken_no_further_for_its_rejections(cluster, seconds, calls):
     """The commit metadata could not list the finished records, so a rebalance would redeliver them."""
     cluster.produce_many("orders", range(RECORDS), key=one_invalid_key)
     leads = []
 
     async def on_failure(record, error):
         leads.append(accepted[-1] - record.offset)
-        await asyncio.sleep(0.1)
+        await asyncio.sleep(seconds)
 
     async with member(cluster.brokers) as consumer:
         accepted = reject_odd(consumer, on_failure=on_failure)
-        await until(lambda: len(leads) >= 20)
+        await until(lambda: len(leads) >= calls)
     assert max(leads) < RECORDS // 2
