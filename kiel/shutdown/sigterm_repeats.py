@@ -4,14 +4,23 @@ A supervisor may signal a whole process group, in which a launcher such as ``uv 
 scripts repeat the signal until the process has exited.
 """
 
+from __future__ import absolute_import
+
 import os
 import signal
 import threading
+import types
+
+import six
+from six.moves import _thread
 
 from kiel import clock, signals
 
+if six.PY2:
+    import multiprocessing.util
+
 if False:  # Python 2.7 has no typing module.
-    from typing import Optional  # noqa: F401
+    from typing import Any, Optional  # noqa: F401
 
 # A SIGTERM within this time of the previous one belongs to the same stop command.
 REPEAT_SECONDS = 0.5
@@ -28,6 +37,7 @@ class SigtermRepeats(object):
         # type: () -> None
         self._process_id = os.getpid()
         self._ignore_until = 0.0
+        self._replaced = None  # type: Any
         self._is_default_restored = False
         self._stopped = threading.Event()
         self._thread = None  # type: Optional[threading.Thread]
@@ -35,8 +45,17 @@ class SigtermRepeats(object):
     def start(self):
         # type: () -> None
         """Replace the handler that has just received SIGTERM. Do not remove that first: a repeat is most likely now."""
+        self._replaced = signal.getsignal(signal.SIGTERM)
+        if _are_threads_green():
+            # Blocked C code would also block the thread, and then no SIGTERM could end the process.
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+            return
         self._ignore_until = clock.now() + REPEAT_SECONDS
         signals.install_restarting(signal.SIGTERM, self._on_sigterm)
+        if six.PY2:
+            multiprocessing.util.register_after_fork(self, SigtermRepeats._restore_in_child)
+        elif hasattr(os, "register_at_fork"):
+            os.register_at_fork(after_in_child=self._restore_in_child)
         thread = threading.Thread(target=self._restore_after_repeats, name="kiel-sigterm")
         thread.daemon = True
         try:
@@ -52,6 +71,20 @@ class SigtermRepeats(object):
         if self._thread is not None and os.getpid() == self._process_id:
             self._stopped.set()
             self._thread.join()
+
+    def application_handler(self):
+        # type: () -> Any
+        """Return the handler that the application has passed to ``signal.signal`` since `start`, or None."""
+        handler = signal.getsignal(signal.SIGTERM)
+        if self._replaced is None or handler in (self._replaced, self._on_sigterm):
+            return None
+        return handler
+
+    def _restore_in_child(self):
+        # type: () -> None
+        """A forked child inherits the handler, but not the thread."""
+        if signal.getsignal(signal.SIGTERM) == self._on_sigterm:
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
 
     def _on_sigterm(self, *_):
         # type: (*object) -> None
@@ -73,6 +106,12 @@ class SigtermRepeats(object):
         # The application may have installed a handler of its own.
         if signal.getsignal(signal.SIGTERM) == self._on_sigterm:
             self._is_default_restored = _restore_default_action()
+
+
+def _are_threads_green():
+    # type: () -> bool
+    """Whether gevent or eventlet has replaced the functions of Python's low-level thread module."""
+    return not isinstance(_thread.get_ident, types.BuiltinFunctionType)
 
 
 def _restore_default_action():

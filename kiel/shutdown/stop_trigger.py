@@ -3,6 +3,7 @@
 import os
 import signal
 
+import six
 from tornado import ioloop, process
 from tornado.concurrent import Future
 
@@ -52,8 +53,12 @@ class StopTrigger(object):
         # type: (*object) -> None
         self._parent_poll.stop()
         self._sigterm_repeats.stop()
+        handler = self._sigterm_repeats.application_handler()
         for number in signals.STOP_SIGNALS:
             signals.remove_handler(self._signal_loop, number)
+        if handler is not None and not six.PY2:
+            # The event loop has also reset this handler, which outlasts every other kind of shutdown on Python 3.
+            signal.signal(signal.SIGTERM, handler)
         signal.signal(signal.SIGINT, signal.default_int_handler)
         self._child_signals.stop()
 

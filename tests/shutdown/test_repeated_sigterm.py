@@ -14,9 +14,10 @@ pytestmark = pytest.mark.skipif(os.name == "nt", reason="Windows delivers no SIG
 
 # The producer's close() blocks the event loop during the shutdown. Only the scenario moves kiel's clock.
 APPLICATION = """
-import ctypes, functools, operator, os, signal, kiel
+import ctypes, functools, multiprocessing, operator, os, signal, kiel
 from tornado import ioloop
 
+final_handler = [signal.SIG_DFL]
 now = [0.0]
 kiel.clock.now = lambda: now[0]
 
@@ -34,6 +35,19 @@ def block_in_c():
     steps = functools.partial(libc.write, 1, b"blocked\\n", 8), functools.partial(libc.pthread_mutex_lock, mutex)
     list(map(operator.methodcaller("__call__"), steps))
 
+def terminate_blocked_child():
+    reader, writer = os.pipe()
+    os.dup2(writer, 1)
+    context = multiprocessing.get_context("fork") if hasattr(multiprocessing, "get_context") else multiprocessing
+    child = context.Process(target=block_in_c)
+    child.start()
+    os.read(reader, 8)
+    child.terminate()
+    child.join(20)
+    if child.is_alive():
+        os.kill(child.pid, signal.SIGKILL)
+    assert child.exitcode == -signal.SIGTERM
+
 class Producer(kiel.Producer):
     def close(self, **options):
         SCENARIO
@@ -46,7 +60,7 @@ def main():
     return kiel.run_until_stopped(Producer("127.0.0.1:9092"))
 
 loop.run_sync(main)
-assert signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
+assert signal.getsignal(signal.SIGTERM) == final_handler[0]
 """
 
 
@@ -54,8 +68,8 @@ assert signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
 def start():
     started = []
 
-    def start_application(scenario):
-        command = [sys.executable, "-c", APPLICATION.replace("SCENARIO", scenario)]
+    def start_application(scenario, preamble=""):
+        command = [sys.executable, "-c", preamble + APPLICATION.replace("SCENARIO", scenario)]
         started.append(subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE))
         return started[-1]
 
@@ -83,8 +97,20 @@ def test_sigterm_to_a_new_child_is_no_repeat(start):
     assert start(scenario).wait() == 0
 
 
-def test_later_sigterm_ends_a_process_that_is_blocked_in_c_code(start):
-    application = start("block_in_c()")
+def test_sigterm_ends_a_new_child_that_is_blocked_in_c_code(start):
+    assert start("terminate_blocked_child()").wait() == 0
+
+
+@pytest.mark.skipif(sys.version_info < (3,), reason="on Python 2.7, every shutdown restores the default")
+def test_handler_installed_during_the_shutdown_is_kept(start):
+    assert start("final_handler[0] = signal.SIG_IGN; signal.signal(signal.SIGTERM, signal.SIG_IGN)").wait() == 0
+
+
+@pytest.mark.parametrize("preamble", ["", "from gevent import monkey; monkey.patch_all()"], ids=["threads", "gevent"])
+def test_later_sigterm_ends_a_process_that_is_blocked_in_c_code(start, preamble):
+    if preamble:
+        pytest.importorskip("gevent")
+    application = start("block_in_c()", preamble)
     assert application.stdout.readline() == b"blocked\n"
 
     def is_terminated():
