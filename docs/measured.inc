@@ -345,6 +345,20 @@ Measured on 2027-01-01 with kiel 0.14.0, fastavro 1.15.0.
 
 .. begin shop
 
-There is no result.
+====================================  ===================  ============  ==========================
+\                                                    kiel      baseline                       ratio
+====================================  ===================  ============  ==========================
+CPU time per order, 30 orders/s                    8.9 ms        7.7 ms               1.2 (1.1–1.2)
+Order to invoice (p50), 30 orders/s                 11 ms         10 ms               1.1 (1.1–1.2)
+CPU time per order, 100 orders/s                   5.5 ms        5.1 ms               1.1 (1.1–1.1)
+Order to invoice (p50), 100 orders/s                37 ms         35 ms             1.1 (1.029–1.1)
+Highest arrival rate                         400 orders/s  430 orders/s    0.94 (0.88–1.1), tie [1]
+Catch-up, 100 orders/s                             0.64 s        0.65 s  0.98 (0.98–1.000), tie [1]
+Catch-up on Python 2.7, 50 orders/s   1.1 (1.1–1.2) s [1]
+====================================  ===================  ============  ==========================
+
+Measured on 2027-01-02 with kiel 0.15.0.
+
+[1] Fewer than 5 runs were recorded, so this is an estimate.
 
 .. end shop
