@@ -146,7 +146,7 @@ def _last_batch(earlier_events, process):
 
 
 def latest_start_is_committed(history):
-    """Manual: "kiel commits the start position immediately, so the partition's next owner misses nothing".
+    """Manual: "a member commits its start position before it is ready".
 
     Manual: "If a rebalance rejects that commit, kiel retries it with backoff".
     """

@@ -32,7 +32,7 @@ def has_id_from_before(history, record, time):
     """Whether a record may have been sent under an id that predates its producer's notice of a recreation at `time`.
 
     A request for an id shows that notice, unless it is for the first id and the producer had already used the topic.
-    Manual: "It notices the change at the next metadata refresh".
+    Manual: "notices the change at the next metadata refresh".
     """
     own = [each for each in request_trace.batches(history) if each[0].process == record.producer]
     used = {batch.producer[0] for _, batch in own if record.id in batch.record_ids}

@@ -53,7 +53,7 @@ def _is_large(history, record):
 
 
 def _is_invalid(history, record):
-    """Manual: "An unserializable or oversized record fails alone". So does one that the broker names (KIP-467)."""
+    """Manual: "An unserializable, oversized or invalid record fails alone". So does one that the broker names (KIP-467)."""
     lacks_key = record.topic in _subjects(history, record, KEY_REQUIRED) and record.contents.key is None
     return lacks_key or _is_oversized(history, record)
 
@@ -128,7 +128,7 @@ def _has_lost_state(history, record):
 
 def _cannot_be_retried(history, record):
     """Manual: "If the broker rejects a retry after a disconnect, a timeout or a leader change, the first attempt may
-    still have succeeded. The whole batch then fails with UncertainError".
+    still have succeeded".
     """
     batch_bytes = sum(each.size + OVERHEAD_BYTES for each in _neighbours(history, record))
     is_rejected = any(batch_bytes > limit for limit in _subjects(history, record, BATCH_LIMIT))

@@ -98,7 +98,7 @@ def healthy_jobs_are_not_failed(history, run):
     """process() dead-letters a healthy job only if it ends, or the topic is deleted, during the job's last delivery.
 
     Manual: "This applies to healthy jobs too, and during an outage".
-    Manual: "When a topic is recreated, process() abandons the deleted topic's records as if it had ended".
+    Manual: "process() abandons a recreated topic's old records as if it had ended".
     """
     for job in filter(_is_healthy, run.jobs):
         yield APPLIED

@@ -119,7 +119,7 @@ def only_finished_jobs_are_accepted_or_rejected(history, run):
 @share_check
 def jobs_are_released_only_for_a_reason(history, run):
     """Manual: "close() leaves the group and releases the waiting records at once".
-    Manual: "process() abandons the deleted topic's records".
+    Manual: "process() abandons a recreated topic's old records".
     """
     for time, kind, delivery in _sent(run):
         if kind != RELEASE or delivery.job.deleted_at <= time or _was_absent(delivery, time):

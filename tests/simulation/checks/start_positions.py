@@ -31,7 +31,7 @@ def _steps(history):
 def records_after_readiness_are_delivered(history):
     """No fault is exempt.
 
-    Manual: "until the group's first commit for a topic, only a partition's owner knows its position".
+    Manual: "only a partition's owner knows its position until the group's first commit for the topic".
     """
     steps = _steps(history)
     ready = set()

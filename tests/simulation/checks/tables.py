@@ -89,7 +89,7 @@ def is_caught_up(run, reader, snapshot):
 
 
 def _was_misled(history, run, reader, wait):
-    """Manual: "and a recreated topic if that broker still reports the old topic id"."""
+    """Manual: "So may catch_up(), if the broker that it asks still reports the old topic id"."""
     is_outdated = wait.contents.get(INCARNATION, NEVER) < run.incarnation_at(wait.start)
     return wait.call == CATCH_UP and is_outdated and reader.name in history.subjects(OLD_TOPIC_ID, wait.start, wait.end)
 
@@ -134,7 +134,7 @@ def keys_never_go_back(history, run, reader):
 def waits_return_with_their_writes(history, run, reader):
     """A later incarnation includes all that remains of a write. wait_for() needs a table that knows its incarnation.
 
-    Manual: "Until a table notices a recreated topic, wait_for() may return early".
+    Manual: "once it notices the new topic. Until then, wait_for() may return early".
     Manual: "catch_up() misses a new partition if the broker that it asks does not list it yet".
     """
     for wait in (each for each in reader.waits if INCARNATION in (each.contents or ())):

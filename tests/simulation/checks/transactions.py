@@ -32,7 +32,7 @@ def transactions_are_atomic(history):
         for record in transaction.records:
             if any(entry.state == COMMITTED for _, entry in copies[record.id]):
                 visible.append(record.id)
-            # Manual: "still commits, without the records that were deleted with the old topic".
+            # Manual: "still commits, without the records that were deleted".
             elif not any(log.is_deleted and entry.state == OPEN for log, entry in copies[record.id]):
                 missing.append(record.id)
         if transaction.outcome == COMMITTED:
