@@ -198,6 +198,7 @@ class RetryPolicy(object):
         self.state = TRANSITIONS[self.state][0]
         self._successes += 1
         self._is_throttled = False
+        self.size_limit.succeeded(size)
         if kind == PART and self._released[0].origin is not None:
             self.size_limit.half_succeeded(self._released[0].origin, size, now)
         if self.state != RECOVERED:
@@ -320,23 +321,36 @@ class _HalvedBatch(object):
 
 
 class SizeLimit(object):
-    """A batch whose halves both succeed had no bad record, so it may have been too large."""
+    """A batch whose halves both succeed had no bad record, so it may have been too large.
+
+    If the sink has accepted that size, the failure probably had another cause, such as a timeout. A limit would then
+    shrink with each such failure.
+    """
 
     def __init__(self):
         # type: () -> None
         self._records = 0
         self._expires = 0.0
+        self._largest_accepted = 0
 
     def records(self, now):
         # type: (float) -> Optional[int]
         return self._records if now < self._expires else None
 
+    def succeeded(self, size):
+        # type: (int) -> None
+        self._largest_accepted = max(self._largest_accepted, size)
+
     def half_succeeded(self, batch, size, now):
         # type: (_HalvedBatch, int, float) -> None
         batch.unfinished -= size
-        if batch.unfinished <= 0 and self.records(now) is None:
-            self._records = (batch.size + 1) // 2
+        if batch.unfinished > 0:
+            return
+        if batch.size > self._largest_accepted and self.records(now) is None:
+            self._records = max((batch.size + 1) // 2, self._largest_accepted)
             self._expires = now + SIZE_LIMIT_SECONDS
+        # The sink's limit may have dropped, so each such batch weakens the evidence.
+        self._largest_accepted //= 2
 
     def failed(self, size):
         # type: (int) -> None

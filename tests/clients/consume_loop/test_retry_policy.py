@@ -145,6 +145,10 @@ BOTH_SUCCEED = [release(), succeed(PART), release(), succeed(PART)]
     [
         ([fail(0, 1)] + BOTH_SUCCEED, 9, 4),
         ([fail(0, 1)] + BOTH_SUCCEED, 10, None),
+        ([succeed(size=6), fail(0, 1)] + BOTH_SUCCEED, 0, 6),
+        ([succeed(size=8), fail(0, 1)] + BOTH_SUCCEED, 0, None),
+        ([succeed(size=8)] + 2 * ([fail(0, 1)] + BOTH_SUCCEED), 0, 4),
+        ([succeed(size=16)] + 2 * ([fail(0, 1)] + BOTH_SUCCEED), 0, None),
         ([fail(0, 1)] + BOTH_SUCCEED + [fail(0, size=4, age=0)], 0, None),
         ([fail(0, 1, retry_after=2)] + BOTH_SUCCEED, 0, None),
         ([fail(0, 1), release(), succeed(PART), release(), fail(1, kind=PART, size=4)], 0, None),

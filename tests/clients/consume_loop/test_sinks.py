@@ -73,3 +73,29 @@ def test_loop_keeps_up(kiel_cluster, logbook, name):
     assert sink.offsets == [list(range(each)) for each in sent]
     assert sink.longest_delay < longest_delay
     logbook.expect("refused")
+
+
+@pytest.mark.parametrize("cause", ["timeout", "bad record"])
+@on_loop(120)
+def test_batches_keep_a_size_that_the_sink_has_accepted(kiel_cluster, logbook, cause):
+    timeouts = [IOError("refused")] if cause == "timeout" else []
+    batches = []
+
+    @gen.coroutine
+    def handle(values):
+        if 20 in values and timeouts:
+            yield gen.sleep(1.5)
+            raise timeouts.pop()
+        # The handler skips the bad record once it is alone.
+        if 20 in values and cause == "bad record" and len(values) > 1:
+            raise IOError("refused")
+        batches.append(values)
+
+    kiel_cluster.create_topic("t", 1)
+    kiel_cluster.produce_many("t", list(range(100)))
+    consumer = yield consumer_of(kiel_cluster, retry_backoff_max_ms=1000, max_poll_records=16)
+    loop = kiel.consume_until_closed(consumer, "t", handle, batch=True, start=consumer.BEGINNING)
+    yield until(lambda: sum(batches, []) == list(range(100)), 30)
+    yield [consumer.close(), loop]
+    assert [len(each) for each in batches if 60 in each] == [16]
+    logbook.expect("refused")
