@@ -1,6 +1,7 @@
 """Adapts the client id to Kafka 0.9 to 0.11, which put it unquoted in the JMX name of a quota metric (KAFKA-3417).
 
 With an invalid name, these brokers fail every fetch, and fail every produce request after appending its records.
+Kafka 0.9 also fails both requests if the id is null, so None is sent as an empty id.
 """
 
 import re
@@ -18,6 +19,6 @@ _RESERVED_BY_JMX = re.compile(r'[:=,"*?\n]')
 def for_broker(client_id, versions):
     # type: (Optional[str], Mapping[int, Tuple[int, int]]) -> Optional[str]
     """Return the id to send to a broker with these API versions."""
-    if client_id and releases.implied(versions) in _AFFECTED_RELEASES:
-        return _RESERVED_BY_JMX.sub("_", client_id)
+    if releases.implied(versions) in _AFFECTED_RELEASES:
+        return _RESERVED_BY_JMX.sub("_", client_id or "")
     return client_id

@@ -31,3 +31,14 @@ def test_only_affected_brokers_see_another_id(versions, broker_version, sent):
         assert {call.client_id for call in kafka.seen("fetch")} == {sent}
         assert consumer.name.startswith(GIVEN + "@")
         yield consumer.close()
+
+
+@pytest.mark.parametrize("versions, broker_version, sent", [(BEFORE_0_10, "0.9", ""), (KAFKA_2_0, None, None)])
+@on_loop()
+def test_affected_brokers_get_an_empty_id_for_none(versions, broker_version, sent):
+    with ScriptedCluster(1, versions) as kafka:
+        kafka.topics = {"t": {0: 1}}
+        consumer = yield consumer_of(kafka, client_id=None, broker_version=broker_version)
+        yield consumer.consume("t")
+        assert {call.client_id for call in kafka.seen("fetch")} == {sent}
+        yield consumer.close()
