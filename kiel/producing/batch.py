@@ -1,5 +1,6 @@
 """Records on their way to a batch, record batches, and the per-partition batch queue."""
 
+import bisect
 import collections
 import itertools
 
@@ -131,8 +132,9 @@ class Batch(object):
     ``is_overtaken`` means that a later batch was acknowledged. A batch with a ``search_range`` of (first offset, end
     offset) is searched for there instead of sent. size_limits.py explains ``is_oversized`` and ``disconnects``.
     ``omits_trace_headers`` means that the batch has only the headers that `needed` returns.
-    ``spans_flushes`` means that it accepts records of later generations. batch_completion.py explains
-    ``shares_sequence``.
+    ``spans_flushes`` means that it accepts records of later generations, most recently ``last_generation``.
+    ``boundaries`` has the index of each record that followed a flush or began an absorbed batch. batch_completion.py
+    explains ``shares_sequence``.
     """
 
     __slots__ = (
@@ -168,6 +170,8 @@ class Batch(object):
         "max_deadline",
         "omits_trace_headers",
         "spans_flushes",
+        "last_generation",
+        "boundaries",
         "is_aged",
         "absorbed",
         "shares_sequence",
@@ -189,6 +193,8 @@ class Batch(object):
         self.most_bytes = most_bytes
         self.free_bytes = 0
         self.is_full = False
+        self.last_generation = generation
+        self.boundaries = []  # type: List[int]
         self.is_aged = False
         self.absorbed = ()  # type: Tuple[Tuple[int, Batch], ...]
         self.sent_bytes = 0
@@ -230,6 +236,7 @@ class Batch(object):
         # type: (Batch) -> None
         """Take over the records of the partition's next batch. Run `encode_absorbed` before `prepare` or `build`."""
         self.absorbed += ((len(self.waiters), later),)
+        self.boundaries += [len(self.waiters) + index for index in [0] + later.boundaries]
         self.waiters += later.waiters
         self.timestamps += later.timestamps
         self.cost += later.cost
@@ -318,6 +325,8 @@ class Batch(object):
         cost = self.cost
         count = self.builder.count
         part.cost = sum(cost * (index + 1) // count - cost * index // count for index in indexes)
+        flushes = [bisect.bisect(self.boundaries, index) for index in indexes] if self.boundaries else []
+        part.boundaries = [index for index in range(1, len(flushes)) if flushes[index] != flushes[index - 1]]
         part.is_full = True
         part.failure = self.failure
         part.in_doubt = self.in_doubt
@@ -357,7 +366,8 @@ class Queue(object):
     ``confirmed`` is its (identity, broker id), or None after a failure. A request that got no response may still
     reach the broker before ``delayed_until``. ``is_replaced`` means that the topic or cluster was replaced, and the
     queue starts over once nothing is in flight. ``supports_headers`` is false once the broker has reported an old
-    message format. ``accepted_bytes`` is the uncompressed size of the largest acknowledged batch.
+    message format. ``accepted_bytes`` is the uncompressed size of the largest acknowledged batch. The latest
+    search for invalid timestamps began at ``halving_since``, and last halved a batch at ``halved_at``.
     """
 
     __slots__ = (
@@ -375,6 +385,8 @@ class Queue(object):
         "confirmed_at",
         "end_offset",
         "accepted_bytes",
+        "halving_since",
+        "halved_at",
         "delayed_until",
         "is_replaced",
     )
@@ -396,6 +408,8 @@ class Queue(object):
         self.confirmed_at = 0.0
         self.end_offset = 0
         self.accepted_bytes = 0
+        self.halving_since = 0.0
+        self.halved_at = float("-inf")
         self.delayed_until = 0.0
 
     @property

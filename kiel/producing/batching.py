@@ -145,6 +145,9 @@ class Accumulator(object):
                 batch.deadline = deadline
             if generation != batch.generation:
                 self.on_moved(generation, batch.generation, 1)
+                if generation != batch.last_generation:
+                    batch.last_generation = generation
+                    batch.boundaries.append(len(batch.waiters) - 1)
         if free_bytes <= 0 or len(batch.waiters) >= self._batch_size:
             batch.is_full = True
         elif batch is last:

@@ -11,17 +11,20 @@ Headers, for a message format before 0.11   UNKNOWN_SERVER_ERROR, also from Kafk
 =========================================== ===============================================================
 """
 
-from kiel.producing.batch import NO_SEQUENCE, read
+from kiel.producing.batch import NO_SEQUENCE, read, split_indexes
 from kiel.protocol import errors
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Dict, Optional  # noqa: F401
+    from typing import Dict, List, Optional  # noqa: F401
 
     from kiel.exc import BrokerError  # noqa: F401
-    from kiel.producing.batch import Batch  # noqa: F401
+    from kiel.producing.batch import Batch, Queue  # noqa: F401
 
 # The first version of Produce whose response names the invalid records
 NAMED_FROM_VERSION = 8
+
+# A partition searches for invalid timestamps for this part of the delivery timeout.
+_HALVING_FRACTION = 0.25
 
 MISSING_KEY = "missing key"
 TIMESTAMP = "timestamp"
@@ -61,3 +64,19 @@ def find(batch, cause, error):
     if min(batch.timestamps) != max(batch.timestamps):
         return {}
     return dict.fromkeys(range(batch.builder.count), error)
+
+
+def timestamp_groups(queue, batch, now):
+    # type: (Queue, Batch, float) -> List[List[int]]
+    """Return the groups of record indexes to retry separately. A single group means that the whole batch fails.
+
+    Halving can take two requests per record, while the partition's later records expire. All batches of a backlog
+    therefore share a time limit, after which only the records of different flushes or merged batches are separated.
+    """
+    if batch.created > queue.halved_at:
+        queue.halving_since = now
+    if now - queue.halving_since < _HALVING_FRACTION * (batch.deadline - batch.created):
+        queue.halved_at = now
+        return split_indexes(batch.builder.count, 2)
+    bounds = [0] + batch.boundaries + [batch.builder.count]
+    return [list(range(first, last)) for first, last in zip(bounds, bounds[1:])]
