@@ -23,6 +23,9 @@ if False:  # Python 2.7 has no typing module.
 # The first version of Produce whose response names the invalid records
 NAMED_FROM_VERSION = 8
 
+# The version of Produce in Kafka 4.0, which removed the old message formats (KIP-724)
+_ONE_FORMAT_FROM_VERSION = 12
+
 # A partition searches for invalid timestamps for this part of the delivery timeout.
 _HALVING_FRACTION = 0.25
 
@@ -31,7 +34,7 @@ TIMESTAMP = "timestamp"
 HEADERS = "headers"
 
 _HEADERS_HINT = (
-    "%s; the record has headers, so the likely cause is a topic whose message.format.version is older than 0.11. "
+    "%s; the batch has record headers, so the likely cause is a topic whose message.format.version is older than 0.11. "
     "Raise that version, or send no headers (dead letters, retry records and traced records have them)"
 )
 
@@ -41,7 +44,7 @@ def possible_cause(batch, error, version):
     """Return what may be wrong with some records, if this `version` of Produce returned `error` and named none."""
     if error.name == "INVALID_TIMESTAMP":
         return TIMESTAMP
-    if error.name == "UNKNOWN_SERVER_ERROR" and batch.sequence == NO_SEQUENCE:
+    if error.name == "UNKNOWN_SERVER_ERROR" and batch.sequence == NO_SEQUENCE and version < _ONE_FORMAT_FROM_VERSION:
         return HEADERS
     if version >= NAMED_FROM_VERSION:
         return None
