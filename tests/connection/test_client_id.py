@@ -41,4 +41,5 @@ def test_affected_brokers_get_an_empty_id_for_none(versions, broker_version, sen
         consumer = yield consumer_of(kafka, client_id=None, broker_version=broker_version)
         yield consumer.consume("t")
         assert {call.client_id for call in kafka.seen("fetch")} == {sent}
+        assert kafka.seen()[0].client_id == ""
         yield consumer.close()
