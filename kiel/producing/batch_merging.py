@@ -27,9 +27,9 @@ _SAFE_BYTES = 16384
 
 def limit_growth(batches, accepted_bytes, response_at):
     # type: (List[Batch], int, float) -> List[Batch]
-    """Return the first of the `mergeable` batches, for a partition that can pipeline the others.
+    """Return the first of the `mergeable` batches, as many as should be sent together.
 
-    A batch above the topic's unknown max.message.bytes stops a pipeline for several round trips. It therefore exceeds
+    A batch above the topic's unknown max.message.bytes stops a partition for several round trips. It therefore exceeds
     the partition's `accepted_bytes` only as far as it must to outlast its response, expected at `response_at`.
     """
     size = batches[0].builder.size

@@ -335,7 +335,8 @@ class Accumulator(object):
         window = self.windows[broker_id]
         acknowledged_at = self._acknowledged_at.get(broker_id, -NEVER)
         batches = batch_merging.mergeable(queue, self._batch_size, self._most_bytes(queue.topic), acknowledged_at)
-        if self._max_in_flight > 1 and self.numbering.continues(queue):
+        # In an uncompressed message set, max.message.bytes applies to each message.
+        if batch.builder.magic == 2 or batch.builder.codec:
             batches = batch_merging.limit_growth(batches, queue.accepted_bytes, now + window.round_trip)
         for later in batches[1:]:
             del queue.waiting[1]
