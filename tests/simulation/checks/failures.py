@@ -53,7 +53,7 @@ def _is_large(history, record):
 
 
 def _is_invalid(history, record):
-    """Manual: "An unserializable, oversized or invalid record fails alone". So does one that the broker names (KIP-467)."""
+    """Manual: "An unserializable, oversized or invalid record fails alone"."""
     lacks_key = record.topic in _subjects(history, record, KEY_REQUIRED) and record.contents.key is None
     return lacks_key or _is_oversized(history, record)
 
