@@ -18,7 +18,6 @@ from kiel.clients.managed import ManagedConsumer
 from kiel.clients.producer import Producer
 from kiel.clients.share import ShareConsumer
 from kiel.clients.table import Table
-from kiel.clients.topic_access import TopicAccess
 from kiel.consuming.partition import PartitionReader
 from kiel.exc import ConfigurationError, UsageError, ZooKeeperError
 from kiel.processing.partition_state import RUNNING, WAITING
@@ -28,6 +27,7 @@ from kiel.web.client_list_validation import ClientLike, ClientOrStream, any_clie
 from kiel.web.metric_collector import underlying_client
 from kiel.web.shutdown import is_shutting_down
 from kiel.web.stream.topic_stream import TopicStream
+from kiel.web.topic_access import TopicAccess
 
 # The probes: liveness and readiness
 ALIVE = "alive"

@@ -6,9 +6,9 @@ import contextlib
 import pytest
 
 import kiel
-from kiel.clients.topic_access import DENIAL_SECONDS
 from kiel.sasl import Plain
 from kiel.web import check_health, health
+from kiel.web.topic_access import DENIAL_SECONDS
 from tests.support.accounts import Accounts
 from tests.support.asyncio_loop import async_test
 from tests.support.scripted import ScriptedBroker
