@@ -55,7 +55,9 @@ def test_of_many_partitions_only_those_with_something_new_are_told(kafka):
         yield producer.produce("sessions", number, partition=number * 7)
         assert (yield gathered(consumer, "sessions", 1)) == [number]
     # Each is told, and then that it is asked for from the next offset on.
-    assert all(epoch > 0 and asked <= 1 and told <= 1 and not error for epoch, asked, told, error in consumer.fetches)
+    # Kafka reads the high watermark before the records, so the next response may also list the previous partition.
+    for epoch, asked, told, error in consumer.fetches:
+        assert epoch > 0 and asked <= 1 and told <= 2 and not error, consumer.fetches
     yield [producer.close(), consumer.close()]
 
 
