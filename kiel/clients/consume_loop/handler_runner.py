@@ -14,7 +14,7 @@ from kiel.consuming.handler_call import HandlerCall
 from kiel.exc import ConfigurationError, HandlerTimeoutError, KielError
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, Iterator, List, Optional  # noqa: F401
+    from typing import Any, Callable, Iterator, List, Optional  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401
     from tornado.ioloop import IOLoop  # noqa: F401
@@ -52,8 +52,8 @@ ABORTED = (
     "To reject a record, commit its dead letter in the first transaction, or seek past it"
 )
 OUTPUT_ONLY = (
-    "the handler's first transaction aborted, so its second one committed output without the input; check for a "
-    "duplicate. To retry, raise the error. To reject a record, do so within the first transaction"
+    "the handler's first transaction aborted, so its second one committed output without the input. Each attempt can "
+    "repeat that output. To reject a record, do so within the first transaction, or seek past it"
 )
 
 
@@ -70,7 +70,6 @@ class HandlerRunner(object):
         self._deadline = clock.Alarm(io_loop, self._time_out)
         self._running = None  # type: Optional[Future[None]]
         self._call = None  # type: Optional[HandlerCall]
-        self._with_output = {}  # type: Dict[int, int]  # shared by every HandlerCall
         self._slice_began = 0.0
         self._has_waited = False  # whether the event loop has run since the slice began
         self._next_pause_at = 0.0
@@ -161,7 +160,7 @@ class HandlerRunner(object):
 
     def _call_in_scope(self, argument):
         # type: (object) -> object
-        self._call = HandlerCall(self._batch, self._with_output)
+        self._call = HandlerCall(self._batch)
         return self._call.run_in_task(self._handler, argument)
 
     def _end_call(self):
