@@ -25,12 +25,16 @@ if False:  # Python 2.7 has no typing module.
 # A SIGTERM within this time of the previous one belongs to the same stop command.
 REPEAT_SECONDS = 0.5
 
+# How often the thread checks whether the application has reinstalled kiel's handler
+POLL_SECONDS = 0.05
+
 
 class SigtermRepeats(object):
     """Ignores the repeats of a SIGTERM. A later one ends the process.
 
     Python runs no signal handler while the main thread is blocked in C code, such as a database driver. A thread
-    therefore restores the operating system's default action once the repeats have ended.
+    therefore restores the operating system's default action once the repeats have ended. Python still reports this
+    class's handler, so an application that saves and restores the handler reinstalls it.
     """
 
     def __init__(self):
@@ -38,7 +42,6 @@ class SigtermRepeats(object):
         self._process_id = os.getpid()
         self._ignore_until = 0.0
         self._replaced = None  # type: Any
-        self._is_default_restored = False
         self._stopped = threading.Event()
         self._thread = None  # type: Optional[threading.Thread]
 
@@ -56,7 +59,10 @@ class SigtermRepeats(object):
             multiprocessing.util.register_after_fork(self, SigtermRepeats._restore_in_child)
         elif hasattr(os, "register_at_fork"):
             os.register_at_fork(after_in_child=self._restore_in_child)
-        thread = threading.Thread(target=self._restore_after_repeats, name="kiel-sigterm")
+        python_action = _current_action()
+        if python_action is None:
+            return
+        thread = threading.Thread(target=self._restore_after_repeats, args=(python_action,), name="kiel-sigterm")
         thread.daemon = True
         try:
             thread.start()
@@ -83,29 +89,36 @@ class SigtermRepeats(object):
     def _restore_in_child(self):
         # type: () -> None
         """A forked child inherits the handler, but not the thread."""
-        if signal.getsignal(signal.SIGTERM) == self._on_sigterm:
+        if self._is_installed():
             signal.signal(signal.SIGTERM, signal.SIG_DFL)
+
+    def _is_installed(self):
+        # type: () -> bool
+        return signal.getsignal(signal.SIGTERM) == self._on_sigterm
 
     def _on_sigterm(self, *_):
         # type: (*object) -> None
+        if not self._is_installed():
+            # The application's handler is calling the one that it replaced. The application decides whether to exit.
+            return
         now = clock.now()
-        if self._is_default_restored:
-            # The signal arrived before that, so it was a repeat. Python could not run this handler sooner.
-            signal.signal(signal.SIGTERM, signal.SIG_DFL)
-        elif now < self._ignore_until and os.getpid() == self._process_id:
+        if now < self._ignore_until and os.getpid() == self._process_id:
             self._ignore_until = now + REPEAT_SECONDS
-        else:
-            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+            return
+        # If the thread has restored the default action, the signal arrived before that, while Python was blocked.
+        is_repeat = _current_action() == signal.SIG_DFL
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
+        if not is_repeat:
             os.kill(os.getpid(), signal.SIGTERM)
 
-    def _restore_after_repeats(self):
-        # type: () -> None
-        while clock.now() < self._ignore_until:
-            if self._stopped.wait(self._ignore_until - clock.now()):
-                return
-        # The application may have installed a handler of its own.
-        if signal.getsignal(signal.SIGTERM) == self._on_sigterm:
-            self._is_default_restored = _restore_default_action()
+    def _restore_after_repeats(self, python_action):
+        # type: (int) -> None
+        while not self._stopped.wait(max(self._ignore_until - clock.now(), POLL_SECONDS)):
+            if clock.now() < self._ignore_until:
+                continue
+            # The application may have installed a handler of its own, in C or in Python.
+            if _current_action() == python_action and self._is_installed():
+                _restore_default_action()
 
 
 def _are_threads_green():
@@ -114,14 +127,22 @@ def _are_threads_green():
     return not isinstance(_thread.get_ident, types.BuiltinFunctionType)
 
 
-def _restore_default_action():
-    # type: () -> bool
-    """Use Python's C API, because ``signal.signal`` refuses other threads. Return False if this Python lacks it."""
+def _current_action():
+    # type: () -> Optional[int]
+    """Return the address of the C function that handles SIGTERM, or SIG_DFL. Return None without Python's C API."""
     try:
         import ctypes
 
-        set_handler = ctypes.pythonapi.PyOS_setsig
+        get_action = ctypes.pythonapi["PyOS_getsig"]
     except (ImportError, AttributeError):
-        return False
-    set_handler(int(signal.SIGTERM), ctypes.c_void_p(int(signal.SIG_DFL)))
-    return True
+        return None
+    get_action.restype = ctypes.c_size_t
+    return int(get_action(int(signal.SIGTERM)))
+
+
+def _restore_default_action():
+    # type: () -> None
+    """Use Python's C API, because ``signal.signal`` refuses other threads."""
+    import ctypes
+
+    ctypes.pythonapi.PyOS_setsig(int(signal.SIGTERM), ctypes.c_void_p(int(signal.SIG_DFL)))

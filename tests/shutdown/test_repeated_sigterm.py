@@ -14,7 +14,7 @@ pytestmark = pytest.mark.skipif(os.name == "nt", reason="Windows delivers no SIG
 
 # The producer's close() blocks the event loop during the shutdown. Only the scenario moves kiel's clock.
 APPLICATION = """
-import ctypes, functools, multiprocessing, operator, os, signal, kiel
+import ctypes, functools, multiprocessing, operator, os, signal, time, kiel
 from tornado import ioloop
 
 final_handler = [signal.SIG_DFL]
@@ -34,6 +34,20 @@ def block_in_c():
     # No Python code, and so no signal handler, runs between these two calls.
     steps = functools.partial(libc.write, 1, b"blocked\\n", 8), functools.partial(libc.pthread_mutex_lock, mutex)
     list(map(operator.methodcaller("__call__"), steps))
+
+def wait_for_default_action():
+    now[0] += 1
+    while ctypes.pythonapi.PyOS_getsig(int(signal.SIGTERM)):
+        time.sleep(0.01)
+
+def save_and_restore():
+    wait_for_default_action()
+    signal.signal(signal.SIGTERM, signal.signal(signal.SIGTERM, signal.SIG_IGN))
+
+def sigterm_to_chained_handler():
+    previous = signal.signal(signal.SIGTERM, lambda *arguments: callable(previous) and previous(*arguments))
+    sigterm_after(1)
+    signal.signal(signal.SIGTERM, previous)
 
 def terminate_blocked_child():
     reader, writer = os.pipe()
@@ -88,6 +102,14 @@ def test_later_sigterm_ends_the_process(start):
     assert start("sigterm_after(0.6)").wait() == -signal.SIGTERM
 
 
+def test_later_sigterm_ends_the_process_after_the_handler_was_restored(start):
+    assert start("save_and_restore(); sigterm_after(0)").wait() == -signal.SIGTERM
+
+
+def test_handler_that_calls_the_previous_one_does_not_end_the_process(start):
+    assert start("sigterm_to_chained_handler()").wait() == 0
+
+
 def test_ctrl_c_is_no_repeat(start):
     assert start("os.kill(os.getpid(), signal.SIGINT)").wait() == -signal.SIGINT
 
@@ -106,11 +128,19 @@ def test_handler_installed_during_the_shutdown_is_kept(start):
     assert start("final_handler[0] = signal.SIG_IGN; signal.signal(signal.SIGTERM, signal.SIG_IGN)").wait() == 0
 
 
-@pytest.mark.parametrize("preamble", ["", "from gevent import monkey; monkey.patch_all()"], ids=["threads", "gevent"])
-def test_later_sigterm_ends_a_process_that_is_blocked_in_c_code(start, preamble):
+@pytest.mark.parametrize(
+    "scenario, preamble",
+    [
+        ("block_in_c()", ""),
+        ("block_in_c()", "from gevent import monkey; monkey.patch_all()"),
+        ("save_and_restore(); block_in_c()", ""),
+    ],
+    ids=["threads", "gevent", "restored"],
+)
+def test_later_sigterm_ends_a_process_that_is_blocked_in_c_code(start, scenario, preamble):
     if preamble:
         pytest.importorskip("gevent")
-    application = start("block_in_c()", preamble)
+    application = start(scenario, preamble)
     assert application.stdout.readline() == b"blocked\n"
 
     def is_terminated():
