@@ -196,13 +196,14 @@ def readiness(consumer):
     return consumer._readiness
 
 
-def find_offsets(consumer, timestamps, uncommitted=False):
-    # type: (BaseConsumer, Dict[TP, int], bool) -> Future[Dict[TP, OffsetAndTimestamp]]
+def find_offsets(consumer, timestamps, uncommitted=False, caller=None):
+    # type: (BaseConsumer, Dict[TP, int], bool, Optional[Future[None]]) -> Future[Dict[TP, OffsetAndTimestamp]]
     """Look up offsets by timestamp. The result omits partitions whose leader is unavailable.
 
     With `uncommitted`, the end offset is the high watermark whatever the consumer's isolation level.
+    The retries end once `caller` is done.
     """
-    return consumer._find_offsets(timestamps, in_part=True, uncommitted=uncommitted)
+    return consumer._find_offsets(timestamps, in_part=True, uncommitted=uncommitted, caller=caller)
 
 
 def consume_until(consumer, topic, until, max_records):

@@ -57,7 +57,7 @@ class TopicStream:
     """
 
     # The latest end offset lookup, sent at _ends_requested_at
-    _ends: Optional[asyncio.Future[Dict[TP, Any]]] = None
+    _ends: asyncio.Future[Dict[TP, Any]]
 
     @settings.hints_required
     def __init__(
@@ -101,6 +101,8 @@ class TopicStream:
         self._consume_count = 0  # incremented once all records consumed so far are in the buffer
         self._waiting = 0  # browsers in `catch_up`
         self._ends_requested_at = float("-inf")
+        # Cancelling it ends the retries of that lookup.
+        self._ends_caller: Optional[asyncio.Future[None]] = None
         self._connect_was_called = False
         self._starting: Optional[asyncio.Future[None]] = None  # the task of connect_in_background
         self.problem: Optional[str] = None  # why the stream is stalled
@@ -339,20 +341,23 @@ class TopicStream:
         finally:
             self._waiting -= 1
 
-    def _end_offsets(self, since: float) -> Optional[asyncio.Future[Dict[TP, Any]]]:
+    def _end_offsets(self, since: float) -> asyncio.Future[Dict[TP, Any]]:
         """Return a Future of high watermarks that were requested after `since`. Waiting browsers share the request.
 
-        Return None while an earlier lookup is still retrying, so that lookups do not pile up during an outage.
+        A new lookup does not wait for the previous one, whose leader may be dead. It ends that one's retries, so that
+        lookups do not pile up during an outage.
         """
         if self._ends_requested_at <= since:
-            if self._ends is not None and not self._ends.done():
-                return None
+            if self._ends_caller is not None:
+                self._ends_caller.cancel()
+            self._ends_caller = asyncio.Future()
             consumer = self._consumer
             partitions = consumer.cluster.topics.get(self.topic) or self.window.offsets
             wanted = {(self.topic, partition): consumer.END for partition in partitions}
             self._ends_requested_at = clock.now()
             # A browser from a process that reads uncommitted records may be beyond the last stable offset.
-            self._ends = futures.keep_quiet(internal_api.find_offsets(consumer, wanted, uncommitted=True))
+            lookup = internal_api.find_offsets(consumer, wanted, uncommitted=True, caller=self._ends_caller)
+            self._ends = futures.keep_quiet(lookup)
         return self._ends
 
     async def _catch_up_to_end_offsets(self, seen: Dict[int, int], began: float) -> Optional[str]:
@@ -360,12 +365,13 @@ class TopicStream:
         consumer = self._consumer
         topic = self.topic
         ahead = self.window.ahead(seen)
-        lookup = None
-        ends: Dict[TP, Any] = {}
+        lookup = self._end_offsets(began)
         deadline = began + MAX_BEHIND_SECONDS
         while ahead and not consumer.closing:
-            lookup = lookup or self._end_offsets(began)
-            error = lookup.exception() if lookup and lookup.done() else None
+            if lookup.done() and lookup.exception() is not None:
+                # A newer lookup may have taken over the retries.
+                lookup = self._ends
+            error = lookup.exception() if lookup.done() else None
             if error is not None or clock.now() >= deadline:
                 self._warn_of_reconnect(error or "timed out catching up")
                 return None
@@ -377,8 +383,7 @@ class TopicStream:
                 passed = [partition for partition, offset in ahead.items() if positions.get(partition, 0) >= offset]
                 self.window.begin({each: seen[each] for each in passed if each not in self.window.offsets})
                 seen = self.window.at_most(seen, passed)
-            if lookup and lookup.done() and lookup.exception() is None:
-                ends = lookup.result()
+            ends = lookup.result() if lookup.done() and lookup.exception() is None else {}
             ahead = {
                 partition: offset
                 for partition, offset in self.window.ahead(seen).items()
