@@ -300,7 +300,7 @@ class Accumulator(object):
                 self.unconnected.add(broker_id)
                 continue
             if batch.is_aged:
-                self._merge(queue, broker_id, now)
+                self._merge(queue, broker_id, now + self.windows[broker_id].expected_round_trip(earlier))
             size = batch_merging.merged_bytes(batch) if batch.absorbed else batch.builder.size
             # The request may have exceeded socket.request.max.bytes, so each disconnect halves the limit.
             limit = self._max_request_bytes >> batch.disconnects
@@ -329,15 +329,14 @@ class Accumulator(object):
                 found.add(broker_id)
         return found
 
-    def _merge(self, queue, broker_id, now):
+    def _merge(self, queue, broker_id, response_at):
         """Make the first waiting batch absorb the records that only its age has kept out of it."""
         batch = queue.waiting[0]
-        window = self.windows[broker_id]
         acknowledged_at = self._acknowledged_at.get(broker_id, -NEVER)
         batches = batch_merging.mergeable(queue, self._batch_size, self._most_bytes(queue.topic), acknowledged_at)
         # In an uncompressed message set, max.message.bytes applies to each message.
         if batch.builder.magic == 2 or batch.builder.codec:
-            batches = batch_merging.limit_growth(batches, queue.accepted_bytes, now + window.round_trip)
+            batches = batch_merging.limit_growth(batches, queue.accepted_bytes, response_at)
         for later in batches[1:]:
             del queue.waiting[1]
             batch.absorb(later)

@@ -83,6 +83,7 @@ class PipelineWindow(object):
         self.is_slow = False
         self.is_queueing = False
         self.round_trip = 0.0
+        self._service = 0.0
         self._responded_at = 0.0
         self._max_batches = min(max_in_flight, MAX_IN_FLIGHT)
 
@@ -109,7 +110,14 @@ class PipelineWindow(object):
             # Round trips stop growing once the pipeline is full.
             self.is_queueing = round_trip > min(self.round_trip * _QUEUEING_FACTOR, delivery_timeout)
         self.round_trip = round_trip
+        self._service = now - max(sent_at, self._responded_at)
         self._responded_at = now
+
+    def expected_round_trip(self, requests):
+        # type: (int) -> float
+        """Return the seconds that a request will take, if it follows that many in-flight `requests`."""
+        # The last round trip may include the wait in a queue that has since drained.
+        return min(self.round_trip, self._network + (requests + 1) * self._service)
 
     def next_send_at(self, in_flight):
         # type: (List[Batch]) -> float
