@@ -131,6 +131,7 @@ class Batch(object):
     followed an in-flight batch. ``in_doubt`` means that some attempt may have been appended, or may still be.
     ``is_overtaken`` means that a later batch was acknowledged. A batch with a ``search_range`` of (first offset, end
     offset) is searched for there instead of sent. size_limits.py explains ``is_oversized`` and ``disconnects``.
+    ``has_headers`` means that a record was appended with headers.
     ``omits_trace_headers`` means that the batch has only the headers that `needed` returns.
     ``spans_flushes`` means that it accepts records of later generations, most recently ``last_generation``.
     ``boundaries`` has the index of each record that followed a flush or began an absorbed batch. batch_completion.py
@@ -168,6 +169,7 @@ class Batch(object):
         "is_oversized",
         "disconnects",
         "max_deadline",
+        "has_headers",
         "omits_trace_headers",
         "spans_flushes",
         "last_generation",
@@ -213,6 +215,7 @@ class Batch(object):
         self.is_overtaken = False
         self.is_oversized = False
         self.disconnects = 0
+        self.has_headers = False
         self.omits_trace_headers = False
         self.result = None  # type: Union[Result, MaybeNone]
         self.search_range = None  # type: Union[Tuple[int, int], MaybeNone]
@@ -240,6 +243,7 @@ class Batch(object):
         self.waiters += later.waiters
         self.timestamps += later.timestamps
         self.cost += later.cost
+        self.has_headers = self.has_headers or later.has_headers
         self.deadline = max(self.deadline, later.deadline)
         self.omits_trace_headers = self.omits_trace_headers and later.omits_trace_headers
         # This ends its turn in the sticky partitioner.
@@ -366,7 +370,8 @@ class Queue(object):
     ``confirmed`` is its (identity, broker id), or None after a failure. A request that got no response may still
     reach the broker before ``delayed_until``. ``is_replaced`` means that the topic or cluster was replaced, and the
     queue starts over once nothing is in flight. ``supports_headers`` is false once the broker has reported an old
-    message format. ``accepted_bytes`` is the uncompressed size of the largest acknowledged batch. The latest
+    message format, and ``has_accepted_headers`` is true once it has acknowledged a batch with headers.
+    ``accepted_bytes`` is the uncompressed size of the largest acknowledged batch. The latest
     search for invalid timestamps began at ``halving_since``, and last halved a batch at ``halved_at``.
     """
 
@@ -385,6 +390,7 @@ class Queue(object):
         "confirmed_at",
         "end_offset",
         "accepted_bytes",
+        "has_accepted_headers",
         "halving_since",
         "halved_at",
         "delayed_until",
@@ -408,6 +414,7 @@ class Queue(object):
         self.confirmed_at = 0.0
         self.end_offset = 0
         self.accepted_bytes = 0
+        self.has_accepted_headers = False
         self.halving_since = 0.0
         self.halved_at = float("-inf")
         self.delayed_until = 0.0

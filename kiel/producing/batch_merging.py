@@ -40,11 +40,12 @@ def limit_growth(batches, accepted_bytes, response_at):
     return batches
 
 
-def mergeable(queue, max_records, max_bytes, acknowledged_at):
-    # type: (Queue, int, int, float) -> List[Batch]
+def mergeable(queue, max_records, max_bytes, acknowledged_at, separates_headers):
+    # type: (Queue, int, int, float, bool) -> List[Batch]
     """Return the queue's first waiting batch, and those that it can absorb.
 
     `acknowledged_at` is when the partition's leader last acknowledged a batch of any partition.
+    With `separates_headers`, a batch that has headers does not merge with one that has none.
     """
     first = queue.waiting[0]
     found = [first]
@@ -57,6 +58,8 @@ def mergeable(queue, max_records, max_bytes, acknowledged_at):
         if not found[-1].is_aged or later.created > acknowledged_at:
             break
         if later.builder.magic != first.builder.magic or not first.accepts_generation(later.generation):
+            break
+        if separates_headers and later.has_headers != first.has_headers:
             break
         count += later.builder.count
         size += _absorbed_bytes(later)

@@ -63,7 +63,7 @@ class Accumulator(object):
 
     With ``spans_flushes``, a flushed batch accepts later records until it is sent. Otherwise, handlers that each flush
     need one request per record. Those records move to the batch's generation, which
-    ``on_moved(generation, earlier, count)`` reports.
+    ``on_moved(generation, earlier, count)`` reports. ``produce_version`` is the cluster's newest version of Produce.
     """
 
     def __init__(
@@ -81,6 +81,7 @@ class Accumulator(object):
         self.generation = 0
         self.waiting_for_space = list
         self.spans_flushes = False
+        self.produce_version = 0
         self.on_moved = lambda generation, earlier, count: None
         self.lacks_leader, self.unconnected, self.is_buffer_full = set(), set(), False
         # {topic: {partition: Queue}}
@@ -121,7 +122,7 @@ class Accumulator(object):
         # This repeats Batch.takes, because it runs for every record.
         if (
             batch is None or batch.is_full or size > batch.free_bytes or deadline > batch.max_deadline
-            or (batch.generation != generation and not batch.accepts_generation(generation))
+            or (batch.generation != generation and not self._may_share(queue, batch, generation, headers))
         ):  # fmt: skip
             builder = self._new_builder(topic, partition)
             batch = Batch(topic, partition, builder, generation, now, deadline, self._most_bytes(topic))
@@ -130,6 +131,8 @@ class Accumulator(object):
         if batch.omits_trace_headers:
             headers = needed(headers, waiter)
         total = batch.builder.append(timestamp, key, value, headers)
+        if headers:
+            batch.has_headers = True
         batch.free_bytes = free_bytes = batch.most_bytes - total
         batch.waiters.append(waiter)
         batch.timestamps.append(timestamp)
@@ -154,6 +157,19 @@ class Accumulator(object):
             return False
         self._update(queue)
         return True
+
+    def _may_share(self, queue, batch, generation, headers):
+        """Whether a record may join the batch of another flush."""
+        if not batch.accepts_generation(generation):
+            return False
+        if batch.has_headers == bool(headers) or batch.omits_trace_headers:
+            return True
+        # Old formats are rare from Kafka 2.4, and do not justify a request per flush in a producer's first burst.
+        return self.produce_version >= invalid_records.NAMED_FROM_VERSION or not self._may_fail_for_headers(queue)
+
+    def _may_fail_for_headers(self, queue):
+        """Whether headers might fail a whole batch. A broker reports an old format only to a producer with an id."""
+        return self.numbering.identity is None and not queue.has_accepted_headers
 
     def last_batch(self, topic, partition):
         """Return the batch that the partition's latest record was appended to."""
@@ -324,16 +340,21 @@ class Accumulator(object):
             broker_id = leader(queue.topic, queue.partition)
             batch = queue.waiting[0]
             if batch.is_aged and self.windows[broker_id].is_queueing:
-                batch = batch_merging.mergeable(queue, self._batch_size, self._most_bytes(queue.topic), NEVER)[-1]
+                batch = self._mergeable(queue, NEVER)[-1]
             if batch.is_full:
                 found.add(broker_id)
         return found
+
+    def _mergeable(self, queue, acknowledged_at):
+        max_bytes = self._most_bytes(queue.topic)
+        separates_headers = self._may_fail_for_headers(queue)
+        return batch_merging.mergeable(queue, self._batch_size, max_bytes, acknowledged_at, separates_headers)
 
     def _merge(self, queue, broker_id, response_at):
         """Make the first waiting batch absorb the records that only its age has kept out of it."""
         batch = queue.waiting[0]
         acknowledged_at = self._acknowledged_at.get(broker_id, -NEVER)
-        batches = batch_merging.mergeable(queue, self._batch_size, self._most_bytes(queue.topic), acknowledged_at)
+        batches = self._mergeable(queue, acknowledged_at)
         # In an uncompressed message set, max.message.bytes applies to each message.
         if batch.builder.magic == 2 or batch.builder.codec:
             batches = batch_merging.limit_growth(batches, queue.accepted_bytes, response_at)

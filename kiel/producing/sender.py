@@ -411,6 +411,8 @@ class Sender(object):
     def metadata_changed(self):
         """Batches have other leaders, or fail because their topic or partition is refused or isn't there."""
         cluster = self._client.cluster
+        if cluster.metadata_source is not None:
+            _, self._accumulator.produce_version = cluster.metadata_source.versions.get(ProduceRequest.key, (0, 0))
         for topic, partition, was_sent_to in self._accumulator.waiting_tps():
             error = cluster.topic_errors.get(topic)
             is_missing = partition not in cluster.topics.get(topic, (partition,))
