@@ -372,7 +372,7 @@ class Queue(object):
     queue starts over once nothing is in flight. ``supports_headers`` is false once the broker has reported an old
     message format, and ``has_accepted_headers`` is true once it has acknowledged a batch with headers.
     ``accepted_bytes`` is the uncompressed size of the largest acknowledged batch. The latest
-    search for invalid timestamps began at ``halving_since``, and last halved a batch at ``halved_at``.
+    search for invalid timestamps began at ``halving_since``, and last examined a batch at ``searched_at``.
     """
 
     __slots__ = (
@@ -392,7 +392,7 @@ class Queue(object):
         "accepted_bytes",
         "has_accepted_headers",
         "halving_since",
-        "halved_at",
+        "searched_at",
         "delayed_until",
         "is_replaced",
     )
@@ -416,7 +416,7 @@ class Queue(object):
         self.accepted_bytes = 0
         self.has_accepted_headers = False
         self.halving_since = 0.0
-        self.halved_at = float("-inf")
+        self.searched_at = float("-inf")
         self.delayed_until = 0.0
 
     @property

@@ -11,6 +11,8 @@ Headers, for a message format before 0.11   UNKNOWN_SERVER_ERROR, also from Kafk
 =========================================== ===============================================================
 """
 
+import time
+
 from kiel.producing.batch import NO_SEQUENCE, read, split_indexes
 from kiel.protocol import errors
 
@@ -28,6 +30,9 @@ _ONE_FORMAT_FROM_VERSION = 12
 
 # A partition searches for invalid timestamps for this part of the delivery timeout.
 _HALVING_FRACTION = 0.25
+
+# A timestamp this close to the local time is current. It exceeds the default delivery timeout.
+_CURRENT_MS = 5 * 60 * 1000
 
 MISSING_KEY = "missing key"
 TIMESTAMP = "timestamp"
@@ -73,13 +78,29 @@ def timestamp_groups(queue, batch, now):
     # type: (Queue, Batch, float) -> List[List[int]]
     """Return the groups of record indexes to retry separately. A single group means that the whole batch fails.
 
-    Halving can take two requests per record, while the partition's later records expire. All batches of a backlog
-    therefore share a time limit, after which only the records of different flushes or merged batches are separated.
+    Halving can take two requests per record, while the partition's later records expire. It is therefore limited to
+    the records of one flush, of which at least one has a current timestamp and so is probably valid.
     """
-    if batch.created > queue.halved_at:
-        queue.halving_since = now
-    if now - queue.halving_since < _HALVING_FRACTION * (batch.deadline - batch.created):
-        queue.halved_at = now
+    if not batch.boundaries and _has_current_timestamp(batch) and _claim_halving_time(queue, batch, now):
         return split_indexes(batch.builder.count, 2)
     bounds = [0] + batch.boundaries + [batch.builder.count]
     return [list(range(first, last)) for first, last in zip(bounds, bounds[1:])]
+
+
+def _has_current_timestamp(batch):
+    # type: (Batch) -> bool
+    now_ms = time.time() * 1000
+    return any(abs(timestamp - now_ms) < _CURRENT_MS for timestamp in batch.timestamps)
+
+
+def _claim_halving_time(queue, batch, now):
+    # type: (Queue, Batch, float) -> bool
+    """Record a search, and return whether it has time left. All batches of a backlog share one time limit.
+
+    While rejections recur, a batch's wait counts toward its limit, so that the delays do not add up.
+    """
+    timeout = batch.deadline - batch.created
+    if now > queue.searched_at + timeout:
+        queue.halving_since = now
+    queue.searched_at = now
+    return now < max(queue.halving_since, batch.created) + _HALVING_FRACTION * timeout
