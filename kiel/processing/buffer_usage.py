@@ -96,7 +96,7 @@ class BufferUsage:
 
     def can_park(self, task: Task, head: Task) -> bool:
         """Whether to park a new record that waits for `head`."""
-        if head.is_stalled or (head.is_parked and head.is_failing):
+        if head.is_parked and head.is_failing:
             return True
         tasks = task.partition.tasks
         previous = tasks.get(task.offset - 1)

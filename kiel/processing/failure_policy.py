@@ -27,11 +27,9 @@ log = escaping.logger(__name__)
 # process() ends after a write is refused this often. A new ACL or topic config takes a moment to reach every broker.
 MAX_REFUSALS = 3
 
-# A key counts as failing once its record's failure handling has taken this long. If it did at once, other keys would
-# overtake a busy key with occasional rejections further than the commit metadata can list.
+# A key counts as failing once a dead letter or retry-topic write has taken this long. If it did at once, other keys
+# would overtake a busy key with occasional rejections further than the commit metadata can list.
 STALL_SECONDS = 1.0
-# A working `on_failure` can take seconds, for example to send an email.
-CALLBACK_STALL_SECONDS = 10.0
 
 _STEP = "failure handling (dead-letter topic, retry topic or on_failure)"
 
@@ -68,13 +66,14 @@ class FailurePolicy:
         job = asyncio.ensure_future(self._handle(task, error, delay))
         self._in_flight[job] = task
         job.add_done_callback(self._in_flight.pop)
-        is_callback = delay is None and callable(self._on_failure)
-        seconds = CALLBACK_STALL_SECONDS if is_callback else STALL_SECONDS
-        timer = self._context.loop.call_later(seconds, self._stalled, task, is_callback)
+        if delay is None and callable(self._on_failure):
+            # A working callback can take any time, and only its record's buffer space limits the concurrent calls.
+            return
+        timer = self._context.loop.call_later(STALL_SECONDS, self._stalled, task)
         job.add_done_callback(lambda _: timer.cancel())
 
-    def _stalled(self, task: Task, is_callback: bool) -> None:
-        self._tracker.stalled(task, is_callback)
+    def _stalled(self, task: Task) -> None:
+        self._tracker.stalled(task)
         self._context.start_soon()
 
     def _end_with(self, task: Task, error: BaseException) -> None:

@@ -335,13 +335,8 @@ class TrackedPartitions:
 
     def _park_key(self, head: Task) -> None:
         """Park a record that cannot run now, and those that wait for it."""
-        self._set_parked(head, True)
-        self._park_behind(head)
-
-    def _park_behind(self, head: Task) -> None:
-        for task in head.partition.queues.behind(head):
-            if not task.is_parked:
-                self._set_parked(task, True)
+        for task in [head, *(each for each in head.partition.queues.behind(head) if not each.is_parked)]:
+            self._set_parked(task, True)
 
     def _make_ready(self, task: Task) -> None:
         task.state = WAITING

@@ -1,4 +1,4 @@
-"""Healthy keys keep running while a dead letter or an on_failure call is stalled."""
+"""Healthy keys keep running while a dead letter is stalled, but do not run far ahead of a slow on_failure call."""
 
 import asyncio
 
@@ -6,7 +6,7 @@ import pytest
 
 import kiel
 from kiel.processing import context
-from kiel.processing.failure_policy import CALLBACK_STALL_SECONDS
+from kiel.processing.failure_policy import STALL_SECONDS
 from kiel.testing import EmbeddedCluster
 from tests.support.asyncio_loop import async_test
 from tests.support.processing_helpers import member, total_committed
@@ -69,7 +69,7 @@ async def test_healthy_keys_run_while_dead_letter_topic_is_down(cluster, logbook
 
 @pytest.mark.parametrize("key", [one_invalid_key, str])
 @async_test
-async def test_stalled_on_failure_holds_only_its_key_and_stays_bounded(cluster, key):
+async def test_stalled_on_failure_calls_stay_bounded(cluster, key):
     cluster.produce_many("orders", range(RECORDS), key=key)
     recovered = asyncio.Event()
     calls = []
@@ -81,16 +81,14 @@ async def test_stalled_on_failure_holds_only_its_key_and_stays_bounded(cluster, 
     async with member(cluster.brokers) as consumer:
         accepted = reject_odd(consumer, on_failure=on_failure)
         await until(lambda: calls)
-        await asyncio.sleep(CALLBACK_STALL_SECONDS + 4)
+        await asyncio.sleep(STALL_SECONDS + 4)
         assert len(calls) <= BUFFER
-        if key is one_invalid_key:
-            assert len(accepted) == RECORDS // 2
         recovered.set()
-        await until(lambda: len(calls) == RECORDS // 2)
+        await until(lambda: len(calls) == len(accepted) == RECORDS // 2)
     assert calls == list(range(1, RECORDS, 2))
 
 
-@pytest.mark.parametrize("seconds, calls", [(0.1, 20), (2, 3)])
+@pytest.mark.parametrize("seconds, calls", [(0.1, 20), (2, 3), (12, 2)])
 @async_test
 async def test_busy_key_is_overtaken_no_further_for_its_rejections(cluster, seconds, calls):
     """The commit metadata could not list the finished records, so a rebalance would redeliver them."""
@@ -103,5 +101,5 @@ async def test_busy_key_is_overtaken_no_further_for_its_rejections(cluster, seco
 
     async with member(cluster.brokers) as consumer:
         accepted = reject_odd(consumer, on_failure=on_failure)
-        await until(lambda: len(leads) >= calls)
+        await until(lambda: len(leads) >= calls, 20)
     assert max(leads) < RECORDS // 2
