@@ -48,6 +48,9 @@ POSTPONE = "postpone"  # the batch's partitions wait together
 HALVE = "halve"  # they wait as two parts, or a single partition retries half of its records
 UNMERGE = "unmerge"  # the merged parts wait as before
 
+# Finding a bad record among 1,000 can take this many failed halves in a row, so they do not indicate an outage.
+HALVING_FAILURES = 10
+
 # A rate limit may end this much earlier than the handler says, because a Retry-After header has whole seconds.
 ROUNDING_SECONDS = 1.0
 
@@ -116,12 +119,21 @@ def action_for(call, delays):
     return PAUSE if call.age + call.duration < delays.maximum else HALVE
 
 
+def _is_refused_half(call, delays):
+    # type: (FailedCall, Backoff) -> bool
+    """Whether the failure looks like a step toward a bad record, rather than a rate limit or a timeout."""
+    if call.retry_after or call.duration >= delays.maximum:
+        return False
+    return bool(call.kind == PART and call.size > 1)
+
+
 class RetryPolicy(object):
     def __init__(self, has_batches):
         # type: (bool) -> None
         self._has_batches = has_batches
         self.state = WORKING
         self._successes = 0
+        self._failed_halves = 0  # up to HALVING_FAILURES
         self._outage_failures = 0
         self._waiting = _WaitingParts()
         self._released = []  # type: List[_Part]  # those of the latest retry
@@ -195,6 +207,9 @@ class RetryPolicy(object):
 
     def succeeded(self, kind, size, now):
         # type: (str, int, float) -> None
+        if self.state in (WORKING, RECOVERED):
+            # One success between refusals is not enough, because a rate limit also admits that.
+            self._failed_halves = 0
         self.state = TRANSITIONS[self.state][0]
         self._successes += 1
         self._is_throttled = False
@@ -224,7 +239,10 @@ class RetryPolicy(object):
         if action == PAUSE:
             return delays.after(call.attempts)
 
-        self.state = TRANSITIONS[self.state][1]
+        if _is_refused_half(call, delays) and self._failed_halves < HALVING_FAILURES:
+            self._failed_halves += 1
+        else:
+            self.state = TRANSITIONS[self.state][1]
         has_spread = call.kind == ORDINARY and self.state != FAILED_ONCE
         if self._has_batches and call.retry_after and (has_spread or not call.delays_others):
             self._is_throttled = True
@@ -243,8 +261,10 @@ class RetryPolicy(object):
         if call.kind in (ORDINARY, LATE):
             return pause
         # A record that fails again says nothing about the others, so only retries wait. After a slow one, the other
-        # partitions get equal time.
-        self._not_before = now + max(pause, call.duration if call.delays_others else 0.0)
+        # partitions get equal time, unless an outage shows that they have not been using it.
+        if call.delays_others and self.state != OUTAGE:
+            pause = call.duration
+        self._not_before = now + pause
         return 0.0
 
     def _new_part(self, kind, call, wait, now):

@@ -88,6 +88,7 @@ RETRIES = {
     "merge without fetching": (OUTAGE + [fail(3, unbuffered=[3])], MERGING, 0.125, (MERGED, [0, 1, 2], 0.125)),
     "recovery keeps after_ms": ([postpone(9, 60)] + OUTAGE + [release(), succeed(PART)], 0, 0, (MERGED, [1, 2], 0)),
     "slow retry": (RETRIED + [fail(0, kind=PART, duration=8)], MERGING, 8, (PART, [0], 8)),
+    "slow outage": (OUTAGE + [release(), fail(0, kind=PART, size=4, duration=8)], NOT_MERGING, 0.25, (PART, [0], 0.25)),
     "slow, alone": (RETRIED + [fail(0, kind=PART, duration=8, delays_others=False)], 0, 0.125, (PART, [0], 0.125)),
     "refetch": ([fail(0, size=1, age=7, unbuffered=[0])], MERGING, 7, (PART, [0], 7)),
     "longest refetch": ([fail(0, size=1, age=600, unbuffered=[0])], MERGING, 30, (PART, [0], 30)),
@@ -135,6 +136,26 @@ def test_records_are_not_merged_without_batches():
 )
 def test_pause_of_the_whole_loop(events, pause):
     assert events[-1](policy_after(events[:-1])) == pause
+
+
+FAILED_HALF = [release(), fail(0, kind=PART)]
+LONG_SEARCH = [fail(0)] + retry_policy.HALVING_FAILURES * FAILED_HALF
+
+
+@pytest.mark.parametrize(
+    "events, is_outage",
+    [
+        (LONG_SEARCH, False),
+        (LONG_SEARCH + 2 * FAILED_HALF, True),
+        (LONG_SEARCH + [succeed()] + 3 * FAILED_HALF, True),
+        (LONG_SEARCH + [succeed(), succeed()] + 3 * FAILED_HALF, False),
+        ([fail(0)] + 2 * [release(), fail(0, kind=PART, size=1)], True),
+        ([fail(0)] + 2 * [release(), fail(0, kind=PART, retry_after=1)], True),
+        ([fail(0)] + 2 * [release(), fail(0, kind=PART, duration=8)], True),
+    ],
+)
+def test_search_for_a_bad_record_is_not_an_outage(events, is_outage):
+    assert (policy_after(events).state == retry_policy.OUTAGE) == is_outage
 
 
 BOTH_SUCCEED = [release(), succeed(PART), release(), succeed(PART)]
