@@ -293,6 +293,7 @@ def _suite_table(saved, name):
 def rst(saved):
     """Yield the parts of measured.inc. docs/performance.rst includes each by its markers."""
     parts = {"machine": "Environment: %s." % _environment(saved["machine"]), "tuning": _tuning_table(saved)}
+    parts["summary"] = _summary_table(saved)
     parts.update((name, _comparison_table(saved, chosen)) for name, chosen in TABLES.items())
     parts.update((name, _suite_table(saved, name)) for name in suites.PUBLISHED)
     for name, part in parts.items():
@@ -334,8 +335,8 @@ def _dead_host_figures(saved: dict) -> dict:
     return found
 
 
-def _headlines(saved):
-    """Return the README's table, which has each client's median, and its footnotes."""
+def _headline_rows(saved: dict) -> tuple:
+    """Return the heading and rows of the summary, which has each client's median, and its Footnotes."""
     rows, footnotes = {}, Footnotes()
     for label, scenario, figure in HEADLINES:
         if figures.of_scenario(saved["results"], scenario, KIEL, figure):
@@ -347,11 +348,22 @@ def _headlines(saved):
         label = "Longest `produce()` when a broker's host dies (s)" + _few_runs_marker(waits[KIEL], footnotes)
         cells = [figures.two_digits(waits[each].median) if each in waits else "" for each in HEADLINE_COLUMNS]
         rows["broker_faults"] = [label, *cells]
-    heading = [["Lower is better", *HEADLINE_COLUMNS], ["---"] + ["---:"] * len(HEADLINE_COLUMNS)]
-    table = "\n".join("| %s |" % " | ".join(row) for row in [*heading, *rows.values()])
     versions = sorted({_machine_of(saved, name)["kiel"] for name in rows})
-    caption = "The figures are medians, measured with kiel %s." % " and ".join(versions)
-    return "\n\n%s\n\n" % "\n\n".join([table, caption, *footnotes.notes()])
+    footnotes.caption = "The figures are medians, measured with kiel %s." % " and ".join(versions)
+    return [["Lower is better", *HEADLINE_COLUMNS], *rows.values()], footnotes
+
+
+def _summary_table(saved: dict) -> str:
+    rows, footnotes = _headline_rows(saved)
+    return _rst_table([[cell.replace("`", "``") for cell in row] for row in rows], footnotes)
+
+
+def _headlines(saved):
+    """Return the summary in Markdown, for the README."""
+    rows, footnotes = _headline_rows(saved)
+    rows.insert(1, ["---"] + ["---:"] * len(HEADLINE_COLUMNS))
+    table = "\n".join("| %s |" % " | ".join(row) for row in rows)
+    return "\n\n%s\n\n" % "\n\n".join([table, footnotes.caption, *footnotes.notes()])
 
 
 def publish(path, folder=DOCS, readme=README):

@@ -29,6 +29,23 @@ Measured on 2027-01-01 with kiel 0.13.0, fastavro 1.15.0.
 
 .. end tuning
 
+.. begin summary
+
+=============================================================  ====  ======================================  ===============
+Lower is better                                                kiel                                aiokafka  confluent-kafka
+=============================================================  ====  ======================================  ===============
+p99 event-loop lag while a web server consumes a backlog (ms)   3.2  120, or 14 with ``sleep(0)`` per batch     12 (asyncio)
+CPU time per record in a JSON backlog (µs)                      6.6                                      11
+CPU time per record, caught up at 500 records/s (µs)            560                               650 (tie)   160 (blocking)
+Longest ``produce()`` when a broker's host dies (s) [1]          30                                      80               61
+=============================================================  ====  ======================================  ===============
+
+The figures are medians, measured with kiel 0.13.0.
+
+[1] Fewer than 5 runs were recorded, so this is an estimate.
+
+.. end summary
+
 .. begin consume-loop
 
 ==========================================  =======  =======  ============  ================

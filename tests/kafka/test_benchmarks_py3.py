@@ -148,6 +148,7 @@ def test_publish_rewrites_the_readme_figures(tmpdir):
     text, tables = publish(tmpdir, (MACHINE, results))
     assert text.startswith("Before") and text.endswith("After") and "stale" not in text
     assert "(ms) | 4.0 | 80 [1] |  |" in text and "[1] " + report.FEW_RUNS in text
+    assert "consumes a backlog (ms) 4.0 80 [1]" in tables
     assert "Produce bursts of 1,000 8.0 4.0 confluent-kafka (blocking) 2.0 (2.0–2.0)" in tables
 
 
