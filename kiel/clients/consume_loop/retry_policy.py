@@ -134,6 +134,7 @@ class RetryPolicy(object):
         self.state = WORKING
         self._successes = 0
         self._failed_halves = 0  # up to HALVING_FAILURES
+        self._expects_bad_records = False  # whether the latest halving ended with a single record's success
         self._outage_failures = 0
         self._waiting = _WaitingParts()
         self._released = []  # type: List[_Part]  # those of the latest retry
@@ -205,6 +206,14 @@ class RetryPolicy(object):
 
     # -- outcomes
 
+    def action_for(self, call, delays):
+        # type: (FailedCall, Backoff) -> str
+        """With frequent bad records, a full pause for each would limit the loop to one batch per maximum backoff."""
+        action = action_for(call, delays)
+        if action == PAUSE and self._expects_bad_records and call.attempts > 1:
+            return HALVE
+        return action
+
     def succeeded(self, kind, size, now):
         # type: (str, int, float) -> None
         if self.state in (WORKING, RECOVERED):
@@ -216,6 +225,8 @@ class RetryPolicy(object):
         self.size_limit.succeeded(size)
         if kind == PART and self._released[0].origin is not None:
             self.size_limit.half_succeeded(self._released[0].origin, size, now)
+            if size == 1 and self.state == WORKING:
+                self._expects_bad_records = True
         if self.state != RECOVERED:
             return
         self._outage_failures = 0
@@ -235,7 +246,7 @@ class RetryPolicy(object):
         """Return the pause for the whole loop. The `unbuffered` partitions must be fetched again."""
         self.size_limit.failed(call.size)
         self._waiting.discard(call.partitions)
-        action = action_for(call, delays)
+        action = self.action_for(call, delays)
         if action == PAUSE:
             return delays.after(call.attempts)
 
@@ -243,6 +254,8 @@ class RetryPolicy(object):
             self._failed_halves += 1
         else:
             self.state = TRANSITIONS[self.state][1]
+        if call.size == 1 or self.state == OUTAGE:
+            self._expects_bad_records = False
         has_spread = call.kind == ORDINARY and self.state != FAILED_ONCE
         if self._has_batches and call.retry_after and (has_spread or not call.delays_others):
             self._is_throttled = True

@@ -101,18 +101,21 @@ def test_batches_keep_a_size_that_the_sink_has_accepted(kiel_cluster, logbook, c
     logbook.expect("refused")
 
 
+@pytest.mark.parametrize("size, spacing", [(500, 31), (8, 13)])
 @on_loop(120)
-def test_loop_keeps_up_with_frequent_bad_records(kiel_cluster, logbook):
+def test_loop_keeps_up_with_frequent_bad_records(kiel_cluster, logbook, size, spacing):
     """The handler skips a bad record only once it is alone, so the loop must halve a batch for each."""
     delays = []
 
     def handle(values):
-        if len(values) > 1 and any(number % 31 == 0 for number, _ in values):
+        if len(values) > 1 and any(number % spacing == 0 for number, _ in values):
             raise IOError("refused")
         delays.extend(clock.now() - arrival for _, arrival in values)
 
     kiel_cluster.create_topic("t", 3)
-    consumer = yield consumer_of(kiel_cluster, retry_backoff_ms=100, retry_backoff_max_ms=1000, max_wait_time=500)
+    consumer = yield consumer_of(
+        kiel_cluster, retry_backoff_ms=100, retry_backoff_max_ms=1000, max_wait_time=500, max_poll_records=size
+    )
     loop = kiel.consume_until_closed(consumer, "t", handle, batch=True, start=consumer.BEGINNING)
     for tick in range(90):
         kiel_cluster.produce_many("t", [[8 * tick + each, clock.now()] for each in range(8)], partition=tick % 3)
