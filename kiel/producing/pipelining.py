@@ -28,6 +28,9 @@ _SLOW_SECONDS = 1.0
 # A request has waited for its predecessor if its round trip is this many times as long.
 _QUEUEING_FACTOR = 1.05
 
+# A broker falls behind if its responses are this many times as far apart as the batches that close by age.
+_BEHIND_FACTOR = 1.5
+
 # Partial batches are paced once this many are in flight, so that sparse traffic never waits.
 _PACED_FROM = 2
 
@@ -108,7 +111,10 @@ class PipelineWindow(object):
             self.is_queueing = False
         elif sent_at < self._responded_at:
             # Round trips stop growing once the pipeline is full.
-            self.is_queueing = round_trip > min(self.round_trip * _QUEUEING_FACTOR, delivery_timeout)
+            is_growing = round_trip > min(self.round_trip * _QUEUEING_FACTOR, delivery_timeout)
+            # If responses almost keep pace with the batches, the delay may be congestion, which holding doubles.
+            is_behind = now - self._responded_at >= _BEHIND_FACTOR * MAX_OPEN_FRACTION * delivery_timeout
+            self.is_queueing = is_growing and is_behind
         self.round_trip = round_trip
         self._service = now - max(sent_at, self._responded_at)
         self._responded_at = now
