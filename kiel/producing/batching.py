@@ -122,7 +122,7 @@ class Accumulator(object):
         # This repeats Batch.takes, because it runs for every record.
         if (
             batch is None or batch.is_full or size > batch.free_bytes or deadline > batch.max_deadline
-            or (batch.generation != generation and not self._may_share(queue, batch, generation, headers))
+            or (batch.generation != generation and not self._may_share(queue, batch, generation, timestamp, headers))
         ):  # fmt: skip
             builder = self._new_builder(topic, partition)
             batch = Batch(topic, partition, builder, generation, now, deadline, self._most_bytes(topic))
@@ -158,14 +158,21 @@ class Accumulator(object):
         self._update(queue)
         return True
 
-    def _may_share(self, queue, batch, generation, headers):
+    def _may_share(self, queue, batch, generation, timestamp, headers):
         """Whether a record may join the batch of another flush."""
         if not batch.accepts_generation(generation):
             return False
+        if self._may_fail_for_timestamps(batch):
+            if invalid_records.are_far_apart([batch.timestamps[0], batch.timestamps[-1], timestamp]):
+                return False
         if batch.has_headers == bool(headers) or batch.omits_trace_headers:
             return True
         # Old formats are rare from Kafka 2.4, and do not justify a request per flush in a producer's first burst.
         return self.produce_version >= invalid_records.NAMED_FROM_VERSION or not self._may_fail_for_headers(queue)
+
+    def _may_fail_for_timestamps(self, batch):
+        """Whether the broker would reject the batch for an invalid timestamp without naming the record."""
+        return batch.builder.magic > 0 and self.produce_version < invalid_records.NAMED_FROM_VERSION
 
     def _may_fail_for_headers(self, queue):
         """Whether headers might fail a whole batch. A broker reports an old format only to a producer with an id."""
@@ -348,7 +355,12 @@ class Accumulator(object):
     def _mergeable(self, queue, acknowledged_at):
         max_bytes = self._most_bytes(queue.topic)
         separates_headers = self._may_fail_for_headers(queue)
-        return batch_merging.mergeable(queue, self._batch_size, max_bytes, acknowledged_at, separates_headers)
+        batches = batch_merging.mergeable(queue, self._batch_size, max_bytes, acknowledged_at, separates_headers)
+        if self._may_fail_for_timestamps(batches[0]):
+            for count in range(1, len(batches)):
+                if invalid_records.are_far_apart(batches[0].timestamps + batches[count].timestamps):
+                    return batches[:count]
+        return batches
 
     def _merge(self, queue, broker_id, response_at):
         """Make the first waiting batch absorb the records that only its age has kept out of it."""

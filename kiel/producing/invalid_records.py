@@ -87,6 +87,12 @@ def timestamp_groups(queue, batch, now):
     return [list(range(first, last)) for first, last in zip(bounds, bounds[1:])]
 
 
+def are_far_apart(timestamps):
+    # type: (List[int]) -> bool
+    """Whether the topic's range is likely to include only some of the `timestamps`."""
+    return max(timestamps) - min(timestamps) > _CURRENT_MS
+
+
 def _has_current_timestamp(batch):
     # type: (Batch) -> bool
     now_ms = time.time() * 1000
@@ -103,4 +109,7 @@ def _claim_halving_time(queue, batch, now):
     if now > queue.searched_at + timeout:
         queue.halving_since = now
     queue.searched_at = now
+    if now > batch.created + timeout / 2:
+        # The records behind this batch may have waited almost as long, and need the remaining time.
+        return False
     return now < max(queue.halving_since, batch.created) + _HALVING_FRACTION * timeout
