@@ -188,3 +188,14 @@ def test_newer_manual_commit_is_not_forgotten_when_an_older_one_settles():
     kept.settle(0, sent, tenures, {A: None})
     kept.acknowledge(A, 3)
     assert kept.pending == {A: 3}
+
+
+def test_refused_offset_does_not_undo_a_later_explicit_commit():
+    kept = commits(A, B)
+    kept.acknowledge(A, 13)
+    sent, tenures = kept.take(0)
+    kept.settle(0, sent, tenures, {A: REFUSED})
+    kept.confirm({A: 15}, kept.number())
+    kept.acknowledge(A, 15)
+    kept.acknowledge(B, 1)
+    assert kept.take(10)[0] == {B: 1}
