@@ -5,6 +5,7 @@ import contextlib
 import re
 
 import kiel
+from kiel.coordination import broker_member
 from kiel.web import health
 from tests.simulation import situations
 from tests.simulation.checks.exemptions import faults_during
@@ -210,7 +211,9 @@ class Application:
             self._world.history.reach(CHANGED_IN_REBALANCE)
         if self._call is not None and self._named_topic in removed:
             self._world.history.reach(CALL_ENDED)
-            asyncio.get_running_loop().call_soon(self._check_call_ends, self._call, MAX_ITERATIONS)
+            # After a freeze, a call that has taken records first waits for the member to read its sockets.
+            iterations = MAX_ITERATIONS + broker_member.MOST_ITERATIONS
+            asyncio.get_running_loop().call_soon(self._check_call_ends, self._call, iterations)
         if not topics:
             return await self._unsubscribe()
         as_pattern = self._kind != "share" and self._random.random() < 0.3
