@@ -113,7 +113,7 @@ class FailureDetector(object):
         The cluster may be overloaded, so this requests only the broker list, and then the topics of a missing broker.
         """
         fewest = []  # type: List[str]
-        if not self._pool.spoken_by_all(MetadataRequest.key):
+        if not self._metadata_version(witness):
             # Before Kafka 0.10, a request without topics lists them all.
             fewest = sorted(self._nameable_topics().intersection(self._topics.known))[:1]
             if not fewest:
@@ -129,6 +129,15 @@ class FailureDetector(object):
         # The pool keeps an unlisted broker for as long as it leads a partition.
         replaced = missing.difference(self._pool.brokers)
         raise gen.Return({each for each in replaced if not self._leaderless_in_flight(each)})
+
+    def _metadata_version(self, witness):
+        # type: (int) -> Optional[int]
+        """Return None if it is unknown. The pool knows no version while the client uses only its coordinator."""
+        version = self._pool.spoken_by_all(MetadataRequest.key)
+        connection = self._pool.connected(witness, WITNESS_LANE)
+        if version is None and connection is not None:
+            _, version = connection.versions.get(MetadataRequest.key, (0, 0))
+        return version
 
     @gen.coroutine
     def _disconnect_if_dead(self, broker_id, silent):

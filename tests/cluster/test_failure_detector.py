@@ -88,6 +88,20 @@ def test_listings_of_all_topics_are_rare():
         yield cluster.stop()
 
 
+@pytest.mark.parametrize("versions, is_frequent", [(METADATA_V0, False), (KAFKA_0_10, True)], ids=["0.9", "0.10"])
+@on_loop()
+def test_client_with_only_a_coordinator_connection_uses_the_witness_version(versions, is_frequent):
+    with ScriptedCluster(2, versions) as kafka:
+        cluster = yield started(kafka.brokers[0].address, fast_failover=True)
+        default, connection = yield [cluster.connection(1), cluster.connection(1, "coordinator")]
+        default.close()
+        before = len(kafka.seen("metadata"))
+        kafka.brokers[0].on("heartbeat", Late(4))
+        yield connection.send(HeartbeatRequest(), 30000)
+        assert (len(kafka.seen("metadata")) - before >= 5) == is_frequent
+        yield cluster.stop()
+
+
 @pytest.mark.parametrize("consumed", [set(), {"orders"}], ids=["no topic", "one topic"])
 @on_loop()
 def test_client_of_all_topics_asks_an_old_witness_only_for_a_consumed_topic(consumed):
