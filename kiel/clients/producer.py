@@ -218,6 +218,7 @@ class Producer(Client):
             self._new_builder, self.batch_size, min(self.batch_bytes, self.max_request_bytes), self.linger_ms / 1000.0,
             min(self.max_request_bytes, _SHARED_REQUEST_BYTES), self._tasks.backoff,
             self._numbering(), self.max_in_flight_requests, lambda: self.delivery_timeout_ms / 1000.0,
+            lambda: time.time() * 1000,
         )  # fmt: skip
         self._close_timeout_ms = None
         # {Tally: Future} of the produce_many() calls that are still reading a sized collection

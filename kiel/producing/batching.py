@@ -53,6 +53,7 @@ class Accumulator(object):
     :param numbering: the producer's SequenceNumbers
     :param max_in_flight: the maximum number of in-flight requests per broker
     :param delivery_timeout: returns the delivery timeout in seconds
+    :param timestamp: returns the current time as a record's timestamp
 
     ``used_bytes`` is what all records not yet acknowledged take. After `ready`, ``lacks_leader`` is the set of topics
     whose batches wait for one, and ``unconnected`` has the ids of the leaders whose connection they wait for.
@@ -68,12 +69,12 @@ class Accumulator(object):
 
     def __init__(
         self, new_builder, batch_size, batch_bytes, linger, max_request_bytes, backoff, numbering,
-        max_in_flight=pipelining.MAX_IN_FLIGHT, delivery_timeout=lambda: 0.0
+        max_in_flight=pipelining.MAX_IN_FLIGHT, delivery_timeout=lambda: 0.0, timestamp=lambda: 0.0
     ):  # fmt: skip
         self._new_builder, self._batch_size, self._batch_bytes = new_builder, batch_size, batch_bytes
         self._linger, self._max_request_bytes, self._max_in_flight = linger, max_request_bytes, max_in_flight
         self.numbering, self.windows = numbering, collections.defaultdict(lambda: pipelining.PipelineWindow(0))
-        self._completion = batch_completion.BatchCompletion(numbering, backoff, self._release)
+        self._completion = batch_completion.BatchCompletion(numbering, backoff, self._release, timestamp)
         self.used_bytes = self.stranded_bytes = self._accepted_bytes = 0
         self.stranded = {}
         self.offline = {}

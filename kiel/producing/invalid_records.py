@@ -11,8 +11,6 @@ Headers, for a message format before 0.11   UNKNOWN_SERVER_ERROR, also from Kafk
 =========================================== ===============================================================
 """
 
-import time
-
 from kiel.producing.batch import NO_SEQUENCE, read, split_indexes
 from kiel.protocol import errors
 
@@ -74,14 +72,14 @@ def find(batch, cause, error):
     return dict.fromkeys(range(batch.builder.count), error)
 
 
-def timestamp_groups(queue, batch, now):
-    # type: (Queue, Batch, float) -> List[List[int]]
+def timestamp_groups(queue, batch, now, now_ms):
+    # type: (Queue, Batch, float, float) -> List[List[int]]
     """Return the groups of record indexes to retry separately. A single group means that the whole batch fails.
 
     Halving can take two requests per record, while the partition's later records expire. It is therefore limited to
-    the records of one flush, of which at least one has a current timestamp and so is probably valid.
+    the records of one flush, of which at least one has a timestamp near `now_ms` and so is probably valid.
     """
-    if not batch.boundaries and _has_current_timestamp(batch) and _claim_halving_time(queue, batch, now):
+    if not batch.boundaries and _has_current_timestamp(batch, now_ms) and _claim_halving_time(queue, batch, now):
         return split_indexes(batch.builder.count, 2)
     bounds = [0] + batch.boundaries + [batch.builder.count]
     return [list(range(first, last)) for first, last in zip(bounds, bounds[1:])]
@@ -93,9 +91,8 @@ def are_far_apart(timestamps):
     return max(timestamps) - min(timestamps) > _CURRENT_MS
 
 
-def _has_current_timestamp(batch):
-    # type: (Batch) -> bool
-    now_ms = time.time() * 1000
+def _has_current_timestamp(batch, now_ms):
+    # type: (Batch, float) -> bool
     return any(abs(timestamp - now_ms) < _CURRENT_MS for timestamp in batch.timestamps)
 
 
