@@ -9,23 +9,23 @@ Environment: compiled record codec; confluent-kafka 2.16.2, aiokafka 0.15.0, kaf
 ===============================  =====================  =====  =======  =====================
 \                                              setting  tuned  default                  ratio
 ===============================  =====================  =====  =======  =====================
-500 records/s (CPU µs/record)    ``fetch_interval_ms``    150      440       0.33 (0.27–0.39)
-500 records/s (CPU µs/record)            ``min_bytes``     86      440       0.19 (0.14–0.21)
-5,000 records/s (CPU µs/record)  ``fetch_interval_ms``     30      110       0.27 (0.25–0.28)
-5,000 records/s (CPU µs/record)          ``min_bytes``     25      110       0.23 (0.19–0.27)
-500 records/s (p50 ms)           ``fetch_interval_ms``     13      1.0            13 (9.1–15)
-500 records/s (p50 ms)                   ``min_bytes``     28      1.0             28 (19–34)
-5,000 records/s (p50 ms)         ``fetch_interval_ms``     16      3.2          5.0 (3.2–8.4)
-5,000 records/s (p50 ms)                 ``min_bytes``     19      3.2          5.9 (3.9–9.1)
-500 records/s (p99 ms)           ``fetch_interval_ms``     24      2.2            11 (4.5–13)
-500 records/s (p99 ms)                   ``min_bytes``     55      2.2            25 (9.8–26)
-5,000 records/s (p99 ms)         ``fetch_interval_ms``     28       11          2.6 (1.7–6.5)
-5,000 records/s (p99 ms)                 ``min_bytes``     31       11          2.8 (2.0–6.7)
-Idle group member (CPU ms/s)     ``fetch_interval_ms``    4.1      4.1  0.997 (0.96–1.1), tie
-Idle group member (CPU ms/s)             ``min_bytes``     21      3.5          6.0 (5.1–6.9)
+500 records/s (CPU µs/record)    ``fetch_interval_ms``    260    1,000       0.25 (0.25–0.31)
+500 records/s (CPU µs/record)            ``min_bytes``    140    1,000       0.14 (0.13–0.16)
+5,000 records/s (CPU µs/record)  ``fetch_interval_ms``     36      110       0.32 (0.27–0.40)
+5,000 records/s (CPU µs/record)          ``min_bytes``     31      110       0.27 (0.24–0.36)
+500 records/s (p50 ms)           ``fetch_interval_ms``     13      1.5           8.9 (2.8–11)
+500 records/s (p50 ms)                   ``min_bytes``     29      1.5            20 (5.5–24)
+5,000 records/s (p50 ms)         ``fetch_interval_ms``     19      5.3          3.6 (2.4–4.3)
+5,000 records/s (p50 ms)                 ``min_bytes``     20      5.3          3.8 (2.7–4.8)
+500 records/s (p99 ms)           ``fetch_interval_ms``     25      7.2           3.4 (1.8–13)
+500 records/s (p99 ms)                   ``min_bytes``     55      7.2           7.6 (3.5–24)
+5,000 records/s (p99 ms)         ``fetch_interval_ms``     31       18          1.7 (1.2–2.8)
+5,000 records/s (p99 ms)                 ``min_bytes``     35       18          2.0 (1.5–3.1)
+Idle group member (CPU ms/s)     ``fetch_interval_ms``    3.1      3.1  1.011 (0.95–1.1), tie
+Idle group member (CPU ms/s)             ``min_bytes``     17      3.0          5.8 (5.3–6.1)
 ===============================  =====================  =====  =======  =====================
 
-Measured on 2027-01-01 with kiel 0.13.0, fastavro 1.15.0.
+Measured on 2027-01-02 with kiel 0.16.0.
 
 .. end tuning
 
@@ -34,13 +34,13 @@ Measured on 2027-01-01 with kiel 0.13.0, fastavro 1.15.0.
 =============================================================  ====  ======================================  ===============
 Lower is better                                                kiel                                aiokafka  confluent-kafka
 =============================================================  ====  ======================================  ===============
-p99 event-loop lag while a web server consumes a backlog (ms)   3.2  120, or 14 with ``sleep(0)`` per batch     12 (asyncio)
-CPU time per record in a JSON backlog (µs)                      6.6                                      11
-CPU time per record, caught up at 500 records/s (µs)            560                               650 (tie)   160 (blocking)
-Longest ``produce()`` when a broker's host dies (s) [1]          30                                      80               61
+p99 event-loop lag while a web server consumes a backlog (ms)   4.4  190, or 16 with ``sleep(0)`` per batch    8.5 (asyncio)
+CPU time per record in a JSON backlog (µs)                      9.6                                      17
+CPU time per record, caught up at 500 records/s (µs)            940                             1,100 (tie)   200 (blocking)
+Longest ``produce()`` when a broker's host dies (s) [1]          30                                      40               61
 =============================================================  ====  ======================================  ===============
 
-The figures are medians, measured with kiel 0.13.0.
+The figures are medians, measured with kiel 0.16.0.
 
 [1] Fewer than 5 runs were recorded, so this is an estimate.
 
@@ -48,53 +48,48 @@ The figures are medians, measured with kiel 0.13.0.
 
 .. begin consume-loop
 
-==========================================  =======  =======  ============  ================
-\                                              kiel    other  other client             ratio
-==========================================  =======  =======  ============  ================
-GroupedConsumer (records/s)                 190,000  110,000      aiokafka     1.7 (1.5–2.0)
-ManagedConsumer (records/s)                 140,000   90,000      aiokafka   1.5 (1.020–2.1)
-consume_until_closed() (records/s) [1]      110,000   73,000      aiokafka     1.6 (1.5–1.7)
-GroupedConsumer (CPU µs/record)                 5.3      9.1      aiokafka  0.58 (0.50–0.66)
-ManagedConsumer (CPU µs/record)                 7.2       11      aiokafka  0.65 (0.48–0.98)
-consume_until_closed() (CPU µs/record) [1]      8.7       14      aiokafka  0.63 (0.58–0.64)
-==========================================  =======  =======  ============  ================
+======================================  =======  ======  ============  ================
+\                                          kiel   other  other client             ratio
+======================================  =======  ======  ============  ================
+GroupedConsumer (records/s)              90,000  59,000      aiokafka     1.5 (1.5–1.9)
+ManagedConsumer (records/s)             120,000  70,000      aiokafka     1.7 (1.2–3.1)
+consume_until_closed() (records/s)       80,000  60,000      aiokafka     1.3 (1.2–1.8)
+GroupedConsumer (CPU µs/record)              11      17      aiokafka  0.66 (0.52–0.68)
+ManagedConsumer (CPU µs/record)             8.4      14      aiokafka  0.58 (0.32–0.80)
+consume_until_closed() (CPU µs/record)       13      17      aiokafka  0.75 (0.55–0.84)
+======================================  =======  ======  ============  ================
 
-Measured on 2027-01-01 with kiel 0.13.0, fastavro 1.15.0.
-
-[1] Measured on 2027-01-02 with kiel 0.15.0.
+Measured on 2027-01-02 with kiel 0.16.0.
 
 .. end consume-loop
 
 .. begin live
 
-===========================================================  ====  =====  ==========================  ======================
-\                                                            kiel  other                other client                   ratio
-===========================================================  ====  =====  ==========================  ======================
-500 records/s (CPU µs/record)                                 550    570                    aiokafka    0.97 (0.82–1.1), tie
-\                                                             560    160  confluent-kafka (blocking)           3.4 (2.9–5.3)
-\                                                             560    320                       floor           1.7 (1.6–2.1)
-5,000 records/s (CPU µs/record)                               110    120                    aiokafka  0.95 (0.91–1.035), tie
-\                                                             110     52  confluent-kafka (blocking)           2.1 (2.0–2.5)
-\                                                             110     75                       floor           1.5 (1.2–1.6)
-500 records/s, consume_until_closed() (CPU µs/record) [1]     870    880                    aiokafka    0.98 (0.96–1.2), tie
-5,000 records/s, consume_until_closed() (CPU µs/record) [1]   130    120                    aiokafka         1.1 (1.017–1.1)
-500 records/s (p50 ms)                                       0.85   0.90                    aiokafka    0.95 (0.85–1.1), tie
-\                                                            0.89   0.75  confluent-kafka (blocking)     1.2 (0.95–1.6), tie
-\                                                            0.85   0.83                       floor   1.031 (0.91–1.5), tie
-5,000 records/s (p50 ms)                                      3.0    2.6                    aiokafka     1.2 (0.95–1.3), tie
-\                                                             3.2    2.0  confluent-kafka (blocking)     1.6 (0.89–2.3), tie
-\                                                             1.8    1.7                       floor     1.1 (0.98–2.6), tie
-500 records/s, consume_until_closed() (p50 ms) [1]            1.3    1.1                    aiokafka     1.2 (0.97–1.6), tie
-5,000 records/s, consume_until_closed() (p50 ms) [1]           11    8.1                    aiokafka           1.4 (1.1–1.4)
-500 records/s (p99 ms)                                        5.5    4.2  confluent-kafka (blocking)           1.3 (1.1–1.7)
-\                                                             5.5    5.0                       floor     1.1 (0.36–1.6), tie
-5,000 records/s (p99 ms)                                       15    8.2  confluent-kafka (blocking)           1.9 (1.5–2.5)
-5,000 records/s, consume_until_closed() (p99 ms) [1]          9.1    7.6                    aiokafka         1.2 (1.047–1.6)
-===========================================================  ====  =====  ==========================  ======================
+=======================================================  =====  =====  ==========================  ======================
+\                                                         kiel  other                other client                   ratio
+=======================================================  =====  =====  ==========================  ======================
+500 records/s (CPU µs/record)                              940  1,100                    aiokafka  0.86 (0.73–1.022), tie
+\                                                          840    190  confluent-kafka (blocking)           4.4 (4.0–5.1)
+\                                                          840    450                       floor           1.9 (1.8–2.1)
+5,000 records/s (CPU µs/record)                            120    120                    aiokafka   1.011 (0.93–1.1), tie
+\                                                          100     43  confluent-kafka (blocking)           2.3 (2.2–2.6)
+\                                                          130     87                       floor           1.5 (1.4–1.9)
+500 records/s, consume_until_closed() (CPU µs/record)    1,200  1,100                    aiokafka   1.043 (0.99–1.1), tie
+5,000 records/s, consume_until_closed() (CPU µs/record)    140    120                    aiokafka           1.2 (1.1–1.2)
+500 records/s (p50 ms)                                     1.4    1.9                    aiokafka  0.76 (0.59–1.019), tie
+\                                                          2.0    1.3  confluent-kafka (blocking)           1.5 (1.2–2.5)
+\                                                          1.5    1.2                       floor         1.3 (1.047–1.7)
+5,000 records/s (p50 ms)                                   3.9    3.5                    aiokafka     1.1 (0.96–1.3), tie
+\                                                          3.9    2.1  confluent-kafka (blocking)           1.9 (1.6–2.3)
+\                                                          4.7    3.5                       floor         1.3 (1.020–1.5)
+500 records/s, consume_until_closed() (p50 ms)             2.9    2.4                    aiokafka         1.2 (1.013–1.3)
+5,000 records/s, consume_until_closed() (p50 ms)           7.4    5.4                    aiokafka           1.4 (1.2–1.9)
+500 records/s (p99 ms)                                      16     10  confluent-kafka (blocking)           1.5 (1.1–3.4)
+\                                                          7.7    6.5                       floor           1.2 (1.1–3.1)
+500 records/s, consume_until_closed() (p99 ms)             5.3    3.9                    aiokafka     1.4 (0.54–1.5), tie
+=======================================================  =====  =====  ==========================  ======================
 
-Measured on 2027-01-01 with kiel 0.13.0, fastavro 1.15.0.
-
-[1] Measured on 2027-01-02 with kiel 0.15.0.
+Measured on 2027-01-02 with kiel 0.16.0.
 
 .. end live
 
@@ -122,10 +117,10 @@ Produce bursts of 1,000                  12     24                   kiel-pure  
 \                                        11    6.4  confluent-kafka (blocking)           1.8 (1.4–2.1)
 Produce from 50 tasks that each await    17     37                    aiokafka        0.45 (0.31–0.59)
 \                                        17     42    confluent-kafka (thread)        0.40 (0.32–0.42)
-Produce and await one at a time         210    300                    aiokafka        0.69 (0.64–0.70)
-\                                       220    440   confluent-kafka (asyncio)        0.50 (0.41–0.54)
-\                                       220    190    confluent-kafka (thread)     1.1 (0.78–1.5), tie
-\                                       210     90  confluent-kafka (blocking)           2.3 (1.9–2.8)
+Produce and await one at a time [2]     340    490                    aiokafka        0.70 (0.67–0.75)
+\                                       400    690   confluent-kafka (asyncio)        0.58 (0.52–0.78)
+\                                       400    270    confluent-kafka (thread)           1.5 (1.4–1.6)
+\                                       400    150  confluent-kafka (blocking)           2.6 (2.4–3.2)
 Produce transactions of ten             190    240                    aiokafka    0.78 (0.54–1.1), tie
 \                                       190    250   confluent-kafka (asyncio)    0.77 (0.62–1.2), tie
 \                                       190    120  confluent-kafka (blocking)           1.6 (1.4–2.5)
@@ -134,6 +129,8 @@ Produce transactions of ten             190    240                    aiokafka  
 Measured on 2027-01-01 with kiel 0.13.0, fastavro 1.15.0.
 
 [1] Measured on 2027-01-01 with kiel 0.14.0, fastavro 1.15.0.
+
+[2] Measured on 2027-01-02 with kiel 0.16.0.
 
 .. end service-cpu
 
@@ -178,28 +175,28 @@ Measured on 2027-01-01 with kiel 0.13.0, fastavro 1.15.0.
 
 .. begin latency
 
-=============================================  ====  =====  ==========================  =====================
-\                                              kiel  other                other client                  ratio
-=============================================  ====  =====  ==========================  =====================
-Produce and await one at a time (p50)          0.32   0.44                    aiokafka       0.74 (0.66–0.77)
-\                                              0.32   0.47   confluent-kafka (asyncio)       0.70 (0.58–0.86)
-\                                              0.32   0.32    confluent-kafka (thread)  1.012 (0.69–1.5), tie
-\                                              0.32   0.18  confluent-kafka (blocking)          1.8 (1.5–2.5)
-Produce and consume 200 records/s (p50)         1.3    1.4                    aiokafka   0.92 (0.77–1.1), tie
-\                                               1.3    1.2   confluent-kafka (asyncio)    1.1 (0.96–1.2), tie
-Produce 500 records/s over a 20 ms link (p50)    25     33                    aiokafka       0.76 (0.75–0.77)
-\                                                25     32  confluent-kafka (blocking)       0.78 (0.76–0.79)
-Consume in a web server (event-loop lag, p99)   2.8    5.3                   kiel-pure       0.52 (0.45–0.61)
-\                                               3.1    120                    aiokafka    0.025 (0.021–0.039)
-\                                               2.8     12         aiokafka (yielding)       0.23 (0.17–0.26)
-\                                               2.8     11   confluent-kafka (asyncio)       0.26 (0.21–0.37)
-Consume in a web server (HTTP response, p99)    5.4     12                   kiel-pure       0.46 (0.45–0.56)
-\                                               6.2    130                    aiokafka    0.046 (0.039–0.059)
-\                                               5.8     22         aiokafka (yielding)       0.26 (0.19–0.28)
-\                                               6.2     26   confluent-kafka (asyncio)       0.24 (0.12–0.27)
-=============================================  ====  =====  ==========================  =====================
+=============================================  ====  =====  ==========================  ======================
+\                                              kiel  other                other client                   ratio
+=============================================  ====  =====  ==========================  ======================
+Produce and await one at a time (p50)          0.48   0.64                    aiokafka        0.76 (0.75–0.90)
+\                                              0.65   0.79   confluent-kafka (asyncio)    0.82 (0.75–1.2), tie
+\                                              0.48   0.35    confluent-kafka (thread)           1.4 (1.3–1.4)
+\                                              0.61   0.32  confluent-kafka (blocking)           1.9 (1.7–2.4)
+Produce and consume 200 records/s (p50)         1.5    1.6                    aiokafka  0.93 (0.89–1.008), tie
+\                                               1.7    1.4   confluent-kafka (asyncio)           1.2 (1.1–1.3)
+Produce 500 records/s over a 20 ms link (p50)    25     33                    aiokafka        0.77 (0.76–0.79)
+\                                                25     32  confluent-kafka (blocking)        0.78 (0.76–0.80)
+Consume in a web server (event-loop lag, p99)   4.4    6.5                   kiel-pure        0.68 (0.59–0.83)
+\                                               4.6    210                    aiokafka     0.022 (0.014–0.029)
+\                                               4.3     16         aiokafka (yielding)        0.28 (0.26–0.28)
+\                                               4.3    8.2   confluent-kafka (asyncio)        0.53 (0.32–0.58)
+Consume in a web server (HTTP response, p99)    6.2     13                   kiel-pure        0.48 (0.42–0.66)
+\                                               6.0    230                    aiokafka     0.026 (0.021–0.039)
+\                                               6.0     23         aiokafka (yielding)        0.26 (0.24–0.28)
+\                                               7.9     19   confluent-kafka (asyncio)        0.41 (0.25–0.51)
+=============================================  ====  =====  ==========================  ======================
 
-Measured on 2027-01-01 with kiel 0.13.0, fastavro 1.15.0.
+Measured on 2027-01-02 with kiel 0.16.0.
 
 .. end latency
 
@@ -215,8 +212,8 @@ Consume (peak MiB)                                                            40
 \                                                                             40     92   confluent-kafka (asyncio)  0.44 (0.44–0.44)
 \                                                                             41     91  confluent-kafka (blocking)  0.45 (0.44–0.46)
 \                                                                             40     68                kafka-python  0.60 (0.60–0.60)
-Idle group member (CPU ms/s)                                                 3.6    4.3                    aiokafka  0.83 (0.77–0.89)
-\                                                                            4.1    2.0   confluent-kafka (asyncio)     2.1 (1.8–2.2)
+Idle group member (CPU ms/s) [1]                                             3.2    3.9                    aiokafka  0.83 (0.81–0.90)
+\                                                                            3.2    1.6   confluent-kafka (asyncio)     2.0 (2.0–2.2)
 1,000 handlers of 100 ms (records/s)                         9,200 (8,600–9,400)
 1,000 handlers of 100 ms, Zipf keys (records/s)              1,300 (1,000–1,400)
 Consume 10 partitions (records/s)                5,600,000 (4,100,000–8,000,000)
@@ -226,6 +223,8 @@ Produce bursts, sampled trace (CPU µs/record)                        81 (72–1
 ===============================================  ===============================  =====  ==========================  ================
 
 Measured on 2027-01-01 with kiel 0.13.0, fastavro 1.15.0.
+
+[1] Measured on 2027-01-02 with kiel 0.16.0.
 
 .. end resources
 
@@ -305,16 +304,16 @@ Measured on 2027-01-01 with kiel 0.13.0, fastavro 1.15.0.
 ===========================================================  =====  ========  ========
 \                                                             kiel  baseline     ratio
 ===========================================================  =====  ========  ========
-Dead host, longest wait; aiokafka                             30 s      80 s  0.38 [1]
+Dead host, longest wait; aiokafka                             30 s      40 s  0.75 [1]
 Dead host, longest wait; confluent-kafka                      30 s      61 s  0.49 [1]
-Dead host with fast_failover, longest wait; leader election  9.2 s     8.6 s   1.1 [1]
+Dead host with fast_failover, longest wait; leader election  8.6 s     8.1 s   1.1 [1]
 Slow broker, longest wait; aiokafka                           12 s     5.9 s   2.0 [1]
 Slow broker, longest wait; confluent-kafka                    12 s      27 s  0.44 [1]
 Slow broker, median wait; aiokafka                           4.8 s     4.5 s   1.1 [1]
 Slow broker, median wait; confluent-kafka                    4.8 s      18 s  0.27 [1]
 ===========================================================  =====  ========  ========
 
-Measured on 2027-01-01 with kiel 0.13.0, fastavro 1.15.0.
+Measured on 2027-01-02 with kiel 0.16.0.
 
 [1] Fewer than 5 runs were recorded, so this is an estimate.
 
