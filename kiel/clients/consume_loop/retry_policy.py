@@ -108,17 +108,6 @@ class Backoff(object):
         return float(backoff.delay(failures - 1, self._initial, self.maximum, self._jitter))
 
 
-def action_for(call, delays):
-    # type: (FailedCall, Backoff) -> str
-    if call.kind == MERGED:
-        return UNMERGE
-    if call.kind in (PART, LATE) or not call.is_batch or not call.partitions:
-        return HALVE
-    if call.retry_after or call.kind == POSTPONED:
-        return POSTPONE if call.age < delays.maximum else HALVE
-    return PAUSE if call.age + call.duration < delays.maximum else HALVE
-
-
 def _is_refused_half(call, delays):
     # type: (FailedCall, Backoff) -> bool
     """Whether the failure looks like a step toward a bad record, rather than a rate limit or a timeout."""
@@ -208,11 +197,16 @@ class RetryPolicy(object):
 
     def action_for(self, call, delays):
         # type: (FailedCall, Backoff) -> str
-        """With frequent bad records, a full pause for each would limit the loop to one batch per maximum backoff."""
-        action = action_for(call, delays)
-        if action == PAUSE and self._expects_bad_records and call.attempts > 1:
+        if call.kind == MERGED:
+            return UNMERGE
+        if call.kind in (PART, LATE) or not call.is_batch or not call.partitions:
             return HALVE
-        return action
+        if call.retry_after or call.kind == POSTPONED:
+            return POSTPONE if call.age < delays.maximum else HALVE
+        if self._expects_bad_records and call.attempts > 1:
+            # A full pause for each bad record would limit the loop to one batch per maximum backoff.
+            return HALVE
+        return PAUSE if call.age + call.duration < delays.maximum else HALVE
 
     def succeeded(self, kind, size, now):
         # type: (str, int, float) -> None

@@ -68,7 +68,8 @@ def policy_after(events, has_batches=True):
     ],
 )
 def test_action_after_a_failure(fields, action):
-    assert retry_policy.action_for(FIRST_FAILURE._replace(**fields), DELAYS) == action
+    policy = retry_policy.RetryPolicy(has_batches=True)
+    assert policy.action_for(FIRST_FAILURE._replace(**fields), DELAYS) == action
 
 
 OUTAGE = [fail(0), fail(1), fail(2)]
