@@ -10,6 +10,8 @@ wait for a broker that has failed, so a batch is absorbed only if the broker has
 
 import itertools
 
+from kiel.producing import invalid_records
+
 if False:  # Python 2.7 has no typing module.
     from typing import List  # noqa: F401
 
@@ -40,12 +42,13 @@ def limit_growth(batches, accepted_bytes, response_at):
     return batches
 
 
-def mergeable(queue, max_records, max_bytes, acknowledged_at, separates_headers):
-    # type: (Queue, int, int, float, bool) -> List[Batch]
+def mergeable(queue, max_records, max_bytes, acknowledged_at, separates_headers, separates_timestamps):
+    # type: (Queue, int, int, float, bool, bool) -> List[Batch]
     """Return the queue's first waiting batch, and those that it can absorb.
 
     `acknowledged_at` is when the partition's leader last acknowledged a batch of any partition.
     With `separates_headers`, a batch that has headers does not merge with one that has none.
+    With `separates_timestamps`, batches whose timestamps are far apart do not merge.
     """
     first = queue.waiting[0]
     found = [first]
@@ -64,6 +67,8 @@ def mergeable(queue, max_records, max_bytes, acknowledged_at, separates_headers)
         count += later.builder.count
         size += _absorbed_bytes(later)
         if count > max_records or size > max_bytes:
+            break
+        if separates_timestamps and invalid_records.are_far_apart(first.timestamps + later.timestamps):
             break
         found.append(later)
     return found

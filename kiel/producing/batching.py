@@ -120,7 +120,7 @@ class Accumulator(object):
         except KeyError:
             queue = self._queues.setdefault(topic, {})[partition] = Queue(topic, partition)
         batch = last = queue.waiting[-1] if queue.waiting else None
-        # This repeats Batch.takes, because it runs for every record.
+        # The checks of Batch.takes are inlined, because this runs for every record.
         if (
             batch is None or batch.is_full or size > batch.free_bytes or deadline > batch.max_deadline
             or (batch.generation != generation and not self._may_share(queue, batch, generation, timestamp, headers))
@@ -354,14 +354,14 @@ class Accumulator(object):
         return found
 
     def _mergeable(self, queue, acknowledged_at):
-        max_bytes = self._most_bytes(queue.topic)
-        separates_headers = self._may_fail_for_headers(queue)
-        batches = batch_merging.mergeable(queue, self._batch_size, max_bytes, acknowledged_at, separates_headers)
-        if self._may_fail_for_timestamps(batches[0]):
-            for count in range(1, len(batches)):
-                if invalid_records.are_far_apart(batches[0].timestamps + batches[count].timestamps):
-                    return batches[:count]
-        return batches
+        return batch_merging.mergeable(
+            queue,
+            self._batch_size,
+            self._most_bytes(queue.topic),
+            acknowledged_at,
+            separates_headers=self._may_fail_for_headers(queue),
+            separates_timestamps=self._may_fail_for_timestamps(queue.waiting[0]),
+        )
 
     def _merge(self, queue, broker_id, response_at):
         """Make the first waiting batch absorb the records that only its age has kept out of it."""
