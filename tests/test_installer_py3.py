@@ -16,7 +16,7 @@ import pytest
 from tests.support import needs
 from tests.support.cache import ROOT
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.release
 
 WHEEL = {
     "mirrored.py": "",

@@ -27,7 +27,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 ALL_FAILURE_POINTS = HANDLER, BEFORE_COMMIT, AFTER_COMMIT
 
 
-@pytest.fixture(params=list(PROTOCOLS))
+@pytest.fixture(params=[pytest.param(each, marks=() if each == "eager" else pytest.mark.release) for each in PROTOCOLS])
 def trial(request, monkeypatch, logbook):
     """Return a function that runs a RecipeTrial until ``total(cluster)`` is the sum of the amounts, and rechecks it."""
     logbook.addFilter(lambda record: not is_in_failed_member())

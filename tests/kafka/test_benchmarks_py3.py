@@ -117,6 +117,7 @@ def test_shop_rows_are_published(kafka, tmpdir):
         assert label in tables
 
 
+@pytest.mark.release
 def test_avro_and_share_group_rows_are_published(kafka, tmpdir):
     path = str(tmpdir.join("results.json"))
     assert main(["--smoke", "--only", "avro,share_group", "--save", path, "--port", str(kafka.port(1))]) == 0

@@ -20,7 +20,7 @@ from tests.support.random_avro import RandomAvro
 from tests.support.schemas import record
 
 # These tests need Java and Maven.
-pytestmark = [pytest.mark.slow, pytest.mark.kafka]
+pytestmark = [pytest.mark.release, pytest.mark.kafka]
 SEEDS = int(os.environ.get("KIEL_AVRO_SEEDS", "400"))
 VALUES_PER_SCHEMA = 4
 

@@ -27,7 +27,7 @@ def test_report_has_functions_that_were_never_entered_and_branches_per_package()
     ]
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_command_measures_the_seeds_of_worker_processes():
     command = [sys.executable, "-m", "tests.simulation.reach", "1..20", "--workload", "produce", "--jobs", "2"]
     lines = subprocess.check_output(command, cwd=ROOT, text=True).splitlines()

@@ -21,7 +21,7 @@ def digests(*arguments):
     return dict(re.findall(r"^seed (\d+) digest (\w+)$", run_simulation("--digests", *arguments).stdout, re.MULTILINE))
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.timeout(600)
 def test_seed_has_same_history_regardless_of_process_and_earlier_seeds():
     seeds = [str(seed) for seed in sample_seeds(1)]
