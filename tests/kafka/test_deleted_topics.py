@@ -78,8 +78,7 @@ def test_consumed_topic_is_still_recreated(kafka, topics, running_zookeeper, is_
     yield consumer.consume(own)
     consumer.pause(own)
     yield topics.delete(own)
-    yield consumer.cluster.heal()
-    yield until(lambda: topics.exists(own), 30)
+    yield until(consumer.cluster.heal, 30, accept=lambda _: topics.exists(own))
     yield consumer.close()
 
 
@@ -159,7 +158,8 @@ def test_starting_member_raises_no_error_for_an_earlier_deletion(kafka, topics, 
     yield until(lambda: name in deleted, 60)
     if is_recreated:
         yield topics.create("orders")
-        yield consumer.cluster.refresh()
+        # A refresh shares any request in flight, whose response may be older than the topic.
+        yield until(consumer.cluster.refresh, 60, accept=lambda _: name in consumer.cluster.topics)
         yield until(lambda: len(consumer.allocation.get(name, ())) == PARTITIONS, 60)
     assert (yield consumer.consume_records(name if is_recreated else None)) == []
     yield consumer.close()

@@ -51,7 +51,7 @@ def test_member_with_stale_metadata_does_not_restore_deleted_topics(kiel_zookeep
         before = list_version(kiel_zookeeper)
         for topic in DELETED:
             cluster.delete(topic)
-        yield members[0].cluster.refresh()
+        yield until(members[0].cluster.refresh, SOON, accept=lambda _: list(members[0].cluster.topics) == ["kept"])
         yield until(lambda: all(list(each.cluster.topics) == ["kept"] for each in members), SOON)
         yield until(lambda: owner_topics(kiel_zookeeper) == {"kept"}, SOON)
         yield until(lambda: all(each.allocator._seeds == {"kept:0"} for each in members), SOON)
