@@ -14,7 +14,7 @@ from kazoo.handlers.threading import SequentialThreadingHandler
 
 from tests.support import kafka as kafka_servers
 from tests.support import kerberos, needs, relayed_servers, scheduling, secrets, virtual_time
-from tests.support.case_sampling import OneCasePerTest, mark_sample
+from tests.support.case_sampling import TESTS_PER_FILE, OneCasePerTest, mark_sample
 from tests.support.clients import GROUP_OPTIONS
 from tests.support.zookeeper import ZooKeeperServer
 
@@ -282,6 +282,7 @@ def spans(provided_spans):
 
 def pytest_addoption(parser):
     parser.addoption("--one-case", action="store_true", help="run one case per test, chosen by the Python version")
+    parser.addoption("--sample-size", type=int, default=TESTS_PER_FILE, help="the number of sampled tests per file")
 
 
 def pytest_configure(config):
@@ -297,7 +298,7 @@ def uses_release_broker(item):
     return item.get_closest_marker("kafka") and strings & RELEASE_BROKERS
 
 
-def pytest_collection_modifyitems(items):
+def pytest_collection_modifyitems(config, items):
     for item in items:
         uses_servers = {"kafka", "three_brokers", "running_zookeeper"} & set(item.fixturenames)
         if uses_servers or item.nodeid.startswith("tests/kafka/"):
@@ -308,7 +309,7 @@ def pytest_collection_modifyitems(items):
             item.add_marker(pytest.mark.embedded)
         if uses_release_broker(item):
             item.add_marker(pytest.mark.release)
-    mark_sample(items)
+    mark_sample(items, config.getoption("sample_size", TESTS_PER_FILE))
 
 
 def pytest_collection():

@@ -162,6 +162,7 @@ def wait_for_tasks(server, count):
     return {each.name.split("-")[2] for each in server.directory.glob("done-*")}
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("pool", ["prefork", "gevent"])
 def test_celery_stores_each_record_once(cluster, pool):
     with celery_worker(cluster, "--pool=" + pool, "--concurrency=2") as server:

@@ -24,6 +24,7 @@ def shared_mypy_cache(tmp_path_factory, monkeypatch):
     monkeypatch.setenv("MYPY_CACHE_DIR", str(tmp_path_factory.getbasetemp() / "typed-service-mypy"))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("installs", [False, pytest.param(True, marks=pytest.mark.soak)], ids=["installed", "install"])
 def test_every_step_of_the_guide_runs(tmp_path, installs):
     log = follow_page(PAGE, tmp_path, installs)
@@ -32,7 +33,9 @@ def test_every_step_of_the_guide_runs(tmp_path, installs):
 
 
 @pytest.mark.parametrize(
-    "checker", [["mypy", "--strict"], ["pyright", "--pythonpath", sys.executable]], ids=["mypy", "pyright"]
+    "checker",
+    [["mypy", "--strict"], pytest.param(["pyright", "--pythonpath", sys.executable], marks=pytest.mark.release)],
+    ids=["mypy", "pyright"],
 )
 def test_type_checker_rejects_misspelled_field_and_handler_for_another_model(tmp_path, monkeypatch, checker):
     monkeypatch.setenv("PYTHONPATH", blocks.ROOT)

@@ -135,6 +135,7 @@ class Page:
         return [line["message"] for line in self.window.get_log("browser") if line["source"] != "network"]
 
 
+@pytest.mark.release
 @pytest.mark.kiel_cluster(brokers=3)
 def test_browser_shows_flights_through_failover_reconnects_and_form_input(kiel_cluster, start, logbook):
     kiel_cluster.create_topic("flights", 3, 3)

@@ -746,6 +746,7 @@ def test_cli_produces_copies_and_consumes_on_older_kafka(old, tmpdir):
 # -- comparison with Kafka's console producer and consumer
 
 
+@pytest.mark.release
 def test_cli_matches_kafka_console_producer_and_consumer(kafka, tmpdir):
     kafka.create_topic("admin-console")
     (tmpdir / "lines").write("one\ntwo words\n\u00fcber\n")

@@ -9,6 +9,7 @@ from tests.share.worker_pool_py3 import LOCK_SECONDS, WorkerPool
 from tests.support.waiting import until
 
 
+@pytest.mark.release
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("rounds", [1, pytest.param(3, marks=pytest.mark.soak)])
 @scenario(KAFKA, brokers=3, partitions=2, record_lock_duration_ms=LOCK_SECONDS * 1000, delivery_count_limit=10)

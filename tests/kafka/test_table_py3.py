@@ -95,6 +95,7 @@ async def scenario(servers, start_site):
         assert site.stop() == 0, site.log()
 
 
+@pytest.mark.release
 def test_two_processes_read_their_writes_through_compaction_and_restart():
     needs.kafka()
     with KafkaServers() as servers, contextlib.ExitStack() as sites:

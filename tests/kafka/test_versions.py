@@ -157,6 +157,7 @@ def test_what_is_produced_is_consumed(kafka, note, logbook):
         note(codec or "Producer")
 
 
+@pytest.mark.release
 @on_loop(timeout=110)
 def test_console_consumers_read_what_kiel_writes(kafka):
     yield check_console_consumers(kafka)

@@ -391,6 +391,7 @@ def test_every_row_is_tested():
     assert set(read_table()[1]) == {library for libraries, _ in CLIENTS.values() for library in libraries}
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("call", CLIENTS)
 def test_listed_classes_are_sufficient_and_necessary(in_child, call):
     in_child(check_outages, call)

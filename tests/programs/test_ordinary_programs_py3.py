@@ -106,6 +106,17 @@ def pairs(rows):
     return {pair for row in rows for pair in itertools.combinations(row, 2)}
 
 
+def cases():
+    """CI runs every row of GroupedConsumer, and the first row of each other consumer."""
+    seen = set()
+    for row in ROWS + SEVERAL_TOPICS_ROWS + FETCH_INTERVAL_ROWS + HANDLERS_ROWS:
+        if row.consumer.startswith("grouped") or row.consumer not in seen:
+            yield row
+        else:
+            yield pytest.param(row, marks=pytest.mark.release)
+        seen.add(row.consumer)
+
+
 @pytest.fixture(scope="module")
 def interpreter():
     """A process with a fixed string hash seed, in which a row repeats exactly."""
@@ -122,7 +133,7 @@ def test_table_covers_every_possible_pair():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("row", ROWS + SEVERAL_TOPICS_ROWS + FETCH_INTERVAL_ROWS + HANDLERS_ROWS, ids="-".join)
+@pytest.mark.parametrize("row", list(cases()), ids="-".join)
 def test_program_runs_well(interpreter, row):
     seen = interpreter.apply(deployment.observe, [row])
     problems = expectations.problems(row, seen)

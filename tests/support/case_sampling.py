@@ -19,8 +19,8 @@ def is_quick(item):
     return not any(marker.name in ("slow", "release", "soak") for marker in item.iter_markers())
 
 
-def mark_sample(items):
-    # type: (list[pytest.Function]) -> None
+def mark_sample(items, tests_per_file):
+    # type: (list[pytest.Function], int) -> None
     """Mark the first case of each file's first quick tests, except property tests, as ``sample``."""
     sampled = collections.defaultdict(set)
     for item in filter(is_quick, items):
@@ -31,7 +31,7 @@ def mark_sample(items):
         if path.startswith("tests/kafka/"):
             # These cost less than starting their broker again in make test-slow.
             item.add_marker(pytest.mark.sample)
-        elif not is_property_test and test not in sampled[path] and len(sampled[path]) < TESTS_PER_FILE:
+        elif not is_property_test and test not in sampled[path] and len(sampled[path]) < tests_per_file:
             sampled[path].add(test)
             item.add_marker(pytest.mark.sample)
 

@@ -22,7 +22,7 @@ def test_plain():
 def test_cases(case):
     pass
 """
-SAMPLE_CONFTEST = "from tests.support.case_sampling import mark_sample as pytest_collection_modifyitems"
+SAMPLE_CONFTEST = "from tests.conftest import pytest_addoption, pytest_collection_modifyitems"
 SAMPLE_TESTS = """
 import pytest
 from hypothesis import given, strategies
@@ -57,7 +57,8 @@ def test_every_test_runs_with_one_of_its_selected_cases(passed_tests):
     assert passed_tests(CONFTEST, TESTS, "-k", "not excluded") == ["test_plain", "test_cases[second]"]
 
 
-def test_sample_has_the_first_quick_case_of_the_first_ten_tests(passed_tests):
+@pytest.mark.parametrize("options, size", [([], 10), (["--sample-size=3"], 3)])
+def test_sample_has_the_first_quick_case_of_the_first_tests(passed_tests, options, size):
     names = [f"test_{number}" for number in range(10)]
     tests = SAMPLE_TESTS + "".join(f"def {name}(): pass\n" for name in names)
-    assert passed_tests(SAMPLE_CONFTEST, tests, "-m", "sample") == ["test_cases[first]"] + names[:9]
+    assert passed_tests(SAMPLE_CONFTEST, tests, "-m", "sample", *options) == ["test_cases[first]"] + names[: size - 1]
