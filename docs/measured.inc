@@ -6,26 +6,25 @@ Environment: compiled record codec; confluent-kafka 2.16.2, aiokafka 0.15.0, kaf
 
 .. begin tuning
 
-===============================  =====================  =====  =======  =====================
-\                                              setting  tuned  default                  ratio
-===============================  =====================  =====  =======  =====================
-500 records/s (CPU µs/record)    ``fetch_interval_ms``    260    1,000       0.25 (0.25–0.31)
-500 records/s (CPU µs/record)            ``min_bytes``    140    1,000       0.14 (0.13–0.16)
-5,000 records/s (CPU µs/record)  ``fetch_interval_ms``     36      110       0.32 (0.27–0.40)
-5,000 records/s (CPU µs/record)          ``min_bytes``     31      110       0.27 (0.24–0.36)
-500 records/s (p50 ms)           ``fetch_interval_ms``     13      1.5           8.9 (2.8–11)
-500 records/s (p50 ms)                   ``min_bytes``     29      1.5            20 (5.5–24)
-5,000 records/s (p50 ms)         ``fetch_interval_ms``     19      5.3          3.6 (2.4–4.3)
-5,000 records/s (p50 ms)                 ``min_bytes``     20      5.3          3.8 (2.7–4.8)
-500 records/s (p99 ms)           ``fetch_interval_ms``     25      7.2           3.4 (1.8–13)
-500 records/s (p99 ms)                   ``min_bytes``     55      7.2           7.6 (3.5–24)
-5,000 records/s (p99 ms)         ``fetch_interval_ms``     31       18          1.7 (1.2–2.8)
-5,000 records/s (p99 ms)                 ``min_bytes``     35       18          2.0 (1.5–3.1)
-Idle group member (CPU ms/s)     ``fetch_interval_ms``    3.1      3.1  1.011 (0.95–1.1), tie
-Idle group member (CPU ms/s)             ``min_bytes``     17      3.0          5.8 (5.3–6.1)
-===============================  =====================  =====  =======  =====================
+===============================  =====================  =====  =======  =======================
+\                                              setting  tuned  default                    ratio
+===============================  =====================  =====  =======  =======================
+500 records/s (CPU µs/record)    ``fetch_interval_ms``    250    1,000         0.24 (0.23–0.27)
+500 records/s (CPU µs/record)            ``min_bytes``    140    1,000         0.13 (0.13–0.15)
+5,000 records/s (CPU µs/record)  ``fetch_interval_ms``     37      120         0.31 (0.28–0.37)
+5,000 records/s (CPU µs/record)          ``min_bytes``     29      110         0.26 (0.23–0.38)
+500 records/s (p50 ms)           ``fetch_interval_ms``     14      1.8             7.8 (5.0–11)
+500 records/s (p50 ms)                   ``min_bytes``     30      1.8               17 (11–24)
+5,000 records/s (p50 ms)         ``fetch_interval_ms``     17      5.2            3.3 (2.4–4.2)
+5,000 records/s (p50 ms)                 ``min_bytes``     19      5.2            3.7 (3.2–4.7)
+500 records/s (p99 ms)                   ``min_bytes``     56      6.2             9.1 (1.2–15)
+5,000 records/s (p99 ms)         ``fetch_interval_ms``     32       14            2.2 (1.6–3.1)
+5,000 records/s (p99 ms)                 ``min_bytes``     36       14            2.5 (1.7–3.4)
+Idle group member (CPU ms/s)     ``fetch_interval_ms``    2.9      2.8  1.015 (0.90–1.039), tie
+Idle group member (CPU ms/s)             ``min_bytes``     14      3.1            4.7 (4.5–5.5)
+===============================  =====================  =====  =======  =======================
 
-Measured on 2027-01-02 with kiel 0.16.0.
+Measured on 2027-01-03 with kiel 0.16.0.
 
 .. end tuning
 
@@ -34,9 +33,9 @@ Measured on 2027-01-02 with kiel 0.16.0.
 =============================================================  ====  ======================================  ===============
 Lower is better                                                kiel                                aiokafka  confluent-kafka
 =============================================================  ====  ======================================  ===============
-p99 event-loop lag while a web server consumes a backlog (ms)   4.4  190, or 16 with ``sleep(0)`` per batch    8.5 (asyncio)
+p99 event-loop lag while a web server consumes a backlog (ms)   4.4  180, or 16 with ``sleep(0)`` per batch    7.0 (asyncio)
 CPU time per record in a JSON backlog (µs)                      9.6                                      17
-CPU time per record, caught up at 500 records/s (µs)            940                             1,100 (tie)   200 (blocking)
+CPU time per record, caught up at 500 records/s (µs)            960                                   1,100   190 (blocking)
 Longest ``produce()`` when a broker's host dies (s) [1]          30                                      40               61
 =============================================================  ====  ======================================  ===============
 
@@ -65,31 +64,30 @@ Measured on 2027-01-02 with kiel 0.16.0.
 
 .. begin live
 
-=======================================================  =====  =====  ==========================  ======================
-\                                                         kiel  other                other client                   ratio
-=======================================================  =====  =====  ==========================  ======================
-500 records/s (CPU µs/record)                              940  1,100                    aiokafka  0.86 (0.73–1.022), tie
-\                                                          840    190  confluent-kafka (blocking)           4.4 (4.0–5.1)
-\                                                          840    450                       floor           1.9 (1.8–2.1)
-5,000 records/s (CPU µs/record)                            120    120                    aiokafka   1.011 (0.93–1.1), tie
-\                                                          100     43  confluent-kafka (blocking)           2.3 (2.2–2.6)
-\                                                          130     87                       floor           1.5 (1.4–1.9)
-500 records/s, consume_until_closed() (CPU µs/record)    1,200  1,100                    aiokafka   1.043 (0.99–1.1), tie
-5,000 records/s, consume_until_closed() (CPU µs/record)    140    120                    aiokafka           1.2 (1.1–1.2)
-500 records/s (p50 ms)                                     1.4    1.9                    aiokafka  0.76 (0.59–1.019), tie
-\                                                          2.0    1.3  confluent-kafka (blocking)           1.5 (1.2–2.5)
-\                                                          1.5    1.2                       floor         1.3 (1.047–1.7)
-5,000 records/s (p50 ms)                                   3.9    3.5                    aiokafka     1.1 (0.96–1.3), tie
-\                                                          3.9    2.1  confluent-kafka (blocking)           1.9 (1.6–2.3)
-\                                                          4.7    3.5                       floor         1.3 (1.020–1.5)
-500 records/s, consume_until_closed() (p50 ms)             2.9    2.4                    aiokafka         1.2 (1.013–1.3)
-5,000 records/s, consume_until_closed() (p50 ms)           7.4    5.4                    aiokafka           1.4 (1.2–1.9)
-500 records/s (p99 ms)                                      16     10  confluent-kafka (blocking)           1.5 (1.1–3.4)
-\                                                          7.7    6.5                       floor           1.2 (1.1–3.1)
-500 records/s, consume_until_closed() (p99 ms)             5.3    3.9                    aiokafka     1.4 (0.54–1.5), tie
-=======================================================  =====  =====  ==========================  ======================
+=======================================================  =====  =====  ==========================  =====================
+\                                                         kiel  other                other client                  ratio
+=======================================================  =====  =====  ==========================  =====================
+500 records/s (CPU µs/record)                              960  1,100                    aiokafka       0.91 (0.78–0.96)
+\                                                        1,000    220  confluent-kafka (blocking)          4.7 (4.0–5.4)
+\                                                        1,000    520                       floor          2.0 (1.8–2.2)
+5,000 records/s (CPU µs/record)                            120    120                    aiokafka  1.019 (0.81–1.1), tie
+\                                                          120     51  confluent-kafka (blocking)          2.3 (1.7–2.5)
+\                                                          120     76                       floor          1.6 (1.3–1.7)
+500 records/s, consume_until_closed() (CPU µs/record)      890    900                    aiokafka  0.997 (0.98–1.1), tie
+5,000 records/s, consume_until_closed() (CPU µs/record)     81     74                    aiokafka          1.1 (1.1–1.2)
+500 records/s (p50 ms)                                     2.6    2.9                    aiokafka   0.91 (0.80–1.1), tie
+\                                                          2.6    1.6  confluent-kafka (blocking)          1.6 (1.3–1.8)
+\                                                          1.5    1.1                       floor          1.3 (1.1–1.8)
+5,000 records/s (p50 ms)                                   5.2    4.5                    aiokafka    1.2 (0.94–1.7), tie
+\                                                          5.8    3.0  confluent-kafka (blocking)          1.9 (1.5–2.9)
+\                                                          5.2    3.8                       floor          1.4 (1.1–1.8)
+500 records/s, consume_until_closed() (p50 ms)             1.3    1.0                    aiokafka          1.3 (1.1–2.6)
+5,000 records/s, consume_until_closed() (p50 ms)           4.6    3.5                    aiokafka   1.3 (0.995–1.6), tie
+5,000 records/s (p99 ms)                                   9.9    6.7                       floor          1.5 (1.3–2.3)
+5,000 records/s, consume_until_closed() (p99 ms)            12    7.8                    aiokafka          1.5 (1.3–1.8)
+=======================================================  =====  =====  ==========================  =====================
 
-Measured on 2027-01-02 with kiel 0.16.0.
+Measured on 2027-01-03 with kiel 0.16.0.
 
 .. end live
 
@@ -98,78 +96,72 @@ Measured on 2027-01-02 with kiel 0.16.0.
 =====================================  ====  =====  ==========================  ======================
 \                                      kiel  other                other client                   ratio
 =====================================  ====  =====  ==========================  ======================
-Consume batches [1]                      11     33                   kiel-pure        0.33 (0.27–0.36)
-\                                       8.7     13                    aiokafka        0.65 (0.50–0.70)
-\                                        10     11   confluent-kafka (asyncio)    0.90 (0.84–1.2), tie
-\                                       8.7    8.8  confluent-kafka (blocking)  0.99 (0.97–1.047), tie
-Consume single records                  7.1    9.9                    aiokafka        0.71 (0.49–0.86)
-\                                       7.1    160   confluent-kafka (asyncio)     0.043 (0.038–0.051)
-\                                       8.1    5.9  confluent-kafka (blocking)           1.4 (1.1–1.6)
-Run a handler per record                 23     18                    aiokafka           1.3 (1.2–1.4)
-\                                        21     14   confluent-kafka (asyncio)           1.5 (1.3–1.6)
-\                                        21    6.2  confluent-kafka (blocking)           3.5 (2.6–4.0)
-Run 100 handlers that each await 1 ms    41     34                    aiokafka           1.2 (1.1–1.4)
-\                                        41     31   confluent-kafka (asyncio)           1.3 (1.2–1.5)
-Produce bursts of 1,000                  12     24                   kiel-pure        0.48 (0.44–0.63)
-\                                       9.1     24                    aiokafka        0.38 (0.35–0.53)
-\                                        11     19   confluent-kafka (asyncio)        0.57 (0.52–0.72)
-\                                        11     41    confluent-kafka (thread)        0.28 (0.21–0.33)
-\                                        11    6.4  confluent-kafka (blocking)           1.8 (1.4–2.1)
-Produce from 50 tasks that each await    17     37                    aiokafka        0.45 (0.31–0.59)
-\                                        17     42    confluent-kafka (thread)        0.40 (0.32–0.42)
-Produce and await one at a time [2]     340    490                    aiokafka        0.70 (0.67–0.75)
-\                                       400    690   confluent-kafka (asyncio)        0.58 (0.52–0.78)
-\                                       400    270    confluent-kafka (thread)           1.5 (1.4–1.6)
-\                                       400    150  confluent-kafka (blocking)           2.6 (2.4–3.2)
-Produce transactions of ten             190    240                    aiokafka    0.78 (0.54–1.1), tie
-\                                       190    250   confluent-kafka (asyncio)    0.77 (0.62–1.2), tie
-\                                       190    120  confluent-kafka (blocking)           1.6 (1.4–2.5)
+Consume batches                         8.2     31                   kiel-pure        0.27 (0.26–0.33)
+\                                        15     24                    aiokafka        0.61 (0.57–0.68)
+\                                       8.0    8.7   confluent-kafka (asyncio)    0.92 (0.82–1.2), tie
+\                                        10    8.2  confluent-kafka (blocking)     1.2 (0.72–1.6), tie
+Consume single records                   14     18                    aiokafka  0.79 (0.72–1.044), tie
+\                                        19    360   confluent-kafka (asyncio)     0.052 (0.036–0.077)
+\                                        16    9.1  confluent-kafka (blocking)           1.7 (1.5–1.9)
+Run a handler per record                 34     26                    aiokafka           1.3 (1.2–1.9)
+\                                        36     22   confluent-kafka (asyncio)           1.6 (1.1–1.9)
+\                                        36    9.1  confluent-kafka (blocking)           3.9 (2.9–4.2)
+Run 100 handlers that each await 1 ms    95     63                    aiokafka           1.5 (1.3–1.6)
+\                                        95     62   confluent-kafka (asyncio)           1.5 (1.2–1.7)
+Produce bursts of 1,000                  11     26                   kiel-pure        0.43 (0.41–0.46)
+\                                        11     28                    aiokafka        0.40 (0.35–0.57)
+\                                        17     26   confluent-kafka (asyncio)        0.66 (0.60–0.73)
+\                                        13     54    confluent-kafka (thread)        0.23 (0.20–0.31)
+\                                        11    5.8  confluent-kafka (blocking)           1.9 (1.8–2.1)
+Produce from 50 tasks that each await    20     40                    aiokafka        0.49 (0.47–0.54)
+\                                        20     49    confluent-kafka (thread)        0.40 (0.36–0.46)
+Produce and await one at a time         300    440                    aiokafka        0.70 (0.63–0.75)
+\                                       440    760   confluent-kafka (asyncio)        0.58 (0.48–0.73)
+\                                       310    210    confluent-kafka (thread)           1.5 (1.2–1.6)
+\                                       300    110  confluent-kafka (blocking)           2.9 (2.4–3.2)
+Produce transactions of ten             220    320                    aiokafka        0.67 (0.62–0.78)
+\                                       220    320   confluent-kafka (asyncio)        0.68 (0.59–0.74)
+\                                       190    120  confluent-kafka (blocking)           1.6 (1.5–1.8)
 =====================================  ====  =====  ==========================  ======================
 
-Measured on 2027-01-01 with kiel 0.13.0, fastavro 1.15.0.
-
-[1] Measured on 2027-01-01 with kiel 0.14.0, fastavro 1.15.0.
-
-[2] Measured on 2027-01-02 with kiel 0.16.0.
+Measured on 2027-01-03 with kiel 0.16.0.
 
 .. end service-cpu
 
 .. begin bulk
 
-=====================================  =========  =========  ==========================  =====================
-\                                           kiel      other                other client                  ratio
-=====================================  =========  =========  ==========================  =====================
-Consume                                3,500,000    520,000                   kiel-pure          6.9 (5.2–9.0)
-\                                      3,800,000    530,000                    aiokafka          7.1 (5.5–9.2)
-\                                      4,200,000  1,000,000   confluent-kafka (asyncio)          4.1 (3.8–7.3)
-\                                      4,200,000  1,200,000  confluent-kafka (blocking)          3.6 (2.5–5.3)
-\                                      3,100,000    100,000                kafka-python             30 (23–39)
-Consume 1 KiB values                     880,000    880,000  confluent-kafka (blocking)  0.997 (0.54–1.9), tie
-Consume batches of one [1]             1,700,000     78,000                   kiel-pure             22 (16–32)
-\                                      1,700,000    270,000                    aiokafka          6.3 (4.0–8.4)
-\                                      1,600,000    480,000  confluent-kafka (blocking)          3.2 (2.3–3.4)
-Consume transactions of one            1,900,000    530,000  confluent-kafka (blocking)          3.6 (3.3–4.7)
-Consume JSON                             980,000    220,000                    aiokafka          4.5 (4.2–4.8)
-\                                        800,000    290,000  confluent-kafka (blocking)          2.7 (2.5–3.6)
-Consume gzip                           2,100,000    460,000  confluent-kafka (blocking)          4.7 (4.4–6.0)
-Consume snappy                         3,400,000    950,000  confluent-kafka (blocking)          3.5 (2.4–4.4)
-Consume lz4                            3,800,000  1,000,000  confluent-kafka (blocking)          3.6 (3.3–6.2)
-Consume zstd                           3,100,000    990,000  confluent-kafka (blocking)          3.1 (3.0–4.5)
-Consume over TLS                       2,100,000  1,100,000  confluent-kafka (blocking)          1.9 (1.4–2.5)
-Consume over a 20 ms link              1,200,000  1,100,000  confluent-kafka (blocking)          1.1 (1.1–1.4)
-Produce                                1,400,000    580,000                   kiel-pure          2.5 (1.8–3.2)
-\                                      1,400,000    110,000                    aiokafka             13 (12–24)
-\                                      1,300,000    680,000  confluent-kafka (blocking)          1.9 (1.6–2.3)
-\                                      1,300,000     31,000                kafka-python             42 (37–90)
-Produce over TLS                       1,400,000    790,000  confluent-kafka (blocking)          1.8 (1.4–2.2)
-Produce 1 kB values over a 20 ms link     94,000     32,000                    aiokafka          2.9 (2.4–4.4)
-\                                         94,000     35,000  confluent-kafka (blocking)          2.7 (2.1–2.9)
-Produce transactions of 10,000           580,000    370,000  confluent-kafka (blocking)          1.6 (1.3–2.0)
-=====================================  =========  =========  ==========================  =====================
+=====================================  =========  =======  ==========================  ====================
+\                                           kiel    other                other client                 ratio
+=====================================  =========  =======  ==========================  ====================
+Consume                                3,400,000  400,000                   kiel-pure          8.4 (6.7–13)
+\                                      2,500,000  340,000                    aiokafka         7.3 (6.9–7.8)
+\                                      3,600,000  700,000   confluent-kafka (asyncio)         5.2 (4.9–6.3)
+\                                      2,500,000  530,000  confluent-kafka (blocking)         4.7 (4.0–4.9)
+\                                      3,600,000   99,000                kafka-python            37 (27–41)
+Consume 1 KiB values                     370,000  390,000  confluent-kafka (blocking)  0.95 (0.60–1.9), tie
+Consume batches of one                 2,100,000   83,000                   kiel-pure            25 (19–34)
+\                                      1,300,000  190,000                    aiokafka         6.5 (6.0–9.9)
+\                                      2,000,000  570,000  confluent-kafka (blocking)         3.4 (2.7–4.2)
+Consume transactions of one            1,500,000  410,000  confluent-kafka (blocking)         3.7 (3.5–4.6)
+Consume JSON                             340,000  110,000                    aiokafka         3.0 (1.9–3.2)
+\                                        340,000  160,000  confluent-kafka (blocking)         2.1 (1.5–2.5)
+Consume gzip                           1,500,000  330,000  confluent-kafka (blocking)         4.6 (3.7–5.0)
+Consume snappy                         2,900,000  670,000  confluent-kafka (blocking)         4.3 (3.9–4.6)
+Consume lz4                            2,400,000  590,000  confluent-kafka (blocking)         4.0 (3.8–4.9)
+Consume zstd                           2,600,000  730,000  confluent-kafka (blocking)         3.5 (2.5–3.8)
+Consume over TLS                       2,000,000  740,000  confluent-kafka (blocking)         2.8 (2.3–3.0)
+Consume over a 20 ms link              1,100,000  600,000  confluent-kafka (blocking)         1.9 (1.4–2.0)
+Produce                                  660,000  280,000                   kiel-pure         2.4 (2.2–2.9)
+\                                        660,000   55,000                    aiokafka            12 (12–19)
+\                                      1,000,000  650,000  confluent-kafka (blocking)         1.6 (1.1–1.9)
+\                                        660,000   21,000                kafka-python            32 (29–42)
+Produce over TLS                         850,000  520,000  confluent-kafka (blocking)   1.6 (0.90–2.7), tie
+Produce 1 kB values over a 20 ms link     97,000   30,000                    aiokafka         3.2 (3.0–3.3)
+\                                         97,000   36,000  confluent-kafka (blocking)         2.7 (2.5–2.8)
+Produce transactions of 10,000           740,000  460,000  confluent-kafka (blocking)         1.6 (1.2–2.4)
+=====================================  =========  =======  ==========================  ====================
 
-Measured on 2027-01-01 with kiel 0.13.0, fastavro 1.15.0.
-
-[1] Measured on 2027-01-01 with kiel 0.14.0, fastavro 1.15.0.
+Measured on 2027-01-03 with kiel 0.16.0.
 
 .. end bulk
 
@@ -178,25 +170,25 @@ Measured on 2027-01-01 with kiel 0.13.0, fastavro 1.15.0.
 =============================================  ====  =====  ==========================  ======================
 \                                              kiel  other                other client                   ratio
 =============================================  ====  =====  ==========================  ======================
-Produce and await one at a time (p50)          0.48   0.64                    aiokafka        0.76 (0.75–0.90)
-\                                              0.65   0.79   confluent-kafka (asyncio)    0.82 (0.75–1.2), tie
-\                                              0.48   0.35    confluent-kafka (thread)           1.4 (1.3–1.4)
-\                                              0.61   0.32  confluent-kafka (blocking)           1.9 (1.7–2.4)
-Produce and consume 200 records/s (p50)         1.5    1.6                    aiokafka  0.93 (0.89–1.008), tie
-\                                               1.7    1.4   confluent-kafka (asyncio)           1.2 (1.1–1.3)
-Produce 500 records/s over a 20 ms link (p50)    25     33                    aiokafka        0.77 (0.76–0.79)
-\                                                25     32  confluent-kafka (blocking)        0.78 (0.76–0.80)
-Consume in a web server (event-loop lag, p99)   4.4    6.5                   kiel-pure        0.68 (0.59–0.83)
-\                                               4.6    210                    aiokafka     0.022 (0.014–0.029)
-\                                               4.3     16         aiokafka (yielding)        0.28 (0.26–0.28)
-\                                               4.3    8.2   confluent-kafka (asyncio)        0.53 (0.32–0.58)
-Consume in a web server (HTTP response, p99)    6.2     13                   kiel-pure        0.48 (0.42–0.66)
-\                                               6.0    230                    aiokafka     0.026 (0.021–0.039)
-\                                               6.0     23         aiokafka (yielding)        0.26 (0.24–0.28)
-\                                               7.9     19   confluent-kafka (asyncio)        0.41 (0.25–0.51)
+Produce and await one at a time (p50)          0.44   0.61                    aiokafka        0.73 (0.67–0.77)
+\                                              0.45   0.60   confluent-kafka (asyncio)  0.74 (0.69–1.048), tie
+\                                              0.45   0.33    confluent-kafka (thread)           1.3 (1.1–1.5)
+\                                              0.45   0.21  confluent-kafka (blocking)           2.1 (1.7–2.6)
+Produce and consume 200 records/s (p50)         1.1    1.2                    aiokafka        0.87 (0.77–0.97)
+\                                               1.2   0.99   confluent-kafka (asyncio)           1.2 (1.2–1.3)
+Produce 500 records/s over a 20 ms link (p50)    24     32                    aiokafka        0.76 (0.76–0.79)
+\                                                24     32  confluent-kafka (blocking)        0.77 (0.76–0.80)
+Consume in a web server (event-loop lag, p99)   4.4    5.8                   kiel-pure        0.75 (0.70–0.81)
+\                                               4.4    180                    aiokafka     0.024 (0.021–0.039)
+\                                               3.9     16         aiokafka (yielding)        0.24 (0.16–0.37)
+\                                               4.5    7.0   confluent-kafka (asyncio)        0.65 (0.40–0.72)
+Consume in a web server (HTTP response, p99)    6.7     13                   kiel-pure        0.53 (0.47–0.81)
+\                                               6.7    190                    aiokafka     0.036 (0.030–0.091)
+\                                               6.1     22         aiokafka (yielding)        0.28 (0.20–0.53)
+\                                               6.7     13   confluent-kafka (asyncio)        0.51 (0.26–0.75)
 =============================================  ====  =====  ==========================  ======================
 
-Measured on 2027-01-02 with kiel 0.16.0.
+Measured on 2027-01-03 with kiel 0.16.0.
 
 .. end latency
 
@@ -205,26 +197,24 @@ Measured on 2027-01-02 with kiel 0.16.0.
 ===============================================  ===============================  =====  ==========================  ================
 \                                                                           kiel  other                other client             ratio
 ===============================================  ===============================  =====  ==========================  ================
-Import the client (ms)                                                       120     66                    aiokafka     1.8 (1.7–2.8)
-\                                                                            110     11  confluent-kafka (blocking)        11 (10–17)
-Consume (peak MiB)                                                            40     55                   kiel-pure  0.73 (0.69–0.92)
-\                                                                             40     43                    aiokafka  0.94 (0.85–0.95)
-\                                                                             40     92   confluent-kafka (asyncio)  0.44 (0.44–0.44)
-\                                                                             41     91  confluent-kafka (blocking)  0.45 (0.44–0.46)
-\                                                                             40     68                kafka-python  0.60 (0.60–0.60)
-Idle group member (CPU ms/s) [1]                                             3.2    3.9                    aiokafka  0.83 (0.81–0.90)
-\                                                                            3.2    1.6   confluent-kafka (asyncio)     2.0 (2.0–2.2)
-1,000 handlers of 100 ms (records/s)                         9,200 (8,600–9,400)
-1,000 handlers of 100 ms, Zipf keys (records/s)              1,300 (1,000–1,400)
-Consume 10 partitions (records/s)                5,600,000 (4,100,000–8,000,000)
-Consume 1,000 partitions (records/s)             1,300,000 (1,200,000–2,100,000)
-Produce bursts, unsampled trace (CPU µs/record)                       14 (14–25)
-Produce bursts, sampled trace (CPU µs/record)                        81 (72–120)
+Import the client (ms)                                                       140     90                    aiokafka     1.6 (1.1–1.7)
+\                                                                            140    8.5  confluent-kafka (blocking)        17 (16–19)
+Consume (peak MiB)                                                            43     57                   kiel-pure  0.75 (0.74–0.76)
+\                                                                             43     46                    aiokafka  0.93 (0.82–0.94)
+\                                                                             43     91   confluent-kafka (asyncio)  0.48 (0.45–0.49)
+\                                                                             43     87  confluent-kafka (blocking)  0.49 (0.48–0.50)
+\                                                                             43     66                kafka-python  0.65 (0.62–0.66)
+Idle group member (CPU ms/s)                                                 2.8    3.3                    aiokafka  0.87 (0.83–0.90)
+\                                                                            2.7    1.3   confluent-kafka (asyncio)     2.1 (2.0–2.2)
+1,000 handlers of 100 ms (records/s)                         9,600 (9,100–9,600)
+1,000 handlers of 100 ms, Zipf keys (records/s)              1,300 (1,200–1,400)
+Consume 10 partitions (records/s)                4,800,000 (3,400,000–5,300,000)
+Consume 1,000 partitions (records/s)             1,700,000 (1,400,000–2,000,000)
+Produce bursts, unsampled trace (CPU µs/record)                       27 (18–32)
+Produce bursts, sampled trace (CPU µs/record)                       120 (95–160)
 ===============================================  ===============================  =====  ==========================  ================
 
-Measured on 2027-01-01 with kiel 0.13.0, fastavro 1.15.0.
-
-[1] Measured on 2027-01-02 with kiel 0.16.0.
+Measured on 2027-01-03 with kiel 0.16.0.
 
 .. end resources
 
