@@ -23,8 +23,8 @@ SETTINGS = Settings(
 
 
 class Leader(object):
-    def __init__(self):
-        self.machine = Membership(SETTINGS)
+    def __init__(self, **settings):
+        self.machine = Membership(SETTINGS._replace(**settings))
         self._now = 0
         self.post(events.Start())
 
@@ -61,6 +61,17 @@ def test_leader_rebalances_only_if_an_outdated_sync_group_may_have_applied(has_n
     for generation in generations:
         leader.respond(events.Failed, BrokerConnectionError("b:9092", "read", "timed out"))
         leader.assign(generation)
+    assert leader.sync() == rebalances
+
+
+@pytest.mark.parametrize("generation, rebalances", [(1, True), (2, False)])
+def test_leader_that_has_exhausted_its_retries_assumes_a_partition_change(generation, rebalances):
+    leader = Leader(max_retries=1)
+    leader.assign(1)
+    leader.respond(events.Failed, BrokerConnectionError("b:9092", "read", "timed out"))
+    assert leader.machine.state == "failed"
+    leader.post(events.ApplicationBack())
+    leader.assign(generation)
     assert leader.sync() == rebalances
 
 
