@@ -29,13 +29,13 @@ def kafka(request, running_zookeeper):
 
 @pytest.fixture
 def topics(kafka, logbook):
-    logbook.allow("does not exist")
-    logbook.allow("was deleted")
     zookeeper = KazooClient(kafka.zookeeper, LONG_SESSION_MS / 1000.0)
     zookeeper.start()
     yield Topics(kafka, zookeeper)
     zookeeper.stop()
     zookeeper.close()
+    logbook.allow("does not exist")
+    logbook.allow("was deleted")
 
 
 @gen.coroutine
