@@ -28,14 +28,12 @@ def kafka(request, running_zookeeper):
 
 
 @pytest.fixture
-def topics(kafka, logbook):
+def topics(kafka):
     zookeeper = KazooClient(kafka.zookeeper, LONG_SESSION_MS / 1000.0)
     zookeeper.start()
     yield Topics(kafka, zookeeper)
     zookeeper.stop()
     zookeeper.close()
-    logbook.allow("does not exist")
-    logbook.allow("was deleted")
 
 
 @gen.coroutine
@@ -83,7 +81,7 @@ def test_consumed_topic_is_still_recreated(kafka, topics, running_zookeeper, is_
 
 
 @on_loop(180)
-def test_group_leader_does_not_recreate_another_members_match(kafka, topics):
+def test_group_leader_does_not_recreate_another_members_match(kafka, topics, logbook):
     if kafka.version == "0.8.2.2":
         pytest.skip("ManagedConsumer requires Kafka 0.9")
     own, match = yield [topics.create("orders"), topics.create("audit")]
@@ -99,6 +97,7 @@ def test_group_leader_does_not_recreate_another_members_match(kafka, topics):
     yield leader.cluster.refresh()
     yield [leader.close(), follower.close()]
     assert not topics.exists(match)
+    logbook.allow("topic %s does not exist" % match)
 
 
 @on_loop(180)
