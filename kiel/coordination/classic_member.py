@@ -27,6 +27,9 @@ SIDE_LANE = group_offsets.LANE
 
 PROTOCOL_TYPE = "consumer"
 
+# The pause before each attempt to verify an assignment
+VERIFY_PAUSE_SECONDS = 0.5
+
 # What librdkafka's mock cluster tells a follower that comes after the leader
 _TOO_LATE = errors.named("INVALID_REQUEST").code
 _REBALANCE = errors.named("REBALANCE_IN_PROGRESS").code
@@ -51,6 +54,8 @@ class ClassicMember(BrokerMember):
         self._previous = None, -1  # the last assignment, and its generation
         self._rebalance_response_at = None  # the coordinator's last sign of life during a rebalance
         self._takeover = None  # the SendJoin that only fences a static predecessor
+        # The (member id, generation) of the latest assignments that this member sent, until a SyncGroup succeeds
+        self._unconfirmed_syncs = collections.deque(maxlen=2)
         self._performers.update({
             actions.SendJoin: self._join,
             actions.SendSync: self._sync,
@@ -106,23 +111,33 @@ class ClassicMember(BrokerMember):
         build = self._build_join
         try:
             yield self._connection(broker_id)
-            request = DescribeGroupsRequest(groups=[self._group.name])
-            result = yield self._send(broker_id, request, self._response_timeout_ms, LANE)
-            if isinstance(result, DescribeGroupsResponse):
-                (group,) = result.groups
-                result = self._error(group.error_code) if group.error_code else None
-                topics = yield self._leader.takeover_topics(group, self.instance_id)
-                if topics is not None and action in self.machine.outstanding:
-                    log.info("group %s: the static assignment is for other topics or partitions", self._group.name)
-                    self._takeover = action
-                    build = functools.partial(self._build_join_for, topics)
+            group = yield self._describe_group(broker_id, LANE)
+            topics = yield self._leader.takeover_topics(group, self.instance_id)
+            if topics is not None and action in self.machine.outstanding:
+                log.info("group %s: the static assignment is for other topics or partitions", self._group.name)
+                self._takeover = action
+                build = functools.partial(self._build_join_for, topics)
         except KielError as error:
-            result = error
-        if isinstance(result, KielError) and verdict.word(result) == "retry":
-            self.post(events.Failed(action.attempt, result))
-        elif action in self.machine.outstanding and not self._client.cluster.stopped:
+            if verdict.word(error) == "retry":
+                self.post(events.Failed(action.attempt, error))
+                return
+        if action in self.machine.outstanding and not self._client.cluster.stopped:
             # The join reports any other error that matters.
             self._ask_and_probe(action, build)
+
+    @gen.coroutine
+    def _describe_group(self, broker_id, lane):
+        """Return the DescribedGroup, or raise KielError."""
+        request = DescribeGroupsRequest(groups=[self._group.name])
+        result = yield self._send(broker_id, request, self._response_timeout_ms, lane)
+        if isinstance(result, KielError):
+            raise result
+        if not isinstance(result, DescribeGroupsResponse):
+            raise KielError("handle_describe_groups_response() must return the response")
+        (group,) = result.groups
+        if group.error_code:
+            raise self._error(group.error_code)
+        raise gen.Return(group)
 
     def _build_join(self, action):
         # Until a new pattern has its listing, ``subscribed`` may lack topics that would cause no further rebalance.
@@ -146,6 +161,8 @@ class ClassicMember(BrokerMember):
         )
 
     def _sync(self, action):
+        if action.assignments:
+            self._unconfirmed_syncs.append((action.member_id, action.generation))
         self._ask_and_probe(action, self._build_sync)
 
     def _build_sync(self, action):
@@ -294,6 +311,9 @@ class ClassicMember(BrokerMember):
         partitions = frozenset((topic, partition) for topic in given for partition in given[topic])
         self._previous = sorted(partitions), action.generation
         self._rebalance_response_at = clock.now()
+        if self._unconfirmed_syncs.count((action.member_id, action.generation)) > 1:
+            self._tasks.spawn(self._verify_assignment(action.generation))
+        self._unconfirmed_syncs.clear()
         return events.Synced(action.attempt, partitions)
 
     def _read_heartbeat(self, action, response):
@@ -318,6 +338,33 @@ class ClassicMember(BrokerMember):
             self.post(events.Failed(action.attempt, error))
         else:
             self.post(events.Assigned(action.attempt, given))
+
+    @gen.coroutine
+    def _verify_assignment(self, generation):
+        """Rebalance if the coordinator applied an abandoned SyncGroup that was made for other partitions.
+
+        It keeps the first assignment that it receives for a generation, and reports success for the later ones.
+        """
+        while True:
+            yield self._tasks.sleep_unless_closing(VERIFY_PAUSE_SECONDS)
+            if not self._is_stable_in(generation):
+                return
+            if self.machine.coordinator is None:
+                continue
+            try:
+                group = yield self._describe_group(self.machine.coordinator, SIDE_LANE)
+                is_outdated = yield self._leader.is_outdated(group)
+            except KielError as error:
+                if verdict.word(error) == "retry":
+                    continue
+                log.info("group %s: could not verify the assignment, so rebalancing: %s", self._group.name, error)
+                is_outdated = True
+            if is_outdated and self._is_stable_in(generation):
+                self._tell_subscription(has_other_partitions=True)
+            return
+
+    def _is_stable_in(self, generation):
+        return self.machine.state == "stable" and self.machine.generation == generation and not self._client.closing
 
 
 def _shows_life(error, owned):
