@@ -133,7 +133,7 @@ class ClassicMember(BrokerMember):
         if isinstance(result, KielError):
             raise result
         if not isinstance(result, DescribeGroupsResponse):
-            raise KielError("handle_describe_groups_response() must return the response")
+            raise KielError("handle_describe_groups_response() did not return the response")
         (group,) = result.groups
         if group.error_code:
             raise self._error(group.error_code)
@@ -357,8 +357,9 @@ class ClassicMember(BrokerMember):
             except KielError as error:
                 if verdict.word(error) == "retry":
                     continue
-                log.info("group %s: could not verify the assignment, so rebalancing: %s", self._group.name, error)
-                is_outdated = True
+                text = "group %s: could not verify the assignment; if a partition is unassigned, restart a member: %s"
+                log.warning(text, self._group.name, error)
+                return
             if is_outdated and self._is_stable_in(generation):
                 self._tell_subscription(has_other_partitions=True)
             return

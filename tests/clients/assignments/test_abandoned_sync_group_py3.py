@@ -1,10 +1,11 @@
 """A leader that rejoins an unfinished rebalance keeps its generation, so its abandoned SyncGroup can still apply."""
 
+import asyncio
+
 import pytest
 
 import kiel
 from kiel.coordination.broker_member import LANE
-from kiel.protocol.describe_groups import DescribedGroup, DescribeGroupsResponse
 from tests.clients.test_consumer_py3 import run
 from tests.support.clients import member_of
 from tests.support.delayed_requests import Delay
@@ -20,7 +21,7 @@ async def rebalances_after(cluster, partitions, is_applied, describe_errors=(), 
     """Abandon a SyncGroup for one partition, while the topic grows to `partitions`. Count the further rebalances."""
     abandoned = Delay()
     errors = list(describe_errors)
-    described = []
+    described = asyncio.Event()
 
     async def sync_again(request, forward):
         del proxy.hooks["sync_group"]
@@ -29,10 +30,11 @@ async def rebalances_after(cluster, partitions, is_applied, describe_errors=(), 
         return await forward()
 
     async def describe(request, forward):
+        response = await forward()
         if errors:
-            return DescribeGroupsResponse(groups=[DescribedGroup(group_id="g", error_code=code(errors.pop()))])
-        described.append(await forward())
-        return described[-1]
+            response.groups[0].error_code = code(errors.pop())
+        described.set()
+        return response
 
     async with InterceptingProxy(cluster.brokers[0], ["sync_group", "describe_groups", "heartbeat"]) as proxy:
         proxy.hooks.update(sync_group=abandoned, describe_groups=describe)
@@ -48,7 +50,7 @@ async def rebalances_after(cluster, partitions, is_applied, describe_errors=(), 
             leader.cluster.disconnect(leader.health()["coordinator_id"], LANE)
 
             await until(lambda: leader.allocation == {"t": list(range(partitions))})
-            await until(lambda: described or len(proxy.seen["sync_group"]) > 2)
+            await described.wait()
             proxy.seen["heartbeat"].clear()
             await until(lambda: len(proxy.seen["heartbeat"]) >= 3)
             await application.stop()
@@ -71,6 +73,16 @@ def test_leader_rebalances_only_if_stored_assignment_is_outdated(cluster, partit
     assert run(rebalances_after(cluster, partitions, is_applied, rebalance_max_retries=retries), 30) == expected
 
 
-@pytest.mark.parametrize("error, expected", [("COORDINATOR_LOAD_IN_PROGRESS", 0), ("GROUP_AUTHORIZATION_FAILED", 1)])
-def test_leader_rebalances_unverified_only_after_non_retriable_error(cluster, error, expected):
-    assert run(rebalances_after(cluster, 1, True, [error]), 30) == expected
+def test_verification_is_retried(cluster):
+    assert run(rebalances_after(cluster, 2, True, ["COORDINATOR_LOAD_IN_PROGRESS"]), 30) == 1
+
+
+def test_denied_verification_warns_without_rebalance(cluster, logbook):
+    assert run(rebalances_after(cluster, 1, True, ["GROUP_AUTHORIZATION_FAILED"]), 30) == 0
+    logbook.expect("could not verify the assignment")
+
+
+def test_overridden_response_handler_causes_no_rebalance(cluster, logbook, monkeypatch):
+    monkeypatch.setattr(kiel.ManagedConsumer, "handle_describe_groups_response", lambda self, response: {})
+    assert run(rebalances_after(cluster, 1, True), 30) == 0
+    logbook.expect("did not return the response")
