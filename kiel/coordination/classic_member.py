@@ -357,7 +357,10 @@ class ClassicMember(BrokerMember):
             except KielError as error:
                 if verdict.word(error) == "retry":
                     continue
-                text = "group %s: could not verify the assignment; if a partition is unassigned, restart a member: %s"
+                text = (
+                    "group %s: could not verify the assignment: %s. "
+                    "If a partition is unassigned, correct this error and restart a member"
+                )
                 log.warning(text, self._group.name, error)
                 return
             if is_outdated and self._is_stable_in(generation):
