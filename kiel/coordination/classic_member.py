@@ -24,6 +24,8 @@ log = escaping.logger(__name__)
 
 # The connection for requests that must not wait behind a JoinGroup
 SIDE_LANE = group_offsets.LANE
+# The connection that verifies an assignment, so that it delays neither heartbeats nor commits
+VERIFY_LANE = "assignment check"
 
 PROTOCOL_TYPE = "consumer"
 
@@ -341,7 +343,7 @@ class ClassicMember(BrokerMember):
 
     @gen.coroutine
     def _verify_assignment(self, generation):
-        """Rebalance if the coordinator applied an abandoned SyncGroup that was made for other partitions.
+        """Rebalance if the coordinator applied an abandoned SyncGroup that omits a partition.
 
         It keeps the first assignment that it receives for a generation, and reports success for the later ones.
         """
@@ -352,8 +354,8 @@ class ClassicMember(BrokerMember):
             if self.machine.coordinator is None:
                 continue
             try:
-                group = yield self._describe_group(self.machine.coordinator, SIDE_LANE)
-                is_outdated = yield self._leader.is_outdated(group)
+                group = yield self._describe_group(self.machine.coordinator, VERIFY_LANE)
+                needs_rebalance = yield self._leader.needs_rebalance(group)
             except KielError as error:
                 if verdict.word(error) == "retry":
                     continue
@@ -363,7 +365,7 @@ class ClassicMember(BrokerMember):
                 )
                 log.warning(text, self._group.name, error)
                 return
-            if is_outdated and self._is_stable_in(generation):
+            if needs_rebalance and self._is_stable_in(generation):
                 self._tell_subscription(has_other_partitions=True)
             return
 

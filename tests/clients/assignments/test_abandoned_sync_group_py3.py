@@ -17,47 +17,71 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.embedded
 
 
-async def rebalances_after(cluster, partitions, is_applied, describe_errors=(), **options):
-    """Abandon a SyncGroup for one partition, while the topic grows to `partitions`. Count the further rebalances."""
-    abandoned = Delay()
-    errors = list(describe_errors)
-    described = asyncio.Event()
+class LeaderProxy(InterceptingProxy):
+    """Holds a leader's SyncGroup until the leader has abandoned it. DescribeGroups first fails with `errors`."""
 
-    async def sync_again(request, forward):
-        del proxy.hooks["sync_group"]
-        if is_applied:
-            await abandoned.deliver()
-        return await forward()
+    def __init__(self, cluster, errors=()):
+        super().__init__(cluster.brokers[0], ["join_group", "sync_group", "describe_groups", "heartbeat"])
+        self.hooks["describe_groups"] = self._describe
+        self.held = Delay()
+        self._cluster = cluster
+        self._errors = list(errors)
+        self._described = asyncio.Event()
 
-    async def describe(request, forward):
+    def leader(self, **options):
+        options.update(address_map=self.address_map, metadata_max_age_ms=1000, heartbeat_interval_ms=100)
+        return member_of(self._cluster, "g", **options)
+
+    def hold_sync_group(self):
+        self.seen.clear()
+        self.hooks["sync_group"] = self.held
+
+    def abandon_sync_group(self, leader, is_applied=True):
+        async def sync_again(request, forward):
+            del self.hooks["sync_group"]
+            if is_applied:
+                await self.held.deliver()
+            return await forward()
+
+        self.hooks["sync_group"] = sync_again
+        leader.cluster.disconnect(leader.health()["coordinator_id"], LANE)
+
+    async def further_rebalances(self):
+        """Wait until the leader has verified the assignment, and count the rebalances that it has joined since."""
+        await self._described.wait()
+        self.seen["heartbeat"].clear()
+        await until(lambda: len(self.seen["heartbeat"]) >= 3)
+        first, second, *_ = self.seen["sync_group"]
+        assert first.generation_id == second.generation_id
+        return len(self.seen["join_group"])
+
+    async def _describe(self, request, forward):
+        self.seen["join_group"].clear()
         response = await forward()
-        if errors:
-            response.groups[0].error_code = code(errors.pop())
-        described.set()
+        if self._errors:
+            response.groups[0].error_code = code(self._errors.pop())
+        self._described.set()
         return response
 
-    async with InterceptingProxy(cluster.brokers[0], ["sync_group", "describe_groups", "heartbeat"]) as proxy:
-        proxy.hooks.update(sync_group=abandoned, describe_groups=describe)
-        options.update(address_map=proxy.address_map, metadata_max_age_ms=1000, heartbeat_interval_ms=100)
-        async with await member_of(cluster, "g", **options) as leader:
+
+async def rebalances_after(cluster, partitions, is_applied, describe_errors=(), **options):
+    """Abandon a SyncGroup for one partition, while the topic grows to `partitions`. Count the further rebalances."""
+    async with LeaderProxy(cluster, describe_errors) as proxy:
+        proxy.hold_sync_group()
+        async with await proxy.leader(**options) as leader:
             application = Bearing(leader)
-            await abandoned.has_request.wait()
+            await proxy.held.has_request.wait()
             if partitions > 1:
                 async with kiel.Admin(cluster.brokers) as admin:
                     await admin.create_partitions({"t": partitions})
                 await until(lambda: len(leader.cluster.topics["t"]) == partitions)
-            proxy.hooks["sync_group"] = sync_again
-            leader.cluster.disconnect(leader.health()["coordinator_id"], LANE)
+            proxy.abandon_sync_group(leader, is_applied)
 
             await until(lambda: leader.allocation == {"t": list(range(partitions))})
-            await described.wait()
-            proxy.seen["heartbeat"].clear()
-            await until(lambda: len(proxy.seen["heartbeat"]) >= 3)
+            rebalances = await proxy.further_rebalances()
             await application.stop()
-        first, second, *further = proxy.seen["sync_group"]
-    assert first.generation_id == second.generation_id
     assert application.names == (["RebalanceError"] if options.get("rebalance_max_retries") == 1 else [])
-    return len(further)
+    return rebalances
 
 
 @pytest.fixture
@@ -86,3 +110,84 @@ def test_overridden_response_handler_causes_no_rebalance(cluster, logbook, monke
     monkeypatch.setattr(kiel.ManagedConsumer, "handle_describe_groups_response", lambda self, response: {})
     assert run(rebalances_after(cluster, 1, True), 30) == 0
     logbook.expect("did not return the response")
+
+
+def test_deleted_topic_causes_no_rebalance(cluster, logbook):
+    async def main():
+        async with LeaderProxy(cluster) as proxy:
+            proxy.hold_sync_group()
+            async with await proxy.leader(topics=["t", "deleted"]) as leader:
+                application = Bearing(leader)
+                await proxy.held.has_request.wait()
+                cluster.delete_topic("deleted")
+                await until(lambda: "deleted" not in leader.cluster.topics)
+                proxy.abandon_sync_group(leader)
+
+                assert await proxy.further_rebalances() == 0
+                await application.stop()
+
+    cluster.create_topic("deleted")
+    run(main(), 30)
+    logbook.expect("topic deleted does not exist")
+
+
+@pytest.mark.parametrize("partitions", [1, 2])
+def test_leader_leaves_the_rebalance_to_the_owner_of_a_moving_partition(cluster, partitions):
+    cooperative = dict(membership_protocol=kiel.CooperativeStickyProtocol)
+
+    async def main():
+        may_revoke = asyncio.Event()
+
+        async def revoke(consumer, revoked):
+            await may_revoke.wait()
+
+        async with LeaderProxy(cluster) as proxy:
+            leader = await proxy.leader(**cooperative)
+            applications = [Bearing(leader)]
+            await until(lambda: leader.allocation)
+            owner = await member_of(cluster, "g", ["moving"], pre_rebalance_callback=revoke, **cooperative)
+            applications.append(Bearing(owner))
+            await until(lambda: owner.allocation and applications[0].is_member)
+
+            proxy.hold_sync_group()
+            newcomer = await member_of(cluster, "g", ["moving"], **cooperative)
+            applications.append(Bearing(newcomer))
+            await proxy.held.has_request.wait()
+            if partitions > 1:
+                async with kiel.Admin(cluster.brokers) as admin:
+                    await admin.create_partitions({"t": partitions})
+                await until(lambda: len(leader.cluster.topics["t"]) == partitions)
+            proxy.abandon_sync_group(leader)
+            assert await proxy.further_rebalances() == 0
+
+            may_revoke.set()
+            await until(lambda: newcomer.allocation and leader.allocation == {"t": list(range(partitions))})
+            for application in applications:
+                await application.stop()
+                assert application.names == []
+
+    cluster.create_topic("moving", partitions=2)
+    run(main(), 30)
+
+
+def test_slow_verification_does_not_delay_commits(cluster):
+    async def main():
+        verification = Delay()
+        async with LeaderProxy(cluster) as proxy:
+            proxy.hooks["describe_groups"] = verification
+            proxy.hold_sync_group()
+            async with await proxy.leader() as leader:
+                application = Bearing(leader)
+                await proxy.held.has_request.wait()
+                proxy.abandon_sync_group(leader)
+                await verification.has_request.wait()
+
+                cluster.produce("t", "order")
+                await cluster.caught_up("g", "t")
+                # A commit behind the request would have waited for its timeout, which causes a retry.
+                proxy.seen["heartbeat"].clear()
+                await until(lambda: len(proxy.seen["heartbeat"]) >= 10)
+                assert len(proxy.seen["describe_groups"]) == 1
+                await application.stop()
+
+    run(main(), 30)
