@@ -24,8 +24,6 @@ log = escaping.logger(__name__)
 
 # The connection for requests that must not wait behind a JoinGroup
 SIDE_LANE = group_offsets.LANE
-# The connection that verifies an assignment, so that it delays neither heartbeats nor commits
-VERIFY_LANE = "assignment check"
 
 PROTOCOL_TYPE = "consumer"
 
@@ -354,7 +352,8 @@ class ClassicMember(BrokerMember):
             if self.machine.coordinator is None:
                 continue
             try:
-                group = yield self._describe_group(self.machine.coordinator, VERIFY_LANE)
+                # A connection of its own could take that of the commits, at a broker's connection limit.
+                group = yield self._describe_group(self.machine.coordinator, SIDE_LANE)
                 needs_rebalance = yield self._leader.needs_rebalance(group)
             except KielError as error:
                 if verdict.word(error) == "retry":

@@ -46,6 +46,9 @@ class LeaderProxy(InterceptingProxy):
         self.hooks["sync_group"] = sync_again
         leader.cluster.disconnect(leader.health()["coordinator_id"], LANE)
 
+    def open_connections(self):
+        return sum(not task.done() for task in self._tasks)
+
     async def further_rebalances(self):
         """Wait until the leader has verified the assignment, and count the rebalances that it has joined since."""
         await self._described.wait()
@@ -170,24 +173,17 @@ def test_leader_leaves_the_rebalance_to_the_owner_of_a_moving_partition(cluster,
     run(main(), 30)
 
 
-def test_slow_verification_does_not_delay_commits(cluster):
+def test_verification_needs_no_further_connection(cluster):
     async def main():
-        verification = Delay()
         async with LeaderProxy(cluster) as proxy:
-            proxy.hooks["describe_groups"] = verification
             proxy.hold_sync_group()
             async with await proxy.leader() as leader:
                 application = Bearing(leader)
                 await proxy.held.has_request.wait()
                 proxy.abandon_sync_group(leader)
-                await verification.has_request.wait()
+                await proxy.further_rebalances()
 
-                cluster.produce("t", "order")
-                await cluster.caught_up("g", "t")
-                # A commit behind the request would have waited for its timeout, which causes a retry.
-                proxy.seen["heartbeat"].clear()
-                await until(lambda: len(proxy.seen["heartbeat"]) >= 10)
-                assert len(proxy.seen["describe_groups"]) == 1
+                assert proxy.open_connections() == 3  # for fetches, heartbeats and commits
                 await application.stop()
 
     run(main(), 30)
