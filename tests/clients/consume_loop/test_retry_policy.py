@@ -72,6 +72,21 @@ def test_action_after_a_failure(fields, action):
     assert policy.action_for(FIRST_FAILURE._replace(**fields), DELAYS) == action
 
 
+@pytest.mark.parametrize(
+    "split_after, fields, action",
+    [
+        (0, {}, HALVE),
+        (0, dict(retry_after=0.1), POSTPONE),
+        (0.5, dict(age=0.4), PAUSE),
+        (0.5, dict(age=0.4, duration=0.1), HALVE),
+        (60, dict(age=59), PAUSE),
+    ],
+)
+def test_split_after_replaces_the_maximum_backoff(split_after, fields, action):
+    policy = RetryPolicy(True, split_after)
+    assert policy.action_for(FIRST_FAILURE._replace(**fields), DELAYS) == action
+
+
 OUTAGE = [fail(0), fail(1), fail(2)]
 RETRIED = [fail(0), release()]
 
