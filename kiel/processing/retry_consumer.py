@@ -184,7 +184,7 @@ class RetryConsumer:
         }
         found = {tp: range(0) for tp in committed if tp not in reset}
         for tp, (first, end) in (await self._reader.extents(reset)).items() if reset else ():
-            # If the offset has expired, `auto_offset_reset` may skip the source records.
+            # If the offset has expired, the out-of-range reset may skip the source records.
             found[tp] = range(reset[tp], end) if reset[tp] >= first else range(0)
         return found
 

@@ -102,14 +102,16 @@ def test_give_back_after_log_truncation_skips_nothing(is_member, handled, expect
         yield consumer.close()
 
 
+@pytest.mark.parametrize("setting", ["auto_offset_reset", "out_of_range_reset"])
 @on_loop()
-def test_without_a_reset_lost_records_are_an_error_until_a_seek():
+def test_without_a_reset_lost_records_are_an_error_until_a_seek(setting):
     with ScriptedCluster(brokers=2) as cluster:
-        consumer = yield reading(cluster, auto_offset_reset="none")
+        consumer = yield reading(cluster, **{setting: "none"})
         lose(cluster, 3, *range(13, 20))
         for _ in range(2):
             error = yield failure(gathered(consumer, "t", 1))
             assert isinstance(error, NoOffsetsError) and "t[0]" in str(error) and "from offset 3" in str(error)
+            assert setting in str(error)
         consumer.seek("t", 0, 3)
         assert (yield gathered(consumer, "t", 7)) == list(range(13, 20))
         yield consumer.close()

@@ -309,6 +309,7 @@ async def test_concurrent_call_stale_release_and_wrong_topic_raise_usage_error(q
     "settings, advice",
     [
         ({"auto_offset_reset": "earliest"}, "share.auto.offset.reset"),
+        ({"out_of_range_reset": "earliest"}, "oldest retained record"),
         ({"isolation_level": "read_committed"}, "share.isolation.level"),
         ({"group_instance_id": "a"}, "ManagedConsumer"),
         ({"topics": re.compile("a")}, "patterns"),

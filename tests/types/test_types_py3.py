@@ -25,7 +25,7 @@ REQUIRED_ARGUMENTS = {
 # {class: (the client to which it passes settings, the settings that it refuses)}
 WRAPPERS = {
     kiel.BlockingProducer: (kiel.Producer, {"transactional_id", "transaction_timeout_ms"}),
-    kiel.Table: (kiel.SingleConsumer, {"partitions", "auto_offset_reset", "on_error"}),
+    kiel.Table: (kiel.SingleConsumer, {"partitions", "auto_offset_reset", "out_of_range_reset", "on_error"}),
 }
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.version_info < (3, 10), reason="mypy requires Python 3.10")]

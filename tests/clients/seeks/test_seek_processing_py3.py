@@ -514,12 +514,14 @@ def test_rewind_cancels_handlers_and_names_the_seek(cluster, connect, logbook):
     logbook.expect("a seek has rewound their partitions")
 
 
-@pytest.mark.parametrize("log_start, first", [(0, 0), (2, 6)])
-def test_rewind_with_a_full_buffer_survives_a_restart_if_it_is_valid(cluster, connect, logbook, log_start, first):
+@pytest.mark.parametrize(
+    "log_start, name, first", [(0, "auto_offset_reset", 0), (2, "auto_offset_reset", 6), (2, "out_of_range_reset", 6)]
+)
+def test_rewind_with_a_full_buffer_survives_a_restart_if_it_is_valid(cluster, connect, logbook, log_start, name, first):
     async def main():
         cluster.produce_many("parts", range(1500))
         handler = Handler([5])
-        async with await connect(auto_offset_reset="latest") as consumer:
+        async with await connect(**{name: "latest"}) as consumer:
             await consumer.seek_to_beginning("parts")
             processing = consumer.process(handler, concurrency=1)
             await until(lambda: 5 in handler.started)
@@ -528,7 +530,7 @@ def test_rewind_with_a_full_buffer_survives_a_restart_if_it_is_valid(cluster, co
             consumer.seek("parts", 0, 0)
             handler.blocked = ()
         await processing
-        assert await handled_by_successor(connect, auto_offset_reset="latest") == list(range(first, 1500))
+        assert await handled_by_successor(connect, **{name: "latest"}) == list(range(first, 1500))
 
     run(main())
     if log_start:

@@ -328,6 +328,8 @@ def test_invalid_settings_and_arguments_raise_descriptive_errors(cluster):
     async def main():
         with pytest.raises(kiel.ConfigurationError, match="remove partitions"):
             kiel.Table(cluster.brokers, "events", partitions={"events": [0]})
+        with pytest.raises(kiel.ConfigurationError, match="remove out_of_range_reset"):
+            kiel.Table(cluster.brokers, "events", out_of_range_reset="latest")
         with pytest.raises(kiel.UnknownSettingError, match="Table has no setting on_changed; did you mean on_change"):
             kiel.Table(cluster.brokers, "events", on_changed=print)
         with pytest.raises(kiel.UnknownTopicError):
