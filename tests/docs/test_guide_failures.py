@@ -70,7 +70,7 @@ def cluster(kiel_cluster):
 @pytest.mark.real_time
 @on_loop(90)
 def test_both_groups_reject_invalid_orders_and_handle_the_rest(cluster, kiel_zookeeper, tmpdir):
-    invalid = [b"\xff{", b"[]", b'{"id": 1}']
+    invalid = [b"\xff{", b"[]", b'{"id": 1}', b'{"id": "blank", "item": " "}']
     cluster.produce_many("orders", invalid + [None], serializer=bytes)
     cluster.produce_many("orders", [dict(ORDER, id=str(number)) for number in range(12)])
     service = Service(cluster, kiel_zookeeper, ("max_poll_records=500", "max_poll_records=5"))
@@ -232,6 +232,21 @@ def test_unusual_orders_do_not_hold_their_partition(kiel_cluster, kiel_zookeeper
 
 @pytest.mark.real_time
 @on_loop(90)
+def test_invoice_is_an_escaped_page_for_a_browser_and_json_for_other_clients(cluster, kiel_zookeeper):
+    service = Service(cluster, kiel_zookeeper)
+    yield service.start()
+    yield service.order(id="1", item=b"<b>" + CYRILLIC)
+    data = yield until(lambda: service.fetch("/invoices/1"), accept=lambda response: response.code == 200)
+    page = yield service.fetch("/invoices/1", headers={"Accept": "text/html,*/*;q=0.8"})
+    yield service.stop()
+    assert json.loads(data.body) == {"id": "1", "item": "<b>" + CYRILLIC.decode("utf-8"), "total": 10}
+    assert page.headers["Content-Type"] == "text/html; charset=UTF-8"
+    assert b"<dd>&lt;b&gt;" + CYRILLIC in page.body
+    assert page.headers["Vary"] == data.headers["Vary"] == "Accept"
+
+
+@pytest.mark.real_time
+@on_loop(90)
 def test_retry_with_an_id_is_the_same_order_and_bad_requests_store_nothing(cluster, kiel_zookeeper, logbook):
     service = Service(cluster, kiel_zookeeper)
     yield service.start()
@@ -242,6 +257,8 @@ def test_retry_with_an_id_is_the_same_order_and_bad_requests_store_nothing(clust
         assert json.loads(response.body) == {"id": CYRILLIC.decode("utf-8"), "item": "tea", "total": 10}
     assert (yield service.order(id=CYRILLIC, item="book")).code == 409
     assert (yield service.order(item="x" * 1001)).code == 413
+    for blank in "", " \t", six.u("\u00a0").encode("utf-8"):
+        assert (yield service.order(item=blank)).code == 400
     for order_id in "..", "a/b", "x" * 101:
         assert (yield service.order(id=order_id, item="tea")).code == 400
     yield service.stop()

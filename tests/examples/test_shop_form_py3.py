@@ -1,7 +1,6 @@
 """Orders from the shop's form in a browser."""
 
 import contextlib
-import json
 import pathlib
 import re
 import sys
@@ -46,9 +45,11 @@ def test_browser_waits_for_a_late_invoice_and_can_go_back_to_order_again(kiel_cl
     with browser() as window:
         window.get(url)
         form_id = window.find_element("name", "id").get_attribute("value")
+        window.find_element("name", "item").send_keys("  ")
+        assert not window.execute_script("return document.forms[0].checkValidity()")
         order = submit(ITEM)
         assert order == {"id": form_id, "item": ITEM}
         kiel_cluster.produce("invoices", dict(order, total=10), key=form_id)
-        assert json.loads(block_until(lambda: text("pre"))) == dict(order, total=10)
+        assert block_until(lambda: text("dl")).split() == ["Order", form_id, "Item", ITEM, "Total", "10"]
         window.back()
         assert submit("book")["id"] != form_id
