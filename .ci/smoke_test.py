@@ -1,6 +1,6 @@
 """Checks an installed, compiled kiel against the embedded cluster.
 
-It runs the README's first program with every codec, a consumer group, and an aborted and a committed transaction.
+It runs the README's Tornado application with every codec, a consumer group, and an aborted and a committed transaction.
 """
 
 import argparse
@@ -46,8 +46,8 @@ async def order_and_stop(port: int, output: io.StringIO) -> None:
 
 def check_readme_program(codec: str) -> None:
     readme = (CHECKOUT / "README.md").read_text(encoding="utf-8")
-    program = re.findall(r"```python\n(.*?)```", readme, re.DOTALL)[0]
-    assert PRODUCER in program, "the README's first program has changed"
+    (program,) = [each for each in re.findall(r"```python\n(.*?)```", readme, re.DOTALL) if "def bill_orders" in each]
+    assert PRODUCER in program, "the README's Tornado application has changed"
     if codec != "none":
         program = program.replace(PRODUCER, f"kiel.Producer(brokers, compression={codec!r})")
     # The program gets this socket. If its port were released, one of the embedded servers could take it.

@@ -86,8 +86,8 @@ def test_pure_wheel_is_offered_only_to_python_2(clone):
 
 
 async def check_readme_service(python, cluster):
-    """Run the README's second program. smoke_test.py runs the first."""
-    _, service = blocks.python("README.md")
+    """Run the README's process() service. smoke_test.py runs its GroupedConsumer application."""
+    (service,) = [block for block in blocks.python("README.md") if "consumer.process(" in block]
     with contextlib.closing(WebApplication(service, cluster.brokers[0], [python, "-I"])) as application:
         await until(lambda: application.fetch_json("/health/alive"), describe=application.log)
         assert await application.fetch_json("/orders", "item=book") == {"item": "book"}

@@ -1,8 +1,9 @@
-"""Checks the first programs of the landing page and the quickstart, and the published benchmark figures."""
+"""Checks the first programs of the README, the landing page and the quickstart, and the published benchmark figures."""
 
 import asyncio
 import contextlib
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -31,6 +32,17 @@ async def partitions_with_orders(brokers):
     async with Admin(brokers) as admin:
         offsets = (await admin.list_offsets("orders"))["orders"]
     return [partition for partition, (_, end) in offsets.items() if end]
+
+
+@pytest.mark.sample
+@pytest.mark.embedded
+def test_first_program_of_the_readme_prints_its_order(tmpdir):
+    assert run(tmpdir.join("program.py"), blocks.python("README.md")[0]) == ["[{'item': 'book'}]"]
+
+
+def test_readme_and_quickstart_recommend_the_same_consumer():
+    (advice,) = re.findall(r"(?m)^Use GroupedConsumer .*", blocks.page("docs/quickstart.rst"))
+    assert advice in blocks.page("README.md").replace("`", "")
 
 
 @pytest.mark.embedded

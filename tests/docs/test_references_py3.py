@@ -12,12 +12,16 @@ pytestmark = pytest.mark.slow
 ROOT = pathlib.Path(blocks.ROOT)
 
 
+def package_source() -> str:
+    source = "".join(path.read_text(encoding="utf-8") for path in (ROOT / "kiel").rglob("*.py"))
+    return re.sub(r'"\n\s*"', "", source)  # join adjacent string literals
+
+
 def test_troubleshooting_quotes_real_messages():
     page = blocks.page("docs/troubleshooting.rst")
     prose = re.sub(r"``.*?``", "", " ".join(re.sub(blocks.RST, "", page).split()))
     quotes = re.findall(r'"(.+?)"', prose)
-    source = "".join(path.read_text(encoding="utf-8") for path in (ROOT / "kiel").rglob("*.py"))
-    source = re.sub(r'"\n\s*"', "", source)  # join adjacent string literals
+    source = package_source()
     assert quotes
     assert [quote for quote in quotes if quote not in source] == []
 
@@ -29,8 +33,7 @@ def test_readme_links_exist_and_include_the_manual():
 
 
 def test_pages_that_the_source_and_changelog_name_exist():
-    paths = [*(ROOT / "kiel").rglob("*.py"), ROOT / "CHANGELOG.md"]
-    source = "".join(path.read_text(encoding="utf-8") for path in paths)
+    source = package_source() + blocks.page("CHANGELOG.md")
     pages = re.findall(r"docs/(\w+)\.rst", source) + re.findall(r":doc:`(?:[^`<]*<)?(\w+)>?`", source)
     assert pages
     assert [page for page in pages if not (ROOT / "docs" / (page + ".rst")).exists()] == []

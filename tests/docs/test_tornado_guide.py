@@ -1,4 +1,4 @@
-"""Runs the shop, the code of docs/tornado.rst and the README's first program. Python 2.7 runs these tests too."""
+"""Runs the shop, the code of docs/tornado.rst and the README's Tornado application. Python 2.7 runs these tests too."""
 
 import collections
 import contextlib
@@ -67,7 +67,8 @@ def program(files):
 @on_loop(90)
 def test_readme_application_bills_an_order_and_exits_on_ctrl_c(program):
     (port,) = free_ports(1)
-    code = blocks.python("README.md")[0].replace("listen(8888)", 'listen(%d, "127.0.0.1")' % port)
+    (code,) = [block for block in blocks.python("README.md") if "def bill_orders" in block]
+    code = code.replace("listen(8888)", 'listen(%d, "127.0.0.1")' % port)
     program.start([sys.executable, "-u", "-c", code])
     yield until(lambda: is_listening(port) or not program.running)
     assert program.running, program.log()
