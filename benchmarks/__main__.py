@@ -13,7 +13,7 @@ import contextlib
 import sys
 import time
 
-from benchmarks import benchmark_broker, figures, goals, python_build, report, suites
+from benchmarks import benchmark_broker, figures, goals, provenance, python_build, report, suites
 from benchmarks.runner import Runner
 from benchmarks.scenarios import CLIENTS, SCENARIOS
 from tests.support.zookeeper import ZooKeeperServer
@@ -75,7 +75,7 @@ def _clients(text):
 def measure(options, runner, deadline):
     """Run the first round of everything before any repetition, and save after each scenario."""
     machine = report.machine()
-    print(report.about(machine), flush=True)
+    print(provenance.about(machine), flush=True)
     if not python_build.is_optimized():
         print(python_build.WARNING, file=sys.stderr)
     for number in range(1 if options.smoke else options.rounds):

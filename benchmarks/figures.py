@@ -1,6 +1,6 @@
 """The rules for a published figure: two significant digits, per-round ratios, and ties.
 
-The machine's speed drifts between rounds, so a run is compared only with another client's run of the same round.
+The machine's speed drifts between rounds, so only runs of the same round decide whether a client is faster.
 """
 
 import itertools
@@ -50,13 +50,12 @@ class Figure:
 class Ratio(Figure):
     """The ratio in each round that both clients completed. A client that fails runs in no later round.
 
-    ``ours`` and ``theirs`` are the values of the round with the median ratio. Of two middle rounds, the lower counts.
+    Of two middle rounds, the lower is the median.
     """
 
     def __init__(self, ours: Figure, theirs: Figure) -> None:
         super().__init__([our / their for our, their in zip(ours.samples, theirs.samples)])
-        middle = (self.runs - 1) // 2
-        self.median, self.ours, self.theirs = sorted(zip(self.samples, ours.samples, theirs.samples))[middle]
+        self.median = statistics.median_low(self.samples)
         self.is_tie = self.low <= 1 <= self.high
         self.is_inconclusive = self.is_tie and self.high > MAX_TIE_SPREAD * self.low
 
@@ -71,6 +70,14 @@ class Ratio(Figure):
     def _format(self, value: float) -> str:
         # "1.0" would hide whether the range includes 1.
         return "%.3f" % value if rounded(value) == 1 else two_digits(value)
+
+
+class RatioOfMedians(Ratio):
+    """The quotient of the two figures that a table shows. Its range, and a tie, still come from the single rounds."""
+
+    def __init__(self, ours: Figure, theirs: Figure) -> None:
+        super().__init__(ours, theirs)
+        self.median = ours.median / theirs.median
 
 
 def of_scenario(results: Results, scenario: str, client: str, metric: str) -> Optional[Figure]:

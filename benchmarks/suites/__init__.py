@@ -6,6 +6,7 @@ Kafka broker, and `smoke` requests the smallest useful size. The function return
 also has the other side's value as ``baseline``. A value or goal is a number, or a list with a number per round. A
 published row has lists, and the durations of its runs in ``seconds`` and ``baseline_seconds``. Its optional
 ``note`` becomes a footnote. An inconclusive comparison is published only if it has ``is_spread_expected``.
+Published comparisons with the same label form one table row, with a column for each ``baseline_name``.
 
 ``make bench`` runs the PUBLISHED suites, and the performance page shows their rows that have ``is_published``. The
 others take minutes, and run only when ``--only`` names them.
@@ -30,13 +31,16 @@ PUBLISHED = [
 Run = Dict[str, float]
 
 
-def published_row(label: str, unit: str, metric: str, ours: List[Run], theirs: List[Run]) -> Dict[str, Any]:
+def published_row(
+    label: str, unit: str, metric: str, ours: List[Run], theirs: List[Run], baseline_name: str
+) -> Dict[str, Any]:
     """Return the row that compares a metric of kiel's runs with the baseline's."""
     return {
         "label": label,
         "unit": unit,
         "is_published": True,
         "value": [run[metric] for run in ours],
+        "baseline_name": baseline_name,
         "baseline": [run[metric] for run in theirs],
         "seconds": [run["seconds"] for run in ours],
         "baseline_seconds": [run["seconds"] for run in theirs],

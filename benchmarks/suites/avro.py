@@ -88,7 +88,7 @@ class AvroBenchmark:
                 for _ in meter.passes():
                     await work(codec, meter)
                 runs.append(meter.result())
-        row = published_row(label, "µs", "cpu_us", *sides)
+        row = published_row(label, "µs", "cpu_us", sides[0], sides[1], "confluent serializers")
         return dict(row, at_most=row["baseline"])
 
 

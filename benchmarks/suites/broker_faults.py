@@ -106,13 +106,14 @@ async def run_clients(senders: Dict[str, Send], seconds: int) -> Dict[str, Run]:
 
 
 def comparison_rows(fault: str, metric: str, runs: Dict[str, Run]) -> List[Any]:
-    rows = []
-    for peer in "aiokafka", "confluent-kafka":
-        label = "%s, %s wait; %s" % (fault, metric, peer)
-        for client in "kiel", peer:
-            if runs[client]["failed"]:
-                label += " (%s failed %d records)" % (client, runs[client]["failed"])
-        rows.append(published_row(label, "s", metric, [runs["kiel"]], [runs[peer]]))
+    peers = "aiokafka", "confluent-kafka"
+    label = "%s, %s wait" % (fault, metric)
+    rows = [published_row(label, "s", metric, [runs["kiel"]], [runs[peer]], peer) for peer in peers]
+    failures = [
+        "%s failed %d records." % (each, runs[each]["failed"]) for each in ("kiel", *peers) if runs[each]["failed"]
+    ]
+    if failures:
+        return [dict(row, note=" ".join(failures)) for row in rows]
     return rows
 
 
@@ -136,8 +137,8 @@ async def dead_host(servers: KafkaServers, topic: str, seconds: int) -> List[Any
         limit = {"seconds": seconds, "longest": await election}
         servers.resume(victim)
     assert not runs["fast_failover"]["failed"]
-    label = "Dead host with fast_failover, longest wait; leader election"
-    row = published_row(label, "s", "longest", [runs["fast_failover"]], [limit])
+    label = "Dead host with fast_failover, longest wait"
+    row = published_row(label, "s", "longest", [runs["fast_failover"]], [limit], "leader election")
     return [*comparison_rows("Dead host", "longest", runs), dict(row, at_most=limit["longest"] + 2)]
 
 

@@ -32,6 +32,7 @@ DESCRIPTION = (
 Rows = List[Dict[str, Any]]
 
 # {label: (path, extra request headers)}
+BASELINE = "minimal handler"
 TRANSPORTS = {"SSE": ("/events", {}), "WebSocket": ("/websocket", UPGRADE)}
 PAGES = 1000, 5000
 DELIVERIES_PER_SECOND = 5000
@@ -189,17 +190,18 @@ async def _broadcast_rows(servers: List[Server], transport: str, pages: int, smo
         await asyncio.wait_for(server.connect(10 if smoke else pages), WAIT_SECONDS)
     rate = DELIVERIES_PER_SECOND / pages
     count = 2 if smoke else 1 + int(RUN_SECONDS * rate)
-    sides = await _compare(servers, 1 if smoke else RUNS, lambda server: server.measure_broadcast(count, rate))
+    ours, theirs = await _compare(servers, 1 if smoke else RUNS, lambda server: server.measure_broadcast(count, rate))
     label = "{}, {:,} pages: ".format(transport, pages)
-    cpu = published_row(label + "CPU time", "µs", "cpu_us", *sides)
-    return [dict(cpu, at_most=cpu["baseline"]), published_row(label + "p99 delay", "ms", "delay_ms", *sides)]
+    cpu = published_row(label + "CPU time", "µs", "cpu_us", ours, theirs, BASELINE)
+    delay = published_row(label + "p99 delay", "ms", "delay_ms", ours, theirs, BASELINE)
+    return [dict(cpu, at_most=cpu["baseline"]), delay]
 
 
 async def _crowd_row(servers: List[Server], transport: str, is_resuming: bool, smoke: bool) -> Dict[str, Any]:
     runs, count, size = (1, 10, 10) if smoke else (RUNS, CROWD_SECONDS * LIVE_RECORDS_PER_SECOND, CROWD)
-    sides = await _compare(servers, runs, lambda server: server.measure_crowd(count, size, is_resuming))
+    ours, theirs = await _compare(servers, runs, lambda server: server.measure_crowd(count, size, is_resuming))
     label = "{}, {:,} {} pages: longest live delay".format(transport, CROWD, "resuming" if is_resuming else "new")
-    return published_row(label, "ms", "delay_ms", *sides)
+    return published_row(label, "ms", "delay_ms", ours, theirs, BASELINE)
 
 
 async def _measure(port: int, smoke: bool) -> Rows:

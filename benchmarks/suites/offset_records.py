@@ -49,7 +49,7 @@ async def _measure(brokers: str, topic: str, rounds: int, interval_ms: int) -> D
             await _round(topic, default, baseline)
         ours, theirs = zip(*[await _round(topic, default, baseline) for _ in range(rounds)])
     label = f"Offset records, consuming {RATE} records/s from {PARTITIONS} partitions"
-    return published_row(label, "records/s", "rate", list(ours), list(theirs))
+    return published_row(label, "records/s", "rate", list(ours), list(theirs), "5 s interval")
 
 
 def measure(port: int, smoke: bool) -> List[Dict[str, Any]]:

@@ -160,8 +160,9 @@ def crash_leader(servers: KafkaServers, rate: int, flushes: bool) -> Dict[str, R
 
 
 def comparison_row(rate: int, flushes: bool, peer: str, rounds: List[Dict[str, Run]]) -> Dict[str, Any]:
-    label = "%s, %d requests/s; %s" % ("Produce and flush" if flushes else "Awaited produce", rate, peer)
-    row = published_row(label, "s", "recovery", [each["kiel"] for each in rounds], [each[peer] for each in rounds])
+    label = "%s, %d requests/s" % ("Produce and flush" if flushes else "Awaited produce", rate)
+    ours = [each["kiel"] for each in rounds]
+    row = published_row(label, "s", "recovery", ours, [each[peer] for each in rounds], peer)
     # The election falls anywhere within each client's retry backoff.
     row["is_spread_expected"] = True
     notes = []

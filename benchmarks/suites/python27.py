@@ -132,7 +132,7 @@ def _compare(stack: Stack, workload: str, zookeeper: str, smoke: bool) -> Dict[s
             "seconds": seconds,
         }
         ours, theirs = zip(*[(_run("kiel", job), _run(stack.baseline, job)) for _ in range(rounds)])
-    return published_row(f"{stack.label}, {workload}; {stack.baseline}", "µs", "cpu_us", list(ours), list(theirs))
+    return published_row(f"{stack.label}, {workload}", "µs", "cpu_us", list(ours), list(theirs), stack.baseline)
 
 
 def measure(port: int, smoke: bool) -> List[Dict[str, Any]]:

@@ -231,17 +231,17 @@ async def _compare(bench: ShareBenchmark, limit: int, rounds: int) -> List[Row]:
         theirs.append(await bench.run(bench.with_confluent, limit))
         if limit in SMALL_LIMITS:
             floor.append(await bench.run(bench.floor, limit))
-    throughput = published_row("throughput", "records/s", "rate", ours, theirs)
+    throughput = published_row("throughput", "records/s", "rate", ours, theirs, "confluent-kafka")
     if limit >= DEFAULT_LIMIT:
         throughput["at_least"] = [1.5 * rate for rate in throughput["baseline"]]
     ceiling = await bench.ceiling(limit, PROBE_FETCHES)
     rows = [
         throughput,
-        published_row("CPU time per record", "µs", "cpu_us", ours, theirs),
+        published_row("CPU time per record", "µs", "cpu_us", ours, theirs, "confluent-kafka"),
         {"label": "broker's ceiling", "value": ceiling, "unit": "records/s"},
     ]
     if floor:
-        rows.append(published_row("CPU time against the floor", "µs", "cpu_us", ours, floor))
+        rows.append(published_row("CPU time per record", "µs", "cpu_us", ours, floor, "floor"))
     return [dict(row, label=f"limit {limit:,}: {row['label']}") for row in rows]
 
 

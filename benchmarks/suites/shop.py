@@ -120,7 +120,9 @@ async def highest_rate(browsers: Browsers, scale: float) -> Run:
 
 
 def comparison(label: str, unit: str, metric: str, rounds: List[Any]) -> Dict[str, Any]:
-    return published_row(label, unit, metric, [ours for ours, _ in rounds], [theirs for _, theirs in rounds])
+    return published_row(
+        label, unit, metric, [ours for ours, _ in rounds], [theirs for _, theirs in rounds], "aiokafka"
+    )
 
 
 async def live_rows(shop: Browsers, peer: Browsers, rate: int, count: int, seconds: float) -> List[Dict[str, Any]]:

@@ -1,5 +1,6 @@
 """benchmarks/ still measures, and shows what it has measured."""
 
+import os
 import re
 import shutil
 import subprocess
@@ -9,8 +10,10 @@ import pytest
 
 from benchmarks import goals, python_build, report, runner
 from benchmarks.__main__ import main
+from benchmarks.rows import FEW_RUNS, MISSED_RATE, SHORT_RUNS
 from benchmarks.scenarios import SCENARIOS
 from benchmarks.suites import python27
+from benchmarks.tables import HEADLINES, headlines, rst
 from tests.support import needs
 
 pytestmark = pytest.mark.slow
@@ -69,8 +72,8 @@ def test_live_traffic_rows_are_published(kafka, tmpdir):
     assert main(options) == 0
     saved = report.load(path)
     assert all(saved["results"]["live-500"].values())
-    tables = "".join(report.rst(saved))
-    assert tables.count("500 records/s (p99 ms)") == 3 and "Offset records" in tables
+    tables = "".join(rst(saved))
+    assert tables.count("500 records/s (p99 ms)") == 2 and "Offset records" in tables
 
 
 @pytest.mark.release
@@ -78,8 +81,9 @@ def test_live_traffic_rows_are_published(kafka, tmpdir):
 def test_broker_fault_rows_are_published(kafka, tmpdir):
     path = str(tmpdir.join("results.json"))
     assert main(["--smoke", "--only", "broker_faults", "--save", path, "--port", str(kafka.port(1))]) == 0
-    tables = "".join(report.rst(report.load(path)))
-    assert tables.count("Dead host") == 3 and tables.count("Slow broker") == 4
+    tables = "".join(rst(report.load(path)))
+    assert tables.count("Dead host") == 2 and tables.count("Slow broker") == 2
+    assert "host dies" in headlines(report.load(path))
     assert "kiel failed" not in tables
 
 
@@ -88,8 +92,8 @@ def test_broker_fault_rows_are_published(kafka, tmpdir):
 def test_outage_recovery_rows_are_published(kafka, tmpdir):
     path = str(tmpdir.join("results.json"))
     assert main(["--smoke", "--only", "outage_recovery", "--save", path, "--port", str(kafka.port(1))]) == 0
-    tables = "".join(report.rst(report.load(path)))
-    assert tables.count("Produce and flush, 100 requests/s") == 2
+    tables = "".join(rst(report.load(path)))
+    assert tables.count("Produce and flush, 100 requests/s") == 1
     assert "kiel failed" not in tables
 
 
@@ -100,9 +104,9 @@ def test_python27_rows_are_published(kafka, tmpdir):
         needs.missing("Python 2.7 was not found; set KIEL_PYTHON27")
     path = str(tmpdir.join("results.json"))
     assert main(["--smoke", "--only", "python27", "--save", path, "--port", str(kafka.port(1))]) == 0
-    tables = "".join(report.rst(report.load(path)))
-    assert tables.count("; kiel 0.9.3 [1]") == tables.count("; kafka-python [1]") == 3
-    assert "[1] The clients ran on Python 2.7" in tables
+    tables = "".join(rst(report.load(path)))
+    assert tables.count("Kafka 0.9, snappy") == 3 and "kafka-python  kiel 0.9.3" in tables
+    assert "The clients ran on Python 2.7" in tables
 
 
 @pytest.mark.release
@@ -112,7 +116,7 @@ def test_shop_rows_are_published(kafka, tmpdir):
         needs.missing("Python 2.7 was not found; set KIEL_PYTHON27")
     path = str(tmpdir.join("results.json"))
     assert main(["--smoke", "--only", "shop", "--save", path, "--port", str(kafka.port(1))]) == 0
-    tables = "".join(report.rst(report.load(path)))
+    tables = "".join(rst(report.load(path)))
     for label in "CPU time per order", "Highest arrival rate", "Catch-up, ", "Catch-up on Python 2.7":
         assert label in tables
 
@@ -121,7 +125,7 @@ def test_shop_rows_are_published(kafka, tmpdir):
 def test_avro_and_share_group_rows_are_published(kafka, tmpdir):
     path = str(tmpdir.join("results.json"))
     assert main(["--smoke", "--only", "avro,share_group", "--save", path, "--port", str(kafka.port(1))]) == 0
-    tables = "".join(report.rst(report.load(path)))
+    tables = "".join(rst(report.load(path)))
     for label in "Produce dicts", "Consume pydantic models", "limit 10: throughput", "limit 100: CPU time per record":
         assert label in tables
 
@@ -148,17 +152,17 @@ def test_publish_rewrites_the_readme_figures(tmpdir):
     results = dict(RESULTS, loop={"kiel": measured(1, delay_p99_ms=4), "aiokafka": [{"delay_p99_ms": 80}]})
     text, tables = publish(tmpdir, (MACHINE, results))
     assert text.startswith("Before") and text.endswith("After") and "stale" not in text
-    assert "(ms) | 4.0 | 80 [1] |  |" in text and "[1] " + report.FEW_RUNS in text
-    assert "consumes a backlog (ms) 4.0 80 [1]" in tables
-    assert "Produce bursts of 1,000 8.0 4.0 confluent-kafka (blocking) 2.0 (2.0–2.0)" in tables
+    assert "(ms) [1] | 4.0 | 80 |  |" in text and "[1] " + FEW_RUNS in text
+    assert "(event-loop lag, p99) 4.0 80 0.050" in tables
+    assert "Produce bursts of 1,000 8.0 4.0 2.0 (2.0–2.0)" in tables
 
 
 def test_tie_is_published_only_if_the_rounds_disagree(tmpdir):
     mixed = {"kiel": measured(100), "aiokafka": measured(100)[::-1]}
     overlapping = {"kiel": measured(110), "aiokafka": measured(100)}
     text, tables = publish(tmpdir, (MACHINE, {"yield-grouped": mixed, "yield-managed": overlapping}))
-    assert "GroupedConsumer (records/s) 100 100 aiokafka 1.000 (0.83–1.2), tie Managed" in tables
-    assert "ManagedConsumer (records/s) 110 100 aiokafka 1.1 (1.1–1.1) Grouped" in tables
+    assert "GroupedConsumer (records/s) 100 100 1.000 (0.83–1.2), tie Managed" in tables
+    assert "ManagedConsumer (records/s) 110 100 1.1 (1.1–1.1) Grouped" in tables
     assert "| 10,000 | 10,000 (tie) |" in text
     assert "[" not in text + tables
 
@@ -167,10 +171,15 @@ def rounds(metric, *values):
     return [{metric: value} for value in values]
 
 
+def comparison(label, ours, baseline_name, theirs, **others):
+    row = dict(label=label, unit="s", is_published=True, value=ours, baseline_name=baseline_name, baseline=theirs)
+    return dict(row, **others)
+
+
 def test_readme_has_one_figure_per_client_and_cost(tmpdir):
     clients = {"kiel": [dict(cpu_us=80, latency_ms=2)] * 5, "kiel-fetch-interval": [dict(cpu_us=20, latency_ms=12)] * 5}
     rows = [
-        dict(label=fault + ", longest wait; aiokafka", unit="s", value=[seconds], baseline=[40])
+        comparison(fault + ", longest wait", [seconds], "aiokafka", [40])
         for fault, seconds in (("Dead host", 30), ("Dead host with fast_failover", 8), ("Slow broker", 12))
     ]
     readme, _ = publish(tmpdir, (MACHINE, {"live-500": clients}), suites={"broker_faults": {"rows": rows}})
@@ -179,49 +188,70 @@ def test_readme_has_one_figure_per_client_and_cost(tmpdir):
     assert "host dies (s) [1] | 30 | 40 |  |" in readme
 
 
-def test_each_row_has_the_figures_of_its_median_round(tmpdir):
+def test_row_has_each_median_once_and_the_ratio_to_the_best_peer(tmpdir):
     clients = {
         "kiel": rounds("cpu_us", 10, 20, 30, 40, 50),
         "aiokafka": rounds("cpu_us", 20, 80, 90, 50, 60),
         "confluent-kafka": rounds("cpu_us", 8, 15, 10, 10, 25),
+        "dispatch-floor": rounds("cpu_us", *[5] * 5),
         "kiel-fetch-interval": rounds("cpu_us", 1, 2, 9, 8, 20),
     }
     readme, tables = publish(tmpdir, (MACHINE, {"live-500": clients}))
     assert "| 30 | 60 | 10 (blocking) |" in readme
-    assert "10 20 aiokafka 0.50 (0.25–0.83) \\ 50 25 confluent-kafka (blocking) 2.0 (1.2–4.0)" in tables
-    assert "``fetch_interval_ms`` 8.0 40 0.20 (0.10–0.40)" in tables
+    assert "kiel aiokafka confluent (blocking) floor ratio" in tables
+    assert "(CPU µs/record) 30 60 10 5.0 3.0 (1.2–4.0) =" in tables
+    assert "(CPU µs/record) 8.0 0.27 (0.10–0.40) =" in tables
+    assert tables.count(" 30 ") == 1
+
+
+def test_suite_comparisons_with_one_label_share_a_row_and_its_note(tmpdir):
+    note = "aiokafka failed 3 records."
+    rows = [
+        comparison("Dead host, longest wait", [30] * 5, "aiokafka", [60] * 5, note=note),
+        comparison("Dead host, longest wait", [30] * 5, "confluent-kafka", [40] * 5, note=note),
+        comparison("Failover", [9] * 5, "leader election", [8] * 5),
+    ]
+    readme, tables = publish(tmpdir, (MACHINE, {}), suites={"broker_faults": {"rows": rows}})
+    assert "longest wait (s) [1] 30 60 40 0.75 (0.75–0.75) Failover (s) 9.0 (9.0–9.0) 8.0 =" in tables
+    assert "(s) [1] | 30 | 60 | 40 |" in readme
+    assert readme.count("[1] " + note) == tables.count("[1] " + note) == 1
+
+
+def test_saved_results_have_every_headline_and_the_page_includes_every_table():
+    saved = report.load(os.path.join(os.path.dirname(report.__file__), "results.json"))
+    assert [label for label in HEADLINES.values() if label not in headlines(saved)] == []
+    with open(os.path.join(report.DOCS, "performance.rst"), encoding="utf-8") as page:
+        included = re.findall(r"\.\. begin (\S+)", page.read())
+    assert sorted(included) == sorted(re.findall(r"\.\. begin (\S+)", "".join(rst(saved))))
 
 
 def test_inconclusive_comparison_is_not_published(tmpdir):
     noisy = [1, 9, 10, 11, 120]
     clients = dict.fromkeys(["aiokafka", "kiel-min-bytes"], rounds("cpu_us", *noisy))
-    clients.update({"kiel": rounds("cpu_us", *[10] * 5), "confluent-kafka": rounds("cpu_us", *[5] * 5)})
-    row = {"label": "noisy suite", "value": noisy, "baseline": [10] * 5, "unit": "s", "is_published": True}
+    clients["kiel"] = rounds("cpu_us", *[10] * 5)
+    row = comparison("noisy suite", noisy, "aiokafka", [10] * 5)
     report.save(str(tmpdir.join("results.json")), MACHINE, {}, {"avro": {"rows": [row]}})
     readme, tables = publish(tmpdir, (MACHINE, {"live-500": clients}))
-    assert "(µs) | 10 |  | 5.0 (blocking)" in readme
-    assert "(CPU µs/record) 10 5.0 confluent-kafka" in tables
-    assert "inconclusive" not in readme + tables and "tie" not in readme + tables
+    assert "500 records/s" not in readme + tables and "noisy suite" not in tables
 
 
 def test_expected_spread_is_published(tmpdir):
-    row = dict(label="recovery", value=[1, 10, 30], baseline=[10] * 3, unit="s", is_published=True)
-    suite = {"rows": [dict(row, is_spread_expected=True)]}
+    suite = {"rows": [comparison("recovery", [1, 10, 30], "aiokafka", [10] * 3, is_spread_expected=True)]}
     _, tables = publish(tmpdir, (MACHINE, {}), suites={"outage_recovery": suite})
-    assert "recovery 10 s 10 s 1.000 (0.10–3.0), inconclusive" in tables
+    assert "recovery (s) 10 10 1.000 (0.10–3.0), inconclusive" in tables
 
 
 @pytest.mark.parametrize("rate, is_marked", [(490, False), (400, True)])
 def test_live_run_that_missed_its_rate_has_a_footnote(tmpdir, rate, is_marked):
     runs = [{"rate": rate, "cpu_us": 400, "seconds": 2}]
     for page in publish(tmpdir, (MACHINE, {"live-500": {"kiel": runs}})):
-        assert (report.MISSED_RATE in page) == is_marked
+        assert (MISSED_RATE in page) == is_marked
 
 
 def test_each_table_has_the_notes_of_its_own_markers(tmpdir):
     short = {"service-io": {"kiel": [dict(run, seconds=1.9) for run in measured(100)]}}
     readme, tables = publish(tmpdir, (MACHINE, RESULTS), (dict(MACHINE, date="2026-12-02"), short))
-    assert "1 ms [1] 10,000 (9,000–12,000)" in tables and "[1] " + report.SHORT_RUNS in tables
+    assert "1 ms [1] 10,000 (9,000–12,000)" in tables and "[1] " + SHORT_RUNS in tables
     for part in [readme] + tmpdir.join("measured.inc").read_text("utf-8").split(".. begin"):
         assert set(re.findall(r" \[(\d)\]", part)) == set(re.findall(r"\n\[(\d)\] ", part))
 
@@ -239,9 +269,9 @@ def test_each_table_states_its_version_once(tmpdir):
     parts = {part.split()[0]: part for part in tables.split(".. begin ")[1:]}
     assert "kiel" not in parts["machine"]
     assert parts["bulk"].count("kiel 1.0") == 1 and "[" not in parts["bulk"]
-    assert "= Measured on 2026-12-01 with kiel 1.0." in parts["resources"]
-    assert "10 partitions (records/s) [2]" in parts["resources"] and parts["resources"].count("[2]") == 2
-    assert "[2] Measured on 2026-12-01 with kiel 1.1." in parts["resources"]
+    assert "= Measured on 2026-12-01 with kiel 1.0." in parts["scaling"]
+    assert "10 partitions (records/s) [1]" in parts["scaling"] and parts["scaling"].count("[1]") == 2
+    assert "[1] Measured on 2026-12-01 with kiel 1.1." in parts["scaling"]
 
 
 def test_older_rows_name_the_packages_that_have_changed(tmpdir):
@@ -306,7 +336,7 @@ def test_suite_marks_rows_from_a_single_run():
         "distinct 2.0 s 4.0 s 0.50 (0.50–0.60)",
         "close 2.0 s 4.0 s 0.50 (0.25–1.2), tie at most 4.0 (4.0–4.0): tie",
         "alone 1.0 s [1] at most 1.0: met",
-        "[1] " + report.FEW_RUNS,
+        "[1] " + FEW_RUNS,
     ]
 
 
@@ -317,9 +347,8 @@ def test_tables_have_figures_but_no_goals(tmpdir):
     report.write(saved, str(tmpdir))
     text = tmpdir.join("measured.inc").read_text("utf-8")
     rows = [" ".join(line.split()) for line in text.splitlines()]
-    assert "Consume 2,000,000 600,000 kiel-pure 3.3 (3.3–3.3)" in rows
-    assert "\\ 2,000,000 200,000 aiokafka 10 (10–10)" in rows
-    assert "Produce bursts of 1,000 8.0 4.0 confluent-kafka (blocking) 2.0 (2.0–2.0)" in rows
-    assert "Idle group member (CPU ms/s) 2.0 2.5 aiokafka 0.80 [1]" in rows
-    assert "join 2.0 s [1]" in rows and "internal" not in text and "MET" not in text
+    assert "Consume 2,000,000 600,000 200,000 500,000 4.0 (4.0–4.0)" in rows
+    assert "Produce bursts of 1,000 8.0 4.0 2.0 (2.0–2.0)" in rows
+    assert "Idle group member (CPU ms/s) [1] 2.0 2.5 0.80" in rows
+    assert "join (s) 2.0" in rows and "internal" not in text and "MET" not in text
     assert "at most 1.0: NOT MET" in report.suite_text(suite)

@@ -1,0 +1,183 @@
+"""Formats the tables of the performance page, and the README's excerpt of them."""
+
+import statistics
+from typing import Dict, Iterator, List, Sequence
+
+from benchmarks import figures, provenance, rows, scenarios, suites
+from benchmarks.footnotes import Footnotes
+from benchmarks.provenance import Saved
+from benchmarks.rows import Row, Selection
+
+LIVE: List[Selection] = [
+    (each.name, metric, unit)
+    for metric, unit in (("cpu_us", "CPU µs/record"), ("latency_ms", "p50 ms"), ("latency_p99_ms", "p99 ms"))
+    for each in scenarios.LIVE
+]
+# {name of the marker in measured.inc: rows}
+TABLES: Dict[str, List[Selection]] = {
+    "consume-loop": [
+        (each.name, metric, unit)
+        for metric, unit in (("rate", "records/s"), ("cpu_us", "CPU µs/record"))
+        for each in scenarios.CONSUME_LOOPS
+    ],
+    "live": LIVE,
+    "service-cpu": [(each.name, "cpu_us", None) for each in scenarios.SERVICE],
+    "bulk": [(each.name, "rate", None) for each in scenarios.BULK],
+    "latency": [
+        ("service-awaited", "latency_ms", "p50"),
+        ("echo", "latency_ms", "p50"),
+        ("delayed-latency", "latency_ms", "p50"),
+    ],
+    "lag": [("loop", "delay_p99_ms", "event-loop lag, p99"), ("loop", "answer_p99_ms", "HTTP response, p99")],
+    "resources": [
+        ("import", "import_ms", "ms"),
+        ("consume-6", "peak_mib", "peak MiB"),
+        ("quiet", "quiet_ms", "CPU ms/s"),
+    ],
+    "scaling": [
+        ("handle-waiting", "rate", "records/s"),
+        ("zipf-waiting", "rate", "records/s"),
+        ("partitions-10", "rate", "records/s"),
+        ("partitions-1000", "rate", "records/s"),
+        ("trace-unsampled", "cpu_us", "CPU µs/record"),
+        ("trace-sampled", "cpu_us", "CPU µs/record"),
+    ],
+}
+
+# Tuned clients are compared only with kiel's defaults, never with an untuned peer.
+TUNED_CLIENTS = {scenarios.FETCH_INTERVAL: "``fetch_interval_ms``", scenarios.MIN_BYTES: "``min_bytes``"}
+TUNING: List[Selection] = [*LIVE, ("quiet", "quiet_ms", "CPU ms/s")]
+
+# The README's figures, all of them costs: {(scenario or suite, label on the performance page): label in the README}
+HEADLINES = {
+    ("loop", "Consume in a web server (event-loop lag, p99)"): (
+        "p99 event-loop lag while a web server consumes a backlog (ms)"
+    ),
+    ("yield-grouped", "GroupedConsumer (CPU µs/record)"): "CPU time per record in a JSON backlog (µs)",
+    ("live-500", "500 records/s (CPU µs/record)"): "CPU time per record, caught up at 500 records/s (µs)",
+    ("broker_faults", "Dead host, longest wait (s)"): "Longest `produce()` when a broker's host dies (s)",
+}
+# {heading in the README: {heading on the performance page: format of its figure}}
+HEADLINE_COLUMNS = {
+    "aiokafka": {"aiokafka": "%s", "aiokafka (yielding)": "%s with `sleep(0)` per batch"},
+    "confluent-kafka": {
+        "confluent-kafka": "%s",
+        "confluent (asyncio)": "%s (asyncio)",
+        "confluent (blocking)": "%s (blocking)",
+    },
+}
+
+
+def aligned(cells: Sequence[Sequence[str]]) -> Iterator[str]:
+    """Yield a line for each row of cells."""
+    widths = [max(map(len, column)) for column in zip(*cells)]
+    for label, *others in cells:
+        padded = [cell.rjust(width) for cell, width in zip(others, widths[1:])]
+        yield "  ".join([label.ljust(widths[0]), *padded]).rstrip()
+
+
+def _rst_table(saved: Saved, table: List[Row], headings: List[str], cells: List[List[str]]) -> str:
+    """The caption names the run that measured most rows. A note that applies to every row has no marker."""
+    if not table:
+        return "There is no result."
+    footnotes = Footnotes(statistics.mode(provenance.caption(saved, row.source) for row in table))
+    shared = [note for note in table[0].all_notes if all(note in row.all_notes for row in table)]
+    grid = [["\\", *headings]]
+    for row, row_cells in zip(table, cells):
+        notes = [provenance.caption(saved, row.source), *row.all_notes]
+        markers = [footnotes.marker(note) for note in notes if note not in shared]
+        grid.append([row.label + "".join(markers), *row_cells])
+    heading, *lines = aligned(grid)
+    rule = "  ".join("=" * max(map(len, column)) for column in zip(*grid))
+    caption = " ".join([footnotes.caption, *shared])
+    return "\n\n".join(["\n".join([rule, heading, rule, *lines, rule]), caption, *footnotes.notes()])
+
+
+def _median(row: Row, heading: str) -> str:
+    return figures.two_digits(row.by_heading[heading].median) if heading in row.by_heading else ""
+
+
+def _column_order(heading: str) -> int:
+    """A suite's own baselines follow the clients of the scenarios. The floor comes last."""
+    order = list(rows.HEADINGS.values())
+    if heading == "floor":
+        return len(order) + 1
+    return order.index(heading) if heading in order else len(order)
+
+
+def _comparison_table(saved: Saved, table: List[Row]) -> str:
+    measured = dict.fromkeys(heading for row in table for heading in row.by_heading)
+    others = sorted((heading for heading in measured if heading != "kiel"), key=_column_order)
+    if not others:
+        return _rst_table(saved, table, ["kiel"], [[str(row.by_heading["kiel"])] for row in table])
+    cells = []
+    for row in table:
+        # Without a ratio, kiel's own figure shows the range of the rounds.
+        ours = _median(row, "kiel") if row.ratio else str(row.by_heading["kiel"])
+        cells.append([ours, *[_median(row, heading) for heading in others], str(row.ratio or "")])
+    return _rst_table(saved, table, ["kiel", *others, "ratio"], cells)
+
+
+def _tuned_cells(row: Row, setting: str) -> List[str]:
+    if setting not in row.by_heading:
+        return ["", ""]
+    ratio = figures.RatioOfMedians(row.by_heading[setting], row.by_heading["kiel"])
+    return ["", ""] if ratio.is_inconclusive else [_median(row, setting), str(ratio)]
+
+
+def _tuning_table(saved: Saved) -> str:
+    """The figures of kiel's defaults are in the other tables."""
+    table = []
+    cells = []
+    for selection in TUNING:
+        row = rows.of_scenario(saved, selection, {scenarios.KIEL: "kiel", **TUNED_CLIENTS})
+        if row is None:
+            continue
+        row_cells = [cell for setting in TUNED_CLIENTS.values() for cell in _tuned_cells(row, setting)]
+        if any(row_cells):
+            table.append(row)
+            cells.append(row_cells)
+    headings = [heading for setting in TUNED_CLIENTS.values() for heading in (setting, "ratio")]
+    return _rst_table(saved, table, headings, cells)
+
+
+def _comparisons(saved: Saved) -> Dict[str, List[Row]]:
+    tables = {name: rows.of_scenarios(saved, selections) for name, selections in TABLES.items()}
+    tables.update((name, rows.of_suite(saved, name)) for name in suites.PUBLISHED)
+    return tables
+
+
+def rst(saved: Saved) -> Iterator[str]:
+    """Yield the parts of measured.inc. docs/performance.rst includes each by its markers."""
+    parts = {"machine": "Environment: %s." % provenance.environment(saved["machine"]), "tuning": _tuning_table(saved)}
+    parts.update((name, _comparison_table(saved, table)) for name, table in _comparisons(saved).items())
+    for name, part in parts.items():
+        yield ".. begin %s\n\n%s\n\n.. end %s\n" % (name, part, name)
+
+
+def _headline_cell(row: Row, formats: Dict[str, str]) -> str:
+    cells = []
+    for heading, template in formats.items():
+        if heading in row.by_heading:
+            is_tie = figures.Ratio(row.by_heading["kiel"], row.by_heading[heading]).is_tie
+            cells.append(template % _median(row, heading) + (" (tie)" if is_tie else ""))
+    return ", or ".join(cells)
+
+
+def headlines(saved: Saved) -> str:
+    """Return some rows of the performance page in Markdown, for the README."""
+    published = {(row.source, row.label): row for table in _comparisons(saved).values() for row in table}
+    footnotes = Footnotes()
+    versions = set()
+    grid = [["Lower is better", "kiel", *HEADLINE_COLUMNS], ["---", "---:"] + ["---:"] * len(HEADLINE_COLUMNS)]
+    for key, label in HEADLINES.items():
+        if key not in published:
+            continue
+        row = published[key]
+        versions.add(provenance.machine_of(saved, row.source)["kiel"])
+        markers = "".join(footnotes.marker(note) for note in row.all_notes)
+        peers = [_headline_cell(row, formats) for formats in HEADLINE_COLUMNS.values()]
+        grid.append([label + markers, _median(row, "kiel"), *peers])
+    table = "\n".join("| %s |" % " | ".join(cells) for cells in grid)
+    caption = "The figures are medians, measured with kiel %s." % " and ".join(sorted(versions))
+    return "\n\n%s\n\n" % "\n\n".join([table, caption, *footnotes.notes()])
