@@ -70,7 +70,7 @@ def cluster(kiel_cluster):
 @pytest.mark.real_time
 @on_loop(90)
 def test_both_groups_reject_invalid_orders_and_handle_the_rest(cluster, kiel_zookeeper, tmpdir):
-    invalid = [b"\xff{", b"[]", b'{"id": 1}', b'{"id": "blank", "item": " "}']
+    invalid = [b"\xff{", b"[]", b'{"id": 1}']
     cluster.produce_many("orders", invalid + [None], serializer=bytes)
     cluster.produce_many("orders", [dict(ORDER, id=str(number)) for number in range(12)])
     service = Service(cluster, kiel_zookeeper, ("max_poll_records=500", "max_poll_records=5"))
@@ -82,6 +82,12 @@ def test_both_groups_reject_invalid_orders_and_handle_the_rest(cluster, kiel_zoo
     assert len(cluster.values("invoices")) == 12
     with contextlib.closing(sqlite3.connect(service.shop.archive.database)) as db:
         assert db.execute("SELECT COUNT(*) FROM orders").fetchone() == (12,)
+
+
+def test_order_with_a_blank_item_is_invalid():
+    is_valid = shop_example.namespace()["is_valid"]
+    assert is_valid(json.loads('{"id": "1", "item": "tea"}'))
+    assert not is_valid(json.loads('{"id": "1", "item": " "}'))
 
 
 @pytest.mark.real_time
