@@ -84,6 +84,15 @@ class UsedTopics(object):
         only_matched = self._group.client.cluster.naming.avoided(missing)
         return [topic for topic in missing if topic not in only_matched]
 
+    def is_requested(self, topic, since):
+        # type: (str, float) -> bool
+        """Whether the topic has a consume loop, a running call, or a call that has ended since that time."""
+        assignment = self._group.assignment
+        if topic in assignment.loops or topic in assignment.calls:
+            return True
+        ended_at = self.read_at.get(topic)
+        return ended_at is not None and ended_at >= since
+
     def published(self):
         # type: () -> Union[List[str], bool]
         """Return the topics in use for the member's znode, or True for all of its subscription."""

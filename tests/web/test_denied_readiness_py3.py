@@ -88,6 +88,57 @@ async def test_describe_without_read_permission_fails_readiness(cluster, is_poll
         assert not health.problems(consumer)
 
 
+@pytest.mark.parametrize("timeout_ms", [None, 0, 1500])
+@async_test
+async def test_denial_of_a_topic_that_is_no_longer_requested_expires(cluster, timeout_ms):
+    for topic in TOPICS:
+        cluster.topic_error(topic, DENIED)
+    async with single(cluster.brokers) as consumer:
+        for topic in TOPICS:
+            with contextlib.suppress(kiel.AuthorizationError):
+                await consumer.consume(topic, timeout_ms=timeout_ms)
+        await until(lambda: health.problems(consumer) == NOT_AUTHORIZED)
+        await asyncio.sleep(DENIAL_SECONDS)
+        assert not health.problems(consumer)
+
+
+@each_consumer
+@async_test
+async def test_loop_that_keeps_being_denied_stays_unready(cluster, new_consumer, logbook, monkeypatch):
+    """Its backoff may outlast a denial."""
+    monkeypatch.setattr("kiel.web.topic_access.DENIAL_SECONDS", 3.0)
+    for topic in TOPICS:
+        cluster.topic_error(topic, DENIED)
+    async with new_consumer(cluster.brokers) as consumer:
+        consumer.retry_backoff_ms = consumer.retry_backoff_max_ms = 10000
+        for topic in TOPICS:
+            kiel.consume_until_closed(consumer, topic, print)
+        await until(lambda: health.problems(consumer) == NOT_AUTHORIZED)
+        for _ in range(20):
+            await asyncio.sleep(1)
+            assert health.problems(consumer) == NOT_AUTHORIZED
+    logbook.expect(DENIED)
+
+
+@pytest.mark.real_time
+@async_test
+async def test_denial_of_an_unlisted_topic_expires_unless_it_is_requested(
+    kiel_cluster, kiel_zookeeper, logbook, monkeypatch
+):
+    logbook.allow("does not exist")
+    kiel_cluster.push_errors("offset", [DENIED] * 10000)
+    async with kiel.GroupedConsumer(kiel_cluster.brokers, "billing", kiel_zookeeper.hosts) as consumer:
+        await consumer.consume("a", timeout_ms=1)
+        loop = kiel.consume_until_closed(consumer, "b", print)
+        await until(lambda: health.problems(consumer) == NOT_AUTHORIZED)
+        monkeypatch.setattr("kiel.web.topic_access.DENIAL_SECONDS", 0.0)
+        assert health.problems(consumer) == [
+            health.Problem("not authorized to read any of its topics (b); check the ACLs")
+        ]
+        loop.cancel()
+        await until(lambda: not health.problems(consumer))
+
+
 @pytest.mark.real_time
 @async_test
 async def test_unlisted_topics_fail_readiness_only_if_denied(kiel_cluster, kiel_zookeeper, logbook):
