@@ -298,6 +298,7 @@ class ClassicMember(BrokerMember):
             response.protocol_name,
             response.members,
             response.skip_assignment,
+            has_rebalance_timeout=response.decoded_version != 0,
         )
 
     def _read_sync(self, action, response):

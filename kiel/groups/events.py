@@ -27,7 +27,11 @@ ApplicationTook = _event("ApplicationTook")  # a call has ended: with a batch, w
 
 # Answers of the coordinator, and of those who know it
 CoordinatorFound = _event("CoordinatorFound", "attempt broker_id")
-Joined = _event("Joined", "attempt member_id generation leader protocol members skip_assignment", (False,))
+Joined = _event(
+    "Joined",
+    "attempt member_id generation leader protocol members skip_assignment has_rebalance_timeout",
+    (False, True),
+)
 Synced = _event("Synced", "attempt partitions")  # the set of (topic, partition) that is this member's
 HeartbeatAnswered = _event("HeartbeatAnswered", "attempt")
 # `interval` is the broker's heartbeat interval. `assignment` is {topic id: partitions}, or None if it is unchanged.

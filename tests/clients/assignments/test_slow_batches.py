@@ -135,3 +135,32 @@ def test_batches_of_zookeeper_member_shrink_after_poll_interval_is_exceeded(logb
         yield consumer.close()
         logbook.expect("limited to %d records" % len(batch))
         logbook.expect("max_poll_interval_ms")
+
+
+@pytest.mark.parametrize("highest_join_version", [0, 1])
+@on_loop(timeout=120)
+def test_eviction_without_a_rebalance_timeout_is_explained(logbook, highest_join_version):
+    with cluster_with_backlog() as cluster:
+        cluster.set_api_versions("join_group", 0, highest_join_version)
+        busy = yield member_of(cluster, session_timeout_ms=6000)
+        yield until(lambda: busy.consume("t"))
+        other = yield member_of(cluster, session_timeout_ms=6000)
+        yield gen.sleep(10)
+        busy.acknowledge("t")
+        yield [other.close(), busy.close()]
+    if highest_join_version == 0:
+        (text,) = logbook.expect("lost membership")
+        assert "waits only session_timeout_ms (6000)" in text and "max_poll_records" in text
+
+
+@on_loop(timeout=120)
+def test_other_loss_without_a_rebalance_timeout_is_not_called_an_eviction(logbook):
+    with cluster_with_backlog() as cluster:
+        cluster.set_api_versions("join_group", 0, 0)
+        consumer = yield member_of(cluster)
+        yield consumer.wait_until_ready()
+        cluster.push_errors("heartbeat", ["UNKNOWN_MEMBER_ID"])
+        yield until(logbook.lines, accept=lambda lines: any("lost membership" in each for each in lines))
+        yield consumer.close()
+    (text,) = logbook.expect("lost membership")
+    assert "session_timeout_ms" not in text
