@@ -204,7 +204,7 @@ def rebalance_waits_for_the_batch(history):
     """A partition with an unacknowledged batch is not revoked gracefully before rebalance_drain_ms.
 
     A member that stalls is exempt.
-    Manual: "If it takes longer than max_poll_interval_ms, the member logs a warning and leaves the group".
+    Manual: "If a batch outlasts max_poll_interval_ms, the member warns, leaves the group and rejoins".
     """
     for partition in partitions(history):
         # {process: its last delivery, while that is unacknowledged}

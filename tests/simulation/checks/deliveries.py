@@ -138,7 +138,7 @@ def every_record_is_acknowledged(history):
     """A seek or an offset reset may skip records. start_positions.py limits what "latest" skips.
 
     Manual: "a new consumer group skips a topic's existing records".
-    Manual: "Brokers can also delete records, through retention or an unclean leader election".
+    Manual: "Retention and unclean leader elections also delete records".
     """
     for partition in partitions(history):
         acknowledged = {event.record_id for event in partition.events if event.kind == events.ACKNOWLEDGED}
