@@ -34,7 +34,9 @@ class OffsetResets:
 
     def __init__(self, world):
         self._world = world
-        self._policy = _TIMESTAMPS[world.settings.consumer.get("auto_offset_reset", "earliest")]
+        auto_offset_reset = world.settings.consumer.get("auto_offset_reset", "earliest")
+        self._policy = _TIMESTAMPS[auto_offset_reset]
+        self._out_of_range_policy = _TIMESTAMPS[world.settings.consumer.get("out_of_range_reset", auto_offset_reset)]
         # {(process, tp): the timestamp at which it starts}
         self._starts = {}
         # {process: the tps at which it was out of range}
@@ -101,7 +103,7 @@ class OffsetResets:
 
     def _keep_reset(self, process, tp, committed):
         """A member whose committed offset has expired resumes at its earlier reset."""
-        for offset in sorted(self._found[process, tp]) if self._policy == LATEST else ():
+        for offset in sorted(self._found[process, tp]) if self._out_of_range_policy == LATEST else ():
             if 0 <= committed < min(offset, self._world.cluster.state.log(*tp).start):
                 events.note(process, events.RESET, tp, offset)
 
@@ -119,7 +121,7 @@ class OffsetResets:
                     self._world.history.reach(OUT_OF_RANGE)
 
     def _applies(self, process, tp, timestamp):
-        if tp in self._out_of_range[process] and timestamp == self._policy:
+        if tp in self._out_of_range[process] and timestamp == self._out_of_range_policy:
             return True
         start = self._starts.get((process, tp))
         if start == LATEST:

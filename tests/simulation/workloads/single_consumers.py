@@ -68,7 +68,9 @@ class Reader(PollLoops):
     def _connect(self, kind):
         chosen = self.world.settings.consumer
         names = "auto_offset_reset", "isolation_level", "max_wait_time", "min_bytes", "max_bytes", "fetch_interval_ms"
-        return self.process.connect(kind, **{name: chosen[name] for name in names}, **self.reading_settings())
+        settings = {name: chosen[name] for name in names}
+        settings["out_of_range_reset"] = chosen.get("out_of_range_reset")
+        return self.process.connect(kind, **settings, **self.reading_settings())
 
     def _note_start(self, tp):
         self.note(events.STARTED, tp)
