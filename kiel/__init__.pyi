@@ -64,6 +64,7 @@ from kiel.processing.current_attempt import current_attempt as current_attempt
 from kiel.processing.events import ProcessingEvent as ProcessingEvent
 from kiel.processing.output_records import Message as Message
 from kiel.web.shutdown import run_until_stopped as run_until_stopped
+from kiel.web.shutdown import shut_down as shut_down
 from kiel.zookeeper import PartitionAllocator as PartitionAllocator
 from kiel.zookeeper import naive_allocator as naive_allocator
 from kiel.zookeeper import steady_allocator as steady_allocator

@@ -16,6 +16,15 @@ if sys.version_info >= (3, 7):
         """Return the caller's innermost CallbackScope, or None."""
         return _current.get()
 
+    def run_outside(function, *arguments):
+        # type: (Callable[..., Any], *Any) -> Any
+        """Call `function` as code that no handler or callback has started. It keeps the application's variables."""
+        context = contextvars.Context()
+        for variable, value in contextvars.copy_context().items():
+            if not variable.name.startswith("kiel."):
+                context.run(variable.set, value)
+        return context.run(function, *arguments)
+
     class CallbackScope(object):
         """Covers one call of a callback, and the coroutines that it starts."""
 
@@ -64,6 +73,15 @@ else:
     def current():
         # type: () -> object
         return _entered.scopes[-1]
+
+    def run_outside(function, *arguments):
+        # type: (Callable[..., Any], *Any) -> Any
+        with stack_context.NullContext():
+            _entered.scopes.append(None)
+            try:
+                return function(*arguments)
+            finally:
+                _entered.scopes.pop()
 
     class CallbackScope(object):
         """Tornado 5 enters a stack context again whenever a coroutine that started in it resumes."""

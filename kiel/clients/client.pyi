@@ -61,6 +61,7 @@ class Client:
     _first_connection: FirstConnection
     _home: LoopAffinity | None
     _is_connected: bool
+    _is_shutdown_requested: bool
     _tasks: BackgroundTasks
     @property
     def _is_started(self) -> bool: ...

@@ -39,8 +39,12 @@ class StopTrigger(object):
 
     def __enter__(self):
         # type: () -> Future[str]
-        for number in signals.STOP_SIGNALS:
-            signals.add_handler(self._signal_loop, number, self._on_signal)
+        try:
+            for number in signals.STOP_SIGNALS:
+                signals.add_handler(self._signal_loop, number, self._on_signal)
+        except (RuntimeError, ValueError) as error:  # The type depends on the event loop.
+            text = "run_until_stopped() cannot install its signal handlers (%s); in a thread, use kiel.shut_down()"
+            six.raise_from(type(error)(text % error), error)
         self._child_signals.start()
         for task in self._tasks:
             task.add_done_callback(lambda _: self._trigger("an application task finished"))
