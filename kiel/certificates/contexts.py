@@ -2,6 +2,7 @@
 
 import re
 import ssl
+import sys
 import weakref
 
 import six
@@ -10,6 +11,9 @@ from tornado import gen, ioloop
 from kiel import settings
 from kiel.certificates.loader import CertificateLoader
 from kiel.exc import ConfigurationError
+
+if sys.version_info < (3,):
+    import imp
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Optional  # noqa: F401
@@ -69,7 +73,11 @@ def current(original):
     """Return the SSLContext for a new connection: `original`, or its replacement if its files have changed."""
     loader = _loaders.get(original)
     if loader is not None and loader.is_stale:
-        yield ioloop.IOLoop.current().run_in_executor(None, loader.reload)
+        if sys.version_info < (3,) and imp.lock_held():
+            # The IOLoop may be running during an import. A thread could then never import the PKCS12 library's parts.
+            loader.reload()
+        else:
+            yield ioloop.IOLoop.current().run_in_executor(None, loader.reload)
     latest = (loader and loader.renewed) or original
     _follow_patching(latest)
     raise gen.Return(latest)
