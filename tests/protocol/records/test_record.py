@@ -5,6 +5,7 @@ import pickle
 import weakref
 
 import pytest
+import six
 
 from kiel.protocol import records
 from kiel.protocol.records import pure
@@ -41,6 +42,13 @@ def test_it_is_like_a_namedtuple(kind):
         record.offset = 5
     with pytest.raises(TypeError):
         hash(record)
+
+
+@both
+def test_is_sequence_with_fields_as_pandas_requires(kind):
+    record = kind(*FIELDS)
+    assert isinstance(record, six.moves.collections_abc.Sequence) and record._fields[0] == "topic"
+    assert (record.index(3), record.count("events")) == (1, 1)
 
 
 @both

@@ -1,0 +1,55 @@
+"""A BlockingProducer that the application discards, as a process pool does with each task's copy."""
+
+import copy
+import pickle
+import threading
+
+import pytest
+
+import kiel
+from tests.support.waiting import block_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.embedded]
+
+
+def has_threads():
+    return any(each.name.startswith("kiel-producer") for each in threading.enumerate())
+
+
+@pytest.mark.parametrize("is_awaited", [False, True])
+def test_unpickled_copies_send_their_records_and_end_their_threads(cluster, is_awaited):
+    pickled = pickle.dumps(kiel.BlockingProducer(cluster.brokers))
+
+    def task(number):
+        producer = pickle.loads(pickled)
+        sent = producer.produce("orders", number)
+        if is_awaited:
+            sent.result()
+        return sent
+
+    sent = [task(number) for number in range(5)]
+    block_until(lambda: not has_threads())
+    assert sorted(each.result().offset for each in sent) == sorted(cluster.values("orders")) == list(range(5))
+
+
+def test_discarded_producer_waits_for_broker(cluster):
+    cluster.broker_down()
+    sent = kiel.BlockingProducer(cluster.brokers).produce("orders", 1)
+    cluster.broker_up()
+    assert sent.result().offset == 0
+    block_until(lambda: not has_threads())
+
+
+def test_discarded_producer_ends_after_its_record_expires(refusing_address, logbook):
+    sent = kiel.BlockingProducer(refusing_address, delivery_timeout_ms=100).produce("orders", 1)
+    with pytest.raises(kiel.ProduceError, match="within delivery_timeout_ms"):
+        sent.result()
+    block_until(lambda: not has_threads())
+    logbook.expect("within delivery_timeout_ms")
+
+
+def test_discarded_shallow_copy_leaves_original_open(cluster):
+    with kiel.BlockingProducer(cluster.brokers) as producer:
+        copy.copy(producer).produce("orders", 1).result()
+        producer.flush()
+        assert producer.produce("orders", 2).result().offset == 1
