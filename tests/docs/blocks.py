@@ -27,6 +27,12 @@ def python(name):
     return [textwrap.dedent(block).strip("\n") + "\n" for block in found]
 
 
+def containing(name, text):
+    """Return the page's only Python block that contains `text`."""
+    (block,) = [each for each in python(name) if text in each]
+    return block
+
+
 def with_languages(name):
     """Return (language, text) for each code block of a reStructuredText page."""
     found = re.findall(RST.replace("python", r"(\w+)"), page(name))
@@ -49,3 +55,4 @@ WEB = "class Orders", "HealthHandler, health"
 STREAMS = "PAGE", "class MyFlights", "def routing_keys", "def log_out"
 METRICS = "MetricsHandler", "set_meter_provider"
 TRACING = "class Orders", "async def bill", "tracing.extract"
+HOSTS = "on_server_loaded", "seen = []", "pandas.DataFrame", "def consume_in_thread", "WorkerPlugin"

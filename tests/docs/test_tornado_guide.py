@@ -21,7 +21,8 @@ from tests.support.kafka import free_ports
 from tests.support.loop import on_loop
 from tests.support.waiting import until
 
-FILES = dict(shop_example.FILES, **{"guide.py": "\n".join(blocks.python("docs/tornado.rst"))})
+LISTINGS = blocks.python("docs/tornado.rst") + [blocks.containing("docs/existing_application.rst", "def run(main)")]
+FILES = dict(shop_example.FILES, **{"guide.py": "\n".join(LISTINGS)})
 
 pytestmark = [pytest.mark.slow, pytest.mark.embedded, pytest.mark.real_time]
 
