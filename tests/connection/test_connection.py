@@ -476,6 +476,18 @@ def test_a_broker_that_knows_only_older_versions_of_api_versions():
         opened.close()
 
 
+@pytest.mark.parametrize("highest", [3, 5])
+@on_loop()
+def test_handshake_needs_one_request_and_avoids_api_versions_4(highest):
+    with ScriptedBroker() as broker:
+        broker.versions["api_versions"] = (0, highest)
+        broker.on("api_versions", lambda call: HangUp() if call.version > 3 else None)
+        opened = yield connect(broker)
+        assert [call.version for call in broker.seen("api_versions")] == [3]
+        assert opened.features == {"group.version": 1}
+        opened.close()
+
+
 @on_loop()
 def test_api_versions_refused_with_a_bare_version_0_body():
     with ScriptedBroker() as broker:

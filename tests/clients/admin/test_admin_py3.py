@@ -279,6 +279,14 @@ def test_offsets_for_times_sends_one_metadata_request_for_many_topics():
 
 
 @on_loop()
+def test_describe_cluster_includes_features_whose_minimum_version_is_0():
+    with ScriptedCluster() as cluster:
+        admin = yield admin_of(cluster)
+        assert (yield admin.describe_cluster()).features == {"group.version": (1, 0, 1)}
+        yield admin.close()
+
+
+@on_loop()
 def test_describe_configs_rejects_unknown_or_non_numeric_broker_id():
     with ScriptedCluster() as cluster:
         admin = yield admin_of(cluster)
