@@ -28,7 +28,7 @@ from kiel.protocol.metadata import (
     MetadataResponsePartition,
     MetadataResponseTopic,
 )
-from kiel.protocol.produce import ProduceRequest
+from kiel.protocol.produce import ProduceRequest, ProduceResponse
 from tests.support import scripted
 from tests.support.loop import on_loop
 from tests.support.scripted import Body, Frame, HangUp, Late, Never, ScriptedBroker, Skip, WrongId
@@ -98,6 +98,18 @@ def test_ten_thousand_produces_without_acknowledgement_and_then_a_request_with_o
         response = yield opened.send(ask("t"))
         assert named(response) == ["t"]
         assert len(broker.seen("produce")) == 10000
+        opened.close()
+
+
+@on_loop()
+def test_responses_to_acks_0_leave_the_connection_open():
+    with ScriptedBroker() as broker:
+        broker.on("produce", ProduceResponse())
+        opened = yield connect(broker)
+        request = ProduceRequest(transactional_id=None, acks=0, timeout_ms=1000, topic_data=[])
+        for _ in range(3):
+            assert (yield [opened.send(request), opened.send(request)]) == [None, None]
+            assert named((yield opened.send(ask("t")))) == ["t"]
         opened.close()
 
 
