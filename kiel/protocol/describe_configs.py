@@ -3,6 +3,9 @@
 from kiel.protocol.primitives import Array, Boolean, Int8, Int16, Int32, Nullable, String
 from kiel.protocol.schema import Field, Request, Response, Struct
 
+if False:  # Python 2.7 has no typing module.
+    from typing import Iterable  # noqa: F401
+
 
 class DescribeConfigsSynonym(Struct):
     parts = (
@@ -68,3 +71,16 @@ class DescribeConfigsRequest(Request):
         Field("include_synonyms", Boolean, since=1),
         Field("include_documentation", Boolean, since=3),
     )
+
+
+def all_configs_request(resource_type, names):
+    # type: (int, Iterable[str]) -> DescribeConfigsRequest
+    """Return a request for every config of these resources. The caller picks those that it needs.
+
+    Some servers mishandle ``configuration_keys``; Kafka itself had such a bug (KAFKA-12235).
+    """
+    resources = [
+        DescribeConfigsResource(resource_type=resource_type, resource_name=name, configuration_keys=None)
+        for name in names
+    ]
+    return DescribeConfigsRequest(resources=resources)

@@ -9,7 +9,7 @@ from tornado import gen
 from kiel import clock, escaping
 from kiel.exc import BrokerConnectionError, KielError
 from kiel.protocol import errors
-from kiel.protocol.describe_configs import DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse
+from kiel.protocol.describe_configs import DescribeConfigsResponse, all_configs_request
 
 if TYPE_CHECKING:
     from kiel.background_tasks import BackgroundTasks
@@ -58,7 +58,7 @@ class DeliveryLimit:
 
     def note_window(self, response: DescribeConfigsResponse) -> None:
         for config in (each for result in response.results for each in result.configs):
-            if config.name.endswith(WINDOW_CONFIG) and (config.value or "").isdecimal():
+            if config.name in (WINDOW_CONFIG, "group." + WINDOW_CONFIG) and (config.value or "").isdecimal():
                 self.window = int(config.value)
 
     def is_last(self, delivery_count: int) -> bool:
@@ -102,10 +102,8 @@ class DeliveryLimit:
         broker_id = cluster.in_turn(GROUP_CONFIG)[0]
         cluster.was_asked(GROUP_CONFIG, broker_id)
         name = self._client.group_name if kind == GROUP else str(broker_id)
-        keys = [GROUP_CONFIG, WINDOW_CONFIG] if kind == GROUP else [BROKER_CONFIG, "group." + WINDOW_CONFIG]
-        resource = DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=keys)
         try:
-            results = yield self._client.send({broker_id: DescribeConfigsRequest(resources=[resource])})
+            results = yield self._client.send({broker_id: all_configs_request(kind, [name])})
         except KielError as error:
             return error
         return results[broker_id]

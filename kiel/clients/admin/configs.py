@@ -7,15 +7,10 @@ from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Uni
 
 from kiel import settings
 from kiel.clients.admin.argument_validation import check_mapping, config_text, texts
-from kiel.clients.admin.per_resource_results import checked, error_of
+from kiel.clients.admin.per_resource_results import checked, error_of, successes
 from kiel.clients.admin.request_router import RequestRouter, Router, Routes
 from kiel.exc import BrokerError, ConfigurationError
-from kiel.protocol.describe_configs import (
-    DescribeConfigsRequest,
-    DescribeConfigsResource,
-    DescribeConfigsResourceResult,
-    DescribeConfigsResponse,
-)
+from kiel.protocol.describe_configs import DescribeConfigsResourceResult, DescribeConfigsResponse, all_configs_request
 from kiel.protocol.incremental_alter_configs import (
     AlterableConfig,
     AlterConfigsResource,
@@ -72,17 +67,14 @@ class ConfigAdmin(RequestRouter):
         """
         resource_type = _kind(kind)
         wanted = None if keys is None else texts("keys", keys)
-
-        def request(these: List[str]) -> DescribeConfigsRequest:
-            return DescribeConfigsRequest(
-                resources=[
-                    DescribeConfigsResource(resource_type=resource_type, resource_name=name, configuration_keys=wanted)
-                    for name in these
-                ]
-            )
-
         resources = _names(names)
-        return checked(await self._request_each(resources, self._router_for(kind, resources), request))
+        results = await self._request_each(
+            resources, self._router_for(kind, resources), lambda these: all_configs_request(resource_type, these)
+        )
+        if wanted:
+            for name, configs in successes(results).items():
+                results[name] = {key: config for key, config in configs.items() if key in wanted}
+        return checked(results)
 
     def handle_describe_configs_response(self, response: DescribeConfigsResponse) -> Dict[str, Any]:
         """Return {name: {setting: Config} or BrokerError}."""
