@@ -1,14 +1,16 @@
 """GSSAPI against the other end of the gssapi package, which may be a broker that can't be trusted."""
+import functools
 import sys
 
 import pytest
+from tornado import gen
 
 from kiel.exc import AuthenticationError, ConfigurationError, MissingDependencyError
 from kiel.sasl import GSSAPI
 from tests.support import kerberos
 from tests.support.exchanges import run
 from tests.support.loop import on_loop
-from tests.support.waiting import failure
+from tests.support.waiting import failure, until
 
 
 def test_the_package_is_needed(monkeypatch):
@@ -77,3 +79,54 @@ def test_a_broker_that_wants_something_else(kdc, client, layers, reason):
 def test_a_broker_that_does_not_know_the_key_of_its_service(client):
     error = yield failure(run(client.exchange("localhost"), lambda number, message: b"something"))
     assert isinstance(error, AuthenticationError) and "Kerberos: " in error.reason
+
+
+@gen.coroutine
+def first_step_error(mechanism):
+    try:
+        yield next(mechanism.exchange("localhost"))
+    except AuthenticationError as error:
+        raise gen.Return(error)
+
+
+@pytest.mark.slow
+@pytest.mark.real_time
+@on_loop(timeout=60)
+def test_expired_ticket_is_retriable_in_a_kdc_outage_but_not_with_a_replaced_key(kdc, client):
+    broker = Broker(kdc)
+    running, replaced = [GSSAPI(principal=name, keytab=kdc.keytab(name)) for name in ("running", "replaced")]
+    for mechanism in running, replaced:
+        kdc.limit_tickets(mechanism.principal, 3)
+        assert (yield first_step_error(mechanism)) is None
+    kdc.replace_key("replaced")
+    with kdc.outage():
+        for mechanism in running, replaced:
+            error = yield until(functools.partial(first_step_error, mechanism), interval=0.2)
+            assert not error.permanent and "Cannot contact any KDC" in error.reason
+    yield run(running.exchange("localhost"), broker)
+    assert broker.chosen is not None
+    assert (yield first_step_error(replaced)).permanent
+
+
+@pytest.mark.slow
+@pytest.mark.real_time
+@on_loop(timeout=60)
+def test_expired_process_ticket_is_retriable_only_with_a_valid_keytab(kdc, client, monkeypatch):
+    kdc.keytab("kafka/localhost")
+    monkeypatch.setenv("KRB5CCNAME", "MEMORY:process")
+    monkeypatch.setenv("KRB5_CLIENT_KTNAME", kdc.keytab("process"))
+    kdc.limit_tickets("process", 3)
+    mechanism = GSSAPI()
+    assert (yield first_step_error(mechanism)) is None
+    with kdc.outage():
+        error = yield until(functools.partial(first_step_error, mechanism), interval=0.2)
+        assert not error.permanent and "Cannot contact any KDC" in error.reason
+    kdc.replace_key("process")
+    assert (yield first_step_error(mechanism)).permanent
+    # The client must not become this keytab's principal.
+    monkeypatch.setenv("KRB5_CLIENT_KTNAME", kdc.keytab("clerk"))
+    error = yield first_step_error(mechanism)
+    assert not error.permanent and "not renewed" in error.reason
+    monkeypatch.delenv("KRB5_CLIENT_KTNAME")
+    error = yield first_step_error(mechanism)
+    assert error.permanent and "expired" in error.reason

@@ -66,8 +66,20 @@ class Kdc(object):
             with open(self._path(name), "w") as target:
                 target.write(text.format(realm=REALM, port=self._port, directory=self._server.directory))
         self._run("kdb5_util", "create", "-s", "-r", REALM, "-P", "master")
+        self._serve()
+
+    def _serve(self):
         self._server.start(self._with_files + ["krb5kdc", "-n"])
         self._wait()
+
+    @contextlib.contextmanager
+    def outage(self):
+        """Refuse connections during the block."""
+        self._server.kill()
+        try:
+            yield
+        finally:
+            self._serve()
 
     def close(self):
         self._server.close()
@@ -79,6 +91,14 @@ class Kdc(object):
             self._run("kadmin.local", "addprinc", "-randkey", principal)
             self._run("kadmin.local", "ktadd", "-k", path, principal)
         return path
+
+    def limit_tickets(self, principal, seconds):
+        """Set the lifetime of the principal's future tickets."""
+        self._run("kadmin.local", "modprinc", "-maxlife", "%d seconds" % seconds, principal)
+
+    def replace_key(self, principal):
+        """Give the principal a key that its keytab lacks."""
+        self._run("kadmin.local", "cpw", "-randkey", principal)
 
     def _run(self, *command):
         process.run(self._with_files + list(command))
