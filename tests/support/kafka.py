@@ -5,7 +5,6 @@ import os
 import random
 import shutil
 import socket
-import tempfile
 import time
 import uuid
 
@@ -286,13 +285,8 @@ def random_id():
 
 # Below the range that outgoing connections use.
 _ports = itertools.cycle(random.SystemRandom().sample(range(20000, 32000), 12000))
-# A process reserves port N by locking byte N of this file.
 if hasattr(os, "getuid"):  # Windows runs no tests that start servers.
-    import fcntl
-
-    _reservations = os.open(
-        os.path.join(tempfile.gettempdir(), "kiel-test-ports-%d" % os.getuid()), os.O_RDWR | os.O_CREAT, 0o600
-    )
+    from tests.support import port_locks
 
 
 def free_ports(count):
@@ -300,9 +294,10 @@ def free_ports(count):
     ports = []
     while len(ports) < count:
         port = next(_ports)
+        if not port_locks.reserve(port):
+            continue
         probe = socket.socket()
         try:
-            fcntl.lockf(_reservations, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, port)
             probe.bind(("127.0.0.1", port))
         except IOError:
             continue
