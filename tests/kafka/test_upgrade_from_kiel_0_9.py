@@ -1,0 +1,248 @@
+"""Follows docs/upgrading.rst from the released kiel 0.9.3 on Python 2.7 and Kafka 0.9, forward and back.
+
+The new members run the page's listings. Its commands need a Python 3 with kiel's dependencies: $KIEL_PYTHON3, or the
+one in .venv.
+"""
+
+import os
+import re
+import signal
+import sys
+
+import pytest
+import six
+from tornado import gen, ioloop
+
+import kiel
+from tests.docs import blocks
+from tests.support import admin, cache, needs, process
+from tests.support.old_kafka import OldKafka
+from tests.support.waiting import block_until
+
+PAGE = "docs/upgrading.rst"
+PYTHON3 = os.environ.get("KIEL_PYTHON3", os.path.join(cache.ROOT, ".venv", "bin", "python"))
+PARTITIONS = 4
+MEMBERS = 2
+# New members stop long before they have handled this many records. It fits in kiel 0.9's max_bytes, as the page requires.
+BACKLOG = 12000
+
+pytestmark = [
+    pytest.mark.release,
+    pytest.mark.timeout(900),
+    pytest.mark.skipif(not six.PY2, reason="the upgrade starts on Python 2.7"),
+]
+
+# The application's handler, for both versions. It is slow until the test creates the file "hurry".
+HANDLER = """
+import logging, os
+from tornado import gen
+
+logging.basicConfig()
+handled = open("handled", "a", 1)
+
+@gen.coroutine
+def handle(order):
+    if not os.path.exists("hurry"):
+        yield gen.sleep(0.005)
+    handled.write("%d\\n" % order["number"])
+"""
+
+# It finishes its batch at SIGTERM, as the page requires. It consumes only once all members have joined, because
+# kiel 0.9's own rebalances can repeat records.
+OLD_PROGRAM = (
+    """
+import signal
+from tornado import ioloop
+import kiel
+from kiel import clients
+
+assert kiel.__version__ == "0.9.3"
+signals = []
+signal.signal(signal.SIGTERM, lambda number, frame: signals.append(number))
+
+@gen.coroutine
+def main():
+    consumer = clients.GroupedConsumer(["localhost:9092"], "billing", ["localhost:2181"])
+    yield consumer.connect()
+    while len(consumer.allocator.mapping) < %d:
+        yield gen.sleep(0.05)
+    while not signals:
+        for order in (yield consumer.consume("orders")):
+            yield handle(order)
+    yield consumer.close()
+
+ioloop.IOLoop.current().run_sync(main)
+"""
+    % MEMBERS
+)
+
+
+def replaced(text, pattern, replacement):
+    result, count = re.subn(pattern, replacement, text)
+    assert count == 1, (pattern, text)
+    return result
+
+
+def new_program(loop):
+    """Join the listings of the procedure. `loop` selects one of the two that it offers."""
+    constructor, consume, stop = blocks.python(PAGE)[:3]
+    if loop == "consume_until_closed":
+        (call,) = re.findall(r"``(yield kiel\.consume_until_closed.*?)``", blocks.page(PAGE))
+        consume = replaced(consume, r"(?s)while .*", call + "\n")
+    return constructor + consume + stop
+
+
+@pytest.fixture(scope="module")
+def kiel_0_9():
+    """A directory with the package from PyPI."""
+
+    def install(target):
+        pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps"]
+        process.run(pip + ["--target", target, "kiel==0.9.3"], timeout=300)
+
+    return cache.entry("kiel-0.9.3", install)
+
+
+class Group(object):
+    """The consumer group "billing", its member processes, and an operator's terminal."""
+
+    def __init__(self, broker, home):
+        self._broker = broker
+        self._home = home
+        self._members = []
+        self.sent = 0
+
+    def _localized(self, text):
+        text = text.replace("localhost:9092", self._broker.bootstrap[0])
+        # The brokers' chroot keeps this test's group apart from others of the same name.
+        return text.replace("localhost:2181", self._broker.zookeeper)
+
+    def configure_commands(self):
+        _, config = blocks.with_languages("docs/old_brokers.rst")[0]
+        self._home.join(".config", "kiel.ini").write(self._localized(config), ensure=True)
+
+    def enter(self, command):
+        """Run a command, and confirm a reset. Return its output."""
+        command = self._localized(command).replace("groups reset", "groups reset --yes")
+        script = 'kiel() { "$0" -m kiel "$@"; }\n' + command
+        variables = ["HOME=%s" % self._home, "PYTHONPATH=" + cache.ROOT, "PATH=" + os.environ["PATH"]]
+        return process.run(["env", "-i"] + variables + ["bash", "-ec", script, PYTHON3])
+
+    def copy_offsets(self, listing):
+        """Run the listing's `lag`, and then its `reset` with the printed offsets instead of the example's."""
+        lag, reset = listing.split("\n", 1)
+        header, rows = self.enter(lag).split("\n", 1)
+        table = [dict(zip(header.split(), row.split())) for row in rows.splitlines()]
+        assert len(table) == PARTITIONS
+        offsets = ",".join("%(PARTITION)s=%(COMMITTED)s" % row for row in table)
+        self.enter(replaced(reset, r"orders:\S+", "orders:" + offsets))
+
+    def refill_backlog(self):
+        numbers = range(self.sent, len(self.handled()) + BACKLOG)
+
+        @gen.coroutine
+        def produce():
+            producer = kiel.Producer(self._broker.bootstrap, broker_version="0.9")
+            yield producer.connect()
+            yield [producer.produce("orders", {"number": each}, partition=each % PARTITIONS) for each in numbers]
+            yield producer.close()
+
+        loop = ioloop.IOLoop()
+        try:
+            loop.run_sync(produce)
+        finally:
+            loop.close()
+        self.sent += len(numbers)
+
+    def start(self, package, program, count=MEMBERS):
+        """Start members, and return them once each is handling records."""
+        self.refill_backlog()
+        members = [process.Server("kiel-member-") for _ in range(count)]
+        self._members += members
+        for member in members:
+            open(os.path.join(member.directory, "handled"), "w").close()
+            member.start(["env", "PYTHONPATH=" + package, sys.executable, "-c", HANDLER + self._localized(program)])
+
+        def are_handling():
+            assert all(member.running for member in members), self._logs()
+            return all(self.handled([member]) for member in members)
+
+        block_until(are_handling, 120, interval=0.1, describe=self._logs)
+        return members
+
+    def stop(self, members):
+        for member in members:
+            os.kill(member.pid, signal.SIGTERM)
+        block_until(lambda: not any(member.running for member in members), 120, describe=self._logs)
+        for member in members:
+            assert (member.stop(), member.log()) == (0, "")
+        assert self.count_repeated() == 0
+
+    def stop_with_backlog(self, members):
+        self.stop(members)
+        assert len(self.handled()) < self.sent
+
+    def drain(self, members):
+        """Stop the members once the group has handled every record."""
+        for member in members:
+            open(os.path.join(member.directory, "hurry"), "w").close()
+        block_until(lambda: not self.missing(), 120, interval=0.5, describe=lambda: self.missing()[:10])
+        self.stop(members)
+
+    def handled(self, members=None):
+        numbers = []
+        for member in members or self._members:
+            with open(os.path.join(member.directory, "handled")) as lines:
+                numbers += [int(line) for line in lines if line.endswith("\n")]
+        return numbers
+
+    def missing(self):
+        return sorted(set(range(self.sent)).difference(self.handled()))
+
+    def count_repeated(self):
+        handled = self.handled()
+        return len(handled) - len(set(handled))
+
+    def _logs(self):
+        return "\n".join(member.log()[-2000:] for member in self._members)
+
+    def close(self):
+        for member in self._members:
+            member.close()
+
+
+@pytest.fixture
+def group(zookeeper, tmpdir):
+    if not os.path.exists(PYTHON3):
+        needs.missing("the commands need Python 3: run make test, or set KIEL_PYTHON3")
+    with OldKafka("0.9.0.1", zookeeper.address, {"num.partitions": PARTITIONS}) as broker:
+        block_until(lambda: admin.topics_of(broker.port, "orders").get("orders"))
+        group = Group(broker, tmpdir)
+        group.configure_commands()
+        # kiel 0.9.3 cannot start a partition that has no committed offset.
+        group.enter("kiel groups reset billing --topic orders --to beginning --offset-storage zookeeper")
+        yield group
+        group.close()
+
+
+@pytest.mark.parametrize("loop", ["own_loop", "consume_until_closed"])
+def test_upgrade_and_rollback_handle_each_record_once(group, kiel_0_9, record_property, loop):
+    copy_back, move_to_kafka = [text for language, text in blocks.with_languages(PAGE) if language == "bash"]
+    program = new_program(loop)
+    group.drain(group.start(kiel_0_9, OLD_PROGRAM))
+
+    # The upgrade, a later deploy of one member, and the rollback
+    first, second = group.start(cache.ROOT, program)
+    group.stop([first])
+    group.stop_with_backlog([second] + group.start(cache.ROOT, program, count=1))
+    group.drain(group.start(kiel_0_9, OLD_PROGRAM))
+
+    # The upgrade again, the move to Kafka, and the rollback from there
+    group.stop_with_backlog(group.start(cache.ROOT, program))
+    group.copy_offsets(move_to_kafka)
+    group.stop_with_backlog(group.start(cache.ROOT, replaced(program, r" *offset_storage=.*\n", "")))
+    group.copy_offsets(copy_back)
+    group.drain(group.start(kiel_0_9, OLD_PROGRAM))
+
+    assert sorted(group.handled()) == list(range(group.sent))
+    record_property("figures", "Upgrade from kiel 0.9.3 (%s): %d records, each handled once" % (loop, group.sent))
