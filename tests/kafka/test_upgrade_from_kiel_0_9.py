@@ -23,7 +23,8 @@ PAGE = "docs/upgrading.rst"
 PYTHON3 = os.environ.get("KIEL_PYTHON3", os.path.join(cache.ROOT, ".venv", "bin", "python"))
 PARTITIONS = 4
 MEMBERS = 2
-# New members stop long before they have handled this many records. It fits in kiel 0.9's max_bytes, as the page requires.
+# New members stop long before they have handled this many records.
+# They fit in kiel 0.9's max_bytes, as the page requires.
 BACKLOG = 12000
 
 pytestmark = [
