@@ -30,6 +30,7 @@ class Joined(NamedTuple):
     protocol: str
     members: List[JoinGroupResponseMember]
     skip_assignment: bool = False
+    has_rebalance_timeout: bool = True
 
 class Synced(NamedTuple):
     attempt: int
