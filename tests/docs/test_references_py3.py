@@ -27,7 +27,7 @@ def test_troubleshooting_quotes_real_messages():
 
 
 def test_readme_links_exist_and_include_the_manual():
-    links = {ROOT / link for link in re.findall(r"\]\((?!https:)([^)]+)\)", blocks.page("README.md"))}
+    links = {ROOT / link for link in re.findall(r"\]\((?!https:)([^)#]+)", blocks.page("README.md"))}
     assert [link for link in links if not link.exists()] == []
     assert ROOT / "docs/index.rst" in links
 
