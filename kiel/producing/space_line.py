@@ -8,6 +8,7 @@ if False:  # Python 2.7 has no typing module.
     from typing import Deque, Dict, Iterator, List, Set  # noqa: F401
 
     from kiel.producing.batch import PendingRecord  # noqa: F401
+    from kiel.producing.blocked_loop import Postponed  # noqa: F401
 
 _Entry = collections.namedtuple("_Entry", ("deadline", "number", "record"))
 
@@ -67,6 +68,17 @@ class SpaceLine(list):  # type: ignore[type-arg]  # list is generic at run time 
         # type: () -> Iterator[PendingRecord]
         """Iterate over all records. Those of one topic are in order."""
         return (entry.record for first in self for entry in self._entries[first.record.topic])
+
+    def postpone(self, postponed):
+        # type: (Postponed) -> None
+        """Replace each deadline with ``postponed(deadline)``."""
+        for record in self.records():
+            record.deadline = postponed(record.deadline)
+        for name, entries in self._entries.items():
+            moved = (_Entry(postponed(deadline), number, record) for deadline, number, record in entries)
+            self._entries[name] = collections.deque(moved)
+        self[:] = [entries[0] for entries in self._entries.values()]
+        heapq.heapify(self)
 
     def move_topics(self, names, other):
         # type: (Set[str], SpaceLine) -> None

@@ -5,7 +5,7 @@ import dataclasses
 import pytest
 
 from tests.simulation.checks import check, failures, fencing, requests
-from tests.simulation.history import ACKNOWLEDGED, FAILED, FAULT, FENCED, UNCERTAIN, Condition, History, Record
+from tests.simulation.history import ACKNOWLEDGED, FAILED, FAULT, FENCED, FROZEN, UNCERTAIN, Condition, History, Record
 from tests.simulation.request_trace import Batch, Request
 from tests.simulation.settings import choose
 
@@ -97,6 +97,16 @@ def test_record_may_take_two_timeouts_only_while_the_broker_acknowledges(acknowl
         Record(1, "app", TOPIC, partition=0, outcome=UNCERTAIN, produced_at=1, finished_at=finished_at),
     ]
     assert kinds(failures.records_finish_in_time, [produce(0.5, 0)], records=records) == ["late outcome"] * is_late
+
+
+@pytest.mark.parametrize("timeouts, expected", [(3, ["expiry during a freeze"]), (4, []), (5, ["late outcome"])])
+def test_freeze_postpones_a_deadline_by_its_duration(timeouts, expected):
+    timeout = choose(1).producer["delivery_timeout_ms"] / 1000
+    freezes = [Condition(FROZEN, "app", 0, 3 * timeout)]
+    fields = dict(outcome=FAILED, cause="DeadlineError", produced_at=0, finished_at=timeouts * timeout)
+    records = [Record(0, "app", TOPIC, partition=0, **fields)]
+    found = kinds(failures.freezes_expire_no_record, [], freezes, records=records)
+    assert found + kinds(failures.records_finish_in_time, [], freezes, records=records) == expected
 
 
 @pytest.mark.parametrize("producer, is_valid", [((7, 1), True), ((7, 0), False), ((8, 0), False)])

@@ -192,12 +192,35 @@ def only_faults_fail_records(history):
                 yield Violation("failure without a fault", text)
 
 
+def _freezes(history, record):
+    """Return the duration of each freeze of the record's producer while the record was unfinished."""
+    freezes = [each for each in history.conditions if (each.kind, each.subject) == (FROZEN, record.producer)]
+    overlaps = [min(each.end, record.finished_at) - max(each.start, record.produced_at) for each in freezes]
+    return [seconds for seconds in overlaps if seconds > 0]
+
+
+def freezes_expire_no_record(history):
+    """Manual: "A block counts as at most a fifth of the timeout". A freeze looks like a blocked event loop."""
+    timeout = history.settings.producer["delivery_timeout_ms"] / 1000
+    for record in history.records:
+        freezes = _freezes(history, record)
+        if not freezes:
+            continue
+        yield APPLIED
+        counted = record.finished_at - record.produced_at - sum(max(0, each - timeout / 5) for each in freezes)
+        is_early = record.cause == "DeadlineError" and counted < timeout - TOLERANCE_SECONDS
+        if is_early and record in _failures(history):
+            text = f"{record} expired after {counted:.3f} s of its delivery timeout of {timeout} s"
+            yield Violation("expiry during a freeze", text)
+
+
 def _is_late(history, record, due):
     """Whether the record finished after `due`, apart from a freeze and the CPU time of the records before it."""
     if record.finished_at <= due + TOLERANCE_SECONDS:
         return False
-    freezes = [each for each in history.conditions if (each.kind, each.subject) == (FROZEN, record.producer)]
-    due = max([due] + [each.end for each in freezes if each.start <= record.finished_at])
+    # A freeze restarts the timeout of the records that the sender has not seen, which are up to a tenth of it old.
+    tenth = history.settings.producer["delivery_timeout_ms"] / 10000
+    due += sum(seconds + tenth for seconds in _freezes(history, record))
     ahead = sum(due <= each.finished_at <= record.finished_at for each in history.records)
     cpu_seconds = ahead * CLOCK_READINGS_PER_RECORD * history.settings.clock_reading_seconds
     return record.finished_at > due + cpu_seconds + TOLERANCE_SECONDS
@@ -262,6 +285,7 @@ CHECKS = (
     only_a_full_buffer_refuses_records,
     retriable_errors_are_retried,
     only_faults_fail_records,
+    freezes_expire_no_record,
     records_finish_in_time,
     fresh_records_are_acknowledged,
 )
