@@ -72,3 +72,17 @@ def test_invalid_record_fails_alone(broker, logbook, compression):
         assert (yield consumer.end_offsets(topic)) == {0: first.offset + 20}
         logbook.expect(error)
     yield [producer.close(), consumer.close()]
+
+
+@on_loop(timeout=120)
+def test_empty_key_fails_alone_and_only_on_kafka_0_9_without_compression(broker, logbook):
+    if "key" not in CAUSES_BY_VERSION[broker.version]:
+        pytest.skip("this version does not check keys")
+    for compression in None, "gzip":
+        producer = Producer(broker.bootstrap, compression=compression)
+        yield producer.connect()
+        sent = [producer.produce("key", "value", key=key) for key in (b"key", b"", b"key")]
+        yield producer.close()
+        is_rejected = broker.version == "0.9.0.1" and compression is None
+        assert [bool(each.exception()) for each in sent] == [False, is_rejected, False]
+    logbook.allow("CORRUPT_MESSAGE")
