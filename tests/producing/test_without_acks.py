@@ -3,7 +3,7 @@
 import pytest
 from tornado import gen
 
-from kiel import exc
+from kiel import constants, exc
 from kiel.clients.producer import Producer
 from kiel.producing.leader_connections import AcksZeroLeaderChecks
 from tests.support.logs import values_in
@@ -124,6 +124,28 @@ def test_only_first_batch_on_each_connection_uses_acks_1():
         yield producer.close()
         yield until(lambda: len(cluster.seen("produce")) == 5)
         assert [call.body.acks for call in cluster.seen("produce")] == [1, 0, 0, 1, 0]
+
+
+@pytest.mark.parametrize("burst", [0, 30])
+@on_loop(timeout=10)
+def test_flushing_handlers_keep_up_on_a_busy_event_loop(virtual_clock, burst):
+    """Five handlers start in each iteration. A slice has time for about twice as many requests, but not for a burst."""
+    values = [b"%d" % number for number in range(burst + 100)]
+    with two_brokers() as cluster:
+        producer = yield producer_for(cluster)
+        yield producer.produce("t", b"first")
+        virtual_clock.reading_seconds = constants.SLICE_SECONDS / 70
+        flushes = []
+        for number, value in enumerate(values, 1):
+            producer.produce("t", value)
+            flushes.append(producer.flush())
+            if number > burst and number % 5 == 0:
+                yield gen.moment
+        assert producer.unsent_count <= 10
+        yield flushes
+        yield producer.close()
+        yield until(lambda: len(cluster.seen("produce")) == 1 + len(values))
+        assert values_in(cluster.log("t")) == [b"first"] + values
 
 
 @on_loop(timeout=10)
