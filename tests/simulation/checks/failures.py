@@ -200,7 +200,7 @@ def _freezes(history, record):
 
 
 def freezes_expire_no_record(history):
-    """Manual: "A block counts as at most a fifth of the timeout". A freeze looks like a blocked event loop."""
+    """Manual: "a block counts as at most a fifth of the timeout". A freeze looks like a blocked event loop."""
     timeout = history.settings.producer["delivery_timeout_ms"] / 1000
     for record in history.records:
         freezes = _freezes(history, record)
