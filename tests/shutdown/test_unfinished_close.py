@@ -8,7 +8,7 @@ import pytest
 import six
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-ADVICE = "close() did not finish, because the event loop stopped"
+ADVICE = "the event loop stopped before the client had closed"
 
 PROGRAM = """
 import logging, sys, kiel
@@ -45,6 +45,9 @@ def work():
         yield client.consume("orders")
 
 def stop():
+    if ending == "shut_down, stop":
+        kiel.shut_down(client)
+        return loop.stop()
     if kind == "producer":
         client.produce("bills", "book")
     else:
@@ -89,6 +92,11 @@ def test_producer_reports_its_unsent_records(warnings_of, ending):
 @pytest.mark.parametrize("kind", ["grouped", "managed", "subclass"] + ["share"] * six.PY3)
 def test_consumer_reports_redelivery(warnings_of, kind):
     (warning,) = warnings_of(kind, "close, stop")
+    assert "records may be redelivered" in warning and ADVICE in warning
+
+
+def test_unfinished_shut_down_reports_running_batch(warnings_of):
+    (warning,) = warnings_of("grouped", "shut_down, stop")
     assert "records may be redelivered" in warning and ADVICE in warning
 
 
