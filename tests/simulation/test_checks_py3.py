@@ -182,7 +182,9 @@ def test_record_unresolved_after_delivery_timeout_is_a_violation():
 
 @pytest.mark.parametrize("count, reading_seconds, is_late", [(300, 0.0001, False), (300, 0, True), (3, 0.0001, True)])
 def test_outcome_after_a_freeze_may_wait_for_the_cpu_time_of_other_records(count, reading_seconds, is_late):
-    history = history_of([failed(finished_at=20.2)] * count, clock_reading_seconds=reading_seconds)
+    # The freeze adds its 19 s and a tenth of the timeout to the usual limit of 1.1 timeouts.
+    due = 19 + 1.2 * TIMEOUT
+    history = history_of([failed(finished_at=due + 0.2)] * count, clock_reading_seconds=reading_seconds)
     history.conditions.append(Condition(FROZEN, "app", 1, 20))
     assert kinds(history) == ["late outcome"] * count * is_late
 
