@@ -1,12 +1,16 @@
 """A BlockingProducer that the application discards, as a process pool does with each task's copy."""
 
 import copy
+import gc
 import pickle
+import subprocess
+import sys
 import threading
 
 import pytest
 
 import kiel
+from tests.support.embedded import ROOT
 from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.embedded]
@@ -53,3 +57,47 @@ def test_discarded_shallow_copy_leaves_original_open(cluster):
         copy.copy(producer).produce("orders", 1).result()
         producer.flush()
         assert producer.produce("orders", 2).result().offset == 1
+
+
+def test_finalizer_of_owner_in_reference_cycle_can_produce(cluster):
+    class Owner:
+        def __del__(self):
+            block_until(lambda: not has_threads())
+            self.producer.produce("orders", 2).result()
+            self.producer.close()
+
+    gc.disable()
+    try:
+        producer = kiel.BlockingProducer(cluster.brokers)
+        producer.produce("orders", 1).result()
+        # The garbage collector finalizes older objects first.
+        owner = Owner()
+        owner.producer, owner.cycle = producer, owner
+        del owner, producer
+        gc.collect()
+    finally:
+        gc.enable()
+    assert cluster.values("orders") == [1, 2]
+
+
+def test_exit_waits_for_callbacks_of_discarded_producer(cluster):
+    program = """
+import sys, threading, time, kiel
+
+def send():
+    producer = kiel.BlockingProducer(sys.argv[1], linger_ms=100)
+    for number in range(5):
+        producer.produce("orders", number).add_done_callback(report)
+
+def report(_):
+    started.set()
+    time.sleep(0.1)
+    print("done", flush=True)
+
+started = threading.Event()
+send()
+started.wait()
+time.sleep(0.15)
+"""
+    output = subprocess.check_output([sys.executable, "-c", program, cluster.bootstrap], text=True, cwd=ROOT)
+    assert output.split() == ["done"] * 5
