@@ -21,11 +21,16 @@ class Checkpointing(kiel.SingleConsumer):
     def wind_down(self):
         return gen.sleep(0.01)
 
+class Synchronous(kiel.SingleConsumer):
+    def wind_down(self):
+        pass
+
 group = dict(topics=["orders"], auto_offset_reset="earliest")
 client = {
     "producer": lambda: kiel.Producer(broker),
     "single": lambda: kiel.SingleConsumer(broker),
     "subclass": lambda: Checkpointing(broker),
+    "synchronous": lambda: Synchronous(broker),
     "managed": lambda: kiel.ManagedConsumer(broker, "billing", **group),
     "grouped": lambda: kiel.GroupedConsumer(broker, "billing", zookeeper, **group),
     "share": lambda: kiel.ShareConsumer(broker, "billing", ["orders"]),
@@ -100,8 +105,9 @@ def test_unfinished_shut_down_reports_running_batch(warnings_of):
     assert "records may be redelivered" in warning and ADVICE in warning
 
 
-def test_single_consumer_has_nothing_to_report(warnings_of):
-    assert warnings_of("single", "stop, close") == []
+@pytest.mark.parametrize("kind", ["single", "synchronous"])
+def test_single_consumer_has_nothing_to_report(warnings_of, kind):
+    assert warnings_of(kind, "close, stop") == []
 
 
 def test_advice_finishes_the_producers_close(warnings_of, kiel_cluster):
