@@ -25,11 +25,11 @@ class BlockedLoopDetector(object):
     """Call ``check`` before expiring records. The next call is due at ``check_at``.
 
     :param unsent: counts the unfinished records
-    :param postpone: applies a function to the deadline of each of them
+    :param postpone: applies a function to the deadline of each of them, and returns the time afterwards
     """
 
     def __init__(self, client, unsent, postpone):
-        # type: (Producer, FlushCounter, Callable[[Postponed], None]) -> None
+        # type: (Producer, FlushCounter, Callable[[Postponed], float]) -> None
         self._client = client
         self._unsent = unsent
         self._postpone = postpone
@@ -48,7 +48,8 @@ class BlockedLoopDetector(object):
         timeout = self._client.delivery_timeout_ms / 1000.0
         interval = MAX_OPEN_FRACTION * timeout
         if now > self.check_at + interval:
-            self._postpone(_after_block(self._checked_at, now, timeout))
+            # With many records this takes long, and must not count as the next block.
+            now = self._postpone(_after_block(self._checked_at, now, timeout))
         self._checked_at = now
         self.check_at = now + interval if self._unsent.total else NEVER
 

@@ -8,6 +8,7 @@ from tornado import gen
 from tornado.concurrent import Future
 
 from kiel import clock, exc
+from kiel.producing.blocked_loop import BlockedLoopDetector
 from kiel.serde_interface import Deferred, NotReady, Serde
 from tests.support.logs import values_in
 from tests.support.loop import on_loop
@@ -214,3 +215,22 @@ def test_event_loop_lag_does_not_postpone_a_deadline():
         yield failure(sent)
         assert TIMEOUT <= clock.now() - produced_at < 1.02 * TIMEOUT
         yield producer.close()
+
+
+def test_slow_postponement_is_not_taken_for_another_block():
+    class Producer(object):
+        delivery_timeout_ms = 1000 * TIMEOUT
+
+    class Unsent(object):
+        total = 1
+
+    calls = []
+
+    def postpone(postponed):
+        calls.append(postponed)
+        return 5.7
+
+    detector = BlockedLoopDetector(Producer, Unsent, postpone)
+    for now in 0.0, 5.0, 5.71:
+        detector.check(now)
+    assert len(calls) == 1
