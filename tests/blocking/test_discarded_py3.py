@@ -59,17 +59,16 @@ def test_discarded_shallow_copy_leaves_original_open(cluster):
         assert producer.produce("orders", 2).result().offset == 1
 
 
-def test_finalizer_of_owner_in_reference_cycle_can_produce(cluster):
+def test_finalizer_of_owner_in_reference_cycle_can_produce_in_order(cluster):
     class Owner:
         def __del__(self):
-            block_until(lambda: not has_threads())
-            self.producer.produce("orders", 2).result()
+            self.producer.produce("orders", 2)
             self.producer.close()
 
     gc.disable()
     try:
-        producer = kiel.BlockingProducer(cluster.brokers)
-        producer.produce("orders", 1).result()
+        producer = kiel.BlockingProducer(cluster.brokers, linger_ms=100000)
+        producer.produce("orders", 1)
         # The garbage collector finalizes older objects first.
         owner = Owner()
         owner.producer, owner.cycle = producer, owner
