@@ -149,6 +149,11 @@ class TopicMetadataCache(object):
         error = self.errors.get(name)
         return error is not None and (isinstance(error, UnknownTopicError) or error.text == _UNKNOWN_AFTER_OUTAGE)
 
+    def is_unavailable(self, name):
+        # type: (str) -> bool
+        """Whether the latest response knew the topic, but had a retriable error for it."""
+        return name in self.errors and self.errors[name].retriable and not self.is_missing(name)
+
     def are_complete(self, name):
         # type: (str) -> bool
         """Whether the cached partition list is complete. This requires a topic id, which exposes stale brokers."""

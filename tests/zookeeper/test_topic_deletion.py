@@ -4,9 +4,11 @@ import pytest
 from tornado import gen
 
 import kiel
+from kiel.protocol.metadata import MetadataResponse, MetadataResponseTopic
 from kiel.zookeeper import allocator
 from tests.support.clients import connected
 from tests.support.loop import on_loop
+from tests.support.old_scripted import BEFORE_0_10
 from tests.support.scripted import ScriptedCluster
 from tests.support.waiting import until
 from tests.support.zookeeper import LONG_SESSION_MS
@@ -60,6 +62,30 @@ def test_member_with_stale_metadata_does_not_restore_deleted_topics(kiel_zookeep
     logbook.allow("does not exist")
     # The deletion can overtake the commit of the start positions.
     logbook.allow("offset commit failed before partitions were revoked")
+
+
+@on_loop(timeout=90)
+def test_deletion_is_reported_if_an_old_broker_was_asked_while_it_deleted_the_topic(kiel_zookeeper, logbook):
+    with ScriptedCluster(1, BEFORE_0_10) as cluster:
+        cluster.topics = {"kept": {0: 1}, "orders": {0: 1}}
+        (broker,) = cluster.brokers
+        options = dict(broker_version="0.9", zk_session_timeout_ms=LONG_SESSION_MS, max_wait_time=10)
+        member = yield connected(kiel.GroupedConsumer(cluster.addresses, "g", kiel_zookeeper.hosts, **options))
+        yield member.consume("orders")
+
+        def answer_during_deletion(call):
+            if not call.body.topics:
+                return broker.usual(call)
+            # Automatic creation fails, because the topic's znode still exists.
+            broker.on("metadata", None)
+            return MetadataResponse(brokers=[], topics=[MetadataResponseTopic(name="orders", error_code=5)])
+
+        broker.on("metadata", answer_during_deletion)
+        cluster.delete("orders")
+        with pytest.raises(kiel.UnknownTopicError):
+            yield until(lambda: member.consume("orders"), SOON)
+        yield until(lambda: "orders" not in member.allocator.shared, SOON)
+        yield member.close()
 
 
 @on_loop(timeout=90)
