@@ -7,6 +7,7 @@ import sys
 
 import pytest
 
+from tests.shutdown import test_hosts
 from tests.support import flights
 
 EXAMPLES = pathlib.Path(__file__).resolve().parents[2] / "examples"
@@ -87,6 +88,19 @@ def test_webapp_shuts_down_gracefully_on_ctrl_c(kiel_cluster):
     kiel_cluster.create_topic("votes", 1)
     status, output = interrupt_after("serving on", "webapp.py", "--brokers", kiel_cluster.bootstrap, "--port", "0")
     assert status == 0 and output.endswith("counted 0 votes\n"), output
+
+
+@pytest.mark.parametrize("ending, kind", [("handler", "consume"), ("hook", "process"), ("thread", "loop")])
+def test_shut_down_after_ctrl_c_commits_every_billed_order(kiel_cluster, kiel_zookeeper, tmp_path, ending, kind):
+    test_hosts.create_backlog(kiel_cluster)
+    service = tmp_path / "service.py"
+    service.write_text(test_hosts.service_source())
+    servers = kiel_cluster.bootstrap, kiel_zookeeper.hosts[0]
+    status, output = interrupt_after("handled", str(service), *servers, ending, kind)
+    assert status == 0 and "WARNING" not in output and "ERROR" not in output, output
+    committed = test_hosts.committed_offset(kiel_cluster)
+    assert 0 < committed < test_hosts.BACKLOG
+    assert kiel_cluster.values("bills") == list(range(committed))
 
 
 def test_counter_names_its_alternative_in_one_line():

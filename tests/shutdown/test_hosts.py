@@ -68,7 +68,8 @@ if ending == "handler":
     loop.run_sync(start)
     serve(*parts)
 else:
-    signal.signal(signal.SIGTERM, lambda *_: loop.add_callback_from_signal(loop.stop))
+    for number in signal.SIGTERM, signal.SIGINT:
+        signal.signal(number, lambda *_: loop.add_callback_from_signal(loop.stop))
     if ending == "hook":
         serve_until_stopped()
     else:
@@ -80,21 +81,32 @@ ROWS = [("handler", "consume", "SIGTERM"), ("handler", "loop", "SIGINT"), ("hook
 ROWS += [("thread", "consume", "SIGTERM")] + [("hook", "process", "SIGTERM")] * six.PY3
 
 
+def create_backlog(cluster):
+    for topic in "orders", "bills", "dlq.billing.orders":
+        cluster.create_topic(topic)
+    cluster.produce_many("orders", range(BACKLOG))
+
+
+def service_source():
+    source = "import sys; sys.path.insert(0, %r)\n" % blocks.ROOT
+    return source + blocks.containing("docs/existing_application.rst", "def serve(") + SERVICE
+
+
+def committed_offset(cluster):
+    return cluster._store.state.groups["billing"].offsets["orders", 0][0]
+
+
 @pytest.mark.skipif(os.name == "nt", reason="needs SIGTERM")
 @pytest.mark.parametrize("ending, kind, name", ROWS)
 def test_every_handled_record_is_produced_and_committed(kiel_cluster, kiel_zookeeper, ending, kind, name):
-    for topic in "orders", "bills", "dlq.billing.orders":
-        kiel_cluster.create_topic(topic)
-    kiel_cluster.produce_many("orders", range(BACKLOG))
-    source = "import sys; sys.path.insert(0, %r)\n" % blocks.ROOT
-    source += blocks.containing("docs/existing_application.rst", "def serve(") + SERVICE
+    create_backlog(kiel_cluster)
     arguments = [kiel_cluster.bootstrap, ",".join(kiel_zookeeper.hosts), ending, kind]
     with contextlib.closing(process.Server("kiel-host-")) as service:
-        service.start([sys.executable, "-c", source] + arguments)
+        service.start([sys.executable, "-c", service_source()] + arguments)
         block_until(lambda: service.log().count("handled") > 25, describe=service.log)
         assert service.stop(getattr(signal, name)) == 0, service.log()
         log = service.log()
     handled = log.count("handled")
     assert "WARNING" not in log and "ERROR" not in log, log
     assert kiel_cluster.values("bills") == list(range(handled))
-    assert kiel_cluster._store.state.groups["billing"].offsets["orders", 0][0] == handled < BACKLOG
+    assert committed_offset(kiel_cluster) == handled < BACKLOG
