@@ -7,8 +7,7 @@ import sys
 
 import pytest
 
-from tests.shutdown import test_hosts
-from tests.support import flights
+from tests.support import flights, hosted_service
 
 EXAMPLES = pathlib.Path(__file__).resolve().parents[2] / "examples"
 # Windows cannot send Ctrl-C to a single process, so the example raises it when it receives a byte.
@@ -92,14 +91,14 @@ def test_webapp_shuts_down_gracefully_on_ctrl_c(kiel_cluster):
 
 @pytest.mark.parametrize("ending, kind", [("handler", "consume"), ("hook", "process"), ("thread", "loop")])
 def test_shut_down_after_ctrl_c_commits_every_billed_order(kiel_cluster, kiel_zookeeper, tmp_path, ending, kind):
-    test_hosts.create_backlog(kiel_cluster)
+    hosted_service.create_backlog(kiel_cluster)
     service = tmp_path / "service.py"
-    service.write_text(test_hosts.service_source())
+    service.write_text(hosted_service.source())
     servers = kiel_cluster.bootstrap, kiel_zookeeper.hosts[0]
     status, output = interrupt_after("handled", str(service), *servers, ending, kind)
     assert status == 0 and "WARNING" not in output and "ERROR" not in output, output
-    committed = test_hosts.committed_offset(kiel_cluster)
-    assert 0 < committed < test_hosts.BACKLOG
+    committed = hosted_service.committed_offset(kiel_cluster)
+    assert 0 < committed < hosted_service.BACKLOG
     assert kiel_cluster.values("bills") == list(range(committed))
 
 
