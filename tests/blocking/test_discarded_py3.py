@@ -59,16 +59,17 @@ def test_discarded_shallow_copy_leaves_original_open(cluster):
         assert producer.produce("orders", 2).result().offset == 1
 
 
-def test_finalizer_of_owner_in_reference_cycle_can_produce_in_order(cluster):
+def collect_with_owner(brokers, before, finalize):
+    """Collect a producer that `before` has used, and then its owner, whose finalizer calls `finalize` with it."""
+
     class Owner:
         def __del__(self):
-            self.producer.produce("orders", 2)
-            self.producer.close()
+            finalize(self.producer)
 
     gc.disable()
     try:
-        producer = kiel.BlockingProducer(cluster.brokers, linger_ms=100000)
-        producer.produce("orders", 1)
+        producer = kiel.BlockingProducer(brokers)
+        before(producer)
         # The garbage collector finalizes older objects first.
         owner = Owner()
         owner.producer, owner.cycle = producer, owner
@@ -76,6 +77,31 @@ def test_finalizer_of_owner_in_reference_cycle_can_produce_in_order(cluster):
         gc.collect()
     finally:
         gc.enable()
+
+
+def test_finalizer_of_owner_produces_in_order_without_waiting_for_broker(cluster):
+    revived = []
+
+    def finalize(producer):
+        producer.produce("orders", 2)
+        revived.append(producer)
+
+    cluster.broker_down()
+    collect_with_owner(cluster.brokers, lambda producer: producer.produce("orders", 1), finalize)
+    cluster.broker_up()
+    with revived.pop() as producer:
+        producer.flush()
+        producer.produce("orders", 3)
+    assert cluster.values("orders") == [1, 2, 3]
+
+
+def test_finalizer_of_owner_can_produce_after_threads_have_ended(cluster):
+    def finalize(producer):
+        block_until(lambda: not has_threads())
+        producer.produce("orders", 2)
+        producer.close()
+
+    collect_with_owner(cluster.brokers, lambda producer: producer.produce("orders", 1), finalize)
     assert cluster.values("orders") == [1, 2]
 
 
