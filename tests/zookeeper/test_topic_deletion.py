@@ -1,5 +1,7 @@
 """Deleted topics leave a ZooKeeper group with few writes, and leave no znode or seed behind."""
 
+import re
+
 import pytest
 from tornado import gen
 
@@ -85,6 +87,31 @@ def test_deletion_is_reported_if_an_old_broker_was_asked_while_it_deleted_the_to
         with pytest.raises(kiel.UnknownTopicError):
             yield until(lambda: member.consume("orders"), SOON)
         yield until(lambda: "orders" not in member.allocator.shared, SOON)
+        yield member.close()
+
+
+@on_loop(timeout=90)
+def test_new_match_that_a_lagging_broker_omits_does_not_count_as_deleted(kiel_zookeeper):
+    with ScriptedCluster(1, BEFORE_0_10) as cluster:
+        cluster.topics = {"kept": {0: 1}}
+        (broker,) = cluster.brokers
+
+        def answer_during_creation(call):
+            response = broker.usual(call)
+            response.topics = [each for each in response.topics if each.name != "orders"]
+            response.topics.append(MetadataResponseTopic(name="orders", error_code=5))
+            return response
+
+        broker.on("metadata", answer_during_creation)
+        options = dict(broker_version="0.9", zk_session_timeout_ms=LONG_SESSION_MS, max_wait_time=10)
+        options["topics"] = re.compile("kept|orders")
+        member = yield connected(kiel.GroupedConsumer(cluster.addresses, "g", kiel_zookeeper.hosts, **options))
+        yield member.consume("orders")
+        broker.on("metadata", None)
+        for _ in range(2):
+            yield member.cluster.refresh()
+        cluster.topics = {"kept": {0: 1}, "orders": {0: 1}}
+        yield until(lambda: "orders" in member.allocation, SOON)
         yield member.close()
 
 
