@@ -95,6 +95,24 @@ def test_finalizer_of_owner_produces_in_order_without_waiting_for_broker(cluster
     assert cluster.values("orders") == [1, 2, 3]
 
 
+def test_flush_in_finalizer_of_owner_keeps_the_threads(cluster):
+    revived = []
+
+    def finalize(producer):
+        with pytest.raises(kiel.DeadlineError):
+            producer.flush(1)
+        revived.append(producer)
+
+    cluster.broker_down()
+    sent = []
+    collect_with_owner(cluster.brokers, lambda producer: sent.append(producer.produce("orders", 1)), finalize)
+    cluster.broker_up()
+    with revived.pop() as producer:
+        sent[0].result()
+        producer.flush()
+        assert producer.health()["state"] == "connected"
+
+
 def test_finalizer_of_owner_can_produce_after_threads_have_ended(cluster):
     def finalize(producer):
         block_until(lambda: not has_threads())
