@@ -20,7 +20,7 @@ from tests.support.zookeeper import ZooKeeperServer
 
 NAMES = list(SCENARIOS) + suites.NAMES
 DEFAULT = list(SCENARIOS) + suites.PUBLISHED
-MINUTES_PER_ROUND = 9
+MINUTES_PER_ROUND = 11
 
 
 def main(arguments=None):
@@ -31,7 +31,7 @@ def main(arguments=None):
     parser.add_argument("--clients", metavar="NAME,...", type=_clients, default=list(CLIENTS), help="clients to run")
     parser.add_argument("--rounds", type=int, default=figures.RUNS, metavar="N")
     parser.add_argument("--seconds", type=float, default=figures.RUN_SECONDS, metavar="S", help="length of a run")
-    parser.add_argument("--minutes", type=float, metavar="M", help="time limit for repetitions (default: 9 per round)")
+    parser.add_argument("--minutes", type=float, metavar="M", help="time limit for repetitions (default: 11 per round)")
     parser.add_argument("--records", type=int, metavar="N", help="maximum number of records per topic")
     parser.add_argument("--smoke", action="store_true", help="one tiny round, to check that the scenarios run")
     parser.add_argument("--port", type=int, help="port of a running local broker; benchmark topics are kept")
