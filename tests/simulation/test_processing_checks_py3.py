@@ -17,6 +17,7 @@ from tests.simulation.history import (
     Entry,
     HandlerCall,
     Log,
+    Routing,
 )
 from tests.simulation.request_trace import Batch, Commit, Request
 from tests.support.processing_histories import OPTIONS, history_of, kinds
@@ -57,6 +58,17 @@ def test_outage_error_that_uses_an_attempt_is_a_violation(has_outage_error):
 def test_dead_letter_after_circuit_breaker_opens_is_a_violation(threshold, found):
     calls = [call(each, 11 + each, FAILED, circuit_breaker_threshold=threshold) for each in (0, 1)]
     assert violations([*calls, call(0, 21)], dead=[(1, 13)]) == found
+
+
+@pytest.mark.parametrize(
+    "written_at, found", [(9, set()), (12.5, {"outage exhausted a record", "outage error exhausted a record"})]
+)
+def test_retry_topic_write_is_judged_by_its_time_and_not_its_acknowledgement(written_at, found):
+    failed = [dataclasses.replace(call(each, 11 + each, FAILED), has_outage_error=True) for each in (0, 1)]
+    history = history_of([*failed, call(0, 21), call(1, 21)])
+    write(history, written_at, "retry.readers.700", 1)
+    history.routings = [Routing(13, "member", 1, "put_off")]
+    assert kinds(history, processing.outage_exhausts_no_record, processing.outage_errors_use_no_attempts) == found
 
 
 @pytest.mark.parametrize("attempt, found", [(2, {"outage used an attempt"}), (1, set())])

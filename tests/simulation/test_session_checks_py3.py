@@ -5,7 +5,7 @@ import pytest
 from tests.simulation import checks
 from tests.simulation import consumer_events as events
 from tests.simulation.checks import commits, sessions
-from tests.simulation.history import FROZEN, Condition, History
+from tests.simulation.history import FROZEN, REMOVED, Condition, History
 from tests.support.consumer_histories import history_of, kinds
 
 COMMIT = "commit without a confirmed session"
@@ -45,6 +45,14 @@ def test_unconfirmed_member_must_stall(process, kind, since, time, expected):
 )
 def test_new_owner_may_replace_only_a_commit_that_was_in_flight_when_it_started(script, is_valid):
     assert kinds(commits.commits_move_back_only_on_request, history_of(script)) == [MOVED_BACK] * (not is_valid)
+
+
+@pytest.mark.parametrize("removed_at, expected", [(0.5, ["member did not leave"]), (2, [])])
+def test_absent_member_must_leave_unless_it_was_removed_after_joining(removed_at, expected):
+    history = History(None)
+    changes = [Condition(sessions.JOINED, "a", 1, 1), Condition(REMOVED, "a", removed_at, removed_at)]
+    history.conditions += [*sorted(changes, key=lambda each: each.start), Condition(sessions.ABSENT, "a", 4, 8)]
+    assert kinds(sessions.member_leaves_its_group, history) == expected
 
 
 @pytest.mark.parametrize(

@@ -99,6 +99,22 @@ def _outage_calls(history):
             yield outage, calls, [call for call in calls if first[call.record_ids[0]] is call and call.attempt == 1]
 
 
+def _routings_when_written(history):
+    """Return the routings, with the time of the write for those to a retry topic.
+
+    A routing's own time is that of its acknowledgement. The member may have consumed the copy and failed it by then.
+    """
+    writes = collections.defaultdict(list)
+    for job_id, request, copy in committed_writes(history):
+        if is_retry_topic(copy.topic):
+            writes[request.process, job_id].append(copy.time)
+    routings = []
+    for each in history.routings:
+        times = [time for time in writes[each.process, each.record_id] if time <= each.time]
+        routings.append(each._replace(time=max(times)) if times and each.kind == "put_off" else each)
+    return routings
+
+
 def _is_partial_outage(history, routing, call):
     """Whether the record went to a retry topic during a partial outage.
 
@@ -116,12 +132,13 @@ def outage_exhausts_no_record(history):
 
     Manual: "Fewer records fail than the threshold" is a case in which the circuit breaker misses an outage.
     """
+    routings = _routings_when_written(history)
     for outage, calls, first_attempts in _outage_calls(history):
         threshold = calls[0].options["circuit_breaker_threshold"]
         if len(first_attempts) < threshold:
             continue
         yield APPLIED
-        for routing in history.routings:
+        for routing in routings:
             record_calls = [
                 call
                 for call in history.calls
@@ -165,6 +182,7 @@ def outage_errors_use_no_attempts(history):
     Manual: "A fault can leave two copies of a record in the retry topics, and each has its own attempts".
     """
     copied = {job_id for job_id, _, copy in committed_writes(history) if is_retry_topic(copy.topic)}
+    routings = _routings_when_written(history)
     by_record = collections.defaultdict(list)
     for call in history.calls:
         for job_id in call.record_ids:
@@ -174,7 +192,7 @@ def outage_errors_use_no_attempts(history):
             if not call.has_outage_error or len(call.record_ids) > 1:
                 continue
             end = math.inf if following is None else following.began_at
-            for each in history.routings:
+            for each in routings:
                 if (each.process, each.record_id) == (call.process, job_id) and call.ended_at <= each.time < end:
                     is_excused = is_disturbed(history, call.process, calls[0].began_at, each.time)
                     if not (is_excused or _is_partial_outage(history, each, call)):

@@ -2,7 +2,7 @@
 
 from tests.simulation import consumer_events as events
 from tests.simulation.checks.commits import is_undisturbed
-from tests.simulation.history import APPLIED, CLOSING, FAULT, FROZEN, Violation
+from tests.simulation.history import APPLIED, CLOSING, FAULT, FROZEN, REMOVED, Violation
 
 # Kinds of Condition, whose subject is a process
 UNCONFIRMED = "unconfirmed ZooKeeper session"  # ZooKeeper has not responded for the session timeout.
@@ -82,7 +82,7 @@ def undisturbed_member_keeps_its_session(history):
 
 
 def _last_change(history, process, time):
-    changes = _conditions(history, JOINED, LEFT, EXPELLED)
+    changes = _conditions(history, JOINED, LEFT, EXPELLED, REMOVED)
     return ([None] + [each for each in changes if each.subject == process and each.start <= time])[-1]
 
 

@@ -227,6 +227,9 @@ class Service:
     # Input
 
     def _append(self, key, kind=HEALTHY, is_prompt=False):
+        if self._finished.is_set():
+            # A fault can end just after the last catch-up, when the members are closing.
+            return
         world = self._world
         partition = sum(key or [self._random.randrange(6)]) % world.settings.topics[INPUT]
         record = self._history.add_record(
