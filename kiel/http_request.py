@@ -42,12 +42,6 @@ MAX_RETRY_AFTER_SECONDS = 300.0
 _JSON_START = re.compile(b"(?:\xef\xbb\xbf)?\\s*[{[]")
 
 
-def _is_tls_error(error):
-    # type: (BaseException) -> bool
-    # On Python 2.7, CertificateError is not an SSLError.
-    return isinstance(error, (ssl.SSLError, ssl.CertificateError))
-
-
 class HttpRequest(object):
     """One request to a JSON API, which follows no redirects. It may be sent on both routes, so it must be idempotent.
 
@@ -232,7 +226,7 @@ class _Attempt(object):
                 raise gen.Return((yield self._connect_route()))
             except (EnvironmentError, ssl.CertificateError) as error:
                 errors.append(getattr(error, "real_error", None) or error)
-            if not _is_tls_error(errors[0]):
+            if not isinstance(errors[0], (ssl.SSLError, ssl.CertificateError)):
                 break
         raise errors[0]
 
@@ -264,7 +258,7 @@ class _Attempt(object):
         )
         if failures:
             # A TLS error explains more than another address's refusal.
-            raise max((error for _, error in failures), key=_is_tls_error)
+            raise max((error for _, error in failures), key=lambda each: isinstance(each, ssl.SSLError))
         raise gen.Return(stream)
 
     @gen.coroutine
