@@ -10,6 +10,7 @@ goal or a timeout.
 """
 import argparse
 import contextlib
+import math
 import sys
 import time
 
@@ -20,7 +21,6 @@ from tests.support.zookeeper import ZooKeeperServer
 
 NAMES = list(SCENARIOS) + suites.NAMES
 DEFAULT = list(SCENARIOS) + suites.PUBLISHED
-MINUTES_PER_ROUND = 11
 
 
 def main(arguments=None):
@@ -31,7 +31,7 @@ def main(arguments=None):
     parser.add_argument("--clients", metavar="NAME,...", type=_clients, default=list(CLIENTS), help="clients to run")
     parser.add_argument("--rounds", type=int, default=figures.RUNS, metavar="N")
     parser.add_argument("--seconds", type=float, default=figures.RUN_SECONDS, metavar="S", help="length of a run")
-    parser.add_argument("--minutes", type=float, metavar="M", help="time limit for repetitions (default: 11 per round)")
+    parser.add_argument("--minutes", type=float, metavar="M", help="time limit for repetitions (default: none)")
     parser.add_argument("--records", type=int, metavar="N", help="maximum number of records per topic")
     parser.add_argument("--smoke", action="store_true", help="one tiny round, to check that the scenarios run")
     parser.add_argument("--port", type=int, help="port of a running local broker; benchmark topics are kept")
@@ -44,7 +44,7 @@ def main(arguments=None):
         parser.error("--seconds must be positive")
     if options.publish and (options.smoke or options.seconds < figures.RUN_SECONDS):
         parser.error("--publish requires runs of at least %d seconds" % figures.RUN_SECONDS)
-    deadline = time.monotonic() + 60 * (options.minutes or MINUTES_PER_ROUND * options.rounds)
+    deadline = time.monotonic() + 60 * (options.minutes or math.inf)
     with contextlib.ExitStack() as servers:
         if options.port:
             kafka = benchmark_broker.BenchmarkBroker({"plain": options.port})

@@ -14,7 +14,7 @@ from tests.support import admin
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 # A measurement that takes longer is stopped, and has no result.
-LIMIT_SECONDS, SUITE_LIMIT_SECONDS = 60, 600
+LIMIT_SECONDS, SUITE_LIMIT_SECONDS = 60, 1800
 SMOKE_SECONDS, SMOKE_RECORDS = 0.05, 30000
 # Room for batches of 10,000 records. With indexes of the usual 10 MiB a thousand partitions take minutes to fill.
 CONFIG = {"max.message.bytes": 10 * 1024 * 1024, "segment.index.bytes": 64 * 1024}

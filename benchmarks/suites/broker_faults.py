@@ -13,6 +13,7 @@ import aiokafka
 import confluent_kafka
 
 import kiel
+from benchmarks.figures import RUNS
 from benchmarks.suites import Run, published_row
 from kiel.protocol.produce import ProduceRequest
 from tests.support import admin
@@ -34,6 +35,8 @@ ERRORS = kiel.KielError, aiokafka.errors.KafkaError, confluent_kafka.KafkaExcept
 
 # Produces a record to the `partition` argument, and waits for its acknowledgement.
 Send = Callable[..., Awaitable[Any]]
+# {client: its run}
+Round = Dict[str, Run]
 
 
 @contextlib.asynccontextmanager
@@ -101,17 +104,17 @@ async def run_client(send: Send, seconds: int) -> Run:
     return {"seconds": seconds, "longest": max(waits), "median": statistics.median(waits), "failed": len(failures)}
 
 
-async def run_clients(senders: Dict[str, Send], seconds: int) -> Dict[str, Run]:
+async def run_clients(senders: Dict[str, Send], seconds: int) -> Round:
     return dict(zip(senders, await asyncio.gather(*[run_client(send, seconds) for send in senders.values()])))
 
 
-def comparison_rows(fault: str, metric: str, runs: Dict[str, Run]) -> List[Any]:
+def comparison_rows(fault: str, metric: str, rounds: List[Round]) -> List[Any]:
     peers = "aiokafka", "confluent-kafka"
     label = "%s, %s wait" % (fault, metric)
-    rows = [published_row(label, "s", metric, [runs["kiel"]], [runs[peer]], peer) for peer in peers]
-    failures = [
-        "%s failed %d records." % (each, runs[each]["failed"]) for each in ("kiel", *peers) if runs[each]["failed"]
-    ]
+    runs = {client: [each[client] for each in rounds] for client in ("kiel", *peers)}
+    rows = [published_row(label, "s", metric, runs["kiel"], runs[peer], peer) for peer in peers]
+    failed = {client: sum(run["failed"] for run in runs[client]) for client in runs}
+    failures = ["%s failed %d records." % (client, count) for client, count in failed.items() if count]
     if failures:
         return [dict(row, note=" ".join(failures)) for row in rows]
     return rows
@@ -124,7 +127,11 @@ def election_seconds(witness_port: int, victim: int) -> float:
     return time.monotonic() - began
 
 
-async def dead_host(servers: KafkaServers, topic: str, seconds: int) -> List[Any]:
+async def dead_host(servers: KafkaServers, seconds: int) -> Round:
+    servers.heal()
+    # A new topic gives the victim a partition to lead again.
+    topic = "faults-" + uuid.uuid4().hex
+    servers.place_topic(topic, [[1, 2, 3], [2, 3, 1], [3, 1, 2]])
     # Losing the active controller too would add its own election.
     async with kiel.Admin(servers.bootstrap) as client:
         controller = (await client.describe_cluster()).controller
@@ -134,12 +141,18 @@ async def dead_host(servers: KafkaServers, topic: str, seconds: int) -> List[Any
         servers.pause(victim)
         election = asyncio.get_running_loop().run_in_executor(None, election_seconds, servers.port(controller), victim)
         runs = await run_clients(senders, seconds)
-        limit = {"seconds": seconds, "longest": await election}
+        runs["leader election"] = {"seconds": seconds, "longest": await election}
         servers.resume(victim)
     assert not runs["fast_failover"]["failed"]
+    return runs
+
+
+def dead_host_rows(rounds: List[Round]) -> List[Any]:
     label = "Dead host with fast_failover, longest wait"
-    row = published_row(label, "s", "longest", [runs["fast_failover"]], [limit], "leader election")
-    return [*comparison_rows("Dead host", "longest", runs), dict(row, at_most=limit["longest"] + 2)]
+    elections = [each["leader election"] for each in rounds]
+    row = published_row(label, "s", "longest", [each["fast_failover"] for each in rounds], elections, "leader election")
+    row["at_most"] = [each["longest"] + 2 for each in elections]
+    return [*comparison_rows("Dead host", "longest", rounds), row]
 
 
 async def read_frame(reader: asyncio.StreamReader) -> bytes:
@@ -168,23 +181,21 @@ class SlowRelay:
                 writer.write((await read_frame(from_broker)).replace(broker_address, own_address))
 
 
-async def slow_broker(port: int, topic: str, seconds: int) -> List[Any]:
+async def slow_broker(port: int, topic: str, seconds: int) -> Round:
     relay = SlowRelay(port)
     async with await asyncio.start_server(relay.serve, "127.0.0.1", 0) as server:
         async with connected_senders(["127.0.0.1:%d" % server.sockets[0].getsockname()[1]], topic) as senders:
             relay.produce_seconds = REQUEST_SECONDS
-            runs = await run_clients(senders, seconds)
-    return comparison_rows("Slow broker", "longest", runs) + comparison_rows("Slow broker", "median", runs)
+            return await run_clients(senders, seconds)
 
 
 def measure(port: int, smoke: bool) -> List[Any]:
-    seconds = 1 if smoke else TRAFFIC_SECONDS
-    topic = "faults-" + uuid.uuid4().hex
+    count, seconds = (1, 1) if smoke else (RUNS, TRAFFIC_SECONDS)
     with KafkaServers(brokers=3, config={"min.insync.replicas": 2}) as servers:
-        servers.place_topic(topic, [[1, 2, 3], [2, 3, 1], [3, 1, 2]])
-        rows = asyncio.run(dead_host(servers, topic, seconds))
+        rows = dead_host_rows([asyncio.run(dead_host(servers, seconds)) for _ in range(count)])
+    topic = "faults-" + uuid.uuid4().hex
     admin.create_topic(port, topic, PARTITIONS, 1, {})
     admin.wait_for_partitions([port], topic, PARTITIONS)
-    rows += asyncio.run(slow_broker(port, topic, seconds))
+    rounds = [asyncio.run(slow_broker(port, topic, seconds)) for _ in range(count)]
     admin.delete_topic(port, topic)
-    return rows
+    return rows + comparison_rows("Slow broker", "longest", rounds) + comparison_rows("Slow broker", "median", rounds)

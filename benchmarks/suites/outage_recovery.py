@@ -13,6 +13,7 @@ from typing import Any, AsyncIterator, Awaitable, Callable, Dict, List, Set, Tup
 import aiokafka
 
 import kiel
+from benchmarks.figures import RUNS
 from benchmarks.suites import Run, published_row
 from benchmarks.suites.broker_faults import ERRORS, PARTITIONS, VALUE, confluent_sender
 from tests.support import admin
@@ -25,7 +26,6 @@ DESCRIPTION = (
 )
 
 RATES = 100, 500
-ROUNDS = 3
 WARM_UP_SECONDS = 1
 # The backlog is gone once no more requests wait than arrive in this time.
 BACKLOG_SECONDS = 0.25
@@ -185,6 +185,6 @@ def measure(port: int, smoke: bool) -> List[Any]:
     cases = [(RATES[0], True)] if smoke else list(itertools.product(RATES, (False, True)))
     rounds: Dict[Tuple[int, bool], List[Dict[str, Run]]] = {case: [] for case in cases}
     with KafkaServers(brokers=3, config={"min.insync.replicas": 2}) as servers:
-        for case in cases * (1 if smoke else ROUNDS):
+        for case in cases * (1 if smoke else RUNS):
             rounds[case].append(crash_leader(servers, *case))
     return [comparison_row(*case, peer, rounds[case]) for case in cases for peer in ("aiokafka", "confluent-kafka")]

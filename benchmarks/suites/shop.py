@@ -35,8 +35,6 @@ BACKLOG_SECONDS = 0.25
 SEARCH_RATES = 50.0, 3200.0
 SEARCH_STEPS = 6
 STEP_SECONDS = 3
-# A pause or a search takes too long for more rounds.
-LONG_ROUNDS = 3
 OPEN_FILES = 10000
 
 TOPICS_AND_GROUPS = re.compile(r'(?<!settings\[)"(orders|invoices|rejects|billing|archive)"')
@@ -145,7 +143,7 @@ async def compare(port: int, zookeeper: str, count: int, scale: float) -> List[D
             rows += await live_rows(shop, peer, rate, count, LIVE_SECONDS * scale)
         pauses = []
         searches = []
-        for _ in range(min(count, LONG_ROUNDS)):
+        for _ in range(count):
             pauses.append([await catch_up(each, PAUSE_RATE * scale, PAUSE_SECONDS * scale) for each in (shop, peer)])
             searches.append([await highest_rate(each, scale) for each in (shop, peer)])
     highest = comparison("Highest arrival rate", "orders/s", "rate", searches)
@@ -158,8 +156,7 @@ async def on_python27(port: int, zookeeper: str, count: int, scale: float) -> Di
     command = ["env", "PYTHONPATH=" + python27.import_path(cache.ROOT), python27.PYTHON, "with_kiel.py"]
     with service(command, port, zookeeper) as shop:
         await live(shop, PYTHON27_PAUSE_RATE, LIVE_SECONDS * scale)
-        rounds = range(min(count, LONG_ROUNDS))
-        runs = [await catch_up(shop, PYTHON27_PAUSE_RATE * scale, PAUSE_SECONDS * scale) for _ in rounds]
+        runs = [await catch_up(shop, PYTHON27_PAUSE_RATE * scale, PAUSE_SECONDS * scale) for _ in range(count)]
     return {
         "label": "Catch-up on Python 2.7, %d orders/s" % PYTHON27_PAUSE_RATE,
         "unit": "s",
