@@ -9,7 +9,6 @@ from kiel.testing import apis
 from kiel.testing.server import MAX_REQUEST_BYTES, BrokerTimers
 from kiel.testing.state import batch_format
 from kiel.testing.state.cluster import ClusterState
-from kiel.testing.state.fetch_sessions import FetchSessionCache
 from tests.simulation.broker import PORT, Broker
 from tests.simulation.history import (
     ABORTED,
@@ -110,7 +109,8 @@ class Cluster:
 
     def start_broker(self, broker):
         broker.is_up = True
-        broker.fetch_sessions = FetchSessionCache()
+        # A new cache would reuse the old ids, and give one client another's session. Kafka's ids are random.
+        broker.fetch_sessions.open.clear()
         self._route()
 
     def stop_broker(self, broker):

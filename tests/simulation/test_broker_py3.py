@@ -1,14 +1,22 @@
-"""A simulated coordinator that reports loading restarts the member's session, as Kafka does."""
+"""Simulated brokers treat group and fetch sessions as Kafka does."""
 
+import asyncio
+import random
 from types import SimpleNamespace
 
 import pytest
 
 from kiel.protocol.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
+from kiel.protocol.fetch import FetchRequest, FetchTopic
 from kiel.protocol.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from kiel.testing.state.cluster import ClusterState
 from kiel.testing.state.consumer_group import ConsumerProtocolGroup
+from kiel.testing.state.errors import ApiError, codes
 from tests.simulation.broker import restart_session
+from tests.simulation.cluster import Cluster
+from tests.simulation.history import History
+from tests.simulation.network import Network
+from tests.simulation.settings import choose
 from tests.support.manual_timers import ManualTimers
 
 
@@ -39,3 +47,21 @@ def test_loading_restarts_the_session_timer_of_a_known_member(join, session_time
     assert timeout_ms == session_timeout_ms
     expire()
     assert not state.group("readers").members
+
+
+def test_restarted_broker_does_not_give_an_old_fetch_session_id_to_another_client():
+    async def fetch_after_restart():
+        settings = choose(1)
+        network = Network(asyncio.get_running_loop(), random.Random(1), 0, 0, 0)
+        cluster = Cluster(settings, network, History(settings))
+        broker = cluster.state.brokers[0]
+        opening = FetchRequest(session_id=0, session_epoch=0, topics=[FetchTopic(topic="orders")])
+        old = broker.fetch_sessions.resolve(opening, 11)
+        cluster.stop_broker(broker)
+        cluster.start_broker(broker)
+        broker.fetch_sessions.resolve(opening, 11)
+        broker.fetch_sessions.resolve(FetchRequest(session_id=old.id, session_epoch=1), 11)
+
+    with pytest.raises(ApiError) as raised:
+        asyncio.run(fetch_after_restart())
+    assert raised.value.code == codes.FETCH_SESSION_ID_NOT_FOUND

@@ -1,7 +1,6 @@
 """Changes to the topics that consumers read, and errors in the responses that only consumers get."""
 
 from kiel.testing.state.errors import InjectedError, codes
-from kiel.testing.state.fetch_sessions import FetchSessionCache
 from tests.simulation.faults import moments
 from tests.simulation.faults.scope import duration, fault_period, registered
 from tests.simulation.history import DISTURBED
@@ -64,7 +63,7 @@ async def read_errors(world, random):
         return None
 
     for broker in world.cluster.state.brokers:
-        broker.fetch_sessions = FetchSessionCache()
+        broker.fetch_sessions.open.clear()
     with registered(world.cluster.error_sources, inject):
         await fault_period(world, random, f"reads of {tps} fail")
 
