@@ -6,19 +6,19 @@ Environment: compiled record codec; confluent-kafka 2.16.2, aiokafka 0.15.0, kaf
 
 .. begin tuning
 
-================================  =====================  ====================  =============  ================
-\                                 ``fetch_interval_ms``                 ratio  ``min_bytes``             ratio
-================================  =====================  ====================  =============  ================
-500 records/s (CPU µs/record)                       210      0.25 (0.24–0.30)            120  0.14 (0.12–0.17)
-5,000 records/s (CPU µs/record)                      33      0.29 (0.27–0.35)             31  0.27 (0.26–0.32)
-500 records/s (p50 ms)                               14           11 (3.4–11)             29       23 (6.7–26)
-5,000 records/s (p50 ms)                             17         3.8 (2.0–4.4)             20     4.4 (2.3–5.0)
-Idle group member (CPU ms/s) [1]                    3.1  0.96 (0.95–1.1), tie             17     5.4 (4.5–6.1)
-================================  =====================  ====================  =============  ================
+================================  =====================  ===================  =============  ================
+\                                 ``fetch_interval_ms``                ratio  ``min_bytes``             ratio
+================================  =====================  ===================  =============  ================
+500 records/s (CPU µs/record)                       210     0.25 (0.24–0.30)            120  0.14 (0.12–0.17)
+5,000 records/s (CPU µs/record)                      33     0.29 (0.27–0.35)             31  0.27 (0.26–0.32)
+500 records/s (p50 ms)                               14          11 (3.4–11)             29       23 (6.7–26)
+5,000 records/s (p50 ms)                             17        3.8 (2.0–4.4)             20     4.4 (2.3–5.0)
+Idle group member (CPU ms/s) [1]                    2.1  1.1 (0.97–1.1), tie             11     5.4 (4.6–5.7)
+================================  =====================  ===================  =============  ================
 
 Measured on 2027-01-04 with kiel 0.17.0.
 
-[1] Fewer than 5 runs were recorded, so this is an estimate.
+[1] Measured on 2027-01-04 with kiel 0.18.0.
 
 .. end tuning
 
@@ -63,20 +63,20 @@ Measured on 2027-01-04 with kiel 0.17.0.
 
 .. begin service-cpu
 
-=====================================  ====  ===========  ========  ===================  ==================  ====================  =====================
-\                                      kiel  kiel (pure)  aiokafka  confluent (asyncio)  confluent (thread)  confluent (blocking)                  ratio
-=====================================  ====  ===========  ========  ===================  ==================  ====================  =====================
-Consume batches                         8.6           29        16                   10                                       8.3  1.038 (0.94–1.3), tie
-Consume single records                   15                     19                  300                                       9.3          1.7 (1.5–1.8)
-Run a handler per record                 36                     24                   24                                        11          3.4 (3.1–3.9)
-Run 100 handlers that each await 1 ms    60                     41                   39                                                    1.5 (1.5–1.7)
-Produce bursts of 1,000                  13           33        36                   24                  57                   7.3          1.8 (1.7–1.8)
-Produce from 50 tasks that each await    24                     47                                       63                             0.52 (0.43–0.60)
-Produce and await one at a time         370                    470                  520                 230                   130          2.8 (2.5–3.3)
-Produce transactions of ten             230                    310                  320                                       130          1.7 (1.6–2.0)
-=====================================  ====  ===========  ========  ===================  ==================  ====================  =====================
+=====================================  ====  ===========  ========  ===================  ==================  ====================  ====================
+\                                      kiel  kiel (pure)  aiokafka  confluent (asyncio)  confluent (thread)  confluent (blocking)                 ratio
+=====================================  ====  ===========  ========  ===================  ==================  ====================  ====================
+Consume batches                         3.2           14       5.8                  3.3                                       3.6  0.96 (0.91–1.2), tie
+Consume single records                  5.9                    8.7                  120                                       3.5         1.7 (1.4–1.9)
+Run a handler per record                 15                     11                  9.4                                       3.9         3.7 (3.4–3.8)
+Run 100 handlers that each await 1 ms    26                     18                   15                                                   1.7 (1.6–1.7)
+Produce bursts of 1,000                 6.8           15        17                  9.5                  35                   4.3         1.6 (1.5–1.7)
+Produce from 50 tasks that each await    12                     22                                       28                            0.53 (0.51–0.58)
+Produce and await one at a time         170                    230                  370                 130                    79         2.1 (1.9–2.1)
+Produce transactions of ten             100                    130                  170                                        81         1.3 (1.2–1.5)
+=====================================  ====  ===========  ========  ===================  ==================  ====================  ====================
 
-Measured on 2027-01-04 with kiel 0.17.0. Fewer than 5 runs were recorded, so this is an estimate.
+Measured on 2027-01-04 with kiel 0.18.0.
 
 .. end service-cpu
 
@@ -85,38 +85,38 @@ Measured on 2027-01-04 with kiel 0.17.0. Fewer than 5 runs were recorded, so thi
 =====================================  =========  ===========  ========  ===================  ====================  ============  ===================
 \                                           kiel  kiel (pure)  aiokafka  confluent (asyncio)  confluent (blocking)  kafka-python                ratio
 =====================================  =========  ===========  ========  ===================  ====================  ============  ===================
-Consume                                2,700,000      450,000   440,000              670,000               710,000        91,000        3.8 (3.3–4.3)
-Consume 1 KiB values                     590,000                                                           470,000                1.3 (0.63–1.6), tie
-Consume batches of one                 1,800,000       72,000   340,000                                    600,000                      3.0 (2.8–3.7)
-Consume transactions of one            1,300,000                                                           360,000                      3.7 (2.6–4.0)
-Consume JSON                             430,000                150,000                                    210,000                      2.0 (2.0–2.1)
-Consume gzip                           1,500,000                                                           400,000                      3.8 (3.5–4.3)
-Consume snappy                         3,000,000                                                           810,000                      3.7 (3.3–4.2)
-Consume lz4                            3,400,000                                                           800,000                      4.2 (3.6–4.9)
-Consume zstd                           2,200,000                                                           820,000                      2.7 (2.5–3.2)
-Consume over TLS                       1,900,000                                                           800,000                      2.4 (2.3–2.7)
-Consume over a 20 ms link              1,100,000                                                           710,000                      1.6 (1.4–1.8)
-Produce                                1,100,000      440,000    87,000                                    570,000        24,000        1.9 (1.7–2.2)
-Produce over TLS                         930,000                                                           530,000                      1.8 (1.6–1.8)
-Produce 1 kB values over a 20 ms link     96,000                 33,000                                     35,000                      2.7 (1.7–2.8)
-Produce transactions of 10,000           570,000                                                           450,000                      1.3 (1.3–1.4)
+Consume                                7,600,000      880,000   810,000            1,600,000             1,900,000       190,000        4.1 (3.9–5.7)
+Consume 1 KiB values                   1,300,000                                                         1,100,000                1.1 (0.71–3.0), tie
+Consume batches of one                 5,200,000      140,000   600,000                                  1,600,000                      3.4 (3.0–4.6)
+Consume transactions of one            3,800,000                                                         1,000,000                      3.7 (3.3–4.1)
+Consume JSON                           1,100,000                260,000                                    380,000                      2.8 (2.7–3.0)
+Consume gzip                           3,500,000                                                           620,000                      5.7 (5.4–6.0)
+Consume snappy                         6,700,000                                                         1,800,000                      3.7 (3.5–5.5)
+Consume lz4                            7,500,000                                                         1,200,000                      6.5 (4.3–7.6)
+Consume zstd                           6,100,000                                                         1,800,000                      3.4 (3.0–6.2)
+Consume over TLS                       4,400,000                                                         1,400,000                      3.3 (1.5–4.1)
+Consume over a 20 ms link              1,300,000                                                         1,100,000                      1.2 (1.1–1.3)
+Produce                                2,400,000      820,000   150,000                                  1,300,000        53,000        1.9 (1.8–2.0)
+Produce over TLS                       2,000,000                                                         1,200,000                      1.7 (1.6–1.9)
+Produce 1 kB values over a 20 ms link    110,000                 35,000                                     40,000                      2.7 (2.6–3.0)
+Produce transactions of 10,000         1,200,000                                                           700,000                      1.7 (1.6–1.7)
 =====================================  =========  ===========  ========  ===================  ====================  ============  ===================
 
-Measured on 2027-01-04 with kiel 0.17.0. Fewer than 5 runs were recorded, so this is an estimate.
+Measured on 2027-01-04 with kiel 0.18.0.
 
 .. end bulk
 
 .. begin latency
 
-=============================================  ====  ========  ===================  ==================  ====================  ================
-\                                              kiel  aiokafka  confluent (asyncio)  confluent (thread)  confluent (blocking)             ratio
-=============================================  ====  ========  ===================  ==================  ====================  ================
-Produce and await one at a time (p50)          0.55      0.63                 0.51                0.38                  0.27     2.0 (1.7–2.5)
-Produce and consume 200 records/s (p50)         1.5       1.4                  1.3                                               1.2 (1.1–1.4)
-Produce 500 records/s over a 20 ms link (p50)    25        33                                                             32  0.78 (0.77–0.78)
-=============================================  ====  ========  ===================  ==================  ====================  ================
+=============================================  ====  ========  ===================  ==================  ====================  ===================
+\                                              kiel  aiokafka  confluent (asyncio)  confluent (thread)  confluent (blocking)                ratio
+=============================================  ====  ========  ===================  ==================  ====================  ===================
+Produce and await one at a time (p50)          0.24      0.30                 0.36                0.22                  0.16        1.5 (1.4–1.7)
+Produce and consume 200 records/s (p50)        0.82      0.80                 0.67                                            1.2 (0.95–1.5), tie
+Produce 500 records/s over a 20 ms link (p50)    24        32                                                             31     0.76 (0.75–0.78)
+=============================================  ====  ========  ===================  ==================  ====================  ===================
 
-Measured on 2027-01-04 with kiel 0.17.0. Fewer than 5 runs were recorded, so this is an estimate.
+Measured on 2027-01-04 with kiel 0.18.0.
 
 .. end latency
 
@@ -138,29 +138,29 @@ Measured on 2027-01-04 with kiel 0.17.0.
 ============================  ====  ===========  ========  ===================  ====================  ============  ================
 \                             kiel  kiel (pure)  aiokafka  confluent (asyncio)  confluent (blocking)  kafka-python             ratio
 ============================  ====  ===========  ========  ===================  ====================  ============  ================
-Import the client (ms)         190                     75                                         11                      18 (16–23)
-Consume (peak MiB)              43           57        48                   90                    88            66  0.90 (0.89–0.90)
-Idle group member (CPU ms/s)   3.2                    3.8                  1.5                                         2.1 (2.0–2.2)
+Import the client (ms)          99                     61                                        5.6                      18 (17–18)
+Consume (peak MiB)              42           46        52                   92                    88            67  0.80 (0.79–0.93)
+Idle group member (CPU ms/s)   2.0                    2.5                  1.0                                         2.0 (1.8–2.0)
 ============================  ====  ===========  ========  ===================  ====================  ============  ================
 
-Measured on 2027-01-04 with kiel 0.17.0. Fewer than 5 runs were recorded, so this is an estimate.
+Measured on 2027-01-04 with kiel 0.18.0.
 
 .. end resources
 
 .. begin scaling
 
-===============================================  ===============================
-\                                                                           kiel
-===============================================  ===============================
-1,000 handlers of 100 ms (records/s)                         9,200 (8,600–9,500)
-1,000 handlers of 100 ms, Zipf keys (records/s)                1,100 (920–1,200)
-Consume 10 partitions (records/s)                3,800,000 (2,600,000–3,900,000)
-Consume 1,000 partitions (records/s)             1,600,000 (1,500,000–1,600,000)
-Produce bursts, unsampled trace (CPU µs/record)                       20 (20–25)
-Produce bursts, sampled trace (CPU µs/record)                       100 (93–120)
-===============================================  ===============================
+===============================================  ================================
+\                                                                            kiel
+===============================================  ================================
+1,000 handlers of 100 ms (records/s)                          9,800 (9,700–9,900)
+1,000 handlers of 100 ms, Zipf keys (records/s)               1,200 (1,100–1,300)
+Consume 10 partitions (records/s)                9,900,000 (8,900,000–10,000,000)
+Consume 1,000 partitions (records/s)              4,800,000 (4,100,000–5,100,000)
+Produce bursts, unsampled trace (CPU µs/record)                        11 (11–11)
+Produce bursts, sampled trace (CPU µs/record)                          55 (54–56)
+===============================================  ================================
 
-Measured on 2027-01-04 with kiel 0.17.0. Fewer than 5 runs were recorded, so this is an estimate.
+Measured on 2027-01-04 with kiel 0.18.0.
 
 .. end scaling
 
@@ -235,33 +235,31 @@ Measured on 2027-01-04 with kiel 0.17.0.
 
 .. begin broker_faults
 
-==============================================  ====  ========  ===============  ===============  =====
-\                                               kiel  aiokafka  confluent-kafka  leader election  ratio
-==============================================  ====  ========  ===============  ===============  =====
-Dead host, longest wait (s)                       30        40               61                    0.75
-Dead host with fast_failover, longest wait (s)   8.5                                         8.5
-Slow broker, longest wait (s)                     12       5.9               27                     2.0
-Slow broker, median wait (s)                     4.8       4.5               18                     1.1
-==============================================  ====  ========  ===============  ===============  =====
+==============================================  =============  ========  ===============  ===============  ================
+\                                                        kiel  aiokafka  confluent-kafka  leader election             ratio
+==============================================  =============  ========  ===============  ===============  ================
+Dead host, longest wait (s)                                30        40               62                   0.75 (0.38–0.75)
+Dead host with fast_failover, longest wait (s)  9.7 (8.7–9.7)                                         8.7
+Slow broker, longest wait (s)                              12       5.9               27                      2.0 (2.0–2.0)
+Slow broker, median wait (s)                              4.8       4.5               18                      1.1 (1.1–1.1)
+==============================================  =============  ========  ===============  ===============  ================
 
-Measured on 2027-01-04 with kiel 0.17.0. Fewer than 5 runs were recorded, so this is an estimate.
+Measured on 2027-01-04 with kiel 0.18.0.
 
 .. end broker_faults
 
 .. begin outage_recovery
 
-=========================================  ====  ========  ===============  =====================
-\                                          kiel  aiokafka  confluent-kafka                  ratio
-=========================================  ====  ========  ===============  =====================
-Awaited produce, 100 requests/s (s)         1.1       1.1              1.1       0.98 (0.88–0.98)
-Produce and flush, 100 requests/s (s)      0.20      0.19             0.32  1.005 (0.86–1.2), tie
-Awaited produce, 500 requests/s (s)        0.16      0.68             0.20       0.79 (0.79–0.97)
-Produce and flush, 500 requests/s (s) [1]  0.97       2.8              3.5       0.35 (0.33–0.51)
-=========================================  ====  ========  ===============  =====================
+=====================================  =====  ========  ===============  ======================
+\                                       kiel  aiokafka  confluent-kafka                   ratio
+=====================================  =====  ========  ===============  ======================
+Awaited produce, 100 requests/s (s)    0.045     0.050            0.055  0.90 (0.77–1.016), tie
+Produce and flush, 100 requests/s (s)  0.086     0.089             0.13    0.96 (0.95–1.1), tie
+Awaited produce, 500 requests/s (s)     0.11      0.49             0.14        0.78 (0.76–0.98)
+Produce and flush, 500 requests/s (s)   0.51      0.93             0.42           1.2 (1.1–1.8)
+=====================================  =====  ========  ===============  ======================
 
-Measured on 2027-01-04 with kiel 0.17.0. Fewer than 5 runs were recorded, so this is an estimate.
-
-[1] confluent-kafka still had a backlog after 10 s, and was stopped, in 1 of 3 runs.
+Measured on 2027-01-04 with kiel 0.18.0.
 
 .. end outage_recovery
 
@@ -284,21 +282,19 @@ Measured on 2027-01-04 with kiel 0.17.0. The clients ran on Python 2.7.18 (no PG
 
 .. begin shop
 
-===========================================  ================  ========  ====================
-\                                                        kiel  aiokafka                 ratio
-===========================================  ================  ========  ====================
-CPU time per order, 30 orders/s (ms)                      9.9       8.5         1.2 (1.2–1.2)
-Order to invoice (p50), 30 orders/s (ms)                   11       9.3         1.2 (1.1–1.2)
-CPU time per order, 100 orders/s (ms)                     5.8       5.5         1.1 (1.1–1.1)
-Order to invoice (p50), 100 orders/s (ms)                  25        25   1.015 (1.014–1.029)
-Highest arrival rate (orders/s) [1]                       490       520  0.94 (0.94–1.3), tie
-Catch-up, 100 orders/s (s) [1]                           0.66      0.67  0.98 (0.68–1.5), tie
-Catch-up on Python 2.7, 50 orders/s (s) [1]  0.68 (0.62–0.78)
-===========================================  ================  ========  ====================
+=========================================  ================  ========  =======================
+\                                                      kiel  aiokafka                    ratio
+=========================================  ================  ========  =======================
+CPU time per order, 30 orders/s (ms)                    4.4       3.7            1.2 (1.2–1.2)
+Order to invoice (p50), 30 orders/s (ms)                5.6       5.2      1.1 (0.99–1.2), tie
+CPU time per order, 100 orders/s (ms)                   2.1       2.0          1.1 (1.045–1.1)
+Order to invoice (p50), 100 orders/s (ms)                15        15  1.000 (0.99–1.017), tie
+Highest arrival rate (orders/s)                       1,300     1,300    1.000 (0.88–1.2), tie
+Catch-up, 100 orders/s (s)                             0.22      0.20      1.1 (0.85–1.2), tie
+Catch-up on Python 2.7, 50 orders/s (s)    0.36 (0.36–0.46)
+=========================================  ================  ========  =======================
 
-Measured on 2027-01-04 with kiel 0.17.0.
-
-[1] Fewer than 5 runs were recorded, so this is an estimate.
+Measured on 2027-01-04 with kiel 0.18.0.
 
 .. end shop
 
@@ -308,26 +304,24 @@ Measured on 2027-01-04 with kiel 0.17.0.
 
 - Backlog in a web server, p99 event-loop lag (ms): kiel 4.2; aiokafka 120; aiokafka (yielding) 15; confluent (asyncio) 9.6
 - JSON backlog, CPU time (µs/record): kiel 8.4; aiokafka 14
-- Bulk consuming (records/s) [1]: kiel 2,700,000; aiokafka 440,000; confluent (asyncio) 670,000; confluent (blocking) 710,000; kafka-python 91,000
-- Bulk producing (records/s) [1]: kiel 1,100,000; aiokafka 87,000; confluent (blocking) 570,000; kafka-python 24,000
-- Backlog with keys and headers, CPU time (µs/record) [1]: kiel 8.6; aiokafka 16
+- Bulk consuming (records/s): kiel 7,600,000; aiokafka 810,000; confluent (asyncio) 1,600,000; confluent (blocking) 1,900,000; kafka-python 190,000
+- Bulk producing (records/s): kiel 2,400,000; aiokafka 150,000; confluent (blocking) 1,300,000; kafka-python 53,000
+- Backlog with keys and headers, CPU time (µs/record): kiel 3.2; aiokafka 5.8
 - Live traffic at 500 records/s, CPU time (µs/record): kiel 850; aiokafka 960
-- Awaiting each ``produce()``, CPU time (µs/record) [1]: kiel 370; aiokafka 470; confluent (asyncio) 520
+- Awaiting each ``produce()``, CPU time (µs/record): kiel 170; aiokafka 230; confluent (asyncio) 370
 
 **kiel ties**
 
-- Backlog with keys and headers, CPU time (µs/record) [1]: kiel 8.6; confluent (asyncio) 10; confluent (blocking) 8.3
+- Backlog with keys and headers, CPU time (µs/record): kiel 3.2; confluent (asyncio) 3.3; confluent (blocking) 3.6
 - ``consume_until_closed()``, the recommended loop, at 5,000 records/s, CPU time (µs/record): kiel 130; aiokafka 120
-- The shop's highest arrival rate (orders/s) [1]: kiel 490; aiokafka 520
+- The shop's highest arrival rate (orders/s): kiel 1,300; aiokafka 1,300
 
 **kiel is slower**
 
 - Live traffic at 500 records/s, CPU time (µs/record): kiel 850; confluent (blocking) 180
 - ``consume_until_closed()`` at 5,000 records/s, median latency (ms): kiel 2.0; aiokafka 1.5
-- ``process()``, CPU time (µs/record) [1]: kiel 36; aiokafka 24; confluent (asyncio) 24; confluent (blocking) 11
-- Awaiting each ``produce()``, CPU time (µs/record) [1]: kiel 370; confluent (thread) 230; confluent (blocking) 130
-- The shop at 30 orders/s, CPU time (ms/order): kiel 9.9; aiokafka 8.5
-
-[1] Fewer than 5 runs were recorded, so this is an estimate.
+- ``process()``, CPU time (µs/record): kiel 15; aiokafka 11; confluent (asyncio) 9.4; confluent (blocking) 3.9
+- Awaiting each ``produce()``, CPU time (µs/record): kiel 170; confluent (thread) 130; confluent (blocking) 79
+- The shop at 30 orders/s, CPU time (ms/order): kiel 4.4; aiokafka 3.7
 
 .. end summary
