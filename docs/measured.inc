@@ -6,19 +6,18 @@ Environment: compiled record codec; confluent-kafka 2.16.2, aiokafka 0.15.0, kaf
 
 .. begin tuning
 
-================================  =====================  ===================  =============  ================
-\                                 ``fetch_interval_ms``                ratio  ``min_bytes``             ratio
-================================  =====================  ===================  =============  ================
-500 records/s (CPU µs/record)                       210     0.25 (0.24–0.30)            120  0.14 (0.12–0.17)
-5,000 records/s (CPU µs/record)                      33     0.29 (0.27–0.35)             31  0.27 (0.26–0.32)
-500 records/s (p50 ms)                               14          11 (3.4–11)             29       23 (6.7–26)
-5,000 records/s (p50 ms)                             17        3.8 (2.0–4.4)             20     4.4 (2.3–5.0)
-Idle group member (CPU ms/s) [1]                    2.1  1.1 (0.97–1.1), tie             11     5.4 (4.6–5.7)
-================================  =====================  ===================  =============  ================
+===============================  =====================  ===================  =============  ================
+\                                ``fetch_interval_ms``                ratio  ``min_bytes``             ratio
+===============================  =====================  ===================  =============  ================
+500 records/s (CPU µs/record)                      130     0.32 (0.25–0.34)             73  0.18 (0.15–0.23)
+5,000 records/s (CPU µs/record)                     16     0.15 (0.14–0.16)             14  0.13 (0.11–0.14)
+500 records/s (p50 ms)                              12           17 (16–19)             27        40 (36–46)
+5,000 records/s (p50 ms)                            13        8.2 (4.0–8.7)             15      9.6 (4.7–10)
+500 records/s (p99 ms)                              23          19 (4.5–28)             52        43 (10–94)
+Idle group member (CPU ms/s)                       2.1  1.1 (0.97–1.1), tie             11     5.4 (4.6–5.7)
+===============================  =====================  ===================  =============  ================
 
-Measured on 2027-01-04 with kiel 0.17.0.
-
-[1] Measured on 2027-01-04 with kiel 0.18.0.
+Measured on 2027-01-04 with kiel 0.18.0.
 
 .. end tuning
 
@@ -27,37 +26,36 @@ Measured on 2027-01-04 with kiel 0.17.0.
 ======================================  =======  ========  ================
 \                                          kiel  aiokafka             ratio
 ======================================  =======  ========  ================
-GroupedConsumer (records/s)             120,000    70,000     1.7 (1.4–1.9)
-ManagedConsumer (records/s)             110,000    74,000     1.5 (1.4–1.8)
-consume_until_closed() (records/s)      110,000    71,000     1.5 (1.4–1.7)
-GroupedConsumer (CPU µs/record)             8.4        14  0.59 (0.53–0.71)
-ManagedConsumer (CPU µs/record)             8.9        14  0.66 (0.56–0.73)
-consume_until_closed() (CPU µs/record)      9.3        14  0.66 (0.58–0.73)
+GroupedConsumer (records/s)             280,000   170,000     1.6 (1.5–1.8)
+ManagedConsumer (records/s)             290,000   170,000     1.7 (1.5–1.8)
+consume_until_closed() (records/s)      290,000   170,000     1.7 (1.6–1.7)
+GroupedConsumer (CPU µs/record)             3.5       5.8  0.61 (0.56–0.66)
+ManagedConsumer (CPU µs/record)             3.4       5.9  0.58 (0.55–0.67)
+consume_until_closed() (CPU µs/record)      3.5       5.8  0.60 (0.59–0.64)
 ======================================  =======  ========  ================
 
-Measured on 2027-01-04 with kiel 0.17.0.
+Measured on 2027-01-04 with kiel 0.18.0.
 
 .. end consume-loop
 
 .. begin live
 
-===========================================================  =====  ========  ====================  =====  ===================
-\                                                             kiel  aiokafka  confluent (blocking)  floor                ratio
-===========================================================  =====  ========  ====================  =====  ===================
-500 records/s (CPU µs/record)                                  850       960                   180    450        4.7 (3.8–5.1)
-5,000 records/s (CPU µs/record)                                110       120                    51     80        2.2 (2.0–2.4)
-500 records/s, consume_until_closed() (CPU µs/record)        1,200     1,000                               1.1 (0.98–1.2), tie
-5,000 records/s, consume_until_closed() (CPU µs/record) [1]    130       120                               1.1 (0.83–1.1), tie
-500 records/s (p50 ms)                                         1.3       1.4                  0.91    1.1        1.4 (1.3–2.1)
-5,000 records/s (p50 ms)                                       4.4       4.0                   2.6    3.5        1.7 (1.6–2.2)
-500 records/s, consume_until_closed() (p50 ms)                 2.2       1.7                                   1.3 (1.046–1.3)
-5,000 records/s, consume_until_closed() (p50 ms) [1]           2.0       1.5                                     1.3 (1.3–3.0)
-5,000 records/s, consume_until_closed() (p99 ms) [1]           5.1       3.7                               1.4 (0.83–3.0), tie
-===========================================================  =====  ========  ====================  =====  ===================
+=======================================================  ====  ========  ====================  =====  ====================
+\                                                        kiel  aiokafka  confluent (blocking)  floor                 ratio
+=======================================================  ====  ========  ====================  =====  ====================
+500 records/s (CPU µs/record)                             410       480                   110    210         3.9 (3.5–4.6)
+5,000 records/s (CPU µs/record)                           110       110                    52     76         2.1 (1.8–2.3)
+500 records/s, consume_until_closed() (CPU µs/record)     450       480                               0.94 (0.94–1.1), tie
+5,000 records/s, consume_until_closed() (CPU µs/record)   130       120                                1.1 (0.81–1.1), tie
+500 records/s (p50 ms)                                   0.69      0.78                  0.55   0.62         1.3 (1.1–1.4)
+5,000 records/s (p50 ms)                                  1.6       1.6                  0.87    1.3         1.8 (1.6–2.3)
+500 records/s, consume_until_closed() (p50 ms)           0.74      0.70                                  1.048 (1.048–1.1)
+5,000 records/s, consume_until_closed() (p50 ms)          1.9       1.4                                      1.4 (1.3–2.9)
+500 records/s (p99 ms)                                    1.2       1.3                   1.4    2.3  0.90 (0.81–1.1), tie
+5,000 records/s, consume_until_closed() (p99 ms)          5.3       3.4                                      1.6 (1.2–2.6)
+=======================================================  ====  ========  ====================  =====  ====================
 
-Measured on 2027-01-04 with kiel 0.17.0.
-
-[1] Measured on 2027-01-04 with kiel 0.18.0.
+Measured on 2027-01-04 with kiel 0.18.0.
 
 .. end live
 
@@ -125,11 +123,11 @@ Measured on 2027-01-04 with kiel 0.18.0.
 =============================================  ====  ===========  ========  ===================  ===================  ================
 \                                              kiel  kiel (pure)  aiokafka  aiokafka (yielding)  confluent (asyncio)             ratio
 =============================================  ====  ===========  ========  ===================  ===================  ================
-Consume in a web server (event-loop lag, p99)   4.2          6.1       120                   15                  9.6  0.44 (0.31–0.48)
-Consume in a web server (HTTP response, p99)    8.0           13       160                   27                   15  0.54 (0.33–0.60)
+Consume in a web server (event-loop lag, p99)   1.2          4.6        63                  8.5                  5.6  0.22 (0.17–0.31)
+Consume in a web server (HTTP response, p99)    2.1          7.6        61                   12                   16  0.17 (0.13–0.41)
 =============================================  ====  ===========  ========  ===================  ===================  ================
 
-Measured on 2027-01-04 with kiel 0.17.0.
+Measured on 2027-01-04 with kiel 0.18.0.
 
 .. end lag
 
@@ -169,67 +167,67 @@ Measured on 2027-01-04 with kiel 0.18.0.
 =====================================================================  ====  ============  ==========
 \                                                                      kiel  5 s interval       ratio
 =====================================================================  ====  ============  ==========
-Offset records, consuming 500 records/s from 6 partitions (records/s)    59           1.2  49 (49–50)
+Offset records, consuming 500 records/s from 6 partitions (records/s)    60           1.2  50 (49–50)
 =====================================================================  ====  ============  ==========
 
-Measured on 2027-01-04 with kiel 0.17.0.
+Measured on 2027-01-04 with kiel 0.18.0.
 
 .. end offset_records
 
 .. begin avro
 
-============================  ====  =====================  ====================
-\                             kiel  confluent serializers                 ratio
-============================  ====  =====================  ====================
-Produce dicts (µs)              40                     46  0.86 (0.71–1.3), tie
-Consume dicts (µs)              15                     50      0.30 (0.25–0.37)
-Produce pydantic models (µs)    49                     55  0.90 (0.80–1.4), tie
-Consume pydantic models (µs)    29                     67      0.44 (0.40–0.47)
-============================  ====  =====================  ====================
+============================  ====  =====================  ======================
+\                             kiel  confluent serializers                   ratio
+============================  ====  =====================  ======================
+Produce dicts (µs)              22                     23  0.96 (0.95–1.015), tie
+Consume dicts (µs)             7.4                     24        0.30 (0.30–0.32)
+Produce pydantic models (µs)    27                     27   0.997 (0.97–1.1), tie
+Consume pydantic models (µs)    12                     35        0.36 (0.33–0.42)
+============================  ====  =====================  ======================
 
-Measured on 2027-01-04 with kiel 0.17.0.
+Measured on 2027-01-04 with kiel 0.18.0.
 
 .. end avro
 
 .. begin share_group
 
-=====================================  =========  ===============  =====  =====================
-\                                           kiel  confluent-kafka  floor                  ratio
-=====================================  =========  ===============  =====  =====================
-limit 10: throughput (records/s)           2,400            1,200                 2.0 (1.8–2.5)
-limit 10: CPU time per record (µs)            76               38     43          2.0 (1.6–2.2)
-limit 100: throughput (records/s)         68,000           12,000                 5.7 (4.7–6.4)
-limit 100: CPU time per record (µs)          5.6              5.4    3.3  1.027 (0.92–1.2), tie
-limit 500: throughput (records/s)        420,000          140,000                 3.1 (2.4–3.3)
-limit 500: CPU time per record (µs)          1.1              1.9              0.61 (0.57–0.74)
-limit 2,000: throughput (records/s)    1,200,000          350,000                 3.5 (3.2–4.0)
-limit 2,000: CPU time per record (µs)       0.41              1.4              0.29 (0.27–0.34)
-=====================================  =========  ===============  =====  =====================
+=====================================  =========  ===============  =====  ===================
+\                                           kiel  confluent-kafka  floor                ratio
+=====================================  =========  ===============  =====  ===================
+limit 10: throughput (records/s)           5,900            2,700               2.2 (2.2–2.3)
+limit 10: CPU time per record (µs)            27               15     16        1.7 (1.5–1.8)
+limit 100: throughput (records/s)        140,000           25,000               5.5 (5.4–6.8)
+limit 100: CPU time per record (µs)          2.6              2.2    1.6  1.2 (0.93–1.2), tie
+limit 500: throughput (records/s)        760,000          260,000               3.0 (2.9–3.1)
+limit 500: CPU time per record (µs)         0.59             0.86            0.68 (0.65–0.70)
+limit 2,000: throughput (records/s)    2,300,000          660,000               3.5 (3.1–3.5)
+limit 2,000: CPU time per record (µs)       0.22             0.71            0.31 (0.31–0.32)
+=====================================  =========  ===============  =====  ===================
 
-Measured on 2027-01-04 with kiel 0.17.0.
+Measured on 2027-01-04 with kiel 0.18.0.
 
 .. end share_group
 
 .. begin browser_streams
 
-========================================================  ====  ===============  =====================
-\                                                         kiel  minimal handler                  ratio
-========================================================  ====  ===============  =====================
-SSE, 1,000 pages: CPU time (µs)                             39               52       0.75 (0.64–0.89)
-SSE, 1,000 pages: p99 delay (ms)                            46               61       0.75 (0.34–0.91)
-SSE, 5,000 pages: CPU time (µs)                             37               57       0.65 (0.47–0.80)
-SSE, 5,000 pages: p99 delay (ms)                           210              400       0.52 (0.35–0.83)
-WebSocket, 1,000 pages: CPU time (µs)                       35               65       0.54 (0.44–0.67)
-WebSocket, 1,000 pages: p99 delay (ms)                      46              120       0.38 (0.28–0.73)
-WebSocket, 5,000 pages: CPU time (µs)                       30               73       0.42 (0.34–0.48)
-WebSocket, 5,000 pages: p99 delay (ms)                     170              510       0.33 (0.28–0.38)
-SSE, 1,000 resuming pages: longest live delay (ms)         460              450  1.025 (0.57–1.3), tie
-SSE, 1,000 new pages: longest live delay (ms)              690              690  0.999 (0.89–2.0), tie
-WebSocket, 1,000 resuming pages: longest live delay (ms)   680              680  0.996 (0.85–1.2), tie
-WebSocket, 1,000 new pages: longest live delay (ms)        560              690   0.80 (0.66–1.3), tie
-========================================================  ====  ===============  =====================
+========================================================  ====  ===============  ===================
+\                                                         kiel  minimal handler                ratio
+========================================================  ====  ===============  ===================
+SSE, 1,000 pages: CPU time (µs)                             19               24     0.82 (0.57–0.85)
+SSE, 1,000 pages: p99 delay (ms)                            30               36     0.83 (0.34–0.85)
+SSE, 5,000 pages: CPU time (µs)                             20               34     0.57 (0.53–0.91)
+SSE, 5,000 pages: p99 delay (ms)                           110              280     0.38 (0.32–0.98)
+WebSocket, 1,000 pages: CPU time (µs)                       20               38     0.53 (0.36–0.64)
+WebSocket, 1,000 pages: p99 delay (ms)                      32               89     0.36 (0.29–0.74)
+WebSocket, 5,000 pages: CPU time (µs)                       22               43     0.52 (0.39–0.52)
+WebSocket, 5,000 pages: p99 delay (ms)                     120              360     0.35 (0.33–0.38)
+SSE, 1,000 resuming pages: longest live delay (ms)         280              230  1.2 (0.98–1.7), tie
+SSE, 1,000 new pages: longest live delay (ms)              300              190        1.6 (1.3–1.7)
+WebSocket, 1,000 resuming pages: longest live delay (ms)   330              300  1.1 (0.85–1.2), tie
+WebSocket, 1,000 new pages: longest live delay (ms)        330              300  1.1 (0.95–1.3), tie
+========================================================  ====  ===============  ===================
 
-Measured on 2027-01-04 with kiel 0.17.0.
+Measured on 2027-01-04 with kiel 0.18.0.
 
 .. end browser_streams
 
@@ -265,18 +263,18 @@ Measured on 2027-01-04 with kiel 0.18.0.
 
 .. begin python27
 
-=============================================  =====  ============  ==========  ====================
-\                                               kiel  kafka-python  kiel 0.9.3                 ratio
-=============================================  =====  ============  ==========  ====================
-Kafka 0.9, snappy, batches of 1 (µs)              68                        89  0.77 (0.75–1.2), tie
-Kafka 0.9, snappy, batches of 100 (µs)            38                        53      0.72 (0.66–0.82)
-Kafka 0.9, snappy, live at 100 records/s (µs)  3,300                     2,000         1.6 (1.4–2.0)
-Kafka 4.4.0, batches of 1 (µs)                    56            57              0.99 (0.93–1.1), tie
-Kafka 4.4.0, batches of 100 (µs)                  34            52                  0.65 (0.55–0.85)
-Kafka 4.4.0, live at 100 records/s (µs)        2,700         2,400                   1.1 (1.030–1.3)
-=============================================  =====  ============  ==========  ====================
+=============================================  =====  ============  ==========  ================
+\                                               kiel  kafka-python  kiel 0.9.3             ratio
+=============================================  =====  ============  ==========  ================
+Kafka 0.9, snappy, batches of 1 (µs)              43                        50  0.85 (0.84–0.87)
+Kafka 0.9, snappy, batches of 100 (µs)            21                        30  0.69 (0.68–0.75)
+Kafka 0.9, snappy, live at 100 records/s (µs)  1,700                     1,100     1.5 (1.2–1.8)
+Kafka 4.4.0, batches of 1 (µs)                    36            30                 1.2 (1.1–1.2)
+Kafka 4.4.0, batches of 100 (µs)                  19            25              0.75 (0.70–0.80)
+Kafka 4.4.0, live at 100 records/s (µs)        1,400           930                 1.5 (1.1–3.6)
+=============================================  =====  ============  ==========  ================
 
-Measured on 2027-01-04 with kiel 0.17.0. The clients ran on Python 2.7.18 (no PGO), with tornado 5.1.1, kazoo 2.9.0, python-snappy 0.6.0, crc32c 2.2.post0, kafka-python 2.0.6.
+Measured on 2027-01-04 with kiel 0.18.0. The clients ran on Python 2.7.18 (no PGO), with tornado 5.1.1, kazoo 2.9.0, python-snappy 0.6.0, crc32c 2.2.post0, kafka-python 2.0.6.
 
 .. end python27
 
@@ -302,12 +300,12 @@ Measured on 2027-01-04 with kiel 0.18.0.
 
 **kiel is faster**
 
-- Backlog in a web server, p99 event-loop lag (ms): kiel 4.2; aiokafka 120; aiokafka (yielding) 15; confluent (asyncio) 9.6
-- JSON backlog, CPU time (µs/record): kiel 8.4; aiokafka 14
+- Backlog in a web server, p99 event-loop lag (ms): kiel 1.2; aiokafka 63; aiokafka (yielding) 8.5; confluent (asyncio) 5.6
+- JSON backlog, CPU time (µs/record): kiel 3.5; aiokafka 5.8
 - Bulk consuming (records/s): kiel 7,600,000; aiokafka 810,000; confluent (asyncio) 1,600,000; confluent (blocking) 1,900,000; kafka-python 190,000
 - Bulk producing (records/s): kiel 2,400,000; aiokafka 150,000; confluent (blocking) 1,300,000; kafka-python 53,000
 - Backlog with keys and headers, CPU time (µs/record): kiel 3.2; aiokafka 5.8
-- Live traffic at 500 records/s, CPU time (µs/record): kiel 850; aiokafka 960
+- Live traffic at 500 records/s, CPU time (µs/record): kiel 410; aiokafka 480
 - Awaiting each ``produce()``, CPU time (µs/record): kiel 170; aiokafka 230; confluent (asyncio) 370
 
 **kiel ties**
@@ -318,8 +316,8 @@ Measured on 2027-01-04 with kiel 0.18.0.
 
 **kiel is slower**
 
-- Live traffic at 500 records/s, CPU time (µs/record): kiel 850; confluent (blocking) 180
-- ``consume_until_closed()`` at 5,000 records/s, median latency (ms): kiel 2.0; aiokafka 1.5
+- Live traffic at 500 records/s, CPU time (µs/record): kiel 410; confluent (blocking) 110
+- ``consume_until_closed()`` at 5,000 records/s, median latency (ms): kiel 1.9; aiokafka 1.4
 - ``process()``, CPU time (µs/record): kiel 15; aiokafka 11; confluent (asyncio) 9.4; confluent (blocking) 3.9
 - Awaiting each ``produce()``, CPU time (µs/record): kiel 170; confluent (thread) 130; confluent (blocking) 79
 - The shop at 30 orders/s, CPU time (ms/order): kiel 4.4; aiokafka 3.7
