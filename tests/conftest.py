@@ -12,6 +12,8 @@ import pytest
 import six
 from kazoo.handlers.threading import SequentialThreadingHandler
 
+from kiel.connection import broker_version
+from kiel.log_once import LogOnce
 from tests.support import kafka as kafka_servers
 from tests.support import kerberos, needs, relayed_servers, scheduling, secrets, virtual_time
 from tests.support.case_sampling import TESTS_PER_FILE, OneCasePerTest, mark_sample
@@ -192,6 +194,12 @@ def zookeeper_outage(logbook):
     """Allow the warning that depends only on how long a real ZooKeeper stays unavailable."""
     yield
     logbook.allow("has not responded for the session timeout")
+
+
+@pytest.fixture
+def unlogged_version_warning(monkeypatch):
+    """Reset the ``broker_version`` warnings, which kiel logs only once per process."""
+    monkeypatch.setattr(broker_version, "_log_once", LogOnce(logging.getLogger(broker_version.__name__)))
 
 
 @pytest.fixture

@@ -1,6 +1,5 @@
 """broker_version keeps ApiVersions from old brokers, and does no harm on others."""
 
-import logging
 import struct
 
 import pytest
@@ -8,7 +7,6 @@ from tornado import gen
 
 import kiel
 from kiel.connection import Connection, Settings, attempts, broker_version
-from kiel.log_once import LogOnce
 from kiel.protocol import releases
 from kiel.protocol.heartbeat import HeartbeatRequest
 from kiel.protocol.metadata import MetadataRequest
@@ -17,10 +15,7 @@ from tests.support.consulting import doctor
 from tests.support.loop import on_loop
 from tests.support.scripted import HangUp, ScriptedBroker, ScriptedConnection, Skip
 
-
-@pytest.fixture(autouse=True)
-def _unlogged_warning(monkeypatch):
-    monkeypatch.setattr(broker_version, "_log_once", LogOnce(logging.getLogger(broker_version.__name__)))
+pytestmark = pytest.mark.usefixtures("unlogged_version_warning")
 
 
 def kafka_0_9():
