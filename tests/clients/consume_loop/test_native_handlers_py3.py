@@ -1,6 +1,9 @@
 """consume_until_closed() with native coroutines."""
 
 import asyncio
+import contextvars
+import gc
+import sys
 
 import pytest
 
@@ -9,6 +12,21 @@ from tests.support.asyncio_loop import async_test
 from tests.support.clients import GROUP, member_of
 from tests.support.loop_handlers import committed_offset
 from tests.support.waiting import until
+
+needs_eager_tasks = pytest.mark.skipif(sys.version_info < (3, 12), reason="eager tasks need Python 3.12")
+
+
+def own_factory(loop, coroutine, **options):
+    task = asyncio.Task(coroutine, loop=loop, **options)
+    task.is_own = True
+    return task
+
+
+@pytest.fixture(params=["default", "own", pytest.param("eager", marks=needs_eager_tasks)])
+def task_factory(request):
+    if request.param == "eager":
+        return asyncio.eager_task_factory
+    return own_factory if request.param == "own" else None
 
 
 @async_test
@@ -73,3 +91,74 @@ async def test_transaction_of_another_task_leaves_the_running_batch(cluster):
             pass
     assert [await consumer.committed(each) for each in "tu"] == [{0: None}, {0: 1}]
     await asyncio.gather(consumer.close(), loop)
+
+
+@async_test
+async def test_each_batch_has_its_own_task_and_context(cluster, task_factory):
+    asyncio.get_running_loop().set_task_factory(task_factory)
+    variable = contextvars.ContextVar("variable")
+    variable.set("application")
+    tasks = []
+    inherited = set()
+
+    async def handle(values):
+        tasks.append(asyncio.current_task())
+        inherited.add(variable.get())
+        variable.set("handler")
+
+    consumer = await member_of(cluster, max_poll_records=250)
+    loop = kiel.consume_until_closed(consumer, "t", handle, batch=True)
+    await cluster.caught_up(GROUP, "t")
+    await asyncio.gather(consumer.close(), loop)
+    assert len(set(tasks)) == len(tasks) >= 4
+    assert {hasattr(each, "is_own") for each in tasks} == {task_factory is own_factory}
+    assert inherited == {"application"}
+
+
+@needs_eager_tasks
+@async_test
+async def test_handler_starts_in_the_iteration_that_receives_its_batch(cluster):
+    events = []
+
+    class Batch(list):
+        def __iter__(self):
+            asyncio.get_running_loop().call_soon(events.append, "next iteration")
+            return super().__iter__()
+
+    class Consumer(kiel.SingleConsumer):
+        async def consume(self, topic, start=None):
+            return Batch(await super().consume(topic, start))
+
+    async with Consumer(cluster.brokers) as consumer:
+        loop = kiel.consume_until_closed(consumer, "t", events.append, start=consumer.BEGINNING)
+        await until(lambda: 1 in events)
+        await kiel.shut_down(consumer, loop)
+    assert events[:2] == [0, "next iteration"]
+
+
+@pytest.mark.parametrize("waits_first", [False, True])
+@async_test
+async def test_handler_can_await_shut_down(cluster, task_factory, waits_first):
+    asyncio.get_running_loop().set_task_factory(task_factory)
+    finished = []
+
+    async def handle(value):
+        if waits_first:
+            await asyncio.sleep(0.01)
+        await kiel.shut_down(consumer)
+        finished.append(value)
+
+    consumer = await member_of(cluster)
+    await kiel.consume_until_closed(consumer, "t", handle)
+    assert (finished, await committed_offset(cluster)) == ([0], 1)
+
+
+def test_handler_exits_the_program_without_a_logged_error(cluster, task_factory):
+    async def main():
+        asyncio.get_running_loop().set_task_factory(task_factory)
+        async with await member_of(cluster) as consumer:
+            await kiel.consume_until_closed(consumer, "t", lambda value: sys.exit(7))
+
+    with pytest.raises(SystemExit, match="7"):
+        asyncio.run(main())
+    gc.collect()  # A task logs its unretrieved exception when it is collected.
