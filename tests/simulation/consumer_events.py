@@ -40,18 +40,19 @@ REBALANCING = "cannot commit during a rebalance:"
 
 _ROUTINE = (CLAIMED, GRANTED, WITHDRAWN, STORED, REBALANCING)
 
-# `epoch` is the leader epoch of a commit, if its version has one.
+# `epoch` is the leader epoch of a commit, if its version has one. `batch` numbers a process's batches of
+# consume_until_closed(). A delivery has its own, and a pause the one that an asynchronous deserializer is working on.
 ConsumerEvent = collections.namedtuple(
-    "ConsumerEvent", "time process kind tp offset record_id since connection epoch", defaults=(None,) * 5
+    "ConsumerEvent", "time process kind tp offset record_id since connection epoch batch", defaults=(None,) * 6
 )
 
 # `subscriptions` is {member id: topics}, and `partitions` is {member id: [(topic, partition)]}.
 Assignment = collections.namedtuple("Assignment", "time assignor subscriptions partitions")
 
 
-def note(process, kind, tp, offset=None, record_id=None, since=None, connection=None, epoch=None):
+def note(process, kind, tp, offset=None, record_id=None, since=None, connection=None, epoch=None, batch=None):
     history = process.world.history
-    event = ConsumerEvent(history.now(), process.name, kind, tp, offset, record_id, since, connection, epoch)
+    event = ConsumerEvent(history.now(), process.name, kind, tp, offset, record_id, since, connection, epoch, batch)
     history.consumer_events.append(event)
     details = ("" if offset is None else f" offset {offset}") + ("" if record_id is None else f", r{record_id}")
     history.log(process.name, f"{kind} {tp[0]}[{tp[1]}]{details}", is_routine=kind in _ROUTINE)

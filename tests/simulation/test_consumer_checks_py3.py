@@ -48,6 +48,19 @@ def test_acknowledged_offset_must_be_safe_to_commit(script, expected):
 
 
 @pytest.mark.parametrize(
+    "deserializing, delivered, is_valid",
+    [(3, 3, True), (0, 0, True), (3, 4, False), (None, 3, False), (None, None, False)],
+)
+def test_only_the_batch_that_was_being_deserialized_may_follow_a_pause(deserializing, delivered, is_valid):
+    history = history_of("a paused, a delivered 0")
+    pause, delivery = history.consumer_events
+    history.consumer_events = [pause._replace(batch=deserializing), delivery._replace(batch=delivered)]
+    assert kinds(deliveries.paused_partitions_deliver_nothing, history) == ["paused partition delivered"] * (
+        not is_valid
+    )
+
+
+@pytest.mark.parametrize(
     "script, fault, is_valid",
     [
         ("a delivered 0, a acknowledged 0, a stored 1", None, True),

@@ -151,17 +151,24 @@ def every_record_is_acknowledged(history):
 
 
 def paused_partitions_deliver_nothing(history):
-    """Manual: "A call that is pending at a seek() or pause() still returns the records that it has already taken"."""
+    """Manual: "A call that is pending at a seek() or pause() still returns the records that it has already taken".
+
+    The application cannot see the calls of consume_until_closed().
+    Manual: "A batch that is still being deserialized, as in on_error, may keep the records that it already has".
+    """
     for partition in partitions(history):
-        paused_at = {}
+        pauses = {}
         for event in partition.events:
             if event.kind == events.PAUSED:
-                paused_at[event.process] = event.time
+                pauses[event.process] = event
                 yield APPLIED
             elif event.kind == events.RESUMED:
-                del paused_at[event.process]
-            elif event.kind == events.DELIVERED and event.since > paused_at.get(event.process, math.inf):
-                yield Violation("paused partition delivered", _describe(partition, event))
+                del pauses[event.process]
+            elif event.kind == events.DELIVERED and event.process in pauses:
+                pause = pauses[event.process]
+                was_being_deserialized = pause.batch is not None and event.batch == pause.batch
+                if event.since > pause.time and not was_being_deserialized:
+                    yield Violation("paused partition delivered", _describe(partition, event))
 
 
 def bounded_reads_end_at_their_offsets(history):
