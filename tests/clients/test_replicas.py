@@ -46,6 +46,21 @@ def test_the_leader_is_asked_once_and_then_the_replica():
         yield consumer.close()
 
 
+@on_loop(100)
+def test_lease_of_a_follower_ends_on_time():
+    """A follower that has stopped replicating reports no error. The lease ends between two metadata refreshes."""
+    with ScriptedCluster(brokers=2) as cluster:
+        consumer = yield near_by(cluster, metadata_max_age_ms=10000, max_wait_time=1000)
+        leader = cluster.brokers[0]
+        yield gen.sleep(5)
+        yield consumer.cluster.refresh()
+        yield until(lambda: len(leader.seen("fetch")) == 2, 20)
+        yield until(lambda: len(leader.seen("fetch")) == 3, 20)
+        first, second, third = [call.time for call in leader.seen("fetch")]
+        assert (round(second - first), round(third - second)) == (10, 10)
+        yield consumer.close()
+
+
 @on_loop()
 def test_all_partitions_go_to_the_replica_together():
     """One by one, each would wait for the fetch of those before it to end."""
