@@ -42,14 +42,17 @@ UNREACHABLE_SECONDS = 30.0
 # Warn sooner if it was never reachable: the likely cause is a wrong advertised listener or a firewall.
 NEVER_REACHED_SECONDS = 3.0
 
+# A connection that may lead to the wrong broker is replaced at most this often.
+RECONNECT_SECONDS = 5.0
+
 # A request that is repeated within this time goes to another broker.
 RECENT_SECONDS = 10.0
 
 # The number of recent brokers to skip. More are rarely stale at once, and each alternative may need a new connection.
 SKIPPED_BROKERS = 2
 
-# The FailureDetector's dedicated connection. A live broker's other connections may be blocked by a long poll, or by a
-# write that awaits the dead broker's replica.
+# The dedicated connection to a witness. A live broker's other connections may be blocked by a long poll, or by a write
+# that awaits a dead broker's replica.
 WITNESS_LANE = "failure detection"
 
 
@@ -82,33 +85,33 @@ class ConnectionPool(object):
 
     def api_versions(self, broker_id, key):
         # type: (int, int) -> Optional[Tuple[int, int]]
-        """(lowest, highest) version of the API that the broker speaks; None if it doesn't, or isn't connected."""
+        """Return the broker's (lowest, highest) version of the API, or None if it has none or is not connected."""
         found = self.connected(broker_id)
         return found.versions.get(key) if found is not None else None
 
     @property
     def is_out_of_reach(self):
         # type: () -> bool
-        """Whether no broker could be reached, the last time that one was looked for."""
+        """Whether the latest Metadata request reached no broker."""
         return self._unreachable
 
     def spoken_by_all(self, key):
         # type: (int) -> Optional[int]
-        """The highest version of the API that all connected brokers speak; None if none is connected."""
+        """Return the highest version of the API that all connected brokers support, or None if none is connected."""
         spoken = [self.api_versions(broker_id, key) for broker_id in self.brokers]
         highest = [versions[1] for versions in spoken if versions]
         return min(highest) if highest else None
 
     def by_readiness(self):
         # type: () -> List[int]
-        """The ids of all brokers: connected ones first, the idlest before, and by chance where that is the same."""
+        """Return all broker ids: connected brokers first, by their pending requests, with ties in random order."""
         return sorted(self.brokers, key=self._busyness)
 
     def in_turn(self, question, about=None):
         # type: (str, Hashable) -> List[int]
-        """The ids of all brokers in the order to ask them in: as by_readiness, but those later that were asked lately.
+        """Return all broker ids in the order of ``by_readiness``, but with recently queried brokers later.
 
-        `question` is a name for what is asked, and `about` what it is about. Tell by ``was_asked`` who was.
+        `question` names the kind of request, and `about` its subject. Report each request with ``was_asked``.
         """
         turns = self._turns[question]
         turns.begin(about)
@@ -118,7 +121,7 @@ class ConnectionPool(object):
 
     def was_asked(self, question, broker_id):
         # type: (str, int) -> None
-        """The broker has been asked, so the next try goes to another one."""
+        """Record a request to the broker, so that a retry goes to another one."""
         self._turns[question].note(broker_id)
 
     def _busyness(self, broker_id):
@@ -128,12 +131,17 @@ class ConnectionPool(object):
 
     def connected(self, broker_id, lane=None):
         # type: (Any, Lane) -> Any
-        """The Connection to the broker if it is ready now, else None: `connection` makes one."""
+        """Return the lane's Connection if it is ready, or else None. ``connection`` opens one."""
         return self._connections.get((broker_id, lane))
+
+    def lanes(self, broker_id):
+        # type: (int) -> List[Lane]
+        """Return the lanes in which the broker is connected."""
+        return [lane for each, lane in self._connections if each == broker_id]
 
     def connection(self, broker_id, lane=None):
         # type: (int, Lane) -> Future[Connection]
-        """A Future of a Connection to the broker that is ready; calls at the same time share one attempt."""
+        """Return a Future of the lane's ready Connection. Concurrent calls share one attempt."""
         key = (broker_id, lane)
         if key not in self._opening:
             future = futures.keep_quiet(self._open(broker_id, lane))
@@ -145,15 +153,34 @@ class ConnectionPool(object):
 
     def is_opening(self, broker_id, lane=None):
         # type: (int, Lane) -> bool
-        """Whether somebody waits, or has waited, for a connection that isn't ready yet."""
+        """Whether an attempt to open the lane's connection is in progress, even if its caller has stopped waiting."""
         return (broker_id, lane) in self._opening
 
     def disconnect(self, broker_id, lane):
         # type: (int, Lane) -> None
-        """Close the lane's connection, if there is one; whatever waits on it fails."""
+        """Close the lane's connection, if there is one. Its pending requests fail."""
         found = self._connections.get((broker_id, lane))
         if found is not None:
             found.close()
+
+    def disconnect_if_idle(self, broker_id, lane):
+        # type: (int, Lane) -> None
+        """Close the lane's connection, unless that could lose anything."""
+        found = self._connections.get((broker_id, lane))
+        if found is not None and _is_idle(found):
+            found.close()
+
+    def note_misrouted(self, broker_id, lane):
+        # type: (int, Lane) -> None
+        """The lane's connection may lead to another broker. Replace it, so that the name is resolved again."""
+        found = self._connections.get((broker_id, lane))
+        if found is None or not _is_idle(found) or clock.now() < found.since["resolving"] + RECONNECT_SECONDS:
+            return
+        del self._connections[broker_id, lane]
+        # The new attempt starts first, and takes an old broker's versions from the open connection. Otherwise it would
+        # send ApiVersions, after which Kafka 0.9 drops other clients' requests.
+        self.connection(broker_id, lane)
+        found.close()
 
     def _opened(self, key):
         # type: (Tuple[int, Lane]) -> None
@@ -166,7 +193,7 @@ class ConnectionPool(object):
         self._check_running()
         found = self._connections.get((broker_id, lane))
         if found is not None:
-            # It isn't closed for being idle just before something is sent.
+            # Restart the idle timer, so that the connection does not close just before a request.
             found.use()
             raise gen.Return(found)
         pause = self._reach.pause(broker_id)
@@ -183,15 +210,18 @@ class ConnectionPool(object):
             if opened.state == "broken":
                 raise opened.cause
         except KielError as error:
+            self._reach.back_off(broker_id)
+            if lane == WITNESS_LANE:
+                # No partition waits for a witness, so its failure starts no outage.
+                raise
             address = broker.host, broker.port
-            is_quiet = self._unreachable or self.stopped or lane == WITNESS_LANE
-            raise self._reach.failed(broker.id, address, error, self._source, is_quiet)
+            raise self._reach.failed(broker.id, address, error, self._source, self._unreachable or self.stopped)
         finally:
             del self._connecting[broker_id, lane]
         self._check_running(opened)
         self._reach.mark_reached(broker.host, broker.port)
         if (broker_id, lane) in self._connections:
-            # In the meantime a bootstrap connection has turned out to be that broker's.
+            # A bootstrap connection to this broker was adopted meanwhile.
             opened.close()
         else:
             self._keep(broker_id, lane, opened)
@@ -240,7 +270,7 @@ class ConnectionPool(object):
 
     def _close_connections(self):
         # type: () -> List[Future[None]]
-        """Close all connections for good, and return the Futures of their running re-authentications."""
+        """Close all connections permanently, and return the Futures of their running re-authentications."""
         self._attempts.alive.is_over = True
         self._silence.stop()
         renewals = []
@@ -252,7 +282,7 @@ class ConnectionPool(object):
 
     def abandon(self):
         # type: () -> None
-        """The loop has ended: give back the sockets."""
+        """Release the sockets after the event loop has ended."""
         self.stopped = True
         for each in list(self._attempts.alive):
             each.abandon()
@@ -260,6 +290,12 @@ class ConnectionPool(object):
     def _sleep(self, seconds):
         # type: (float) -> Future[Any]
         return futures.resolved(None) if self.stopped else self._stopping.wait(seconds)
+
+
+def _is_idle(connection):
+    # type: (Connection) -> bool
+    """Whether a disconnect would lose no response, no write with acks=0 and no share lock."""
+    return not (connection.pending or connection.has_unconfirmed_requests or connection.has_locks())
 
 
 def connections_to(attempts, host, port):
@@ -299,14 +335,18 @@ class ReconnectBackoff(object):
             self._log_once.discard(broker_id)
             log.info("broker %d is reachable again", broker_id)
 
-    def failed(self, broker_id, address, error, source, quiet):
-        # type: (int, Tuple[str, int], KielError, Optional[str], bool) -> KielError
-        """Record a connection failure and return the error to raise. `source` advertised the (host, port) `address`.
-
-        A broker that stays unreachable is logged once, unless `quiet`: an outage was logged, or no caller waits.
-        """
+    def back_off(self, broker_id):
+        # type: (int) -> None
+        """Delay the next attempt after a connection failure."""
         self._retry_at[broker_id] = clock.now() + self._delay(self._failures[broker_id])
         self._failures[broker_id] += 1
+
+    def failed(self, broker_id, address, error, source, quiet):
+        # type: (int, Tuple[str, int], KielError, Optional[str], bool) -> KielError
+        """Report a connection failure and return the error to raise. `source` advertised the (host, port) `address`.
+
+        A broker that stays unreachable is logged once, unless `quiet`: an outage was logged, or the client is closed.
+        """
         is_new = address not in self._reached
         if is_new and isinstance(error, BrokerConnectionError) and error.stage in ("resolve", "connect", "tls"):
             error = _with_hint(broker_id, error, source)

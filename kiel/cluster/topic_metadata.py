@@ -120,6 +120,21 @@ class TopicMetadataCache(object):
         self.known[name] = reported
         self._latest[name] = reported
 
+    def keep_leaders(self, response):
+        # type: (MetadataResponse) -> Iterator[None]
+        """Replace the leaderless partitions of a prepared response with the cached ones, in short steps."""
+        for topic in response.topics:
+            if not self.has_same_id(topic):
+                continue
+            cached = self.known[topic.name]
+            reported = getattr(topic, "reported", {})
+            for count, number in enumerate(list(reported), 1):
+                if reported[number].leader is None and number in cached:
+                    reported[number] = cached[number]
+                if count % PARTITIONS_PER_STEP == 0:
+                    yield
+            yield
+
     def has_same_id(self, topic):
         # type: (MetadataResponseTopic) -> bool
         """Whether the topic exists both in a response and in the cache, with the same id or both without one."""

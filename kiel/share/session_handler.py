@@ -64,6 +64,7 @@ class ShareSessionHandler:
         self.next_fetch = self.not_before
         self.fetched_at = self.not_before
         self.sent_at = self.not_before
+        self._quiet_since = clock.now()
         self.connection: Optional[Connection] = None
         self._unanswered: Optional[Request] = None
         self._acks: Acks = {}
@@ -78,6 +79,7 @@ class ShareSessionHandler:
         if error is None:
             self.connection = opening.result()
             self.connection.on_fail.append(self._disconnected)
+            self.connection.has_locks = lambda: bool(self.locks)
         else:
             self._fail(error)
             self._fetcher.refresh_metadata()
@@ -207,6 +209,10 @@ class ShareSessionHandler:
                 self._acquired(tp, result, response.request.max_wait_ms / 1000.0)
         if is_fetch:
             self._fetcher.fetch_answered(self.session.partitions, failed)
+        if self._decoders:
+            self._quiet_since = self.sent_at
+        elif is_fetch:
+            self._client.cluster.isolation.note_empty_fetch(self._broker_id, self._quiet_since)
         if self.requested and response.throttle_time_ms > 0 and not self._decoders:
             # The broker acquires records before it checks the quota, and then omits them from its response.
             pause = QUOTA_WINDOW_SECONDS + min(response.throttle_time_ms / 1000.0, MAX_THROTTLE_SECONDS)
