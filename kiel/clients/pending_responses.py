@@ -51,7 +51,7 @@ class _SingleResult(dict):  # type: ignore[type-arg]
 class Dispatch(object):
     """One call. ``ended`` is the Future of its results, and ``waits_for`` counts the outstanding ones."""
 
-    __slots__ = ("ended", "client", "tasks", "durations", "results", "waits_for", "exc_info", "_lane")
+    __slots__ = ("ended", "client", "tasks", "durations", "results", "waits_for", "exc_info", "lane")
 
     def __init__(self, client, tasks, durations, requests, lane):
         # type: (Client, BackgroundTasks, LatencyHistograms, Dict[int, Request], Optional[str]) -> None
@@ -67,7 +67,7 @@ class Dispatch(object):
         self.results = {}  # type: Dict[int, Any]
         self.waits_for = len(requests)
         self.exc_info = None  # type: Optional[ExcInfo]
-        self._lane = lane
+        self.lane = lane
 
     def end(self):
         # type: () -> None
@@ -78,7 +78,7 @@ class Dispatch(object):
         elif client.heal_cluster:
             client.heal_cluster = False
             refresh = client.cluster.heal()
-            if self._lane is None:
+            if self.lane is None:
                 refresh.add_done_callback(lambda _: futures.resolve(self.ended, self.results))
             else:
                 futures.resolve(self.ended, self.results)
@@ -155,8 +155,11 @@ class PendingResponse(object):
                 throttle_ms = getattr(response, "throttle_time_ms", 0)
                 if throttle_ms > 0:
                     cluster._throttles.observe(self.broker_id, str(response.api), throttle_ms)  # noqa: SLF001
-                cluster.refusals.observe(response, self._started_at)
+                is_misrouted = cluster.refusals.observe(response, self._started_at)
                 result = callback_errors.call(HANDLER_NAMES[response.api], self._handler, response)
+                if is_misrouted:
+                    # This follows the handler, which records the share locks that the response has acquired.
+                    cluster.note_misrouted(self.broker_id, self._dispatch.lane)
             except Exception:  # application handlers may raise anything
                 self._dispatch.exc_info = sys.exc_info()
         if result is not None and awaitable_results.is_awaitable(result):
