@@ -104,7 +104,7 @@ def test_error_is_logged_if_handler_started_shutdown(cluster, logbook):
         await until(lambda: logbook.records)
 
     asyncio.run(scenario())
-    logbook.expect("shut_down() in a handler failed")
+    logbook.expect("shut_down() in a handler or rebalance callback failed")
 
 
 def test_cancelled_task_is_no_error_and_table_closes(cluster):
