@@ -30,8 +30,8 @@ from kiel.protocol.list_offsets import EARLIEST, LATEST
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Collection, Dict, Iterator, List, Optional, Set, Tuple, Union  # noqa: F401
 
-    from kiel.coordination.commits import Committed  # noqa: F401
     from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.coordination.offsets.commits import Committed  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
     Fetched = Dict[TP, Union[Committed, KielError, None]]

@@ -19,9 +19,9 @@ from kiel.log_once import LogOnce
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Collection, Dict, Iterable, Iterator, List, Optional, Set  # noqa: F401
 
-    from kiel.coordination.commits import Committed  # noqa: F401
     from kiel.coordination.group_context import GroupContext  # noqa: F401
     from kiel.coordination.group_offsets import GroupOffsets  # noqa: F401
+    from kiel.coordination.offsets.commits import Committed  # noqa: F401
     from kiel.exc import KielError  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 

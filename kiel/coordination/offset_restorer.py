@@ -16,8 +16,8 @@ from kiel.protocol import errors
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Dict, Optional, Set  # noqa: F401
 
-    from kiel.coordination.commits import Committed  # noqa: F401
     from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.coordination.offsets.commits import Committed  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
 log = escaping.logger(__name__)

@@ -108,7 +108,7 @@ class RecreatedTopicWarning(object):
         offsets = {}
         for partition, reader in self._readers.get(topic, {}).items():
             if reader.is_in_use and reader.position is not None:
-                stored = self._group.offsets.commits.stored.get((topic, partition))
+                stored = self._group.offsets.commits.stored((topic, partition))
                 committed = reader.position if stored is None else stored.offset
                 offsets[partition] = min(committed, reader.position), max(committed, reader.position)
         if offsets:

@@ -7,7 +7,7 @@ from typing import Callable, Dict, Optional, Set
 
 from kiel import clock, escaping, futures
 from kiel.consuming.leader_epochs import UNKNOWN
-from kiel.coordination.commits import Committed
+from kiel.coordination.offsets.commits import Committed
 from kiel.exc import ClosedError, CommitFailedError, FencedError, KielError, TransactionAbortedError
 from kiel.processing import commit_metadata
 from kiel.processing.commit_metadata import CommitMetadata

@@ -23,7 +23,7 @@ from kiel.protocol.records import content_size
 from kiel.type_aliases import TP
 
 if TYPE_CHECKING:
-    from kiel.coordination.commits import Committed
+    from kiel.coordination.offsets.commits import Committed
     from kiel.processing.client_interfaces import RetryTopicReader
     from kiel.protocol.records.record_interface import Record
 

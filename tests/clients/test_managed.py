@@ -88,7 +88,8 @@ def test_commits_are_no_closer_than_the_interval(cluster, writer):
             # Otherwise one commit could cover all the records.
             yield until(lambda: cluster.requests("offset_commit"))
     consumer.acknowledge()
-    yield until(lambda: len(cluster.requests("offset_commit")) > 1 and not consumer._group.offsets.commits.pending)
+    commits = consumer._group.offsets.commits
+    yield until(lambda: len(cluster.requests("offset_commit")) > 1 and not commits.has_pending())
     times = [request.timestamp for request in cluster.requests("offset_commit")]
     assert min(later - time for time, later in zip(times, times[1:])) > 300
     yield consumer.close()
@@ -140,7 +141,7 @@ def test_a_commit_that_fails_for_a_while(cluster, writer, error):
     generation = consumer.health()["generation"]
     cluster.push_errors("offset_commit", [cluster.DISCONNECT if error == "DISCONNECT" else error] * 2)
     consumer.acknowledge()
-    yield until(lambda: not consumer._group.offsets.commits.pending and count(cluster, "offset_commit") == 3, 5)
+    yield until(lambda: not consumer._group.offsets.commits.has_pending() and count(cluster, "offset_commit") == 3, 5)
     yield until(lambda: consumer.coordinator_id is not None)
     assert (yield consumer.committed("events", [0])) == {0: 1}
     assert consumer.health()["generation"] == generation and consumer.allocation == {"events": [0, 1]}

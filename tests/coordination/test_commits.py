@@ -1,7 +1,7 @@
 """What is to be committed: when, how often, and of which partitions."""
 import pytest
 
-from kiel.coordination.commits import Commits
+from kiel.coordination.offsets.commits import PENDING, Commits
 from kiel.protocol import errors
 
 A, B = ("t", 0), ("t", 1)
@@ -18,13 +18,13 @@ def test_nothing_is_due_until_there_is_something_to_commit():
     kept = commits(A)
     assert kept.pause(0) is None
     kept.acknowledge(A, 3)
-    assert kept.pause(0) == 0 and kept.pending == {A: 3}
+    assert kept.pause(0) == 0 and kept.uncommitted([PENDING]) == {A: 3}
 
 
 def test_what_is_not_held_is_not_committed():
     kept = commits(A)
     kept.acknowledge(B, 3)
-    assert kept.pending == {} and not kept.holds(B)
+    assert kept.uncommitted([PENDING]) == {} and not kept.holds(B)
 
 
 def test_what_is_committed_already_is_not_committed_again():
@@ -34,9 +34,9 @@ def test_what_is_committed_already_is_not_committed_again():
     assert sent == {A: 3}
     assert kept.settle(0, sent, tenures, {A: None}) == {}
     kept.acknowledge(A, 3)
-    assert kept.pending == {}
+    assert kept.uncommitted([PENDING]) == {}
     kept.acknowledge(A, 2)
-    assert kept.pending == {A: 2}
+    assert kept.uncommitted([PENDING]) == {A: 2}
 
 
 def test_the_next_commit_waits_for_the_interval():
@@ -61,7 +61,7 @@ def test_what_passes_is_sent_again_after_a_back_off_that_grows():
         sent, tenures = kept.take(now)
         assert sent == {A: 3}
         assert kept.settle(now, sent, tenures, {A: PASSING}) == {}
-        assert kept.pending == {A: 3} and kept.pause(now) == pause
+        assert kept.uncommitted([PENDING]) == {A: 3} and kept.pause(now) == pause
     kept.settle(700, *kept.take(700) + ({A: None},))
     kept.acknowledge(A, 4)
     kept.settle(800, *kept.take(800) + ({A: PASSING},))
@@ -74,14 +74,14 @@ def test_what_was_acknowledged_meanwhile_counts_and_not_what_failed():
     sent, tenures = kept.take(0)
     kept.acknowledge(A, 7)
     kept.settle(0, sent, tenures, {A: PASSING})
-    assert kept.pending == {A: 7}
+    assert kept.uncommitted([PENDING]) == {A: 7}
 
 
 def test_what_is_refused_is_told_once_and_goes_with_the_next_commit():
     kept = commits(A, B)
     kept.acknowledge(A, 3)
     assert kept.settle(0, *kept.take(0) + ({A: REFUSED},)) == {A: REFUSED}
-    assert kept.pending == {} and kept.pause(99) is None
+    assert kept.uncommitted([PENDING]) == {} and kept.pause(99) is None
     kept.acknowledge(B, 1)
     sent, tenures = kept.take(99)
     assert sent == {A: 3, B: 1}
@@ -103,10 +103,10 @@ def test_what_was_dropped_meanwhile_does_not_come_back(error, got_back):
     if got_back:
         kept.hold([A])
     assert kept.settle(0, sent, tenures, {A: error}) == {}
-    assert kept.pending == kept.refused == {}
+    assert kept.uncommitted() == {}
     assert not kept.stands(A, tenures)
     kept.acknowledge(A, 3)
-    assert kept.pending == ({A: 3} if got_back else {})
+    assert kept.uncommitted([PENDING]) == ({A: 3} if got_back else {})
 
 
 def test_what_is_pending_or_refused_is_dropped_too():
@@ -133,9 +133,9 @@ def test_what_was_committed_otherwise_is_not_committed_again():
     kept.acknowledge(A, 3)
     kept.acknowledge(B, 4)
     kept.confirm({A: 3, B: 2}, kept.number())
-    assert kept.pending == {B: 4}
+    assert kept.uncommitted([PENDING]) == {B: 4}
     kept.acknowledge(A, 3)
-    assert kept.pending == {B: 4}
+    assert kept.uncommitted([PENDING]) == {B: 4}
 
 
 def test_what_the_broker_has_not_heard_of_keeps_no_other_waiting():
@@ -143,7 +143,8 @@ def test_what_the_broker_has_not_heard_of_keeps_no_other_waiting():
     kept.hold([A, B])
     kept.acknowledge(A, 3)
     assert kept.settle(0, *kept.take(0) + ({A: UNHEARD_OF},)) == {}
-    assert kept.pending == {} and kept.pause(0) == 10 and kept.is_left(A) and kept.topics == {"t"}
+    assert kept.uncommitted([PENDING]) == {} and kept.pause(0) == 10
+    assert kept.is_left(A) and kept.uncommitted() == {A: 3}
     # What comes meanwhile is taken along when it is time.
     kept.acknowledge(A, 4)
     kept.acknowledge(B, 1)
@@ -187,7 +188,7 @@ def test_newer_manual_commit_is_not_forgotten_when_an_older_one_settles():
     kept.confirm({A: 5}, kept.number())
     kept.settle(0, sent, tenures, {A: None})
     kept.acknowledge(A, 3)
-    assert kept.pending == {A: 3}
+    assert kept.uncommitted([PENDING]) == {A: 3}
 
 
 def test_refused_offset_does_not_undo_a_later_explicit_commit():
@@ -199,3 +200,30 @@ def test_refused_offset_does_not_undo_a_later_explicit_commit():
     kept.acknowledge(A, 15)
     kept.acknowledge(B, 1)
     assert kept.take(10)[0] == {B: 1}
+
+
+def test_transaction_ends_the_failure_of_earlier_commits():
+    kept = commits(A, B)
+    kept.note_outcome(7, kept.tenures([A, B]), {A: REFUSED, B: REFUSED})
+    kept.confirm({A: 5}, kept.number())
+    assert kept.failing() == {B: (7, REFUSED)}
+
+
+@pytest.mark.parametrize("got_back", [False, True])
+def test_refusal_from_an_earlier_tenure_is_no_failure(got_back):
+    kept = commits(A, B)
+    tenures = kept.tenures([A, B])
+    kept.drop([A])
+    if got_back:
+        kept.hold([A])
+    kept.note_outcome(7, tenures, {A: REFUSED, B: REFUSED})
+    assert kept.failing() == {B: (7, REFUSED)}
+
+
+def test_transaction_that_ends_after_a_revocation_does_not_affect_the_next_tenure():
+    kept = commits(A)
+    kept.drop([A])
+    kept.confirm({A: 5}, kept.number())
+    kept.hold([A])
+    kept.acknowledge(A, 5)
+    assert kept.uncommitted() == {A: 5}

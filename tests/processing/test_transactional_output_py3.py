@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from kiel.coordination.commits import Commits
+from kiel.coordination.offsets.commits import Commits
 from kiel.exc import KielError, ProduceError, TransactionAbortedError, UnknownTopicError
 from kiel.processing import transactional_output
 from kiel.processing.backoff_scheduler import BackoffScheduler

@@ -4,7 +4,7 @@ import pytest
 from tornado import gen
 
 from kiel import exc
-from kiel.coordination.commits import Committed
+from kiel.coordination.offsets.commits import Committed
 from kiel.producing.transaction_requests import GroupMetadata
 from tests.support.logs import numbers_in, values_in
 from tests.support.loop import on_loop

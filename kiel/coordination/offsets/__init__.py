@@ -1,0 +1,1 @@
+"""Commits and fetches a consumer group's offsets."""
