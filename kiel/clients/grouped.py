@@ -1,4 +1,5 @@
 """GroupedConsumer: a member of a group that ZooKeeper keeps."""
+import functools
 import re
 
 from tornado import gen
@@ -6,10 +7,10 @@ from tornado import gen
 from kiel import settings
 from kiel.clients.group import GroupConsumer
 from kiel.coordination import missing_topics
-from kiel.coordination.group_offsets import LANE
+from kiel.coordination.offsets import LANE
 from kiel.coordination.partition_list import PartitionList
 from kiel.coordination.zookeeper_member import ZookeeperMember
-from kiel.exc import ConfigurationError, DeadlineError, KielError, ZooKeeperError
+from kiel.exc import ConfigurationError, ZooKeeperError
 from kiel.settings import Number, Setting
 from kiel.zookeeper import PartitionAllocator, naive_allocator
 
@@ -225,31 +226,11 @@ class GroupedConsumer(GroupConsumer):
 
     def send(self, requests, timeout_ms=None, lane=None):
         if lane == LANE and any(self.cluster.connected(broker_id, lane) is None for broker_id in requests):
-            return self._send_when_connected(requests, timeout_ms, lane)
+            send = functools.partial(super(GroupedConsumer, self).send, requests, timeout_ms, lane)
+            return self._group.offsets.sender.send_when_connected(requests, send)
         return super(GroupedConsumer, self).send(requests, timeout_ms, lane)
 
     send.__doc__ = GroupConsumer.send.__doc__
-
-    @gen.coroutine
-    def _send_when_connected(self, requests, timeout_ms, lane):
-        """Others may have the partitions by then, and Kafka would take a commit from whoever sends one."""
-        ((broker_id, request),) = requests.items()
-        topics = request.topics if request.api == "offset_commit" else ()
-        tps = [(topic.name, each.partition_index) for topic in topics for each in topic.partitions]
-        tenures = self._group.offsets.commits.tenures(tps)
-        try:
-            yield self.cluster.connection(broker_id, lane)
-        except KielError as error:
-            self.cluster.heal()
-            raise gen.Return({broker_id: error})
-        if request.api == "offset_commit" and self._group.member.commit_generation is None:
-            raise gen.Return(
-                {broker_id: DeadlineError("offset commit was not sent because ZooKeeper stopped responding")}
-            )
-        if self._group.offsets.commits.tenures(tps) != tenures:
-            raise gen.Return({broker_id: DeadlineError("offset commit was not sent because a partition was revoked")})
-        results = yield super(GroupedConsumer, self).send(requests, timeout_ms, lane)
-        raise gen.Return(results)
 
     # -- close
 

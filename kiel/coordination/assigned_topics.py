@@ -7,7 +7,7 @@ the same then as when other members have all of that topic, so the member descri
 from tornado import gen
 
 from kiel import escaping
-from kiel.coordination.group_offsets import LANE
+from kiel.coordination.offsets import LANE
 from kiel.exc import KielError, UnsupportedVersionError
 from kiel.groups import verdict
 from kiel.log_once import LogOnce

@@ -7,9 +7,9 @@ from tornado import gen, util
 
 from kiel import backoff, clock, escaping, futures
 from kiel.cluster import coordinator
-from kiel.coordination.group_offsets import LANE as OFFSETS_LANE
-from kiel.coordination.group_offsets import CommitGeneration
 from kiel.coordination.member_interface import Member
+from kiel.coordination.offsets import LANE as OFFSETS_LANE
+from kiel.coordination.offsets import CommitGeneration
 from kiel.exc import BrokerConnectionError, KielError
 from kiel.groups import actions, events
 from kiel.groups.base_state_machine import LEAVING_SECONDS, Settings

@@ -5,7 +5,7 @@ import functools
 from tornado import gen
 
 from kiel import clock, escaping
-from kiel.coordination import group_offsets
+from kiel.coordination import offsets
 from kiel.coordination.broker_member import LANE, BrokerMember, machine_settings, rebalance_timeout_ms
 from kiel.coordination.checked_assignor import CheckedAssignor
 from kiel.coordination.group_leader import GroupLeader
@@ -23,7 +23,7 @@ from kiel.protocol.sync_group import SyncGroupRequest, SyncGroupRequestAssignmen
 log = escaping.logger(__name__)
 
 # The connection for requests that must not wait behind a JoinGroup
-SIDE_LANE = group_offsets.LANE
+SIDE_LANE = offsets.LANE
 
 PROTOCOL_TYPE = "consumer"
 

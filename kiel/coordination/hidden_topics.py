@@ -3,7 +3,7 @@
 from tornado import gen
 
 from kiel import escaping, futures
-from kiel.coordination.group_offsets import LANE
+from kiel.coordination.offsets import LANE
 from kiel.exc import KielError
 from kiel.protocol import errors
 from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic

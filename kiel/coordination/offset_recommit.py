@@ -12,16 +12,18 @@ from tornado import gen
 
 from kiel import clock, escaping, futures
 from kiel.coordination.offset_restorer import OffsetRestorer
+from kiel.coordination.offsets import NO_GENERATION
 from kiel.coordination.partition_lists import chunks
 from kiel.groups import verdict
 from kiel.log_once import LogOnce
+from kiel.protocol.offset_commit import OffsetCommitRequest
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Collection, Dict, Iterable, Iterator, List, Optional, Set  # noqa: F401
 
     from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.coordination.group_offsets import GroupOffsets  # noqa: F401
     from kiel.coordination.offsets.commits import Committed  # noqa: F401
+    from kiel.coordination.offsets.group_offsets import GroupOffsets  # noqa: F401
     from kiel.exc import KielError  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
@@ -40,6 +42,9 @@ CLOSE_SECONDS = 0.25
 
 # close() waits longer for the requests that detect vanished offsets, because no later run can do that.
 VANISHED_SECONDS = 1.0
+
+# The first version of OffsetCommit whose brokers keep offsets while the group has members (KIP-211, Kafka 2.1)
+KEPT_FOR_MEMBERS = 5
 
 # Stands for a committed offset that is missing, or has not been fetched yet
 NO_OFFSET = -1
@@ -176,13 +181,24 @@ class OffsetRecommitter(object):
         """Refresh offsets until the client closes."""
         while not self._client.closing:
             yield self._tasks.sleep_unless_closing(self._seconds / STEPS)
-            if not self._client.closing and self._group_offsets.are_forgotten():
+            if not self._client.closing and self._can_expire():
                 yield futures.in_slices(self._add_started_partitions())
                 due = self._due.next(clock.now())
                 yield self._recommit(due, self._select_unchanged)
                 if not self._client.closing:
                     missing = [tp for tp in due if self._due.is_same(tp, NO_OFFSET)]
                     yield self._send(self._restorable(missing), self._restorer.restore)
+
+    def _can_expire(self):
+        # type: () -> bool
+        """Whether Kafka counts an offset's retention from its last commit, even while the group has this member."""
+        commit_generation = self._group.member.commit_generation
+        if commit_generation is None or commit_generation.number == NO_GENERATION:
+            return commit_generation is not None
+        if self._group.member.has_epochs:
+            return True
+        version = self._client.cluster.spoken_by_all(OffsetCommitRequest.key)
+        return version is not None and version < KEPT_FOR_MEMBERS
 
     def _restorable(self, tps):
         # type: (List[TP]) -> List[TP]
@@ -205,7 +221,7 @@ class OffsetRecommitter(object):
         This follows the application's last commit. At the start of a job, it could undo a subclass's first one.
         Vanished offsets are reported first.
         """
-        if self._group_offsets.are_in_zookeeper or not self._group_offsets.are_forgotten():
+        if self._group_offsets.are_in_zookeeper or not self._can_expire():
             return
         if self._group.member.commits_delay_handover and not self._assignment.fetcher.bounds:
             # The next owner must wait for an unfenced commit, which only a job needs.
@@ -272,7 +288,7 @@ class OffsetRecommitter(object):
 
     def _recommit(self, tps, select):
         # type: (List[TP], Callable[[Fetched], Dict[TP, Committed]]) -> Any
-        return self._send(tps, lambda sent: self._group_offsets.commit_again(sent, select))
+        return self._send(tps, lambda sent: self._group_offsets.sender.recommit(sent, select))
 
     @gen.coroutine
     def _send(self, tps, commit):

@@ -77,12 +77,12 @@ class OffsetRestorer(object):
         # type: (Set[TP]) -> Any
         """Return the partitions without a committed offset, and {tp: KielError}."""
         offsets = self._group.offsets
-        fetched = yield offsets.fetch_once(tps, skips_overrides=True)
+        fetched = yield offsets.fetcher.fetch_once(tps, skips_overrides=True)
         failures = {tp: each for tp, each in fetched.items() if isinstance(each, KielError)}
         missing = {tp for tp in tps if fetched[tp] is None}
         if missing:
             # This follows the fetch, so that it sees a topic deletion that has removed the offsets.
-            yield offsets.check_topics({topic for topic, _ in missing})
+            yield offsets.final.check_topics({topic for topic, _ in missing})
         raise gen.Return((missing, failures))
 
     @gen.coroutine
@@ -98,7 +98,7 @@ class OffsetRestorer(object):
                     selected[tp] = last
             return selected
 
-        failures = yield self._group.offsets.commit_again(tps, select)
+        failures = yield self._group.offsets.sender.recommit(tps, select)
         deleted = {tp for tp, error in failures.items() if verdict.reaction(error) == errors.REFRESH_METADATA}
         vanished = set(selected) - deleted
         if vanished:

@@ -9,7 +9,7 @@ import re
 from tornado import gen
 
 from kiel import escaping
-from kiel.coordination.group_offsets import LANE
+from kiel.coordination.offsets import LANE
 from kiel.exc import KielError
 from kiel.protocol.list_offsets import LATEST
 from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup

@@ -98,7 +98,7 @@ class Committer:
         limit = self._tracker.max_characters
         texts = {tp: self._metadata(tp, commit_metadata.write(each, limit)) for tp, each in progress.items()}
         offsets = {tp: each.offset for tp, each in progress.items()}
-        await futures.shielded(self._group.offsets.commit(offsets, texts, LAST_SECONDS))
+        await futures.shielded(self._group.offsets.explicit.commit(offsets, texts, LAST_SECONDS))
 
     async def _commit(self) -> None:
         async with self._lock:
@@ -112,11 +112,10 @@ class Committer:
 
     def _metadata(self, tp: TP, text: str) -> str:
         """Return the metadata to send for the tracker's `text`. Finished records take precedence over the tag."""
-        text = text or self._group.offsets.default_metadata
+        text = text or self._group.offsets.metadata.default
         return self._group.starts.tagged(tp[0], text, self._tracker.max_characters)
 
     async def _commit_now(self) -> None:
-        offsets = self._group.offsets
         pending = self._pending()
         if not pending:
             return
@@ -124,9 +123,10 @@ class Committer:
         errors = {tp: self._group.assignment.vanished(tp[0]) for tp in pending}
         pending = {tp: commit for tp, commit in pending.items() if errors[tp] is None}
         texts = {tp: self._metadata(tp, commit.text) for tp, commit in pending.items()}
+        offsets = {tp: commit.offset for tp, commit in pending.items()}
         done: Set[TP] = set()
         try:
-            await offsets.commit({tp: commit.offset for tp, commit in pending.items()}, texts, COMMIT_SECONDS, done)
+            await self._group.offsets.explicit.commit(offsets, texts, COMMIT_SECONDS, done)
         finally:
             # A failed partition does not block the others.
             self._confirm({tp: pending[tp] for tp in done}, texts)
@@ -134,7 +134,7 @@ class Committer:
             raise reset_traceback(error)
 
     def _confirm(self, pending: Dict[TP, Commit], texts: Dict[TP, str]) -> None:
-        refused = self._group.offsets.shortest_refused_text
+        refused = self._group.offsets.metadata.shortest_refused
         if refused is not None and refused <= self._tracker.max_characters:
             # The brokers' metadata limit is below the default, so the offset was committed without metadata.
             self._tracker.limit_metadata(max(refused // 2, min(refused - 1, SHORT_CHARACTERS)))

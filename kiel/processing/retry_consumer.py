@@ -158,7 +158,7 @@ class RetryConsumer:
             await self._reader.connect()
         with needs_permission("Read", ", ".join(sorted({name for name, _ in new}))):
             led = await self._reader.with_leaders(new)
-            known = await futures.shielded(self._group.offsets.fetch(led, self._reader.api_timeout_ms / 1000.0))
+            known = await futures.shielded(self._group.offsets.fetcher.fetch(led, self._reader.api_timeout_ms / 1000.0))
             # The previous owner's last transaction was decided before its offsets could be fetched.
             extents = await self._reader.extents(led)
         redelivered = await self._redelivered({source: committed[source] for source, _ in new.values()})

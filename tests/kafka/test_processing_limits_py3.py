@@ -47,7 +47,7 @@ def test_process_completes_with_capped_topic_configs_and_commit_metadata(logbook
             return consumer.health()["processing"]["events"]
 
         async def finished_ranges():
-            (commit,) = (await consumer._group.offsets.fetch({("orders", 0)}, 30)).values()
+            (commit,) = (await consumer._group.offsets.fetcher.fetch({("orders", 0)}, 30)).values()
             return commit_metadata.read(commit.metadata, commit.offset, 1000).done
 
         async with kiel.Producer(brokers) as producer:
@@ -55,7 +55,7 @@ def test_process_completes_with_capped_topic_configs_and_commit_metadata(logbook
         async with kiel.ManagedConsumer(brokers, "g", ["orders"], auto_offset_reset="earliest") as consumer:
             processing = consumer.process(handle, concurrency=500, max_attempts=1, retry_later_ms=10)
             await until(lambda: events()["done"] == 999 - len(SLOW))
-            await until(lambda: consumer._group.offsets.shortest_refused_text)
+            await until(lambda: consumer._group.offsets.metadata.shortest_refused)
             await until_response(finished_ranges, bool)
             release.set()
             # The bad record is undecided while the slow calls could still open the circuit breaker.

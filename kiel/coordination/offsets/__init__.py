@@ -1,1 +1,20 @@
-"""Commits and fetches a consumer group's offsets."""
+"""Commits and fetches a consumer group's offsets. ``commit_sender.py`` lists the reasons not to send a commit.
+
+Undecorated generator methods run inside a ``futures.delegating`` coroutine that yields them.
+"""
+
+import collections
+
+from kiel import escaping
+
+# Applications configure logging for commits under this name.
+log = escaping.logger("kiel.coordination.group_offsets")
+
+# The dedicated connection on which a commit never waits behind a fetch or a JoinGroup
+LANE = "offsets"
+
+# The generation of a member that Kafka does not know
+NO_GENERATION = -1
+
+# The generation that a commit carries, and whether the member has its assignment for it
+CommitGeneration = collections.namedtuple("CommitGeneration", "number is_settled")

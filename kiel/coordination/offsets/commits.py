@@ -43,7 +43,7 @@ class PartitionCommit(object):
     failing = None  # type: Optional[Tuple[float, KielError]]  # since when its commits fail, and the latest error
 
 
-_NOT_HELD = PartitionCommit()
+_NOT_HELD = PartitionCommit()  # only for reading
 
 
 class Commits(object):
@@ -61,7 +61,6 @@ class Commits(object):
         # An index of PartitionCommit.queue, so that idle partitions cost a commit nothing
         self._queues = {PENDING: set(), REFUSED: set(), UNKNOWN: set()}  # type: Dict[str, Set[TP]]
         self._in_flight = {}  # type: Dict[TP, int]  # the automatic commit between take() and settle()
-        self._last_tenure = 0
         self._last_number = 0
         self._not_before = float("-inf")
         self._failures = 0
@@ -73,9 +72,9 @@ class Commits(object):
     def hold(self, tps):
         # type: (Iterable[TP]) -> None
         """Begin a tenure of these partitions."""
-        self._last_tenure += 1
+        tenure = self.number()
         for tp in tps:
-            self._partitions.setdefault(tp, PartitionCommit()).tenure = self._last_tenure
+            self._partitions.setdefault(tp, PartitionCommit()).tenure = tenure
 
     def drop(self, tps):
         # type: (Iterable[TP]) -> None
@@ -109,7 +108,6 @@ class Commits(object):
 
     def _get(self, tp):
         # type: (TP) -> PartitionCommit
-        """The result is only for reading."""
         return self._partitions.get(tp, _NOT_HELD)
 
     def uncommitted(self, queues=(PENDING, REFUSED, UNKNOWN)):
@@ -252,11 +250,6 @@ class Commits(object):
                 if str(partition.refusal) != str(error):
                     news[tp] = error
                 partition.refusal = error
-        self._back_off(now, retried)
-        return news
-
-    def _back_off(self, now, retried):
-        # type: (float, Set[str]) -> None
         if PENDING in retried:
             self._not_before = max(self._not_before, now + self._backoff(self._failures))
         self._failures = self._failures + 1 if PENDING in retried else 0
@@ -265,12 +258,13 @@ class Commits(object):
             self._unknown_failures += 1
         elif not self._queues[UNKNOWN]:
             self._unknown_failures = 0
+        return news
 
     # -- the order of commits
 
     def number(self):
         # type: () -> int
-        """Return the number of a commit that is requested now."""
+        """Return a higher number than any before, for a commit, an acknowledgement or a tenure."""
         self._last_number += 1
         return self._last_number
 

@@ -6,7 +6,7 @@ from unittest import mock
 import pytest
 
 import kiel
-from kiel.coordination.group_offsets import LANE
+from kiel.coordination.offsets import LANE
 from tests.support.asyncio_loop import async_test
 from tests.support.clients import SCRIPTED, grouped_member_of, member_of
 from tests.support.group_scripts import Bearing, Once, append, code, committed, scripted_group
@@ -122,10 +122,10 @@ async def test_zookeeper_revocation_waits_for_commit_that_follows_the_awaited_on
             answer = asyncio.Future()
             held = Once(cluster.brokers[0], "offset_commit", answer)
             offsets = first._group.offsets
-            offsets.await_manual_commits = mock.Mock(wraps=offsets.await_manual_commits)
+            offsets.final.await_manual_commits = mock.Mock(wraps=offsets.final.await_manual_commits)
             committing = first.commit_offsets({"t": {0: 1, 1: 1}})
             second = Bearing(await grouped_member_of(cluster, zookeeper, group, autocommit=False))
-            await until(lambda: held.call and offsets.await_manual_commits.called)
+            await until(lambda: held.call and offsets.final.await_manual_commits.called)
             Once(cluster.brokers[0], "offset_commit", Late(0.2))
             answer.set_result(cluster.brokers[0].usual(held.call))
             await committing

@@ -103,7 +103,7 @@ def test_errors_name_the_znodes_after_the_migration(kiel_zookeeper, versions, ki
 @pytest.mark.parametrize("versions, name", [(KAFKA_3, "UNSUPPORTED_VERSION"), (KAFKA_4_4, "UnsupportedVersionError")])
 @on_loop(timeout=60)
 def test_health_names_the_znodes_while_commits_fail(kiel_zookeeper, monkeypatch, versions, name):
-    monkeypatch.setattr("kiel.coordination.failing_commits.WARN_AFTER_SECONDS", 0)
+    monkeypatch.setattr("kiel.coordination.offsets.failing_commits.WARN_AFTER_SECONDS", 0)
     with ScriptedCluster(versions=versions) as cluster:
         cluster.topics = {"t": {0: 1}}
         use_kraft(cluster.brokers[0])

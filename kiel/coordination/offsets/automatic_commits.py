@@ -1,0 +1,115 @@
+"""Commits acknowledged offsets in the background, with `autocommit`."""
+
+from tornado import gen
+
+from kiel import clock, futures, loop_affinity
+from kiel.coordination.offsets import log
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Mapping  # noqa: F401
+
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.coordination.offsets.commits import Results  # noqa: F401
+    from kiel.coordination.offsets.group_offsets import GroupOffsets  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
+
+# While only unknown partitions wait for their retry, the loop looks for pending offsets at this interval.
+POLL_SECONDS = 0.1
+
+
+class AutomaticCommits(object):
+    def __init__(self, group, offsets):
+        # type: (GroupContext, GroupOffsets) -> None
+        self._group = group
+        self._offsets = offsets
+        self._commits = offsets.commits
+        self._is_running = False
+        self._is_hurried = False
+        self._early_commit = object()
+
+    def wake(self):
+        # type: () -> None
+        """Commit the pending offsets when they are due."""
+        if self._group.autocommits and not self._is_running and self._commits.pause(clock.now()) is not None:
+            self._is_running = True
+            loop_affinity.call_on(self._group.client.loop, lambda: self._group.tasks.spawn(self._run()))
+
+    @gen.coroutine
+    def _run(self):
+        # type: () -> Any
+        try:
+            # Whatever acknowledged the offsets finishes first: it may be about to invalidate them.
+            yield gen.moment
+            pause = self._commits.pause(clock.now())
+            while pause is not None and not self._group.client.cluster.stopped:
+                if pause > 0:
+                    pause = pause if self._commits.has_pending() else min(pause, POLL_SECONDS)
+                    yield self._group.tasks.sleep_unless_closed(pause)
+                else:
+                    yield self.commit()
+                pause = self._commits.pause(clock.now())
+        finally:
+            self._is_running = False
+
+    def commit_now(self, tp):
+        # type: (TP) -> None
+        """Commit and retry until `tp` is stored, regardless of the interval. Calls in one iteration share a request."""
+        self._commits.set_urgent([tp], True)
+        self.wake()
+        if not self._is_hurried:
+            self._is_hurried = True
+            self._group.tasks.spawn(self._commit_early())
+
+    @gen.coroutine
+    def _commit_early(self):
+        # type: () -> Any
+        yield gen.moment
+        self._is_hurried = False
+        attempt = 0
+        # One retry loop covers all urgent partitions.
+        self._early_commit = token = object()
+        cluster = self._group.client.cluster
+        while self._commits.has_urgent_commit() and self._early_commit is token and not cluster.stopped:
+            yield self.commit()
+            self.wake()
+            if self._commits.has_urgent_commit():
+                yield self._group.tasks.sleep_unless_closed(self._group.tasks.backoff(attempt))
+            attempt += 1
+
+    @futures.delegating
+    def commit(self, is_last=False):
+        # type: (bool) -> Any
+        """Make one attempt for the offsets that are due, or with `is_last` for all."""
+        sender = self._offsets.sender
+        step = self._offsets.step
+        yield sender.await_ownership(is_last)
+        # An override of commit_offsets() needs the usual lock for the inherited method.
+        is_overridden = step.is_overridden
+        lock = step.lock if is_overridden else sender.lock
+        yield lock.acquire()
+        try:
+            starting = self._group.assignment.starting
+            while is_overridden and starting.steps and not self._group.client.closing:
+                yield starting.next_step_end()
+            sent, tenures = self._commits.take(clock.now(), is_last)
+            if sent and is_overridden:
+                self._settle(sent, tenures, (yield step.run(sent)))
+            elif sent:
+                numbers = self._commits.automatic_numbers(sent)
+                self._settle(sent, tenures, (yield sender.send(sent, self._offsets.metadata.default, numbers)))
+        finally:
+            lock.release()
+
+    def _settle(self, sent, tenures, results):
+        # type: (Mapping[TP, int], Mapping[TP, int], Results) -> None
+        for tp, error in sorted(self._commits.settle(clock.now(), sent, tenures, results).items()):
+            if getattr(error, "name", None) == "GROUP_AUTHORIZATION_FAILED":
+                # No offset will be committed, whatever the partition.
+                self._group.report_error(error)
+            elif not self._group.used.includes(tp[0]):
+                # The ACLs of another application's topic are no fault. The topic's first use repeats the commit.
+                log.debug("group %s: the start of an unused topic was not committed: %s", self._group.name, error)
+                self._commits.hold_anew([tp])
+                continue
+            text = "group %s: offset %d of %s[%d] was not committed; the next commit, if any, retries it: %s"
+            log.error(text, self._group.name, sent[tp], tp[0], tp[1], error)

@@ -1,0 +1,177 @@
+"""Decides whether a commit may be sent, and makes one attempt at a time.
+
+An automatic commit does not begin while:
+
+1. `autocommit` is off, or ``process()`` makes its own commits (``AutomaticCommits.wake``).
+2. No new offset is acknowledged, or the topic is not in use (``Commits.acknowledge``, used_topics.py).
+3. `auto_commit_interval_ms` or a backoff has not passed, or only refused offsets are left (``Commits.pause``).
+4. ``commit_offsets`` is overridden, and an override of ``determine_offsets`` is running (``AutomaticCommits.commit``).
+
+This module then delays, omits or fails a commit if:
+
+5. kiel's exit function has left the group (``exit_error``).
+6. ZooKeeper has yet to confirm the member's session or partitions (``await_ownership``, ``session_confirmation``).
+7. Another commit is in flight (``lock``).
+8. The topic was deleted, or the partition was revoked or lost (``sendable``; ``Commits.drop`` for automatic commits).
+9. A commit that was requested later has succeeded (``sendable``; ``Commits.take`` for automatic commits).
+10. A commit that was requested later is in doubt, and is sent in its place (``send``).
+11. The member has no generation, or its session may have expired (``_send_once``).
+12. The coordinator is unknown or unreachable (``OffsetRequests``).
+13. While a GroupedConsumer connected to the coordinator, ZooKeeper stopped responding or a partition was revoked
+    (``send_when_connected``).
+"""
+
+from tornado import gen, locks
+
+from kiel import clock, futures
+from kiel.coordination.offsets import LANE
+from kiel.coordination.shared_backoff import SharedBackoff
+from kiel.exc import BrokerError, CommitFailedError, DeadlineError, KielError
+from kiel.stored_errors import reset_traceback
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Collection, Dict, Mapping, Optional  # noqa: F401
+
+    from tornado.concurrent import Future  # noqa: F401
+
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.coordination.offsets.commits import Committed, Results  # noqa: F401
+    from kiel.coordination.offsets.group_offsets import GroupOffsets  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
+
+UNCONFIRMED = "cannot commit until ZooKeeper confirms that this member still owns its partitions"
+
+_LEFT_AT_EXIT = (
+    "kiel's exit function has already left the group; import kiel before you call atexit.register(), so that your "
+    "function runs first. The offset commit failed for these partitions"
+)
+
+
+class CommitSender(object):
+    """Hold ``lock`` from choosing a commit's offsets until its results are applied."""
+
+    def __init__(self, group, offsets):
+        # type: (GroupContext, GroupOffsets) -> None
+        self._group = group
+        self._offsets = offsets
+        self._commits = offsets.commits
+        self.lock = locks.Lock()
+        self.backoff = SharedBackoff(group.tasks)
+
+    def exit_error(self, tps):
+        # type: (Collection[TP]) -> Optional[CommitFailedError]
+        has_left = self._group.member.has_left_at_exit
+        return CommitFailedError(self._group.name, set(tps), _LEFT_AT_EXIT) if has_left else None
+
+    def await_ownership(self, is_last):
+        # type: (bool) -> Any
+        """An automatic commit that failed and backed off instead would meet another loop's blocking batch each time."""
+        barrier = None if is_last else self._group.member.commit_barrier()
+        while barrier is not None:
+            yield barrier
+            barrier = self._group.member.commit_barrier()
+        confirmation = self.session_confirmation()
+        if confirmation is not None:
+            yield confirmation
+
+    def session_confirmation(self):
+        # type: () -> Optional[Future[None]]
+        """After a blocked event loop, return a Future that waits about a second for ZooKeeper's response; or None.
+
+        Delivery resumes with that response, so a commit that backed off instead would meet the next blocking batch.
+        The caller must check its partitions afterwards. close() may have less than that second, so it retries
+        instead, and the caller must not hold a lock that the final commit needs.
+        """
+        if self._group.client.closing:
+            return None
+        member = self._group.member
+        return member.news_to_come() if member.commit_generation is None else None
+
+    def sendable(self, offsets, tenures, numbers, last_results):
+        # type: (Dict[TP, int], Mapping[TP, int], Mapping[TP, int], Results) -> Dict[TP, int]
+        """Return the offsets of an explicit commit's next attempt, or raise the reason why it can no longer succeed."""
+        group = self._group
+        deleted = {topic for topic, _ in offsets if group.assignment.vanished(topic) is not None}
+        # If kiel only logs a topic's deletion, a commit does not raise it either.
+        omitted = {topic for topic in deleted if not group.raises_deletion(topic)}
+        tps = [tp for tp in offsets if tp[0] not in omitted]
+        for topic in sorted({tp[0] for tp in tps if last_results.get(tp) is not None}):
+            deletion = group.assignment.vanished(topic)
+            if deletion is not None:
+                raise reset_traceback(deletion)
+        gone = {tp for tp in tps if not self._commits.stands(tp, tenures)}
+        if gone:
+            # This caller's turn sends no request, and the others may have lost their partitions too.
+            self.backoff.wake_all()
+            raise CommitFailedError(group.name, gone)
+        return {tp: offsets[tp] for tp in tps if not self._commits.is_overtaken(tp, numbers[tp])}
+
+    def send(self, offsets, metadata, numbers):
+        # type: (Mapping[TP, int], Any, Mapping[TP, int]) -> Any
+        """Make one attempt for offsets whose commits have these `numbers`. Return {tp: None, or the KielError}."""
+        tenures = self._commits.tenures(offsets)
+        commits = self._commits.begin_attempt(self._offsets.metadata.attach(offsets, metadata), numbers)
+        results = yield self._send_with_fallbacks(commits)
+        self._commits.end_attempt(results, numbers)
+        self._commits.note_outcome(clock.now(), tenures, results)
+        raise gen.Return(results)
+
+    @futures.delegating
+    def recommit(self, tps, select):
+        # type: (Collection[TP], Callable[[Dict[TP, Optional[Committed]]], Dict[TP, Committed]]) -> Any
+        """Fetch the committed offsets of `tps`, and recommit those that `select` returns. Return {tp: KielError}."""
+        yield self.lock.acquire()
+        try:
+            tenures = self._commits.tenures(tps)
+            results = yield self._offsets.fetcher.fetch_once(tps, skips_overrides=True)
+            held = [tp for tp in results if self._commits.stands(tp, tenures)]
+            fetched = {tp: results[tp] for tp in held if not isinstance(results[tp], KielError)}
+            results.update((yield self._send_with_fallbacks(select(fetched))))
+        finally:
+            self.lock.release()
+        raise gen.Return({tp: result for tp, result in results.items() if isinstance(result, KielError)})
+
+    def _send_with_fallbacks(self, commits):
+        # type: (Dict[TP, Committed]) -> Any
+        results = {}  # type: Dict[TP, Optional[KielError]]
+        tenures = self._commits.tenures(commits)
+        sent = commits
+        while sent:
+            results.update((yield self._send_once(sent)))
+            fallbacks = {tp: self._offsets.metadata.fallback(sent[tp], results[tp]) for tp in sent}
+            sent = {tp: each for tp, each in fallbacks.items() if each and self._commits.stands(tp, tenures)}
+        for tp, error in results.items():
+            if not isinstance(error, BrokerError):
+                # A commit without a response may have been stored.
+                self._offsets.refresh.note(tp, commits[tp].offset, error is None)
+        raise gen.Return(results)
+
+    def _send_once(self, commits):
+        # type: (Dict[TP, Committed]) -> Any
+        generation = self._group.member.commit_generation
+        if generation is None:
+            raise gen.Return(dict.fromkeys(commits, DeadlineError(UNCONFIRMED)))
+        results = yield self._offsets.requests.commit(commits, generation)
+        self.backoff.observe(results.values())
+        raise gen.Return(results)
+
+    @gen.coroutine
+    def send_when_connected(self, requests, send):
+        # type: (Mapping[int, Any], Callable[[], Future[Any]]) -> Any
+        """Connect, then call `send`. Kafka would accept a GroupedConsumer's commit even for another's partition."""
+        ((broker_id, request),) = requests.items()
+        topics = request.topics if request.api == "offset_commit" else ()
+        tps = [(topic.name, each.partition_index) for topic in topics for each in topic.partitions]
+        tenures = self._commits.tenures(tps)
+        try:
+            yield self._group.client.cluster.connection(broker_id, LANE)
+        except KielError as error:
+            self._group.client.cluster.heal()
+            raise gen.Return({broker_id: error})
+        if request.api == "offset_commit" and self._group.member.commit_generation is None:
+            reason = "ZooKeeper stopped responding"
+        elif self._commits.tenures(tps) != tenures:
+            reason = "a partition was revoked"
+        else:
+            raise gen.Return((yield send()))
+        raise gen.Return({broker_id: DeadlineError("offset commit was not sent because %s" % reason)})

@@ -1,0 +1,102 @@
+"""Commits the offsets that a caller passes, as ``commit_offsets()`` and ``process()`` do, and retries them."""
+
+from tornado import gen
+
+from kiel import clock, futures
+from kiel.cluster.deadline_errors import timed_out
+from kiel.coordination.offsets.commit_sender import UNCONFIRMED
+from kiel.coordination.offsets.commits import is_passing
+from kiel.exc import DeadlineError
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Collection, Dict, List, Optional, Set, Union  # noqa: F401
+
+    from tornado.concurrent import Future  # noqa: F401
+
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.coordination.offsets.group_offsets import GroupOffsets  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
+
+
+class ExplicitCommits(object):
+    def __init__(self, group, offsets):
+        # type: (GroupContext, GroupOffsets) -> None
+        self._group = group
+        self._commits = offsets.commits
+        self._sender = offsets.sender
+        self._running = {}  # type: Dict[Future[None], Dict[TP, int]]
+
+    def running(self, tps):
+        # type: (Collection[TP]) -> List[Future[None]]
+        """Return the Futures of the running commits that cover any of `tps`."""
+        return [each for each, offsets in self._running.items() if any(tp in offsets for tp in tps)]
+
+    @futures.public_coroutine
+    def commit(self, offsets, metadata, seconds, done=None, is_automatic=False):
+        # type: (Dict[TP, int], Union[str, Dict[TP, str]], float, Optional[Set[TP]], bool) -> Any
+        """Commit `offsets`. Raise the first non-retriable error, or DeadlineError after `seconds`.
+
+        `done` collects the partitions that succeed, even if others fail. `is_automatic`: the commit is made on kiel's
+        behalf, so it yields to any that the application has requested since the acknowledgements.
+        Raises CommitFailedError if a partition is revoked or lost first, and UnknownTopicError if its topic is deleted.
+        """
+        error = self._sender.exit_error(offsets)
+        if error is not None:
+            raise error
+        committing = self._commit_with_retries(dict(offsets), metadata, seconds, done, is_automatic)
+        self._running[committing] = offsets
+        try:
+            yield committing
+        finally:
+            del self._running[committing]
+
+    @futures.delegating
+    def _commit_with_retries(self, offsets, metadata, seconds, done, is_automatic):
+        # type: (Dict[TP, int], Union[str, Dict[TP, str]], float, Optional[Set[TP]], bool) -> Any
+        operation = "offset commit for group %s" % self._group.name
+        began = clock.now()
+        # Records that an iterator has already moved past were acknowledged before this request.
+        self._group.assignment.report_cursors()
+        tenures = self._commits.tenures(offsets)
+        if is_automatic:
+            numbers = self._commits.automatic_numbers(offsets)
+        else:
+            numbers = dict.fromkeys(offsets, self._commits.number())
+        results = {}  # type: Dict[TP, Any]
+        attempt = 0
+        while True:
+            confirmation = self._sender.session_confirmation()
+            if confirmation is not None:
+                try:
+                    yield futures.within(began + seconds - clock.now(), confirmation)
+                except gen.TimeoutError:
+                    raise timed_out(operation, began, DeadlineError(UNCONFIRMED))
+            yield self._sender.lock.acquire()
+            try:
+                offsets = self._sender.sendable(offsets, tenures, numbers, results)
+                results = (yield self._sender.send(offsets, metadata, numbers)) if offsets else {}
+                stored = [tp for tp in offsets if results[tp] is None and self._commits.stands(tp, tenures)]
+                for tp in stored:
+                    self.confirm({tp: offsets[tp]}, numbers[tp])
+                if done is not None:
+                    done.update(stored)
+            finally:
+                self._sender.lock.release()
+            offsets = {tp: offsets[tp] for tp in offsets if results[tp] is not None}
+            failed = [results[tp] for tp in sorted(offsets)]
+            if not failed:
+                return
+            for error in failed:
+                if not is_passing(error):
+                    raise error
+            pause = self._group.tasks.backoff(attempt)
+            attempt += 1
+            if self._group.client.cluster.stopped or clock.now() + pause > began + seconds:
+                raise timed_out(operation, began, failed[0])
+            yield self._sender.backoff.wait(failed[0], pause, began + seconds)
+
+    def confirm(self, offsets, number):
+        # type: (Dict[TP, int], int) -> None
+        """The explicit commit or transaction with this number has stored `offsets`."""
+        self._commits.confirm(offsets, number)
+        self._group.assignment.batches.committed(offsets)

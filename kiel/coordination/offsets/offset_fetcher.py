@@ -1,0 +1,61 @@
+"""Fetches a consumer group's committed offsets."""
+
+from tornado import gen
+
+from kiel import clock, futures
+from kiel.cluster.deadline_errors import timed_out
+from kiel.coordination.offsets.commits import is_passing
+from kiel.coordination.shared_backoff import SharedBackoff
+from kiel.exc import KielError
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Collection, Dict  # noqa: F401
+
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.coordination.offsets.offset_requests import OffsetRequests  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
+
+
+class OffsetFetcher(object):
+    def __init__(self, group, requests):
+        # type: (GroupContext, OffsetRequests) -> None
+        self._group = group
+        self._requests = requests
+        self._backoff = SharedBackoff(group.tasks)
+
+    @gen.coroutine
+    def fetch(self, tps, seconds):
+        # type: (Collection[TP], float) -> Any
+        """Return {tp: the Committed, or None}. Raise a non-retriable error, or DeadlineError after `seconds`."""
+        found = {}  # type: Dict[TP, Any]
+        attempt = 0
+        began = clock.now()
+        while True:
+            missing = set(tps) - set(found)
+            results = yield self.fetch_once(missing)
+            failed = [results[tp] for tp in sorted(missing) if isinstance(results[tp], KielError)]
+            found.update({tp: results[tp] for tp in missing if not isinstance(results[tp], KielError)})
+            if not failed:
+                raise gen.Return(found)
+            for error in failed:
+                if not is_passing(error):
+                    raise error
+            pause = self._group.tasks.backoff(attempt)
+            attempt += 1
+            if self._group.client.cluster.stopped or clock.now() + pause > began + seconds:
+                raise timed_out("offset fetch for group %s" % self._group.name, began, failed[0])
+            yield self._backoff.wait(failed[0], pause, began + seconds)
+
+    @futures.delegating
+    def fetch_once(self, tps, for_metadata=False, skips_overrides=False, for_start=False):
+        # type: (Collection[TP], bool, bool, bool) -> Any
+        """Return {tp: the Committed, None, or the KielError} after one attempt.
+
+        `for_metadata`: the offsets will not be used. The request does not wait for other members' transactions, and
+        a subclass's response handler, which may seek to every offset that it sees, is not called.
+        `skips_overrides` has only the latter effect.
+        `for_start`: an offset that the ACLs hide is a retriable error, because None would reset the position.
+        """
+        results = yield self._requests.fetch(tps, not for_metadata, for_metadata or skips_overrides, for_start)
+        self._backoff.observe(each for each in results.values() if isinstance(each, KielError))
+        raise gen.Return(results)

@@ -1,0 +1,67 @@
+"""Adds the commit metadata and the leader epoch to an offset, and removes them if the coordinator refuses them."""
+
+import six
+
+from kiel.consuming.leader_epochs import UNKNOWN
+from kiel.coordination.offsets.commits import Committed
+from kiel.protocol import errors
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Collection, Dict, Mapping, Optional, Union  # noqa: F401
+
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
+
+_TOO_LARGE = errors.named("OFFSET_METADATA_TOO_LARGE").code
+# librdkafka's mock cluster accepts only the current leader's epoch. Kafka accepts that of any record.
+_OTHER_EPOCH = errors.named("FENCED_LEADER_EPOCH").code, errors.named("UNKNOWN_LEADER_EPOCH").code
+
+
+class OffsetMetadata(object):
+    def __init__(self, group):
+        # type: (GroupContext) -> None
+        self._group = group
+        self.shortest_refused = None  # type: Optional[int]  # the length of the shortest text that was too large
+
+    @property
+    def default(self):
+        # type: () -> str
+        return six.u("committed by %s") % self._group.client.name
+
+    def attach(self, offsets, metadata):
+        # type: (Mapping[TP, int], Union[str, Dict[TP, str]]) -> Dict[TP, Committed]
+        """Return the commits of `offsets`, with the leader epochs that are known."""
+        epoch_before = self._group.assignment.epoch_before
+        texts = metadata if isinstance(metadata, dict) else self._by_partition(offsets, metadata)
+        return {tp: Committed(offset, epoch_before(tp, offset), texts[tp]) for tp, offset in offsets.items()}
+
+    def _by_partition(self, tps, metadata):
+        # type: (Collection[TP], str) -> Dict[TP, str]
+        """Only the default metadata carries the group's start. The application's own is stored unchanged."""
+        if metadata != self.default:
+            return dict.fromkeys(tps, metadata)
+        limit = (self.shortest_refused or float("inf")) - 1
+        texts = {topic: self._group.starts.tagged(topic, metadata, limit) for topic in {tp[0] for tp in tps}}
+        return {tp: texts[tp[0]] for tp in tps}
+
+    def _note_refused(self, length):
+        # type: (int) -> None
+        self.shortest_refused = min(length, self.shortest_refused or length)
+
+    def without_start_tags(self, commits):
+        # type: (Mapping[TP, Committed]) -> Dict[TP, Committed]
+        """A broker has refused the default metadata in `commits` as too large. Return it without the longest tags."""
+        self._note_refused(max(len(each.metadata) for each in commits.values()))
+        texts = self._by_partition(commits, self.default)
+        return {tp: each._replace(metadata=texts[tp]) for tp, each in commits.items()}
+
+    def fallback(self, committed, error):
+        # type: (Committed, Optional[Exception]) -> Optional[Committed]
+        """Return the commit without the part that `error` refuses, or None if that would not help."""
+        code = getattr(error, "code", None)
+        if code == _TOO_LARGE:
+            self._note_refused(len(committed.metadata))
+            return committed._replace(metadata=six.u("")) if committed.metadata else None
+        if code in _OTHER_EPOCH and committed.leader_epoch != UNKNOWN:
+            return committed._replace(leader_epoch=UNKNOWN)
+        return None

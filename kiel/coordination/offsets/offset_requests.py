@@ -1,0 +1,192 @@
+"""Builds OffsetCommit and OffsetFetch requests, sends each once to the coordinator, and reads the responses."""
+
+from tornado import gen
+
+from kiel import clock
+from kiel.cluster import kraft_migration
+from kiel.coordination.offsets import LANE
+from kiel.coordination.offsets.commits import Committed
+from kiel.exc import BrokerConnectionError, BrokerError, KielError
+from kiel.groups import verdict
+from kiel.groups.protocol import by_topic, committed_by_topic
+from kiel.metrics.latency_histograms import COMMIT
+from kiel.protocol import errors
+from kiel.protocol.offset_commit import OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic
+from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic
+from kiel.protocol.primitives import NO_UUID
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Collection, Dict, Iterable, Mapping, Optional, Union  # noqa: F401
+
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.coordination.offsets import CommitGeneration  # noqa: F401
+    from kiel.protocol.offset_commit import OffsetCommitResponse  # noqa: F401
+    from kiel.protocol.offset_fetch import OffsetFetchResponse  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
+
+_UNKNOWN = errors.named("UNKNOWN_TOPIC_OR_PARTITION").code
+_NOT_COORDINATOR = errors.named("NOT_COORDINATOR").code
+
+# Kafka 0.10.0 returns the first after the group's offsets have moved to other brokers (KAFKA-4362). An old coordinator
+# that has lost ZooKeeper returns the second, because its followers have left.
+_MAY_HAVE_MOVED = errors.named("UNKNOWN_SERVER_ERROR").code, errors.named("REQUEST_TIMED_OUT").code
+
+# In these versions of OffsetFetch (Kafka 0.10.2 and 0.11), an unknown topic can be one that the ACLs hide.
+HIDES_FORBIDDEN_TOPICS = 2, 3
+
+
+class PlainOffsets(dict):  # type: ignore[type-arg]
+    """{tp: committed offset, None or BrokerError}; ``committed`` has the Committed in place of each offset.
+
+    ``hidden`` has the tps that are None although they may have an offset.
+    """
+
+    def __init__(self, committed, hidden=()):
+        # type: (Mapping[TP, Union[Committed, KielError, None]], Collection[TP]) -> None
+        super(PlainOffsets, self).__init__(
+            (tp, found.offset if isinstance(found, Committed) else found) for tp, found in committed.items()
+        )
+        self.committed = committed
+        self.hidden = hidden
+
+
+class OffsetRequests(object):
+    """The consumer's ``handle_offset_*_response`` methods call ``read_commit`` and ``read_fetch``."""
+
+    def __init__(self, group, in_zookeeper):
+        # type: (GroupContext, bool) -> None
+        self._group = group
+        self._client = group.client
+        self._in_zookeeper = in_zookeeper
+
+    def commit(self, commits, generation):
+        # type: (Mapping[TP, Committed], CommitGeneration) -> Any
+        """Return {tp: None, or the KielError}."""
+        request = OffsetCommitRequest(
+            group_id=self._group.name,
+            generation_id_or_member_epoch=generation.number,
+            member_id=self._group.member.member_id,
+            group_instance_id=self._group.member.instance_id,
+            topics=committed_by_topic(commits, OffsetCommitRequestTopic, OffsetCommitRequestPartition),
+        )
+        for topic in request.topics:
+            topic.topic_id = self._topic_id(topic.name)
+        began = clock.now()
+        broker_id = self._group.member.coordinator_id
+        result = yield self._send(broker_id, request)
+        if isinstance(result, KielError):
+            result = dict.fromkeys(commits, result)
+        text = "missing from the OffsetCommit response"
+        missing = BrokerError(_UNKNOWN, "UNKNOWN_TOPIC_OR_PARTITION", True, text=text)
+        results = {tp: result.get(tp, missing) for tp in commits}
+        for tp, error in results.items():
+            if isinstance(error, BrokerError):
+                results[tp] = self._group.member.commit_rejected(error)
+        failure = next((each for each in results.values() if each is not None), None)
+        self._client._durations.add(COMMIT, self._group.name, clock.now() - began, failure)  # noqa: SLF001
+        self.notify_member(broker_id, generation, results.values())
+        if any(getattr(each, "code", None) in _MAY_HAVE_MOVED for each in results.values()):
+            self.notify_member(broker_id, generation, [errors.exception(_NOT_COORDINATOR)])
+        raise gen.Return(results)
+
+    def read_commit(self, response):
+        # type: (OffsetCommitResponse) -> Dict[TP, Optional[BrokerError]]
+        return {
+            (topic.name, each.partition_index): self._error(each.error_code, topic.name, each.partition_index)
+            if each.error_code
+            else None
+            for topic in response.named_topics()
+            for each in topic.partitions
+        }
+
+    def fetch(self, tps, require_stable, skips_overrides, for_start):
+        # type: (Collection[TP], bool, bool, bool) -> Any
+        """Return {tp: the Committed, None or the KielError}. ``OffsetFetcher.fetch_once`` explains the arguments."""
+        topics = [
+            OffsetFetchRequestTopic(name=topic, topic_id=self._topic_id(topic), partition_indexes=partitions)
+            for topic, partitions in by_topic(sorted(tps)).items()
+        ]
+        group = OffsetFetchRequestGroup(group_id=self._group.name, topics=topics)
+        request = OffsetFetchRequest(groups=[group], require_stable=require_stable)
+        request.skips_overrides = skips_overrides
+        generation = self._group.member.commit_generation
+        broker_id = self._group.member.coordinator_id
+        result = yield self._send(broker_id, request)
+        if isinstance(result, KielError):
+            result = PlainOffsets(dict.fromkeys(tps, result))
+        results = {tp: result.committed.get(tp) for tp in tps}
+        self.notify_member(broker_id, generation, [each for each in results.values() if isinstance(each, KielError)])
+        if for_start:
+            results.update({tp: self._error(_UNKNOWN, *tp) for tp in result.hidden})
+        raise gen.Return(results)
+
+    def read_fetch(self, response):
+        # type: (OffsetFetchResponse) -> Union[PlainOffsets, BrokerError]
+        group = response.group(self._group.name)
+        if group.error_code:
+            return errors.exception(group.error_code, about="group %s" % self._group.name)
+        found = {}  # type: Dict[TP, Union[Committed, KielError, None]]
+        hidden = []
+        for topic in group.topics:
+            is_visible = topic.name in self._client.cluster.topics
+            may_be_hidden = response.decoded_version in HIDES_FORBIDDEN_TOPICS and not is_visible
+            for each in topic.partitions:
+                tp = topic.name, each.partition_index
+                if each.error_code and each.error_code != _UNKNOWN:
+                    found[tp] = self._error(each.error_code, *tp)
+                elif each.committed_offset >= 0:
+                    found[tp] = Committed(each.committed_offset, each.committed_leader_epoch, each.metadata)
+                else:
+                    found[tp] = None
+                if each.error_code == _UNKNOWN and may_be_hidden:
+                    hidden.append(tp)
+        return PlainOffsets(found, hidden)
+
+    def notify_member(self, broker_id, generation, results):
+        # type: (Optional[int], Optional[CommitGeneration], Iterable[Optional[Exception]]) -> None
+        """Pass on each kind of error that concerns the coordinator or the membership.
+
+        A replaced coordinator is ignored, because one that has stalled may have expired the members.
+        """
+        if broker_id is None or broker_id != self._group.member.coordinator_id or generation is None:
+            return
+        kinds = set()
+        for error in results:
+            kind = type(error), getattr(error, "code", None)
+            if error is not None and verdict.word(error) != "refused" and kind not in kinds:
+                kinds.add(kind)
+                self._group.member.commit_failed(generation, error)
+
+    def _error(self, code, topic, partition):
+        # type: (int, str, int) -> BrokerError
+        if errors.lookup(code).reaction == errors.REFRESH_METADATA:
+            self._client.heal_cluster = True
+        return self._explained(errors.exception(code, about="group %s, %s[%d]" % (self._group.name, topic, partition)))
+
+    def _explained(self, error):
+        # type: (KielError) -> Any
+        return kraft_migration.explain(error, self._group.name) if self._in_zookeeper else error
+
+    def _topic_id(self, topic):
+        # type: (str) -> Any
+        return self._client.cluster.current_ids.get(topic, NO_UUID)
+
+    def _send(self, broker_id, request):
+        # type: (Optional[int], Any) -> Any
+        """Return the result of the response handler, or the KielError."""
+        if broker_id is None:
+            coordinator = "the coordinator of group %s" % self._group.name
+            raise gen.Return(BrokerConnectionError(coordinator, "resolve", "it has not been discovered yet"))
+        request.is_internal = True
+        request.in_zookeeper = self._in_zookeeper
+        try:
+            results = yield self._client.send({broker_id: request}, lane=LANE)
+        except KielError as error:
+            raise gen.Return(error)
+        result = results[broker_id]
+        if isinstance(result, KielError):
+            result = self._explained(result)
+        elif self._in_zookeeper:
+            cluster = self._client.cluster
+            cluster._migration_warning.check(cluster.connected(broker_id, LANE), self._group.name)  # noqa: SLF001
+        raise gen.Return(result)
